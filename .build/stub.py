@@ -2,9 +2,10 @@
 
     python .build/stub.py
 
-`coord.client.remote` makes the classes of both flavours at run time from those for Trio. The stub
-for threads has the same classes, less what waits: `async def` becomes `def`, and so on. The stub
-for asyncio names Trio's classes themselves: programs annotate their client with `client.Client`.
+`coord.client._flavours.proxies` makes the classes of both flavours at run time from those for Trio.
+The stub for threads has the same classes, less what waits: `async def` becomes `def`, and so on.
+The stub for asyncio names Trio's classes themselves: programs annotate their client with
+`client.Client`.
 
 This reads the sources and imports none of them, so it needs no package. It also links
 client/ into coord/, because mypy and the import rules find a package only by its folder.
@@ -121,7 +122,7 @@ def lineage(cls: Definition) -> Iterator[Definition]:
 
 
 def is_remote(cls: Definition) -> bool:
-    """As `coord.client.remote.is_remote`."""
+    """As `coord.client._flavours.proxies.is_remote`."""
     members = (node for each in lineage(cls) for node in each.node.body)
     return cls.name != "Answer" and any(isinstance(each, ast.AsyncFunctionDef) for each in members)
 

@@ -2,7 +2,7 @@
 
 from benchmarks import workloads
 from benchmarks.load import Load, LoadSession, Measurement, Pipeline, close
-from tests.ensemble.servers import ProcessEnsemble
+from tests.support.servers import ProcessEnsemble
 
 PARENTS = [b"/bulk%d" % number for number in range(4)]
 DEPTH = 250

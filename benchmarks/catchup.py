@@ -9,10 +9,10 @@ from collections.abc import Callable, Sequence
 import attrs
 
 from benchmarks.bulk import write_znodes
-from tests.ensemble.processes import wait_for
-from tests.ensemble.runs import ensemble_of, options
-from tests.ensemble.servers import ProcessEnsemble
 from tests.ensemble.storm import Storm
+from tests.support.processes import wait_for
+from tests.support.runs import ensemble_of, options
+from tests.support.servers import ProcessEnsemble
 
 
 @attrs.frozen

@@ -24,8 +24,8 @@ import trio
 
 from benchmarks.ensemble import TICK_MS
 from coord import client
-from tests.ensemble.servers import CoordEnsemble
-from tests.ensemble.servers import kazoo as kazoo_client
+from tests.support.servers import CoordEnsemble
+from tests.support.servers import kazoo as kazoo_client
 
 OUTSTANDING = 100
 VALUE = bytes(100)

@@ -24,8 +24,8 @@ from pathlib import Path
 
 from benchmarks import workloads
 from benchmarks.load import LoadSession
-from tests.ensemble.processes import wait_for
-from tests.ensemble.servers import CoordEnsemble
+from tests.support.processes import wait_for
+from tests.support.servers import CoordEnsemble
 
 TICK_MS = 3000
 TIMEOUT_MS = 60_000

@@ -21,9 +21,9 @@ from benchmarks import etcd, plot, workloads
 from benchmarks.load import Load, LoadSession, LoadSource, Measurement, Pipeline, close, pipeline
 from benchmarks.machine import NotCompiled, slow_disk, slow_links
 from benchmarks.workloads import EncodedRequests
-from coord.duration import seconds_of
-from tests.ensemble.processes import reserve_ports
-from tests.ensemble.servers import (
+from coord.text.duration import seconds_of
+from tests.support.processes import reserve_ports
+from tests.support.servers import (
     JVM_BENCHMARK,
     CoordEnsemble,
     ProcessEnsemble,

@@ -15,8 +15,8 @@ from http.client import HTTPConnection, HTTPException
 from benchmarks import workloads
 from benchmarks.grpc_load import GrpcCall, GrpcPipeline
 from benchmarks.load import Load
-from tests.ensemble.processes import ANSWER_S
-from tests.ensemble.servers import ProcessEnsemble
+from tests.support.processes import ANSWER_S
+from tests.support.servers import ProcessEnsemble
 
 KV = b"/etcdserverpb.KV/"
 PREPARING_DEPTH = 200

@@ -22,9 +22,9 @@ from zlib import adler32
 from benchmarks.trial import Trial, own_megabytes
 from coord.client import blocking
 from coord.zookeeper.snapshots import HEAD, STORED_STAT
-from tests.ensemble import frames as f
-from tests.ensemble.probe import ClosedError, Probe
-from tests.ensemble.processes import REPOSITORY
+from tests.support import frames as f
+from tests.support.probe import ClosedError, Probe
+from tests.support.processes import REPOSITORY
 
 RawRequest = tuple[int, bytes]
 """Op code and body."""

@@ -13,8 +13,8 @@ from typing import Any
 
 from benchmarks.ensemble import TICK_MS, connect
 from benchmarks.load import LoadSession, close
-from tests.ensemble.runs import KINDS, ensemble_of, options
-from tests.ensemble.servers import JVM_BENCHMARK, ProcessEnsemble
+from tests.support.runs import KINDS, ensemble_of, options
+from tests.support.servers import JVM_BENCHMARK, ProcessEnsemble
 
 PING, PING_XID = 11, -2
 PING_EVERY_S = 10 / 3

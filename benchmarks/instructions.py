@@ -29,8 +29,8 @@ from benchmarks.machine import NotCompiled, slow_clock
 from benchmarks.workloads import EncodedRequests
 from coord import client
 from coord.storage.write_ahead import AHEAD
-from tests.ensemble.processes import wait_for
-from tests.ensemble.servers import CoordEnsemble
+from tests.support.processes import wait_for
+from tests.support.servers import CoordEnsemble
 
 SLOWER = 60
 """So many times; a little more than callgrind takes."""

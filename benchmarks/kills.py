@@ -8,9 +8,9 @@ import random
 import statistics
 from collections.abc import Sequence
 
-from tests.ensemble.runs import KINDS, ensemble_of, options
-from tests.ensemble.servers import ProcessEnsemble
 from tests.ensemble.storm import Storm
+from tests.support.runs import KINDS, ensemble_of, options
+from tests.support.servers import ProcessEnsemble
 
 CHANCE = random.Random(0)  # the same victims in each run, as far as the leaders are the same
 

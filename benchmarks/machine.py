@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.ensemble.processes import ServerProcess
+from tests.support.processes import ServerProcess
 
 COMPILER = "cc"
 

@@ -14,7 +14,6 @@ from kazoo.client import KazooClient, KazooState
 from kazoo.security import make_digest_acl
 
 from tests.ensemble.changing import SUPER
-from tests.ensemble.commands import ENVIRONMENT
 from tests.ensemble.moving import (
     EVERYBODY,
     SUPER_USER,
@@ -23,9 +22,10 @@ from tests.ensemble.moving import (
     Worker,
     migrating,
 )
-from tests.ensemble.processes import reserve_ports
-from tests.ensemble.runs import options
-from tests.ensemble.servers import JVM_BENCHMARK, ZooKeeperEnsemble, kazoo
+from tests.support.commands import ENVIRONMENT
+from tests.support.processes import reserve_ports
+from tests.support.runs import options
+from tests.support.servers import JVM_BENCHMARK, ZooKeeperEnsemble, kazoo
 
 AT_ONCE = 500
 

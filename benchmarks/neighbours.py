@@ -19,9 +19,9 @@ from benchmarks import hogs
 from benchmarks.ensemble import TICK_MS
 from benchmarks.trial import SESSION_MS, Trial
 from coord.client import ZooKeeperError
-from tests.ensemble.probe import ClosedError
-from tests.ensemble.runs import KINDS, options
-from tests.ensemble.servers import (
+from tests.support.probe import ClosedError
+from tests.support.runs import KINDS, options
+from tests.support.servers import (
     CoordEnsemble,
     ProcessEnsemble,
     ZooKeeperEnsemble,

@@ -18,10 +18,10 @@ import attrs
 
 from benchmarks.bulk import read_znodes, write_znodes
 from benchmarks.workloads import VALUE_BYTES
-from tests.ensemble.probe import ClosedError, Probe
-from tests.ensemble.processes import wait_for
-from tests.ensemble.runs import ensemble_of, options
-from tests.ensemble.servers import ProcessEnsemble
+from tests.support.probe import ClosedError, Probe
+from tests.support.processes import wait_for
+from tests.support.runs import ensemble_of, options
+from tests.support.servers import ProcessEnsemble
 
 
 @attrs.frozen

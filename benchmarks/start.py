@@ -24,9 +24,9 @@ import attrs
 from benchmarks.ensemble import TICK_MS
 from benchmarks.load import LoadSession, close
 from coord.client import blocking
-from tests.ensemble.processes import PATIENCE_S, four_letter_word
-from tests.ensemble.runs import options
-from tests.ensemble.servers import (
+from tests.support.processes import PATIENCE_S, four_letter_word
+from tests.support.runs import options
+from tests.support.servers import (
     JVM_BENCHMARK,
     CoordEnsemble,
     ProcessEnsemble,

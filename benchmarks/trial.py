@@ -8,8 +8,8 @@ from functools import cached_property
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from tests.ensemble.probe import ClosedError, Probe
-from tests.ensemble.servers import ProcessEnsemble
+from tests.support.probe import ClosedError, Probe
+from tests.support.servers import ProcessEnsemble
 
 SESSION_MS = 3_600_000
 """The clients of a load do not ping."""

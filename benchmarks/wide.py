@@ -18,7 +18,7 @@ from pathlib import Path
 from benchmarks import workloads
 from benchmarks.ensemble import TICK_MS, run_out
 from benchmarks.load import LoadSession
-from tests.ensemble.servers import CoordEnsemble
+from tests.support.servers import CoordEnsemble
 
 PARENT = b"/wide"
 GET_DATA, GET_CHILDREN = 4, 8

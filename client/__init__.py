@@ -15,7 +15,7 @@ joins them in one object. `blocking` and `asyncio` run that object in a thread (
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from coord.client.acls import OPEN_ACL
+from coord.client._inputs.acls import OPEN_ACL
 from coord.client.cache import Cache
 from coord.client.changes import Changed, ChangeSet, ChangeStream, StartTooOld
 from coord.client.client import Client, connect
@@ -46,13 +46,13 @@ from coord.client.instruments import (
     State,
     Timing,
 )
+from coord.client.recipes._locking.layouts import LayoutName
 from coord.client.recipes.barriers import Barrier, Round
 from coord.client.recipes.description import Contending, LockDescription
 from coord.client.recipes.discovery import Discovery, Instance, NoInstance, StrategyName
 from coord.client.recipes.election import Backoff, Leader, Term
 from coord.client.recipes.fence import Fence, StoredFence
 from coord.client.recipes.keeping import Kept
-from coord.client.recipes.layouts import LayoutName
 from coord.client.recipes.lease import Lease
 from coord.client.recipes.locks import Held, ReadHeld
 from coord.client.recipes.membership import Member

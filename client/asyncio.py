@@ -14,8 +14,8 @@ from functools import partial, wraps
 from typing import Any, TypeVar, Unpack, cast
 
 from coord import client
-from coord.client.asyncio_tasks import ASYNCIO, TaskScope
-from coord.client.bridge import trio_thread
+from coord.client._flavours.asyncio_tasks import ASYNCIO, TaskScope
+from coord.client._flavours.bridge import trio_thread
 from coord.client.config import ClientConfig, Overrides
 from coord.client.shared import EarlySharing, shared_class
 

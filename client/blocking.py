@@ -15,7 +15,7 @@ from importlib import import_module
 from typing import Any
 
 from coord import client
-from coord.client.bridge import trio_thread
+from coord.client._flavours.bridge import trio_thread
 from coord.client.shared import shared
 from coord.client.threads import THREADS, Ended, ThreadScope, fail_after
 
@@ -23,7 +23,7 @@ __all__ = ["Ended", "connect", "entered", "fail_after", "shared"]
 
 _ELSEWHERE = {
     "Ensemble": "coord.client.testing",
-    "BaseHold": "coord.client.recipes.holding",
+    "BaseHold": "coord.client.recipes._locking.holding",
     "Iteration": "coord.client.watches",
     "Operations": "coord.client.operations",
 }

@@ -5,10 +5,10 @@ from inspect import isawaitable
 
 import trio
 
-from coord.client.calls import Calls
+from coord.client._diagnosis.scopes import resting_on, scope
+from coord.client._mirror.feed import Feed
+from coord.client._requests.calls import Calls
 from coord.client.errors import CLOSED, ClientClosed
-from coord.client.feed import Feed
-from coord.client.scopes import resting_on, scope
 from coord.client.watches import Iteration
 from coord.client.znodes import Tree, Znode
 from coord.wire.errors import ZooKeeperError

@@ -10,7 +10,8 @@ from typing import TypeVar, Unpack, get_args
 import attrs
 import trio
 
-from coord.client.arguments import (
+from coord.client._diagnosis.scopes import is_made_of, scope
+from coord.client._inputs.arguments import (
     refuse_fraction,
     refuse_no_function,
     refuse_no_number,
@@ -18,20 +19,38 @@ from coord.client.arguments import (
     refuse_odd_flags,
     refuse_odd_session,
 )
+from coord.client._network.dev_addresses import GuessedHosts, config_of, demand_dev
+from coord.client._network.server_choice import ServerList, open_any
+from coord.client._process.exit_and_fork import PROCESS
+from coord.client._requests.calls import Calls
+from coord.client._requests.session_loop import SessionLoop
+from coord.client._requests.waiting import seconds_to_wait, waiting_for, with_wait_limit
+from coord.client._server_list_watch import follow
 from coord.client.cache import Cache, open_cache
-from coord.client.calls import Calls
 from coord.client.changes import ChangeStream
 from coord.client.config import ClientConfig, OpenStream, Overrides, encrypted
 from coord.client.config_watch import ConfigOptions, ConfigWatch
 from coord.client.connection import PendingRequest
 from coord.client.conversion import JSON, Codec
-from coord.client.development import GuessedHosts, config_of, demand_dev
-from coord.client.ending import PROCESS
-from coord.client.ensemble import follow
 from coord.client.errors import Away
 from coord.client.events import Event, Events, FilledEvents, Resynced
 from coord.client.instruments import ClientStanding, Instrument, Instruments, State
 from coord.client.operations import Operations
+from coord.client.recipes._locking.acquiring import Queue
+from coord.client.recipes._locking.layouts import (
+    ELECTIONS,
+    LEASE_DOOR,
+    LOCKS,
+    SEEN,
+    SEMAPHORES,
+    SHARED,
+    Layout,
+    LayoutName,
+    layout_of,
+)
+from coord.client.recipes._locking.leftovers import Janitor
+from coord.client.recipes._locking.local_waiters import Lines
+from coord.client.recipes._locking.queue_view import Queues
 from coord.client.recipes.barriers import Barrier, DoubleBarrier, Round, entered
 from coord.client.recipes.description import LockDescription, describe
 from coord.client.recipes.discovery import (
@@ -44,36 +63,17 @@ from coord.client.recipes.discovery import (
 from coord.client.recipes.election import Backoff, Observation, Term, run_leader
 from coord.client.recipes.fence import StoredFence
 from coord.client.recipes.keeping import KEPT_SECONDS, Kept, keeping
-from coord.client.recipes.layouts import (
-    ELECTIONS,
-    LEASE_DOOR,
-    LOCKS,
-    SEEN,
-    SEMAPHORES,
-    SHARED,
-    Layout,
-    LayoutName,
-    layout_of,
-)
 from coord.client.recipes.lease import Lease, LeaseContender, leased
-from coord.client.recipes.leftovers import Janitor
-from coord.client.recipes.lines import Lines
 from coord.client.recipes.locks import Held, ReadHeld, hold, hold_all
 from coord.client.recipes.membership import CHECK_SECONDS, HealthCheck, Member, Members, membership
-from coord.client.recipes.queue import Queue
 from coord.client.recipes.semaphore import Semaphore
 from coord.client.recipes.values import Counter, Value
-from coord.client.recipes.view import Queues
 from coord.client.recipes.work_queue import ATTEMPTS, BUCKET_ENTRIES, Claims, WorkQueue
-from coord.client.scopes import is_made_of, scope
-from coord.client.servers import ServerList, open_any
 from coord.client.session import Clock, ExportedSession, Prove, Session
-from coord.client.session_loop import SessionLoop
 from coord.client.typed import Typed
-from coord.client.waiting import seconds_to_wait, waiting_for, with_wait_limit
 from coord.client.watches import ChildrenWatch, Iteration, TreeWatch, Watch
 from coord.client.znodes import new_marker
-from coord.clock import boottime, steady_trio
+from coord.host.clock import boottime, steady_trio
 
 T = TypeVar("T")
 Result = TypeVar("Result")

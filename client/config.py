@@ -22,16 +22,16 @@ from urllib.parse import parse_qsl, quote, unquote
 import attrs
 import trio
 
-from coord.client.acls import OPEN_ACL, default_acl_of
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._inputs.acls import OPEN_ACL, default_acl_of
 from coord.client.errors import PicklableError
-from coord.client.logs import LibraryLog
 from coord.client.session import Prove
-from coord.duration import seconds_of
 from coord.frozen import frozen
+from coord.host.pem import Renewed, client_context, pem_faults
 from coord.lazy import LazyModule
-from coord.location import located
-from coord.pem import Renewed, client_context, pem_faults
-from coord.textfile import read_toml
+from coord.text.duration import seconds_of
+from coord.text.location import located
+from coord.text.textfile import read_toml
 from coord.wire.address import Address, certified_name
 from coord.wire.records import Acl
 

@@ -16,17 +16,17 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 import trio
 
 from coord.client import conversion
-from coord.client.cache_file import CacheFile
-from coord.client.calls import Calls
+from coord.client._configuration.cache_file import CacheFile
+from coord.client._configuration.file_fields import FileFields
+from coord.client._configuration.readers import ReleaseReporter
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._process.worker_threads import run_blocking, run_users_code
+from coord.client._requests.calls import Calls
 from coord.client.conversion import BadData, Codec
 from coord.client.errors import CLOSED, Away, ClientClosed, ForeignUse
-from coord.client.file_fields import FileFields
 from coord.client.instruments import State
-from coord.client.logs import LibraryLog
-from coord.client.readers import ReleaseReporter
 from coord.client.releases import Release, Releases, files_of
 from coord.client.watches import Iteration, Watch
-from coord.client.workers import run_blocking, run_users_code
 from coord.client.znodes import Stat, Znode
 from coord.frozen import frozen
 from coord.wire.errors import AuthFailed, NoAuth, SessionClosedRequireSaslAuth

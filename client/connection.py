@@ -17,11 +17,11 @@ from typing import Any, Final, NoReturn
 import trio
 
 from coord import jute
-from coord.client.arguments import refuse_odd_request
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._inputs.arguments import refuse_odd_request
+from coord.client._network.release_on_crash import Lifeline
 from coord.client.config import ClientConfig
 from coord.client.errors import ReplyLost, refusal
-from coord.client.lifeline import Lifeline
-from coord.client.logs import LibraryLog
 from coord.client.session import Clock, Proofs, Session
 from coord.frozen import frozen
 from coord.jute import DecodeError, EncodeError

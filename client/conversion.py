@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args, get_origin
 
 import attrs
 
+from coord.client._inputs.formats import from_json, from_toml, to_json, to_toml
 from coord.client.errors import PicklableError
-from coord.client.formats import from_json, from_toml, to_json, to_toml
-from coord.duration import seconds_of
 from coord.frozen import frozen
 from coord.lazy import LazyModule
+from coord.text.duration import seconds_of
 
 if TYPE_CHECKING:
     import dataclasses

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import TypeVarTuple
 
-from coord.client.logs import LibraryLog
+from coord.client._diagnosis.logs import LibraryLog
 from coord.frozen import frozen
 from coord.wire.numbers import EventType, OpCode
 

@@ -1,8 +1,9 @@
 """The operations on znodes, under kazoo's names. `Client` lists the errors that all may raise.
 
 A method waits for a connection until the caller's cancel scope ends. After a lost reply it repeats
-the request, finds the outcome by reading, or raises `OutcomeUnknown`: see `client.lost_replies`. An
-invalid path, or a request over about a million bytes, raises ValueError before anything is sent.
+the request, finds the outcome by reading, or raises `OutcomeUnknown`: see
+`client._requests.lost_replies`. An invalid path, or a request over about a million bytes, raises
+ValueError before anything is sent.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -13,15 +14,15 @@ from typing import Literal, overload
 
 import attrs
 
-from coord.client import puts
-from coord.client.arguments import data_by_path, refuse_odd_flags
-from coord.client.calls import Calls, create_flag, ms_of_ttl, until_answered
+from coord.client._inputs.arguments import data_by_path, refuse_odd_flags
+from coord.client._requests import puts
+from coord.client._requests.calls import Calls, create_flag, ms_of_ttl, until_answered
+from coord.client._requests.lost_replies import LostWrite
+from coord.client._requests.parallel import for_each
+from coord.client._requests.waiting import waiting_for
 from coord.client.config import refuse_odd_path
 from coord.client.errors import NotAllPut, OutcomeUnknown, ReplyLost
-from coord.client.lost_replies import LostWrite
-from coord.client.parallel import for_each
 from coord.client.transactions import Batch, Snapshot, Transaction
-from coord.client.waiting import waiting_for
 from coord.client.znodes import Stat, Znode, new_marker
 from coord.wire.errors import BadVersion, NoNode, NotEmpty, NoWatcher
 from coord.wire.numbers import AddWatchMode, OpCode, WatcherType

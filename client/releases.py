@@ -11,9 +11,9 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Self
 
-from coord.client.calls import Calls
-from coord.client.feed import STARVED_PASSES
-from coord.client.mirror import Sight, is_sequential
+from coord.client._mirror.feed import STARVED_PASSES
+from coord.client._mirror.mirror import Sight, is_sequential
+from coord.client._requests.calls import Calls
 from coord.client.operations import Operations
 from coord.client.watches import TreeWatch
 from coord.client.znodes import Tree, Znode, is_mark

@@ -29,9 +29,9 @@ from typing import Literal, Protocol
 import attrs
 import trio
 
-from coord.client.standstill import Lookout
-from coord.clock import boottime as boottime
+from coord.client._diagnosis.standstill import Lookout
 from coord.frozen import define, frozen
+from coord.host.clock import boottime as boottime
 
 Prove = Literal["ping", "sync"]
 """Which replies prove that the session lives. "sync" is safe with every server.
@@ -122,7 +122,7 @@ class Session:
     """How many waiters want proofs by sync, so that they can enter without asking for one."""
     doubts: Counter[str] = attrs.field(factory=Counter, init=False, repr=False)
     """For each ephemeral path whose create has lost its reply: how many requests of this session
-    may have created the znode. See `client.lost_replies`."""
+    may have created the znode. See `client._requests.lost_replies`."""
     is_exported: bool = attrs.field(default=False, init=False, repr=False)
     """Whether the session stays open when its client closes."""
     is_inherited: bool = attrs.field(default=False, kw_only=True, repr=False)

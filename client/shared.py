@@ -13,13 +13,14 @@ from typing import Any, Self, Unpack, get_origin, get_type_hints
 import trio
 from outcome import Value
 
-from coord.client import Away, Client, ClientConfig, connect, ending
-from coord.client.bridge import TrioThread, trio_thread
+from coord.client import Away, Client, ClientConfig, connect
+from coord.client._flavours.bridge import TrioThread, trio_thread
+from coord.client._flavours.proxies import Flavour
+from coord.client._network.dev_addresses import config_of
+from coord.client._process import exit_and_fork as ending
+from coord.client._process.exit_and_fork import FORGETTERS, notice_fork
 from coord.client.client import running
 from coord.client.config import Overrides
-from coord.client.development import config_of
-from coord.client.ending import FORGETTERS, notice_fork
-from coord.client.remote import Flavour
 from coord.client.threads import THREADS, ThreadScope, seconds_left
 
 LASTING = (Client.barrier, Client.counter, Client.fence, Client.queue, Client.typed, Client.value)

@@ -1,4 +1,4 @@
-"""Lets threads use the client, which runs in a background Trio thread (`client.bridge`).
+"""Lets threads use the client, which runs in a background Trio thread (`_flavours.bridge`).
 
 A thread sends each call to the Trio thread and waits for the outcome. A *body* is the program's
 code inside a `with` block, or a callback. It has to end when its hold (a lock, lease or leadership)
@@ -23,14 +23,22 @@ from weakref import ref
 
 from outcome import Error, Outcome, Value, capture
 
-from coord.client import bridge
-from coord.client.askers import Asker, ThreadAsker, note_parent
-from coord.client.bridge import Abandoned, Block, Body, Errand, TrioThread, Visit, is_abandoned
-from coord.client.ending import ENDS, PROCESS, UNWIND_SECONDS
+from coord.client._diagnosis.scopes import Enterable
+from coord.client._diagnosis.self_deadlock import Asker, ThreadAsker, note_parent
+from coord.client._flavours import bridge
+from coord.client._flavours.bridge import (
+    Abandoned,
+    Block,
+    Body,
+    Errand,
+    TrioThread,
+    Visit,
+    is_abandoned,
+)
+from coord.client._flavours.proxies import Flavour, Remote, Work
+from coord.client._process.exit_and_fork import ENDS, PROCESS, UNWIND_SECONDS
 from coord.client.errors import ClientClosed
-from coord.client.remote import Flavour, Remote, Work
-from coord.client.scopes import Enterable
-from coord.clock import monotonic
+from coord.host.clock import monotonic
 
 LOOK_SECONDS = 1.0
 """How often a waiting thread wakes to check for an interrupt."""
@@ -72,7 +80,7 @@ def fail_after(seconds: float) -> Iterator[None]:
 
 
 _asker = threading.local()
-"""The thread's identity for the deadlock detection in `client.askers`."""
+"""The thread's identity for the deadlock detection in `client._diagnosis.self_deadlock`."""
 
 
 def _waits_as() -> Asker:

@@ -10,13 +10,13 @@ from weakref import ref
 import attrs
 
 from coord import jute
-from coord.client.calls import Calls, create_flag, ms_of_ttl
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._diagnosis.scopes import Forgettable
+from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
+from coord.client._requests.session_loop import new_sync
 from coord.client.connection import Decode, Pending
 from coord.client.errors import MultiFailed, OutcomeUnknown, ReplyLost, refusal
-from coord.client.logs import LibraryLog
-from coord.client.scopes import Forgettable
 from coord.client.session import Session
-from coord.client.session_loop import new_sync
 from coord.client.znodes import Stat, Znode
 from coord.frozen import frozen
 from coord.wire.errors import NodeExists, NoNode, RuntimeInconsistency, ZooKeeperError

@@ -26,7 +26,10 @@ from typing import Any, Generic, TypeVar, overload
 
 import trio
 
-from coord.client.calls import PAUSE_SECONDS, Calls
+from coord.client._inputs.formats import from_json as from_json
+from coord.client._process.worker_threads import run_users_code
+from coord.client._requests.calls import PAUSE_SECONDS, Calls
+from coord.client._requests.lost_replies import LostWrite
 from coord.client.config_watch import BadConfig as BadConfig
 from coord.client.config_watch import ConfigWatch
 from coord.client.connection import Pending
@@ -36,13 +39,11 @@ from coord.client.conversion import Codec as Codec
 from coord.client.conversion import readable
 from coord.client.conversion import strict_converter as strict_converter
 from coord.client.errors import MultiFailed, ReplyLost
-from coord.client.formats import from_json as from_json
-from coord.client.lost_replies import LostWrite
 from coord.client.operations import Operations
-from coord.client.recipes import multi, once
-from coord.client.recipes.lines import Lines
+from coord.client.recipes._locking.local_waiters import Lines
+from coord.client.recipes._writes import exactly_once as once
+from coord.client.recipes._writes import multi
 from coord.client.transactions import Guard, demanded
-from coord.client.workers import run_users_code
 from coord.client.znodes import MARK, Stat, child_of, new_marker
 from coord.frozen import frozen
 from coord.wire.errors import BadVersion, NoNode, ThrottledOp, error_for

@@ -14,10 +14,10 @@ from typing import ClassVar, Generic, Self, TypeVar
 
 import trio
 
-from coord.client.calls import Calls
-from coord.client.feed import Feed
+from coord.client._mirror.feed import Feed
+from coord.client._mirror.mirror import USUAL, Sight
+from coord.client._requests.calls import Calls
 from coord.client.instruments import State
-from coord.client.mirror import USUAL, Sight
 from coord.client.znodes import Tree, Znode, is_mark, writing
 from coord.wire.errors import NoNode, ZooKeeperError
 from coord.wire.numbers import WatcherType

@@ -2,7 +2,7 @@
 
 import sys
 
-from coord import unix
+from coord.host import unix
 
 SERVER_EXTRA = frozenset({"click", "h11", "lmdb", "prompt_toolkit", "rich"})
 """The modules that the commands need and the client library does not."""

@@ -22,19 +22,35 @@ from typing import TypeVar
 import trio
 
 from coord import jute
+from coord.backups.restore import rescue_last_disk
 from coord.config import Config
+from coord.config.credentials import CredentialError
+from coord.config.sasl import logins
 from coord.consensus.configuration import CHANCE_BITS, ensemble_number
 from coord.consensus.settings import NodeSettings
-from coord.credentials import CredentialError
+from coord.driver import lifecycle, resources
+from coord.driver.chores import Chore, Chores
+from coord.driver.containment import Complaints
+from coord.driver.disk.checkpointer import Checkpointer
+from coord.driver.disk.folder_chores import AddressFile, LostDisks, OpenFiles
+from coord.driver.disk.live_backups import LiveBackups
+from coord.driver.disk.writer import Writer
+from coord.driver.monitoring import COMMIT as COMMIT
+from coord.driver.monitoring import Monitoring
+from coord.driver.net.listeners import Listeners
+from coord.driver.net.poller import Poller
+from coord.driver.net.sockets import ListenError, listen
+from coord.driver.replica_loop import ReplicaLoop, clock_ms
+from coord.driver.reporting import Reporter
+from coord.driver.service_manager import ServiceManager
 from coord.replica.audit import Entry
-from coord.replica.divergence import StateDiffersError
-from coord.replica.driver import ClientLimits, RecoveredState, ReplicaSettings
-from coord.replica.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
+from coord.replica.clients.origin import OvertakenError
+from coord.replica.driver_interface import ClientLimits, RecoveredState, ReplicaSettings
 from coord.replica.measurements import Measurements
 from coord.replica.messages import MemberAddresses
-from coord.replica.origin import OvertakenError
+from coord.replica.peers.divergence import StateDiffersError
+from coord.replica.peers.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
 from coord.replica.replica import Replica
-from coord.sasl import logins
 from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES, NewerReleaseError, Settings
 from coord.state.store import Store
 from coord.status.event_log import Level, Line
@@ -47,25 +63,9 @@ from coord.storage.errors import (
     StorageError,
 )
 from coord.storage.folder import HISTORY, give_to_owner
-from coord.storage.founding import rescue_last_disk
 from coord.storage.recovery import way_out
 from coord.storage.storage import Storage
 from coord.storage.write_ahead import UNDER_WAY_MAX
-from coord.tasks import lifecycle, resources
-from coord.tasks.backups import LiveBackups
-from coord.tasks.checkpointer import Checkpointer
-from coord.tasks.chores import Chore, Chores
-from coord.tasks.faults import Complaints
-from coord.tasks.folder_chores import AddressFile, LostDisks, OpenFiles
-from coord.tasks.listeners import Listeners
-from coord.tasks.monitoring import COMMIT as COMMIT
-from coord.tasks.monitoring import Monitoring
-from coord.tasks.poller import Poller
-from coord.tasks.replica_loop import ReplicaLoop, clock_ms
-from coord.tasks.reporting import Reporter
-from coord.tasks.service_manager import ServiceManager
-from coord.tasks.sockets import ListenError, listen
-from coord.tasks.writer import Writer
 from coord.wire.records import Id
 
 LOG = logging.getLogger(__name__)
@@ -213,13 +213,13 @@ class Server:
         config, chores = self.config, []
         try:
             if config.admin_address is not None:
-                from coord.tasks.console_site import AdminSite
+                from coord.driver.admin.console_site import AdminSite
 
                 site = AdminSite(config, self._monitoring, self._poller, listeners, self)
                 nursery.start_soon(site.admin.serve)
                 chores = site.chores
             if config.metrics_address is not None:
-                from coord.tasks.admin import Admin, only_metrics
+                from coord.driver.admin.http_server import Admin, only_metrics
 
                 sockets = listen("metrics_address", config.metrics_address)
                 answer = partial(only_metrics, self._monitoring.status)
@@ -233,7 +233,7 @@ class Server:
         """Begin the replica's own history, if it keeps one; return its periodic job."""
         if not self.config.history:
             return []
-        from coord.tasks.history import HistoryKeeper, HistoryQueries
+        from coord.driver.disk.own_history import HistoryKeeper, HistoryQueries
 
         keeper = HistoryKeeper(
             self.config.data_dir / HISTORY,

@@ -19,8 +19,8 @@ import pytest
 from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
-from tests.pure import run_sources
-from tests.systems.stubs import LIKE, SYSTEMS, environment_like, is_like_windows
+from tests.support.pure import run_sources
+from tests.support.systems.stubs import LIKE, SYSTEMS, environment_like, is_like_windows
 
 EXAMPLES = 10
 if not os.environ.get("COORD_TEST_COMPILED"):
@@ -38,12 +38,12 @@ hypothesis.settings.load_profile("suite")
 
 pytest_plugins = [
     "coord.client.testing.pytest_plugin",
-    "tests.plugins.stalls",
-    "tests.plugins.chance",
-    "tests.plugins.leaks",
-    "tests.plugins.hangs",
-    "tests.plugins.skips",
-    "tests.plugins.old_click",
+    "tests.support.plugins.stalls",
+    "tests.support.plugins.chance",
+    "tests.support.plugins.leaks",
+    "tests.support.plugins.hangs",
+    "tests.support.plugins.skips",
+    "tests.support.plugins.old_click",
 ]
 
 MEMORY = Path("/dev/shm")
@@ -52,7 +52,7 @@ MEMORY = Path("/dev/shm")
 SERVERS = ("[coord", "[zookeeper")
 """What the ids of tests tell that are run with servers of each kind."""
 
-LONG = {"ensemble", "exploration", "gates", "models", "simulation"}
+LONG = ("ensemble", "gates", "proofs/exploration", "proofs/models", "proofs/simulation")
 """Folders whose files take many seconds each: what is short fills the gaps at the end."""
 
 LONG_TIMEOUT_S = 1200
@@ -77,7 +77,7 @@ def pretend() -> None:
         folder.chmod(0o755)
         atexit.register(shutil.rmtree, folder, ignore_errors=True)
         os.environ.update(environment_like(system, folder))
-        importlib.import_module("tests.systems.hiding").hide(folder)
+        importlib.import_module("tests.support.systems.hiding").hide(folder)
 
 
 def heed_interrupts() -> None:
@@ -126,7 +126,7 @@ def pytest_cmdline_main(config: pytest.Config) -> None:
 
 
 def is_long(item: pytest.Item) -> bool:
-    return bool(LONG & set(item.nodeid.split("/")))
+    return item.nodeid.startswith(tuple(f"tests/{folder}/" for folder in LONG))
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -2,7 +2,7 @@
 
 import shutil
 
-from tests.ensemble.commands import ROOT, run_python
+from tests.support.commands import ROOT, run_python
 
 THREADS = """
 import typing

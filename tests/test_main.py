@@ -7,7 +7,7 @@ import tomllib
 import pytest
 
 from coord.__main__ import SERVER_EXTRA
-from tests.ensemble.commands import ROOT, run
+from tests.support.commands import ROOT, run
 
 
 def coord_without(module, line):

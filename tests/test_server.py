@@ -15,22 +15,22 @@ import trio
 
 from coord import jute, server
 from coord.config import structure
-from coord.replica.divergence import StateDiffersError
-from coord.replica.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
-from coord.replica.origin import OvertakenError
+from coord.driver.admin.console_site import AdminSite
+from coord.driver.admin.http_server import only_metrics
+from coord.driver.service_manager import ServiceManager
+from coord.replica.clients.origin import OvertakenError
+from coord.replica.peers.divergence import StateDiffersError
+from coord.replica.peers.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
 from coord.server import RELOADS_MAX, STARTS_SKIPPED, Server, StartError, StopError
 from coord.state.genesis import SEVENTH_RULES, NewerReleaseError, Settings
 from coord.status.admin_pages import AdminRequest
 from coord.status.four_letter_words import refusal
 from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, DataFolderError, DiskFull
 from coord.storage.storage import Storage
-from coord.tasks.admin import only_metrics
-from coord.tasks.console_site import AdminSite
-from coord.tasks.service_manager import ServiceManager
 from coord.wire.address import Address
 from coord.wire.records import Id
-from tests.ensemble.processes import reserve_ports
-from tests.storage.test_backups import config
+from tests.backups.test_backup_file import config
+from tests.support.processes import reserve_ports
 
 WRONG_TREES = [DamagedTree("a page is damaged"), StateDiffersError("the digests differ")]
 
@@ -191,8 +191,8 @@ async def test_a_port_that_is_taken_is_named_by_its_key(starts, tmp_path, key):
 
 @pytest.mark.parametrize("key", ["admin_address", "metrics_address"])
 async def test_an_address_whose_library_is_missing_says_so(starts, tmp_path, monkeypatch, key):
-    for name in ("admin", "console_site"):
-        monkeypatch.setitem(sys.modules, f"coord.tasks.{name}", None)
+    for name in ("http_server", "console_site"):
+        monkeypatch.setitem(sys.modules, f"coord.driver.admin.{name}", None)
     with pytest.raises(StartError, match=f"^{key} needs what is not installed: "):
         await starts.run(loopback(tmp_path, **{key: f"127.0.0.1:{reserve_ports(1)[0]}"}))
 
@@ -225,7 +225,7 @@ async def test_a_signal_ends_the_wait_for_an_address_after_the_doubts_are_logged
         starts.signal.send_nowait(signal.SIGTERM)
         await trio.sleep_forever()
 
-    monkeypatch.setattr("coord.tasks.lifecycle.await_places", await_places)
+    monkeypatch.setattr("coord.driver.lifecycle.await_places", await_places)
     file = loopback(tmp_path, super_digest="super:secret")
     await starts.run(file)
     assert (starts.suspects_log, caplog.messages) == ([], file.doubts)
@@ -330,8 +330,8 @@ async def test_the_console_asks_the_others_where_sessions_are_connected(built, m
     async def ask_for_clients(neighbours):
         neighbours.answers.unlisted = [9]
 
-    monkeypatch.setattr("coord.tasks.neighbours.Neighbours.ask_for_clients", ask_for_clients)
-    monkeypatch.setattr("coord.tasks.console_site.listen", lambda *_: [])
+    monkeypatch.setattr("coord.driver.admin.neighbours.Neighbours.ask_for_clients", ask_for_clients)
+    monkeypatch.setattr("coord.driver.admin.console_site.listen", lambda *_: [])
     file = attrs.evolve(built.config, admin_address=Address("127.0.0.1", 1))
     listeners = SimpleNamespace(client_context=None)
     site = AdminSite(file, built._monitoring, built._poller, listeners, built)

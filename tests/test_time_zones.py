@@ -8,15 +8,15 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from click.testing import CliRunner
 
-from coord import credentials
-from coord.cli.restore import restore
-from coord.cli.stderr import JsonLine, TextLine
-from coord.cli.znode import stat_text
+from coord.cli.data.restore import restore
+from coord.cli.serve.log_output import JsonLine, TextLine
+from coord.cli.znode_format import stat_text
 from coord.client import Stat, Znode
-from coord.client.recipes import lease_holder
-from tests.certificates import Authority
-from tests.storage.test_archive_damage import FollowedFolder
-from tests.test_credentials import files
+from coord.client.recipes._locking import kazoo_lease as lease_holder
+from coord.config import credentials
+from tests.backups.test_followed_damage import FollowedFolder
+from tests.config.test_credentials import files
+from tests.support.certificates import Authority
 
 ZONES = {
     "Berlin": "CET-1CEST,M3.5.0,M10.5.0/3",

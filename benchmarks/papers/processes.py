@@ -17,7 +17,7 @@ from benchmarks import workloads
 from benchmarks.ensemble import Figures, Row, ensemble_of, measure, median, prepare, standing
 from benchmarks.load import LoadSession, close
 from benchmarks.papers.findings import Finding, PaperComparison, times
-from tests.ensemble.servers import ProcessEnsemble
+from tests.support.servers import ProcessEnsemble
 
 ROUNDS, WARM_UP_S, SECONDS = 5, 0.3, 1.0
 SETTLED_S = 3.0

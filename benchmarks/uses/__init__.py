@@ -29,7 +29,7 @@ from benchmarks.uses.crew import Failed
 from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo, PeerLibrary
 from benchmarks.uses.rows import FLOOR, GROUPS, RATE, ROWS, WRITES, UseRow, verdict
 from benchmarks.uses.stage import Figure, UseStage
-from tests.ensemble.servers import ProcessEnsemble, zookeeper_missing
+from tests.support.servers import ProcessEnsemble, zookeeper_missing
 
 MISSING = {
     "zookeeper": zookeeper_missing,

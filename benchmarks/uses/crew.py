@@ -10,7 +10,7 @@ from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 from typing import Any
 
-from tests.ensemble.processes import PATIENCE_S
+from tests.support.processes import PATIENCE_S
 
 PR_SET_PDEATHSIG = 1
 

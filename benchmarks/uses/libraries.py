@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, suppre
 from typing import Any, ClassVar, Self
 
 from coord import client
-from tests.ensemble.servers import kazoo
+from tests.support.servers import kazoo
 
 TIMEOUT_S = 10
 """Of the session or the lock of a holder that is going to be killed."""

@@ -11,7 +11,7 @@ from benchmarks.uses.libraries import SESSION_S_MAX, Address, Coord
 from benchmarks.uses.stage import Figure, Measure, UseStage
 from benchmarks.uses.waits import REST_S, figure_of, now
 from coord import client
-from tests.ensemble.processes import PATIENCE_S
+from tests.support.processes import PATIENCE_S
 
 PROCESSES = 4
 """The readers are Trio tasks in so many processes; each reader has a connection."""

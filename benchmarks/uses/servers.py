@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from tests.ensemble.processes import ANSWER_S, wait_for
-from tests.ensemble.servers import ProcessEnsemble
+from tests.support.processes import ANSWER_S, wait_for
+from tests.support.servers import ProcessEnsemble
 
 NOBODY = 65534
 

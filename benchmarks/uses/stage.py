@@ -7,7 +7,7 @@ import attrs
 
 from benchmarks.ensemble import addresses
 from benchmarks.uses.libraries import Address, PeerLibrary
-from tests.ensemble.servers import ProcessEnsemble
+from tests.support.servers import ProcessEnsemble
 
 
 @attrs.frozen

@@ -13,7 +13,7 @@ from benchmarks.uses.crew import Report, crew_of
 from benchmarks.uses.stage import Figure, Measure, UseStage
 from coord import client
 from coord.client import Client
-from tests.ensemble.processes import reserve_ports
+from tests.support.processes import reserve_ports
 
 DELAY_MS = 25
 """Each way between the clients and their replica."""

@@ -10,7 +10,7 @@ from functools import partial
 from benchmarks.uses.crew import Failed, Report, crew_of
 from benchmarks.uses.libraries import TIMEOUT_S, Address
 from benchmarks.uses.stage import Figure, UseStage
-from tests.ensemble.processes import PATIENCE_S
+from tests.support.processes import PATIENCE_S
 
 WATCHERS_A_PROCESS = 100
 REST_S = 0.3

@@ -45,18 +45,18 @@ from functools import partial
 import attrs
 import trio
 
-from coord.client.calls import Calls, once_permitted, until_answered
+from coord.client._diagnosis.scopes import scope
+from coord.client._requests.calls import Calls, once_permitted, until_answered
+from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
+from coord.client._requests.watch_registry import WatchSet
 from coord.client.errors import ReplyLost
-from coord.client.recipes import multi
-from coord.client.recipes.holding import Acquirer
-from coord.client.recipes.layouts import BARE_KAZOO
-from coord.client.recipes.leftovers import Janitor, Place, SharedName
+from coord.client.recipes._locking.acquiring import Displaced, create, join, wait_until_gone
+from coord.client.recipes._locking.holding import Acquirer
+from coord.client.recipes._locking.layouts import BARE_KAZOO
+from coord.client.recipes._locking.leftovers import Janitor, Place, SharedName
+from coord.client.recipes._writes import multi
 from coord.client.recipes.locks import Held
-from coord.client.recipes.queue import Displaced, create, join, wait_until_gone
-from coord.client.scopes import scope
 from coord.client.session import Session
-from coord.client.waiting import seconds_to_wait, time_limit, waiting_for
-from coord.client.watch_registry import WatchSet
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired

@@ -2,11 +2,11 @@
 
 import datetime
 
-from coord.client.recipes.layouts import Kind
-from coord.client.recipes.order import holder_count
-from coord.client.recipes.queue import Queue
-from coord.clock import time_of_day
+from coord.client.recipes._locking.acquiring import Queue
+from coord.client.recipes._locking.layouts import Kind
+from coord.client.recipes._locking.order import holder_count
 from coord.frozen import frozen
+from coord.host.clock import time_of_day
 
 
 @frozen

@@ -27,10 +27,10 @@ from typing import Literal
 import attrs
 import trio
 
+from coord.client._diagnosis.scopes import scope
+from coord.client._requests.calls import Calls
+from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client.cache import Cache, open_cache
-from coord.client.calls import Calls
-from coord.client.scopes import scope
-from coord.client.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.frozen import define, frozen
 
 StrategyName = Literal["round_robin", "random", "least_used", "sticky"]

@@ -16,13 +16,13 @@ import attrs
 import trio
 from attrs.validators import ge, gt
 
-from coord.client.calls import until_answered
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._requests.calls import until_answered
 from coord.client.errors import ClientClosed, LockLost, MultiFailed, ReplyLost, TimedOut
-from coord.client.logs import LibraryLog
-from coord.client.recipes import multi
-from coord.client.recipes.layouts import ELECTIONS
+from coord.client.recipes._locking.acquiring import Queue
+from coord.client.recipes._locking.layouts import ELECTIONS
+from coord.client.recipes._writes import multi
 from coord.client.recipes.locks import Held
-from coord.client.recipes.queue import Queue
 from coord.client.watches import ZnodeWatch
 from coord.frozen import define, frozen
 from coord.wire.connection import Reply

@@ -4,7 +4,7 @@ A holder sends `held.token` with each request, and tokens grow from holder to ho
 the highest one seen comes from a client that has lost its lock and has not noticed yet.
 """
 
-from coord.client.arguments import refuse_fraction
+from coord.client._inputs.arguments import refuse_fraction
 from coord.client.errors import OutcomeUnknown, StaleToken
 from coord.client.operations import Operations
 from coord.client.transactions import Transaction

@@ -18,11 +18,11 @@ from functools import partial
 import attrs
 import trio
 
-from coord.client.calls import Calls, once_permitted
+from coord.client._diagnosis.scopes import resting_on, scope
+from coord.client._requests.calls import Calls, once_permitted
+from coord.client._requests.puts import put
 from coord.client.errors import BLOCK_ENDED, CLOSED, ClientClosed, LockLost
-from coord.client.puts import put
-from coord.client.recipes.leftovers import Janitor, SharedName
-from coord.client.scopes import resting_on, scope
+from coord.client.recipes._locking.leftovers import Janitor, SharedName
 from coord.client.znodes import Znode
 from coord.frozen import define
 

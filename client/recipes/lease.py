@@ -37,15 +37,16 @@ from functools import partial
 import attrs
 import trio
 
-from coord.client.calls import Calls, once_permitted, until_answered
+from coord.client._diagnosis.scopes import scope
+from coord.client._requests.calls import Calls, once_permitted, until_answered
+from coord.client._requests.watch_registry import WatchSet
 from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost
-from coord.client.recipes import lease_holder, multi
-from coord.client.recipes.holding import Acquirer, BaseHold
-from coord.client.recipes.leftovers import Place
-from coord.client.recipes.queue import Queue
-from coord.client.scopes import scope
+from coord.client.recipes._locking import kazoo_lease as lease_holder
+from coord.client.recipes._locking.acquiring import Queue
+from coord.client.recipes._locking.holding import Acquirer, BaseHold
+from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._writes import multi
 from coord.client.session import DRIFT, MARGIN
-from coord.client.watch_registry import WatchSet
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, ZooKeeperError

@@ -13,18 +13,18 @@ from typing import TypeVar
 import attrs
 import trio
 
+from coord.client._diagnosis.scopes import scope
+from coord.client._requests.waiting import waiting_for, with_wait_limit
 from coord.client.errors import ClientClosed
 from coord.client.instruments import Instrument
 from coord.client.operations import Operations
+from coord.client.recipes._locking.acquiring import Queue
+from coord.client.recipes._locking.holding import Acquirer, BaseHold
+from coord.client.recipes._locking.pinned_client import PinnedCalls
 from coord.client.recipes.description import Contending, LockDescription
 from coord.client.recipes.fence import Fence, StoredFence
-from coord.client.recipes.holding import Acquirer, BaseHold
-from coord.client.recipes.pinned import PinnedCalls
-from coord.client.recipes.queue import Queue
-from coord.client.scopes import scope
 from coord.client.session import Prove, Session
 from coord.client.transactions import Transaction
-from coord.client.waiting import waiting_for, with_wait_limit
 from coord.frozen import define
 from coord.wire.errors import SessionExpired, ZooKeeperError
 

@@ -25,7 +25,10 @@ from typing import Any
 import attrs
 import trio
 
-from coord.client.calls import Calls
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._diagnosis.scopes import resting_on, scope
+from coord.client._requests.calls import Calls
+from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client.errors import (
     BLOCK_ENDED,
     CLOSED,
@@ -34,11 +37,8 @@ from coord.client.errors import (
     NothingToGuard,
     ReplyLost,
 )
-from coord.client.logs import LibraryLog
-from coord.client.recipes.leftovers import Janitor, Place
-from coord.client.scopes import resting_on, scope
+from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.transactions import Guard
-from coord.client.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client.watches import Iteration, TreeWatch
 from coord.frozen import define
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired

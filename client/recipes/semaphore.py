@@ -23,17 +23,18 @@ from typing import NamedTuple
 
 import trio
 
+from coord.client._requests.watch_registry import WatchSet
 from coord.client.connection import Pending
 from coord.client.errors import MultiFailed, ReplyLost
-from coord.client.recipes import multi, rivals
-from coord.client.recipes.holding import Acquirer
-from coord.client.recipes.layouts import BARE_KAZOO, SemaphoreLayout
-from coord.client.recipes.leftovers import Place
-from coord.client.recipes.order import Listing
-from coord.client.recipes.queue import Displaced, Queue, create, join, parent_create
-from coord.client.recipes.view import persistent_among
+from coord.client.recipes._locking import rivals
+from coord.client.recipes._locking.acquiring import Displaced, Queue, create, join, parent_create
+from coord.client.recipes._locking.holding import Acquirer
+from coord.client.recipes._locking.layouts import BARE_KAZOO, SemaphoreLayout
+from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.order import Listing
+from coord.client.recipes._locking.queue_view import persistent_among
+from coord.client.recipes._writes import multi
 from coord.client.session import Session
-from coord.client.watch_registry import WatchSet
 from coord.client.znodes import Stat, Znode, stat_ending
 from coord.frozen import frozen
 from coord.wire.errors import BadVersion, NoNode, SessionExpired

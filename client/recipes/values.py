@@ -16,11 +16,11 @@ change's reply is lost, the change raises OutcomeUnknown.
 from collections.abc import Callable
 from inspect import isawaitable
 
-from coord.client.arguments import refuse_fraction, refuse_odd_data
-from coord.client.calls import Calls
+from coord.client._inputs.arguments import refuse_fraction, refuse_odd_data
+from coord.client._requests.calls import Calls
 from coord.client.errors import MultiFailed
-from coord.client.recipes import once
-from coord.client.recipes.lines import Lines
+from coord.client.recipes._locking.local_waiters import Lines
+from coord.client.recipes._writes import exactly_once as once
 from coord.client.transactions import Guard, demanded
 from coord.wire.errors import BadVersion, NoNode
 

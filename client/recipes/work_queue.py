@@ -37,18 +37,19 @@ from typing import Any
 import attrs
 import trio
 
-from coord.client.calls import Calls
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._diagnosis.scopes import scope
+from coord.client._requests.calls import Calls
+from coord.client._requests.waiting import waiting_for, with_wait_limit
+from coord.client._requests.watch_registry import WatchSet
 from coord.client.errors import ClientClosed, LockLost, MultiFailed, ReplyLost
-from coord.client.logs import LibraryLog
-from coord.client.recipes import multi, once
-from coord.client.recipes.holding import Acquirer
-from coord.client.recipes.leftovers import SharedName
+from coord.client.recipes._locking.holding import Acquirer
+from coord.client.recipes._locking.leftovers import SharedName
+from coord.client.recipes._writes import exactly_once as once
+from coord.client.recipes._writes import multi
 from coord.client.recipes.locks import Held
-from coord.client.scopes import scope
 from coord.client.session import Session
 from coord.client.transactions import Guard, Paths, Standing, Transaction, demanded
-from coord.client.waiting import waiting_for, with_wait_limit
-from coord.client.watch_registry import WatchSet
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import define, frozen
 from coord.wire.errors import (

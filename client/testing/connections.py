@@ -12,8 +12,8 @@ from typing import Literal
 import attrs
 import trio
 
-from coord.client.lifeline import Lifeline
-from coord.client.logs import LibraryLog
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._network.release_on_crash import Lifeline
 from coord.client.testing.loop import Loop
 from coord.virtual.ensemble import MemoryProcess
 from coord.virtual.network import Party, Pipe, VirtualNetwork

@@ -169,7 +169,7 @@ def servers(request: pytest.FixtureRequest) -> Iterator[Any]:
     if "anyio_backend" in request.fixturenames:
         request.node.funcargs["anyio_backend"] = request.getfixturevalue("anyio_backend")
     if not _is_for_trio(request.node):
-        from coord.client.asyncio_tasks import ASYNCIO
+        from coord.client._flavours.asyncio_tasks import ASYNCIO
         from coord.client.blocking import entered
 
         blocking: Any  # its private attributes are in no stub

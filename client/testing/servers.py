@@ -11,15 +11,15 @@ import trio
 
 from coord import jute
 from coord.client import Client, ClientConfig, connect
+from coord.client._diagnosis.scopes import is_made_of, scope
 from coord.client.client import ConnectOptions
 from coord.client.config import Hosts
-from coord.client.scopes import is_made_of, scope
 from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import Dialer, Kind, KitConnection, LoopNetwork, Mishap
 from coord.client.testing.loop import Loop
-from coord.clock import steady_trio
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.settings import NodeSettings
+from coord.host.clock import steady_trio
 from coord.operations.sessions import ExpireRequest, Internal
 from coord.quorums import parse
 from coord.state.genesis import FORMAT_LEVEL, Settings

@@ -1,1 +1,1 @@
-"""The command line: one file per command."""
+"""The command line. `main` lists the commands, and each folder holds a group of them."""

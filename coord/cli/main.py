@@ -10,46 +10,52 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from coord import unix
-from coord.cli.hangups import Hangups
+from coord.cli.sighup import Hangups
+from coord.host import unix
 from coord.lazy import lasting_imports
 
 GROUPS = {
     "Daily use": {
-        "lock": ("lock", "Run a command while holding a lock."),
-        "elect": ("lock", "Run a command while being the elected leader."),
-        "locks": ("locks", "Show who holds and who waits for locks and elections."),
-        "put": ("values", "Store a value at a path."),
-        "get": ("values", "Print the value at a path."),
-        "watch": ("watch", "Print a value, or run a command, after each change."),
-        "ls": ("values", "List the children of a path."),
-        "rm": ("values", "Delete a path."),
-        "dev": ("dev", "Run local servers for development."),
+        "lock": ("run.lock", "Run a command while holding a lock."),
+        "elect": ("run.lock", "Run a command while being the elected leader."),
+        "locks": ("znodes.locks", "Show who holds and who waits for locks and elections."),
+        "put": ("znodes.values", "Store a value at a path."),
+        "get": ("znodes.values", "Print the value at a path."),
+        "watch": ("run.watch", "Print a value, or run a command, after each change."),
+        "ls": ("znodes.values", "List the children of a path."),
+        "rm": ("znodes.values", "Delete a path."),
+        "dev": ("serve.dev", "Run local servers for development."),
     },
     "Configuration and data": {
-        "config": ("config", "Keep znodes as files in a folder: diff, apply, fetch."),
-        "history": ("history", "Show the past versions of a znode, or revert to one."),
+        "config": ("znodes.config", "Keep znodes as files in a folder: diff, apply, fetch."),
+        "history": ("znodes.history", "Show the past versions of a znode, or revert to one."),
         "shell": ("shell.command", "Run commands on znodes, as zkCli.sh does."),
     },
     "Running servers": {
-        "init": ("init", "Write the files of a production ensemble."),
-        "serve": ("serve", "Run one replica."),
-        "status": ("status", "Show every replica, and say what is wrong."),
-        "member": ("member", "List or change the ensemble's members."),
-        "leader": ("ensemble", "Make another replica the ensemble's leader."),
-        "settings": ("ensemble", "Show or change the settings that all replicas share."),
-        "quorum": ("quorum", "Check, compare and change quorum systems."),
-        "entrypoint": ("entrypoint", "Start a container, also in place of ZooKeeper's image."),
+        "init": ("serve.init", "Write the files of a production ensemble."),
+        "serve": ("serve.serve", "Run one replica."),
+        "status": ("ensemble.status", "Show every replica, and say what is wrong."),
+        "member": ("ensemble.member", "List or change the ensemble's members."),
+        "leader": ("ensemble.settings_and_leader", "Make another replica the ensemble's leader."),
+        "settings": (
+            "ensemble.settings_and_leader",
+            "Show or change the settings that all replicas share.",
+        ),
+        "quorum": ("ensemble.quorum", "Check, compare and change quorum systems."),
+        "entrypoint": (
+            "serve.entrypoint",
+            "Start a container, also in place of ZooKeeper's image.",
+        ),
     },
     "Backups and recovery": {
-        "backup": ("backup", "Take a backup, or check one."),
-        "restore": ("restore", "Create a new ensemble from a backup."),
-        "rescue": ("rescue", "Create a new ensemble from a surviving replica's data."),
+        "backup": ("data.backup", "Take a backup, or check one."),
+        "restore": ("data.restore", "Create a new ensemble from a backup."),
+        "rescue": ("data.rescue", "Create a new ensemble from a surviving replica's data."),
     },
     "Moving from and to ZooKeeper": {
-        "migrate": ("migrate", "Move from a running ZooKeeper to an empty ensemble."),
-        "import": ("importing", "Turn the data of a ZooKeeper server into a backup."),
-        "export": ("export", "Turn a backup into the data of ZooKeeper servers."),
+        "migrate": ("data.migrate", "Move from a running ZooKeeper to an empty ensemble."),
+        "import": ("data.importing", "Turn the data of a ZooKeeper server into a backup."),
+        "export": ("data.export", "Turn a backup into the data of ZooKeeper servers."),
     },
 }
 """Each command's module, and its line in `--help`, which must not import the module."""

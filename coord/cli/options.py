@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import click
 
-from coord.duration import seconds_of
+from coord.text.duration import seconds_of
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 

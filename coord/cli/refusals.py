@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from coord.cli.console import with_reasons
+from coord.cli.output import with_reasons
 from coord.client import ZooKeeperError
-from coord.difference import visible
+from coord.text.difference import visible
 
 _MEANINGS: Final = {
     "NoNode": "the znode does not exist",

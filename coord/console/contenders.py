@@ -1,8 +1,9 @@
 """Finds locks, elections and semaphores in the tree, by the names that recipes give their znodes.
 
 A contender is a client's znode in such a queue. Its name consists of a marker (a unique prefix), a
-tag such as `__lock__`, and a sequence number: see `coord.client.recipes.layouts`. coord's client
-adds aliases, extra znodes that make its contenders visible to kazoo and Curator; they are ignored.
+tag such as `__lock__`, and a sequence number: see `coord.client.recipes._locking.layouts`. coord's
+client adds aliases, extra znodes that make its contenders visible to kazoo and Curator; they are
+ignored.
 """
 
 import re

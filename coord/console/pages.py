@@ -22,7 +22,7 @@ from coord.console.simulation import Draw
 from coord.console.simulator import Simulator
 from coord.console.timeline import ReplicaTimeline
 from coord.console.tree import VisibleTree, identities_of
-from coord.replica.driver import Driver
+from coord.replica.driver_interface import Driver
 from coord.replica.replica import Replica
 from coord.status.admin_pages import JSON, AdminRequest, Page
 from coord.status.event_log import Line

@@ -16,13 +16,13 @@ from typing import Any, Final
 
 import attrs
 
+from coord.backups.followed_backup import ArchiveError
+from coord.backups.replay import WantedState
 from coord.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
 from coord.history.reading import ZnodeHistory, is_within, read_history
 from coord.state.genesis import NewerReleaseError
 from coord.state.permissions import masked_acl, may_read, permits
-from coord.storage.archive import ArchiveError
 from coord.storage.errors import StorageError
-from coord.storage.replay import WantedState
 from coord.wire.errors import NoAuth
 from coord.wire.numbers import Permission
 from coord.wire.records import Id

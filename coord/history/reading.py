@@ -15,16 +15,16 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
+from coord.backups.backup_file import Advance, BackupError
+from coord.backups.followed_backup import ArchiveError, Trail
+from coord.backups.followed_files import ArchiveFiles, KeptBackup
+from coord.backups.rehearsal import SCRATCH
+from coord.backups.replay import WantedState
 from coord.frozen import frozen
 from coord.history.changes import Action, Gap, ZnodeChange, ZnodeVersion
 from coord.history.recorder import ChangeRecorder, Znodes
 from coord.history.scope import ReplayScope
 from coord.state.paths import is_path
-from coord.storage.archive import ArchiveError, Trail
-from coord.storage.archive_files import ArchiveFiles, KeptBackup
-from coord.storage.backups import Advance, BackupError
-from coord.storage.rehearsal import SCRATCH
-from coord.storage.replay import WantedState
 from coord.zookeeper.export import state_in
 
 QUICK_PASSES_MAX: Final = 3

@@ -12,12 +12,12 @@ from typing import Final
 import attrs
 import trio
 
-from coord import names
 from coord.client import Client
-from coord.client.parallel import results_of
-from coord.client.servers import open_any
-from coord.difference import first_few
+from coord.client._network.server_choice import open_any
+from coord.client._requests.parallel import results_of
+from coord.host import dns as names
 from coord.migration.relay import ClientRelay, Place
+from coord.text.difference import first_few
 
 ANSWERED_S: Final = 3.0
 ASKED_EVERY_S: Final = 10.0

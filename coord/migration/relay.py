@@ -24,7 +24,7 @@ import attrs
 import trio
 
 from coord import jute
-from coord.client.servers import open_any
+from coord.client._network.server_choice import open_any
 from coord.wire.errors import EphemeralOnLocalSession
 from coord.wire.frames import FrameBuffer, FrameError, encode_frame
 from coord.wire.numbers import CreateFlag, OpCode

@@ -23,10 +23,10 @@ import attrs
 import trio
 
 from coord.client import Client, NodeExists, NoNode, State, ZooKeeperError
-from coord.client.parallel import for_each, results_of
-from coord.difference import first_few
+from coord.client._requests.parallel import for_each, results_of
 from coord.migration.copy import Copy
 from coord.migration.relay import ClientRelay, NobodyAnswers
+from coord.text.difference import first_few
 
 QUOTAS: Final = "/zookeeper/quota"
 QUIET_S: Final = 0.2

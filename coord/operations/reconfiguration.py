@@ -10,7 +10,7 @@ coord also accepts these lines, which ZooKeeper does not know:
     digest_algorithm=SHA3-256   the hash algorithms for passwords, separated by commas
 
 A new participant is a learner, which does not vote, until it has caught up: see
-`coord.replica.changes`. A member that has already caught up becomes a voter at once.
+`coord.replica.peers.reconfiguration`. A member that has already caught up becomes a voter at once.
 
 Source: server/PrepRequestProcessor.java (reconfig), server/quorum/QuorumPeer.java (QuorumServer).
 """

@@ -9,8 +9,8 @@ Rules for the end of a session
 2. That operation deletes all its ephemeral znodes, if they are at most `Budget.session`.
 3. Otherwise the session is *large*. The operation deletes nothing, and *announces* the session in
    the table ENDING. From then on, replicas hold back the requests that touch its znodes, and all
-   news of its end: see `coord.replica.endings`. The leader proposes one SWEEP write after another,
-   each of which deletes `Budget.entry` znodes.
+   news of its end: see `coord.replica.clients.session_endings`. The leader proposes one SWEEP write
+   after another, each of which deletes `Budget.entry` znodes.
 4. A write may have left its replica before the announcement arrived there. If it touches the znodes
    of a session that has lost a part of them, it first deletes all the rest. So a write sees all of
    a session's znodes, or none.

@@ -16,7 +16,7 @@ from hashlib import sha256
 import attrs
 
 from coord.client import Acl, Client, NoAuth, NoNode, Permission
-from coord.client.parallel import results_of
+from coord.client._requests.parallel import results_of
 from coord.client.typed import from_json
 from coord.client.znodes import parent_of, writing
 from coord.frozen import frozen

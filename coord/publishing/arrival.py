@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 import trio
 
 from coord.client import Client, Tree
-from coord.client.parallel import AT_ONCE, for_each, results_of
-from coord.client.readers import ReaderReport, read_reports, watch_reports
+from coord.client._configuration.readers import ReaderReport, read_reports, watch_reports
+from coord.client._requests.parallel import AT_ONCE, for_each, results_of
 from coord.client.releases import REPORTS
 from coord.client.znodes import parent_of
 from coord.publishing.subtree import REPORTED, read_subtree, read_tree

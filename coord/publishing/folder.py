@@ -20,9 +20,9 @@ from pathlib import Path
 from typing import BinaryIO, Final
 from urllib.parse import unquote_to_bytes
 
-from coord import unix
 from coord.client.znodes import child_of
 from coord.frozen import frozen
+from coord.host import unix
 from coord.publishing.edits import PublishError
 from coord.state.paths import is_name
 

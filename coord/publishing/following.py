@@ -20,11 +20,11 @@ from typing import IO, Any, Final
 
 import trio
 
-from coord import unix
 from coord.client import Client, ConnectionLoss, NoAuth, Znode
-from coord.client.readers import ReleaseReporter, reporting
+from coord.client._configuration.readers import ReleaseReporter, reporting
 from coord.client.releases import Release, watch_releases
 from coord.frozen import frozen
+from coord.host import unix
 from coord.publishing.edits import PublishError
 from coord.publishing.fetching import files_for
 from coord.publishing.subtree import UNREADABLE, LiveSubtree, subtree_of

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from coord.client import Client, NoAuth, NoNode, Tree, Znode
-from coord.client.parallel import for_each
+from coord.client._requests.parallel import for_each
 from coord.client.releases import files_of, is_report, watch_releases
 from coord.client.znodes import child_of, is_mark, parent_of
 from coord.frozen import frozen

@@ -20,11 +20,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from coord import unix
-from coord.difference import first_few
+from coord.host import unix
 from coord.publishing.edits import PublishError
 from coord.publishing.folder import create_like, inherit, write_file
-from coord.storage.device import flush_file
+from coord.storage.flushes import flush_file
+from coord.text.difference import first_few
 
 OLD_RELEASES: Final = 2
 FLUSHES_AT_ONCE: Final = 16

@@ -16,8 +16,8 @@ Followers wait as long for a silent leader as they always do, so fail-over takes
 
 from coord.consensus.node import Node
 from coord.consensus.settings import IDLE_HEARTBEATS, NodeSettings
-from coord.replica.leases import ReplicaLease
-from coord.replica.links import Links
+from coord.replica.clients.leases import ReplicaLease
+from coord.replica.peers.links import Links
 
 
 class Idleness:

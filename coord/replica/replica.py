@@ -31,16 +31,13 @@ from coord.consensus.settings import NodeSettings, Recovered
 from coord.consensus.steady import decode_steady
 from coord.operations.context import ReplicaAccess
 from coord.operations.machine import StateMachine
-from coord.replica.changes import Changes
-from coord.replica.clients import Clients
+from coord.replica.clients.leases import NEVER, ReadBarriers, ReplicaLease
+from coord.replica.clients.origin import Origin
+from coord.replica.clients.replies import Replies
+from coord.replica.clients.requests import Clients
 from coord.replica.disk_reserve import DiskReserve
-from coord.replica.divergence import Reload
-from coord.replica.driver import Driver, RecoveredState, ReplicaSettings
-from coord.replica.forwarding import decode_forward
+from coord.replica.driver_interface import Driver, RecoveredState, ReplicaSettings
 from coord.replica.idle import Idleness
-from coord.replica.leases import NEVER, ReadBarriers, ReplicaLease
-from coord.replica.links import Link, Links, RemovedError
-from coord.replica.long_steps import LongSteps
 from coord.replica.measurements import Measurements
 from coord.replica.messages import (
     BarrierReply,
@@ -58,12 +55,15 @@ from coord.replica.messages import (
     decode,
     encode,
 )
-from coord.replica.origin import Origin
-from coord.replica.replies import Replies
-from coord.replica.sessions import SessionTracker
-from coord.replica.silence import SilenceWatch
-from coord.replica.transfers import SnapshotStore, Transfers
-from coord.replica.write_path import WritePath
+from coord.replica.peers.divergence import Reload
+from coord.replica.peers.links import Link, Links, RemovedError
+from coord.replica.peers.reconfiguration import Changes
+from coord.replica.peers.silent_links import SilenceWatch
+from coord.replica.peers.snapshot_transfers import SnapshotStore, Transfers
+from coord.replica.session_reports import SessionTracker
+from coord.replica.writes.forwarding import decode_forward
+from coord.replica.writes.long_steps import LongSteps
+from coord.replica.writes.write_path import WritePath
 from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES
 from coord.state.store import Store
 from coord.state.watches import WatchTable

@@ -27,7 +27,8 @@ FORMAT_LEVEL: Final = 10
 """The newest format level, the version of the rules for applying entries. There are 1 and 7 to 10.
 
 Replicas compare their states, so the whole ensemble changes its rules at one entry of the log. The
-leader appends that entry when all members know the new level: see `coord.replica.changes`.
+leader appends that entry when all members know the new level: see
+`coord.replica.peers.reconfiguration`.
 """
 SEVENTH_RULES: Final = 7
 """Differs from level 1, the first release's, in these rules:
@@ -43,7 +44,7 @@ SEVENTH_RULES: Final = 7
 EIGHTH_RULES: Final = 8
 """Adds these rules:
 
-- Replicas answer a Ping: see `coord.replica.silence`.
+- Replicas answer a Ping: see `coord.replica.peers.silent_links`.
 - The settings name the hash algorithms for passwords: see `coord.state.passwords`.
 - The work of one entry is limited: ending a large session or counting a large quota takes several.
 - A multi changes at most 256 MiB.

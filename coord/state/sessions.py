@@ -21,7 +21,7 @@ from coord.wire.errors import SessionExpired
 
 PASSWORD_SIZE: Final = 16
 LOCAL_IDS: Final = range(1 << 61, 1 << 62)
-"""The ids of sessions that began as local ones: see `coord.replica.local_sessions`."""
+"""The ids of sessions that began as local ones: see `coord.replica.clients.local_sessions`."""
 BARRED: Final = (1 << 31) - 1
 """The attachment of a barred session."""
 

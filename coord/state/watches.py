@@ -7,7 +7,8 @@ Rules (the first four are ZooKeeper's)
 3. A trigger consumes data and child watches, whether or not the event is delivered. Other watches
    stay.
 4. A delete triggers data and child watches. A recursive watch gets no NodeChildrenChanged.
-5. Each watcher has a budget in bytes. `coord.replica.memory` limits all watchers together.
+5. Each watcher has a budget in bytes. `coord.replica.clients.memory_budget` limits all watchers
+   together.
 6. A watcher whose connection is gone is *dropped*, and gets no more events. `sweep` frees its
    watches a few at a time, at least as fast as new watches are added.
 """

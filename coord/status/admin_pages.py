@@ -12,7 +12,7 @@ from typing import Any, Final
 import attrs
 
 from coord.operations.slices import SLICE_NAMES
-from coord.replica.connections import Connection
+from coord.replica.clients.connections import Connection
 from coord.status.four_letter_words import FULL_VERSION, NOT_SERVING, extremes, figures
 from coord.status.metrics import metrics
 from coord.status.quorums import has_its_role

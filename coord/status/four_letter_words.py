@@ -15,7 +15,7 @@ from coord import __version__
 from coord.consensus.configuration import MemberRole, shown_number
 from coord.operations.slices import Slices
 from coord.quorums.tolerance import spare
-from coord.replica.connections import Connection
+from coord.replica.clients.connections import Connection
 from coord.replica.measurements import Durations
 from coord.status.quorums import majority_lag, needed
 from coord.status.status import Listing, Status

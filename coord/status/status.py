@@ -4,7 +4,7 @@ from collections.abc import Generator, Iterator, Sequence
 
 from coord.frozen import frozen
 from coord.operations.slices import SLICE_NAMES
-from coord.replica.connections import Connection
+from coord.replica.clients.connections import Connection
 from coord.replica.replica import Replica
 from coord.status.quorums import missing, silent, votes
 

@@ -1,1 +1,1 @@
-"""The log, the tree, snapshots and backups on disk. No other package uses LMDB."""
+"""A replica's data folder, log and tree on disk. No other package uses LMDB."""

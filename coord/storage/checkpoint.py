@@ -34,8 +34,8 @@ from coord.frozen import frozen
 from coord.state.paths import last_slash
 from coord.state.store import Table
 from coord.storage.checksum import verified, with_checksum
-from coord.storage.environment import Database, Transaction
 from coord.storage.errors import DamagedTree
+from coord.storage.lmdb_environment import Database, Transaction
 from coord.storage.memtable import Memtable
 from coord.storage.tree_file import NAME_MAX, Checkpoint, NameBounds, PathKeys, TreeFile, value_of
 

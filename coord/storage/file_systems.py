@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from coord.storage.environment import LOG
+from coord.storage.lmdb_environment import LOG
 
 SCRATCH: Final = "COORD_SCRATCH_DATA"
 """A 1 in this variable turns the warnings off, as for tests."""

@@ -15,8 +15,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from coord import unix
-from coord.storage.environment import (
+from coord.host import unix
+from coord.storage.errors import DataFolderError, StorageError, StorageFailed
+from coord.storage.lmdb_environment import (
     DATA,
     FOLDER_MODE,
     LOG,
@@ -24,7 +25,6 @@ from coord.storage.environment import (
     sync_folder,
     whole_file,
 )
-from coord.storage.errors import DataFolderError, StorageError, StorageFailed
 from coord.storage.write_ahead import AHEAD
 
 FORMAT: Final = 2

@@ -42,8 +42,8 @@ from coord.consensus.effects import InstalledSnapshot, Persist
 from coord.consensus.log import HardState, LogEntry, LogPosition, follows, position_after
 from coord.storage import log_format as records
 from coord.storage.checksum import verified, with_checksum
-from coord.storage.environment import Database, Environment, Transaction, reading, sync_folder
 from coord.storage.errors import DamagedEntry, DamagedLog, StorageError, StorageFailed
+from coord.storage.lmdb_environment import Database, Environment, Transaction, reading, sync_folder
 from coord.storage.log_file import LARGE_BYTES, FlushMark, undo_commit
 from coord.storage.write_ahead import SECRET_BYTES, Cycle, Frame, WriteAhead
 

@@ -12,14 +12,14 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from coord import unix
 from coord.consensus.log import follows
+from coord.host import unix
 from coord.storage import log_format as records
 from coord.storage.checksum import verified, with_checksum
-from coord.storage.device import drop_cached, flush_data, flush_file
-from coord.storage.environment import DATA
 from coord.storage.errors import StorageFailed
-from coord.storage.pages import (
+from coord.storage.flushes import drop_cached, flush_data, flush_file
+from coord.storage.lmdb_environment import DATA
+from coord.storage.lmdb_pages import (
     HEAD_BYTES,
     NUMBER_AT,
     OVERFLOWS,

@@ -19,18 +19,18 @@ import attrs
 
 from coord.consensus.log import position_after
 from coord.storage import write_ahead
-from coord.storage.environment import (
+from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, LostLog
+from coord.storage.folder import DataFolder
+from coord.storage.lmdb_environment import (
     DATA,
     FOLDER_MODE,
     Environment,
     refuse_other_formats,
     sync_folder,
 )
-from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, LostLog
-from coord.storage.folder import DataFolder
+from coord.storage.lmdb_pages import Broken, MetaPage
 from coord.storage.log import DurableLog
 from coord.storage.log_file import FlushMark, LogFile, read_mark, writing_to
-from coord.storage.pages import Broken, MetaPage
 from coord.storage.tree import TreeStore
 from coord.storage.write_ahead import AHEAD, Cycle, Frame
 

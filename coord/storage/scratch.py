@@ -16,7 +16,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from coord import unix
+from coord.host import unix
 
 _UNNAMED: Final = "lock.new"
 

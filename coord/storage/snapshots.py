@@ -25,8 +25,15 @@ from zlib import crc32
 import lmdb
 
 from coord.storage.checksum import verified
-from coord.storage.environment import FOLDER_MODE, LOG, Database, Environment, free_bytes, reading
 from coord.storage.errors import DamagedTree, SnapshotError, TransferExpired
+from coord.storage.lmdb_environment import (
+    FOLDER_MODE,
+    LOG,
+    Database,
+    Environment,
+    free_bytes,
+    reading,
+)
 from coord.storage.tree import MAP_BYTES, TreeStore
 from coord.storage.tree_file import Checkpoint, TreeFile, TreeView, record_in
 

@@ -35,10 +35,10 @@ from coord.storage.checkpoint import (
     SortedChanges,
     read_journal,
 )
-from coord.storage.environment import DATA, FOLDER_MODE, Environment, reading
 from coord.storage.errors import DamagedTree
+from coord.storage.lmdb_environment import DATA, FOLDER_MODE, Environment, reading
+from coord.storage.lmdb_pages import Scrub
 from coord.storage.memtable import MISSING, TABLE_PREFIXES, Memtable, RecordCache
-from coord.storage.pages import Scrub
 from coord.storage.tree_file import (
     DATABASES,
     Checkpoint,

@@ -26,11 +26,11 @@ from coord.consensus.log import ORIGIN, LogPosition
 from coord.frozen import frozen
 from coord.state.store import Listing, Table
 from coord.storage.checksum import verified, with_checksum
-from coord.storage.environment import Database, Environment, Transaction, reading
 from coord.storage.errors import DamagedTree
+from coord.storage.lmdb_environment import Database, Environment, Transaction, reading
+from coord.storage.lmdb_pages import Scrub
 from coord.storage.log_format import POINT, packed_point
 from coord.storage.memtable import ITEM_BYTES
-from coord.storage.pages import Scrub
 
 DATABASES: Final = {b"nodes": True, b"rows": True, b"journal": True, b"state": True}
 """The databases of a tree, and whether all their values have a checksum to be checked."""

@@ -35,8 +35,8 @@ from coord.frozen import record
 from coord.state.record import crc32
 from coord.storage import log_format as records
 from coord.storage.checksum import signed_i32
-from coord.storage.device import flush_data, flush_file
-from coord.storage.environment import failure, sync_folder
+from coord.storage.flushes import flush_data, flush_file
+from coord.storage.lmdb_environment import failure, sync_folder
 
 AHEAD: Final = "ahead"
 FILE_BYTES: Final = 1 << 20

@@ -13,8 +13,8 @@ import attrs
 from coord.consensus.effects import Persist
 from coord.consensus.log import ORIGIN
 from coord.consensus.settings import NodeSettings
-from coord.replica.driver import RecoveredState, ReplicaSettings
-from coord.replica.transfers import SnapshotSink
+from coord.replica.driver_interface import RecoveredState, ReplicaSettings
+from coord.replica.peers.snapshot_transfers import SnapshotSink
 from coord.state.dict_store import DictStore
 from coord.virtual.disk import MemoryDisk
 from coord.virtual.network import Pipe, VirtualNetwork

@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from coord.consensus.effects import Persist
-from coord.replica.connections import Connection
-from coord.replica.driver import RecoveredState, ReplicaSettings
-from coord.replica.links import Link
+from coord.replica.clients.connections import Connection
+from coord.replica.driver_interface import RecoveredState, ReplicaSettings
+from coord.replica.peers.links import Link
+from coord.replica.peers.snapshot_transfers import SnapshotStore
 from coord.replica.replica import Replica
-from coord.replica.transfers import SnapshotStore
 from coord.state.store import Store
 
 Draw = Callable[[int, int], int]

@@ -1,9 +1,9 @@
 """How a client and a replica agree on `release_on_crash`, in the greetings of a connection.
 
 The client appends an *offer* to its ConnectRequest, which names the *ends* of the connection as
-the client sees them (`coord.tcp`). A replica appends a `CrashVerdict` to its ConnectResponse only
-if it got an offer. ZooKeeper and older replicas ignore the offer, and append nothing. An op code
-could not do this: they close the connection at one that they do not know.
+the client sees them (`coord.host.tcp`). A replica appends a `CrashVerdict` to its ConnectResponse
+only if it got an offer. ZooKeeper and older replicas ignore the offer, and append nothing. An op
+code could not do this: they close the connection at one that they do not know.
 """
 
 from enum import Enum

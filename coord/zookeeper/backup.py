@@ -7,6 +7,8 @@ from secrets import token_bytes
 from typing import Final
 
 from coord import jute
+from coord.backups.backup_file import Backup
+from coord.backups.catch_up import write_checkpoint
 from coord.consensus.configuration import Configuration
 from coord.consensus.log import LogPosition
 from coord.state import genesis
@@ -15,9 +17,7 @@ from coord.state.passwords import Algorithms
 from coord.state.record import HEAD, STAT, NodeKind, sealed
 from coord.state.sessions import SessionTable
 from coord.state.tree import DataTree
-from coord.storage.backups import Backup
-from coord.storage.catch_up import write_checkpoint
-from coord.storage.mapped import release_pages, releasing
+from coord.storage.mapped_memory import release_pages, releasing
 from coord.storage.scratch import scratch_folder
 from coord.storage.tree import TreeStore
 from coord.zookeeper.tree import CONTAINER_OWNER, StoredZnode, ZnodeTree, is_session, ttl_of

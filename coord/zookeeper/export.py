@@ -9,14 +9,14 @@ from pathlib import Path
 from typing import BinaryIO, Final
 from zlib import adler32
 
+from coord.backups.backup_file import Advance, read
 from coord.state import record as znode
 from coord.state.genesis import CONFIG_PATH
 from coord.state.paths import ROOT, child_of
 from coord.state.permissions import READ_ACL
 from coord.state.record import KIND_AT, NodeKind
 from coord.state.tree import DataTree
-from coord.storage.backups import Advance, read
-from coord.storage.mapped import releasing
+from coord.storage.mapped_memory import releasing
 from coord.storage.scratch import scratch_folder
 from coord.storage.snapshots import SnapshotWriter
 from coord.storage.tree import TreeStore

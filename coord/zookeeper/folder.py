@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from coord import jute
-from coord.storage.backups import Advance
+from coord.backups.backup_file import Advance
 from coord.zookeeper.snapshots import read_snapshot
 from coord.zookeeper.transactions import DamagedFile, transactions_in
 from coord.zookeeper.tree import ZnodeTree

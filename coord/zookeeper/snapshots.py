@@ -20,9 +20,9 @@ from zlib import adler32
 from zlib import error as deflate_error
 
 from coord import jute
+from coord.backups.backup_file import Advance
 from coord.state.permissions import AclList
 from coord.state.record import OPEN_ACL
-from coord.storage.backups import Advance
 from coord.zookeeper import snappy
 from coord.zookeeper.transactions import DamagedFile
 from coord.zookeeper.tree import SEALED_ACL, StoredZnode, ZnodeTree, stored_acl

@@ -27,7 +27,7 @@ import attrs
 from coord import jute
 from coord.state.permissions import SUPER, AclList
 from coord.state.record import OPEN_ACL
-from coord.storage.environment import failure
+from coord.storage.lmdb_environment import failure
 from coord.storage.scratch import scratch_folder
 from coord.wire.numbers import OpCode, Permission
 from coord.wire.records import Acl

@@ -10,4 +10,4 @@ def kit_counts_as_dev(monkeypatch):
     async def dev_answers():
         return True
 
-    monkeypatch.setattr("coord.client.development.dev_answers", dev_answers)
+    monkeypatch.setattr("coord.client._network.dev_addresses.dev_answers", dev_answers)

@@ -5,8 +5,8 @@ import trio
 import trio.testing
 from click.testing import CliRunner
 
-from coord.cli import member
-from coord.cli.reconfiguration import ReconfigClient
+from coord.cli.ensemble import member
+from coord.cli.ensemble.reconfiguration import ReconfigClient
 from coord.client import testing
 
 SUPER = [("digest", "super:secret")]
@@ -22,7 +22,7 @@ class KitCommands:
         self.inspect = None
         """Awaited with a client after each session; `found` is its last result."""
         self.found = None
-        for module in ("reconfiguration", "reviewing"):
+        for module in ("ensemble.reconfiguration", "znodes.reviewing"):
             monkeypatch.setattr(f"coord.cli.{module}.run_connected", self._run_connected)
 
     def run(self, command, words, typed=""):

@@ -15,5 +15,5 @@ def others_say(monkeypatch, command, told):
         asked.append(str(address))
         return told
 
-    monkeypatch.setattr(f"coord.cli.{command.name}.said_by", said_by)
+    monkeypatch.setattr(f"coord.cli.data.{command.name}.said_by", said_by)
     return asked

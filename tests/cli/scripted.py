@@ -10,9 +10,9 @@ import pytest
 import trio
 import trio.testing
 
-from coord.cli import guardian
-from coord.cli.hold import Holding
-from coord.cli.watch import Watching
+from coord.cli.child import guardian
+from coord.cli.run.hold import Holding
+from coord.cli.run.watch import Watching
 
 TIMEOUT_S, GRACE_S = 20, 2
 
@@ -108,10 +108,13 @@ async def stage(servers, monkeypatch, autojump_clock):
     children = []
     monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(arriving))
     monkeypatch.setattr(guardian, "clock", trio.current_time)
-    monkeypatch.setattr("coord.cli.hold.start_guardian", partial(ScriptedGuardian, children))
-    monkeypatch.setattr("coord.cli.watch.Child", lambda _c, env, _in: children.pop(0).start(env))
+    monkeypatch.setattr("coord.cli.run.hold.start_guardian", partial(ScriptedGuardian, children))
     monkeypatch.setattr(
-        "coord.cli.running.connected", lambda _config: servers.connect(session_timeout=TIMEOUT_S)
+        "coord.cli.run.watch.Child", lambda _c, env, _in: children.pop(0).start(env)
+    )
+    monkeypatch.setattr(
+        "coord.cli.child.running.connected",
+        lambda _config: servers.connect(session_timeout=TIMEOUT_S),
     )
     async with servers.connect() as zk:
         yield SimpleNamespace(zk=zk, children=children, send=send.send_nowait)

@@ -9,7 +9,7 @@ from importlib.machinery import EXTENSION_SUFFIXES
 import pytest
 
 from coord.cli.version import commit, outdated, version
-from tests.ensemble.commands import ROOT, committed, coord_here
+from tests.support.commands import ROOT, committed, coord_here
 
 
 @pytest.fixture

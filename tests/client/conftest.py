@@ -18,7 +18,7 @@ from tests.client.fake import Fake, fake_ensemble
 from tests.client.hand import OnlyTheFakeError
 from tests.client.relay import Relay, relayed
 from tests.ensemble.conftest import require_zookeeper
-from tests.ensemble.servers import JVM_QUICK, CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble
+from tests.support.servers import JVM_QUICK, CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble
 
 PATIENCE_SECONDS = 300
 """On the clock that jumps: a test that hangs fails in no time."""

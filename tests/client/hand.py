@@ -8,10 +8,10 @@ from contextlib import suppress
 from typing import Any, NoReturn
 
 from tests.client.tree import TIMEOUT_MS, Znodes
-from tests.ensemble import frames
-from tests.ensemble.probe import ClosedError, Probe, RawReply, ResumableSession, remove_tree
-from tests.ensemble.processes import PATIENCE_S
-from tests.ensemble.servers import ProcessEnsemble
+from tests.support import frames
+from tests.support.probe import ClosedError, Probe, RawReply, ResumableSession, remove_tree
+from tests.support.processes import PATIENCE_S
+from tests.support.servers import ProcessEnsemble
 
 SPUR_SECONDS = 0.25
 """A reply takes some milliseconds."""

@@ -31,8 +31,8 @@ from tests.client.fake import StagedEnsemble, StagedMishap, StagedSession
 from tests.client.hand import SPUR_SECONDS, SPURS, RealZnodes, only_the_fake
 from tests.client.tree import TIMEOUT_MS
 from tests.client.waiting import UNTIL_QUIET
-from tests.ensemble.probe import RefusedError, ResumableSession
-from tests.ensemble.servers import ProcessEnsemble
+from tests.support.probe import RefusedError, ResumableSession
+from tests.support.servers import ProcessEnsemble
 
 REPLY_BYTES_MAX = (1 << 31) - 1
 """How long they may be is for the client to judge."""

@@ -5,7 +5,7 @@ Each program runs in a process of its own, with the repository on its path as a 
 
 import pytest
 
-from tests.ensemble.commands import run_python
+from tests.support.commands import run_python
 
 PROGRAM = "import client as own; from coord import client; print(own.mine, client.connect)"
 IMPORTING = "from coord import client\nmine = 1\nprint(client.connect)\n"

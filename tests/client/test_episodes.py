@@ -9,13 +9,14 @@ import trio
 from outcome import Value
 
 from coord import client
-from coord.client import asyncio_tasks, blocking, testing, threads
-from coord.client.bridge import Body
-from coord.client.ending import PROCESS
+from coord.client import blocking, testing, threads
+from coord.client._flavours import asyncio_tasks
+from coord.client._flavours.bridge import Body
+from coord.client._process.exit_and_fork import PROCESS
 from coord.wire.errors import ThrottledOp
 from coord.wire.numbers import OpCode
 from tests.client.waiting import compute_until, cut_off, leave, until_quiet
-from tests.episodes import twice_async
+from tests.support.episodes import twice_async
 
 MAY_DIFFER = {
     "since": "a clock",

@@ -9,8 +9,9 @@ import pytest
 import trio
 import trio.testing
 
-from coord import client, clock
+from coord import client
 from coord.client.session import DRIFT, MARGIN, Proofs, Prove, Session, Watchdog, boottime
+from coord.host import clock
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.waiting import leave

@@ -5,12 +5,12 @@ import tempfile
 import pytest
 import trio
 
-from coord import credentials
 from coord.client import Tls
 from coord.client.config import encrypted
-from tests.certificates import Authority
+from coord.config import credentials
 from tests.client.waiting import is_waited_for
-from tests.systems.stubs import is_like_windows
+from tests.support.certificates import Authority
+from tests.support.systems.stubs import is_like_windows
 
 NAMES = ("one", "two", "three")
 """Of the fake servers."""

@@ -11,9 +11,9 @@ import attrs
 
 from coord.wire.errors import ZooKeeperError
 from coord.wire.records import StatRecord
-from tests.ensemble import frames
-from tests.ensemble.probe import Probe, RawReply, ResumableSession
 from tests.operations.server import TIME_MS, LoneReplica, MachineClient
+from tests.support import frames
+from tests.support.probe import Probe, RawReply, ResumableSession
 
 TIMEOUT_MS = 40_000
 """Of sessions as the servers know them: no test lasts as long."""

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from coord.consensus.node import Node
 from tests.consensus.test_repair import damage
 from tests.consensus.test_windows import Clockwork
-from tests.episodes import twice
-from tests.simulation.ensemble import SimulatedEnsemble
+from tests.proofs.simulation.ensemble import SimulatedEnsemble
+from tests.support.episodes import twice
 
 
 def because(reason: str, names: str) -> dict[str, str]:

@@ -20,7 +20,7 @@ from coord.consensus.log import (
     position_after,
 )
 from coord.consensus.settings import Recovered
-from tests.simulation.disk import SimulatedDisk
+from tests.proofs.simulation.disk import SimulatedDisk
 
 MEMBERS = tuple(EnsembleMember(n, n, MemberRole.VOTER, "peer:1", "client:1") for n in (1, 2, 3))
 CONFIGURATION = Configuration(7, b"", "majority", MEMBERS)

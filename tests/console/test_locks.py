@@ -12,8 +12,8 @@ from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest, DeleteRequest, SetAclRequest
 from tests.console.steps import ended
 from tests.console.test_pages import BOBS, Visitor, console
-from tests.episodes import twice
 from tests.replica.ensemble import ServedEnsemble
+from tests.support.episodes import twice
 
 HEX, UUID = "0" * 32, "_c_00000000-0000-0000-0000-000000000000"
 WRITER, READER, UPGRADE = f"{HEX}__lock__", f"{HEX}__rlock__", f"{HEX}-up__lock__"

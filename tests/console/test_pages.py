@@ -12,7 +12,7 @@ from coord.console.editing import EditingRules
 from coord.console.ensemble import OtherReplicas
 from coord.console.pages import FILES, Console
 from coord.console.sessions import Whereabouts
-from coord.replica.driver import ClientLimits
+from coord.replica.driver_interface import ClientLimits
 from coord.state.permissions import digest_id
 from coord.status.admin_pages import AdminRequest, Page
 from coord.status.status import Status

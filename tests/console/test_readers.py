@@ -6,8 +6,8 @@ import attrs
 import pytest
 
 from coord.client import Stat, Znode
-from coord.client.readers import ReaderReport
-from coord.client.recipes.once import PREFIX
+from coord.client._configuration.readers import ReaderReport
+from coord.client.recipes._writes.exactly_once import PREFIX
 from coord.client.releases import Release
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest

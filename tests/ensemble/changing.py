@@ -9,11 +9,11 @@ from typing import Any
 import trio
 
 from coord import client
-from coord.client.administration import alter
+from coord.client._admin_requests import alter
 from coord.state.passwords import digest_id
 from coord.wire.requests import AlterReply, EnsembleTold, ReconfigRequest
-from tests.ensemble.processes import PATIENCE_S, wait_for
-from tests.ensemble.servers import CoordEnsemble
+from tests.support.processes import PATIENCE_S, wait_for
+from tests.support.servers import CoordEnsemble
 
 SUPER = "super:secret"
 

@@ -9,11 +9,11 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from tests.ensemble import frames
 from tests.ensemble import random_requests as drawn
-from tests.ensemble.frames import FieldReader, StatFields, text
-from tests.ensemble.probe import ClosedError, Probe, RefusedError, ResumableSession, remove_tree
 from tests.ensemble.random_requests import CLIENTS, RandomStep
+from tests.support import frames
+from tests.support.frames import FieldReader, StatFields, text
+from tests.support.probe import ClosedError, Probe, RefusedError, ResumableSession, remove_tree
 
 Address = tuple[str, int]
 Shown = tuple[list[tuple[int, str]], int, int, int, Any]

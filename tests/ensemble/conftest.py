@@ -5,9 +5,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.ensemble.probe import Probe, remove_tree
-from tests.ensemble.processes import PATIENCE_S
-from tests.ensemble.servers import CoordEnsemble, ZooKeeperEnsemble, zookeeper_missing
+from tests.support.probe import Probe, remove_tree
+from tests.support.processes import PATIENCE_S
+from tests.support.servers import CoordEnsemble, ZooKeeperEnsemble, zookeeper_missing
 
 KINDS = ("coord", "zookeeper")
 
@@ -44,7 +44,11 @@ def pinging(address):
 @pytest.fixture(autouse=True)
 def patient_commands(monkeypatch):
     """A command that runs in this process waits for replicas that stand still."""
-    for limit in ("servers.TIMEOUT_S", "servers.CONNECTED_WITHIN_S", "asking.ANSWERED_WITHIN_S"):
+    for limit in (
+        "connecting.TIMEOUT_S",
+        "connecting.CONNECTED_WITHIN_S",
+        "ensemble.status_queries.ANSWERED_WITHIN_S",
+    ):
         monkeypatch.setattr(f"coord.cli.{limit}", PATIENCE_S)
 
 

@@ -28,10 +28,10 @@ from pathlib import Path
 import attrs
 
 from coord.client import blocking
-from tests.certificates import Authority
-from tests.ensemble.commands import ENVIRONMENT, ROOT
-from tests.ensemble.processes import LAUNCHER, ServerProcess, reserve_ports, wait_for
-from tests.ensemble.servers import PATIENT_MS, CoordEnsemble
+from tests.support.certificates import Authority
+from tests.support.commands import ENVIRONMENT, ROOT
+from tests.support.processes import LAUNCHER, ServerProcess, reserve_ports, wait_for
+from tests.support.servers import PATIENT_MS, CoordEnsemble
 
 ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
 FLAVOURS = ("threads", "asyncio", "trio")

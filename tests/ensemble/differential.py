@@ -18,12 +18,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.ensemble import frames
 from tests.ensemble.compared import TIMEOUT_MS, Address, ComparedServer, Shown
-from tests.ensemble.frames import boolean, buffer, int32, text
 from tests.ensemble.random_requests import LOGINS, QUOTA, ROOT, SUPER, RandomRequests, RandomStep
-from tests.ensemble.runs import options
-from tests.ensemble.servers import JVM_QUICK, CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble
+from tests.support import frames
+from tests.support.frames import boolean, buffer, int32, text
+from tests.support.runs import options
+from tests.support.servers import JVM_QUICK, CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble
 
 HISTORY = 6
 """How many requests before a difference are shown, about the same paths."""

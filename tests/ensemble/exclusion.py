@@ -24,10 +24,10 @@ import attrs
 
 from benchmarks.machine import slow_links
 from tests.ensemble.holders import HOLDERS, BodyRun
-from tests.ensemble.processes import ServerProcess, reserve_ports, wait_for
-from tests.ensemble.runs import KINDS, ensemble_of, options
-from tests.ensemble.servers import ProcessEnsemble
-from tests.systems.stubs import python_path
+from tests.support.processes import ServerProcess, reserve_ports, wait_for
+from tests.support.runs import KINDS, ensemble_of, options
+from tests.support.servers import ProcessEnsemble
+from tests.support.systems.stubs import python_path
 
 PROGRESS_BODIES = 5
 """After each mishap the lock must go round so many times."""

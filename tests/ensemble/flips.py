@@ -19,10 +19,10 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 
 from coord.storage.write_ahead import AHEAD
-from tests.ensemble.processes import wait_for
-from tests.ensemble.runs import options
-from tests.ensemble.servers import PATIENT_MS, CoordEnsemble, kazoo
 from tests.storage.flips import flipped
+from tests.support.processes import wait_for
+from tests.support.runs import options
+from tests.support.servers import PATIENT_MS, CoordEnsemble, kazoo
 
 NODES = 200
 

@@ -18,12 +18,12 @@ from pathlib import Path
 
 import attrs
 
-from coord.cli.hold import GRACE_SHARE
+from coord.cli.run.hold import GRACE_SHARE
 from coord.client.session import DRIFT, MARGIN, UNHEARD
-from tests.ensemble.commands import ENVIRONMENT, ROOT
-from tests.ensemble.processes import wait_for
-from tests.ensemble.runs import ensemble_of, options
-from tests.ensemble.servers import ProcessEnsemble
+from tests.support.commands import ENVIRONMENT, ROOT
+from tests.support.processes import wait_for
+from tests.support.runs import ensemble_of, options
+from tests.support.servers import ProcessEnsemble
 
 PROVED_SHARE = 1 - DRIFT - MARGIN - UNHEARD["sync"]
 """For which share of the session timeout one proof is good."""

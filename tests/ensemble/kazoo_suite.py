@@ -12,7 +12,7 @@ from pathlib import Path
 from kazoo.testing import common, harness
 from OpenSSL.crypto import FILETYPE_PEM, dump_certificate, dump_privatekey
 
-from tests.ensemble.processes import four_letter_word, wait_for
+from tests.support.processes import four_letter_word, wait_for
 
 
 class ManagedCoord(common.ManagedZooKeeper):

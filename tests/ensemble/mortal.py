@@ -19,7 +19,7 @@ import warnings
 import trio
 
 from coord import client
-from coord.client import bridge
+from coord.client._flavours import bridge
 
 
 def say(*words):

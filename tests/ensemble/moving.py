@@ -10,9 +10,9 @@ from kazoo.security import make_acl, make_digest_acl
 
 from coord.state.passwords import digest_id
 from tests.ensemble.changing import SUPER
-from tests.ensemble.commands import start_coord
-from tests.ensemble.processes import PATIENCE_S
-from tests.ensemble.servers import CoordEnsemble
+from tests.support.commands import start_coord
+from tests.support.processes import PATIENCE_S
+from tests.support.servers import CoordEnsemble
 
 DIGEST = digest_id(SUPER.encode())
 SUPER_USER = f"-Dzookeeper.DigestAuthenticationProvider.superDigest={DIGEST}"

@@ -26,16 +26,16 @@ import dns.rdatatype
 import dns.rrset
 
 from coord.client import blocking
-from tests.certificates import Authority
-from tests.ensemble.processes import (
+from tests.ensemble.upgrade import unpack
+from tests.support.certificates import Authority
+from tests.support.processes import (
     REPOSITORY,
     ServerProcess,
     four_letter_word,
     stretched,
     wait_for,
 )
-from tests.ensemble.servers import PATIENT_MS
-from tests.ensemble.upgrade import unpack
+from tests.support.servers import PATIENT_MS
 
 WITHIN_S = 10
 PORTS = PEER, CLIENT = 2888, 2181

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import attrs
 
-from tests.ensemble.processes import wait_for
+from tests.support.processes import wait_for
 
 TRACED = (
     "openat,lseek,write,writev,pwrite64,pwritev,ftruncate,fsync,fdatasync,sendto,sendmsg,"

@@ -12,8 +12,8 @@ from hashlib import sha1
 
 import attrs
 
-from tests.ensemble import frames
-from tests.ensemble.frames import boolean, buffer, entry, int32, int64, text, vector
+from tests.support import frames
+from tests.support.frames import boolean, buffer, entry, int32, int64, text, vector
 
 CLIENTS = 4
 TURN = 100

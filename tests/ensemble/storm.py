@@ -19,11 +19,11 @@ from itertools import pairwise
 
 import attrs
 
-from tests.ensemble import frames
-from tests.ensemble.frames import text
-from tests.ensemble.probe import ClosedError, Probe, RefusedError, ResumableSession
-from tests.ensemble.processes import PATIENCE_S, wait_for
-from tests.ensemble.servers import CoordEnsemble, ProcessEnsemble
+from tests.support import frames
+from tests.support.frames import text
+from tests.support.probe import ClosedError, Probe, RefusedError, ResumableSession
+from tests.support.processes import PATIENCE_S, wait_for
+from tests.support.servers import CoordEnsemble, ProcessEnsemble
 
 BASE = "/storm"
 RECURSIVE = 1

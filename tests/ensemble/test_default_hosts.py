@@ -7,15 +7,16 @@ import sys
 
 import pytest
 
-from tests.ensemble.commands import ENVIRONMENT, run
-from tests.ensemble.processes import PATIENCE_S
-from tests.pages import page
+from tests.support.commands import ENVIRONMENT, run
+from tests.support.pages import page
+from tests.support.processes import PATIENCE_S
 
 ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
 """All processes end with the shell."""
 COORD = f"""#!{sys.executable}
 from pathlib import Path
-from coord.cli import main, own_host, servers
+from coord.cli import main, connecting as servers
+from coord.cli.ensemble import own_host
 own_host.USUAL_FILE, servers.CONNECTED_WITHIN_S = Path("usual.toml"), 0.2
 main.main(prog_name="coord")
 """

@@ -8,12 +8,12 @@ from pathlib import Path
 from coord.operations.slices import BUDGET
 from coord.server import COMMIT
 from coord.state.tree import COUNTED_DEPTH
-from tests.ensemble import frames
-from tests.ensemble.commands import coord_here
-from tests.ensemble.probe import Probe
-from tests.ensemble.processes import REPOSITORY, wait_for
-from tests.ensemble.servers import PATIENT_MS, CoordEnsemble
 from tests.ensemble.storm import BASE, Storm
+from tests.support import frames
+from tests.support.commands import coord_here
+from tests.support.probe import Probe
+from tests.support.processes import REPOSITORY, wait_for
+from tests.support.servers import PATIENT_MS, CoordEnsemble
 
 RELEASES = ("f347bc7", "f6cb2d55", "a1749474")
 QUOTA = f"/zookeeper/quota{BASE}"

@@ -19,8 +19,8 @@ import trio
 from coord.cli.shell.output import ProgressBar
 from coord.cli.shell.walks import all_paths
 from coord.client import blocking, connect
-from tests.ensemble.commands import run as run_command
-from tests.ensemble.servers import JVM_QUICK
+from tests.support.commands import run as run_command
+from tests.support.servers import JVM_QUICK
 
 SHELL = Path("/usr/share/zookeeper/bin/zkCli.sh")
 needs_zkcli = pytest.mark.skipif(

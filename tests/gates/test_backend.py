@@ -8,7 +8,7 @@ from importlib.machinery import EXTENSION_SUFFIXES
 
 import pytest
 
-from tests.ensemble.commands import ROOT, committed, run
+from tests.support.commands import ROOT, committed, run
 
 PROJECT = """
 [project]

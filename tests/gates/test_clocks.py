@@ -1,11 +1,11 @@
-"""What runs in a user's process reads the time from `coord.clock`, which no test tool replaces."""
+"""Code in a user's process reads the time from `coord.host.clock`, which no test tool replaces."""
 
 import ast
 
 import grimp
 import pytest
 
-from tests.pages import ROOT
+from tests.support.pages import ROOT
 
 READERS = {"now", "utcnow", "today", "call_later", "call_at"}
 """Methods of `datetime`, and of asyncio's loop, whose clock freezegun stops."""
@@ -35,9 +35,9 @@ def test_no_module_of_the_client_and_none_that_it_imports_reads_a_clock_by_its_n
     graph = grimp.build_graph("coord", cache_dir=None)
     modules = {"coord.client", *graph.find_descendants("coord.client")}
     modules |= graph.find_upstream_modules("coord.client", as_package=True)
-    assert {"coord.client.threads", "coord.names", "coord.pem"} <= modules
+    assert {"coord.client.threads", "coord.host.dns", "coord.host.pem"} <= modules
     # It grants a cleanup time, which passes by the loop's clock, as the cleanup's own waits do.
-    modules.remove("coord.client.asyncio_cancelling")
+    modules.remove("coord.client._flavours.asyncio_cancelling")
     found = {}
     for name in modules:
         path = ROOT / name.replace("coord.client", "client").replace(".", "/")

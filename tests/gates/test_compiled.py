@@ -8,13 +8,16 @@ from importlib.machinery import EXTENSION_SUFFIXES
 import pytest
 
 from coord.cli.version import outdated
-from tests.ensemble.commands import ROOT, run_python
+from tests.support.commands import ROOT, run_python
 
 OF_SOME = {
     "consensus": "checks messages",
-    "replica": "admission back_pressure clients disk_reserve forwarding group_commit links",
-    "storage": "checkpoint checksum log pages stores tree",
-    "tasks": "checkpointer",
+    "replica": "disk_reserve",
+    "replica/clients": "admission back_pressure requests",
+    "replica/peers": "links",
+    "replica/writes": "forwarding group_commit",
+    "storage": "checkpoint checksum lmdb_pages log stores tree",
+    "driver/disk": "checkpointer",
 }
 TESTS_OF_COMPILED = (
     "tests/state",
@@ -22,11 +25,11 @@ TESTS_OF_COMPILED = (
     *(f"tests/{at}/test_{name}.py" for at, names in OF_SOME.items() for name in names.split()),
 )
 """They go into the corners of single modules. That whole ensembles do as their sources do is seen
-from the trace of a seed, in `tests/simulation/test_seeds.py`."""
+from the trace of a seed, in `tests/proofs/simulation/test_seeds.py`."""
 SOURCES_ONLY = (
     "tests/operations/test_episodes.py",
-    "tests/replica/test_back_pressure.py::test_a_turn_that_is_used_up_asks_for_the_next_one",
-    "tests/replica/test_back_pressure.py::test_when_all_have_parked_too_much_only_clients",
+    "tests/replica/clients/test_back_pressure.py::test_a_turn_that_is_used_up_asks_for_the_next_one",
+    "tests/replica/clients/test_back_pressure.py::test_when_all_have_parked_too_much_only_clients",
 )
 """These list an object's fields, or replace a method or a constant. Compiled code permits none."""
 

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.ensemble.commands import ROOT, run
 from tests.gates.test_backend import build
+from tests.support.commands import ROOT, run
 
 OLDER_PROGRAM = r"""
 import importlib.util, pickle

@@ -4,7 +4,7 @@ import ast
 import re
 
 from coord.replica.disk_reserve import SHORT_ENSEMBLE
-from tests.pages import ROOT, page
+from tests.support.pages import ROOT, page
 
 TELLERS = {"warn", "_warn", "say"}
 """Methods that take a line for the operator."""

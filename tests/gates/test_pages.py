@@ -13,8 +13,8 @@ from coord.config import Config, ReplicaConfig, load
 from coord.status import admin_pages
 from coord.status.four_letter_words import figures
 from coord.status.status import Status
-from tests.pages import PAGES, ROOT, blocks, page
 from tests.replica.ensemble import ServedEnsemble
+from tests.support.pages import PAGES, ROOT, blocks, page
 
 SHARED_OPTIONS = {"--help", "--hosts"}
 """Those that the page explains once for all commands."""

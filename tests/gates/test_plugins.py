@@ -6,9 +6,9 @@ from xml.etree import ElementTree as ET
 import pytest
 import trio
 
-from coord.clock import monotonic
-from tests.ensemble.commands import run, run_python
-from tests.plugins import stalls
+from coord.host.clock import monotonic
+from tests.support.commands import run, run_python
+from tests.support.plugins import stalls
 
 TESTS = """
 import signal, subprocess, sys, threading, time
@@ -132,7 +132,7 @@ def failures(tmp_path_factory):
     (folder / "test_them.py").write_text(TESTS)
     (folder / "test_module.py").write_text("import pytest; pytest.importorskip('no_such_module')")
     (folder / "pytest.ini").write_text("[pytest]\ntrio_mode = true\nleak_grace = 1\n")
-    plugins = [f"-ptests.plugins.{name}" for name in ("leaks", "hangs", "skips")]
+    plugins = [f"-ptests.support.plugins.{name}" for name in ("leaks", "hangs", "skips")]
     options = ["-n1", "--all-installed", "--junitxml=report.xml"]
     run(sys.executable, "-m", "pytest", *plugins, *options, folder=folder)
     found = {}
@@ -208,7 +208,7 @@ async def test_it():
 
 def test_a_seed_decides_all_that_a_test_draws(tmp_path):
     def drawn(seed):
-        plugins = ("-ptests.plugins.chance", "-pcoord.client.testing.pytest_plugin")
+        plugins = ("-ptests.support.plugins.chance", "-pcoord.client.testing.pytest_plugin")
         options = ("-n1", "-rP", f"--seed={seed}")
         said = run_python("-m", "pytest", *plugins, *options, folder=tmp_path)
         return [line for line in said.splitlines() if line.startswith("drawn")]

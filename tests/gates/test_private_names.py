@@ -15,10 +15,15 @@ import pytest
 import trio
 
 from coord import client
-from coord.client import askers, blocking, bridge, ending, standstill, testing, workers
-from coord.client.asyncio_cancelling import Cancellation
+from coord.client import blocking, testing
+from coord.client._diagnosis import self_deadlock as askers
+from coord.client._diagnosis import standstill
+from coord.client._flavours import bridge
+from coord.client._flavours.asyncio_cancelling import Cancellation
+from coord.client._process import exit_and_fork as ending
+from coord.client._process import worker_threads as workers
 from coord.client.testing.chance import decided_by
-from coord.tasks import lifecycle
+from coord.driver import lifecycle
 
 
 async def test_trio_has_the_names():

@@ -5,7 +5,7 @@ import sys
 import pytest
 from wheels import free_port
 
-from tests.ensemble.commands import run, run_coord
+from tests.support.commands import run, run_coord
 
 PROGRAM = """
 import asyncio, os, sys

@@ -8,8 +8,8 @@ import tomllib
 
 import pytest
 
-from tests.ensemble.commands import run
-from tests.pages import ROOT, blocks, page
+from tests.support.commands import run
+from tests.support.pages import ROOT, blocks, page
 
 SOURCES = sorted(
     path for folder in ("coord", "client", "benchmarks") for path in (ROOT / folder).rglob("*.py")
@@ -24,7 +24,7 @@ EXITS = {"sys.exit", "exit", "SystemExit"}
 IMPORT_RULES = "import sys; from importlinter.cli import lint_imports; sys.exit(lint_imports())"
 LEAN_CLIENT = """
 import sys, coord.client
-lean = "client clock duration frozen jute lazy location names pem tcp textfile wire".split()
+lean = "client frozen host jute lazy text wire".split()
 lean.append("shared__mypyc")  # the library of the compiled modules
 ours = {name.split(".")[1] for name in sys.modules if name.startswith("coord.")}
 others = {*"lmdb click rich structlog kazoo hypothesis pytest".split()} & {*sys.modules}

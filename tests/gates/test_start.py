@@ -5,9 +5,9 @@ from typing import get_args
 
 import pytest
 
-from coord.cli.lock import LAYOUTS
+from coord.cli.run.lock import LAYOUTS
 from coord.client import LayoutName
-from tests.ensemble.commands import run
+from tests.support.commands import run
 
 TELLING = """
 import atexit, gc, sys
@@ -39,10 +39,10 @@ def loaded(program, *arguments, **environment):
     [
         ("import coord.client", 15, {*NOT_FOR_A_CLIENT, "click"}),
         ("import coord.client.blocking", 20, {*NOT_FOR_A_CLIENT, "click"}),
-        ("import coord.cli.lock, coord.cli.hold", 15, NOT_FOR_A_CLIENT),
+        ("import coord.cli.run.lock, coord.cli.run.hold", 15, NOT_FOR_A_CLIENT),
         ("import coord.cli.shell.running", 20, NOT_FOR_A_CLIENT),
         (
-            "import coord.cli.serve, coord.cli.serving",
+            "import coord.cli.serve.serve, coord.cli.serve.serving",
             35,
             {*LARGE, "cattrs", "importlib.resources", "coord.client"},
         ),

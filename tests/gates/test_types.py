@@ -14,7 +14,7 @@ from documentation import names
 
 from coord import client
 from tests.client.flavours.rewriting import FLAVOURS, in_flavour
-from tests.pages import ROOT, blocks, page
+from tests.support.pages import ROOT, blocks, page
 
 SLIPS = """\
 from coord import client

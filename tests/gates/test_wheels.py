@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import wheels
 
-from coord.cli.dev import PEER_PORT_OFFSET
-from tests.ensemble.commands import ROOT, run
+from coord.cli.serve.dev import PEER_PORT_OFFSET
+from tests.support.commands import ROOT, run
 
 
 def wheel_with(folder, files):

@@ -2,7 +2,7 @@
 
 from coord.history.changes import ZnodeChange
 from coord.history.reading import read_history
-from tests.storage.test_archive import Followed
+from tests.backups.test_followed_backup import Followed
 
 
 class FollowedNight(Followed):

@@ -7,6 +7,9 @@ import attrs
 import pytest
 
 from coord import jute
+from coord.backups.followed_backup import ArchiveError
+from coord.backups.followed_files import ArchiveFiles
+from coord.backups.replay import WantedState
 from coord.consensus.configuration import Configuration
 from coord.history.audit_log import with_audit
 from coord.history.changes import Author, Gap
@@ -18,9 +21,6 @@ from coord.operations.machine import StateMachine
 from coord.operations.sessions import CountedRequest, Internal, SweepRequest
 from coord.operations.slices import BUDGET, Budget
 from coord.state.permissions import digest_id
-from coord.storage.archive import ArchiveError
-from coord.storage.archive_files import ArchiveFiles
-from coord.storage.replay import WantedState
 from coord.wire.numbers import OpCode
 from coord.wire.requests import SetDataRequest
 from tests.history.folders import FollowedNight

@@ -8,7 +8,7 @@ from trio.testing import memory_stream_pair
 from coord.migration import bypass
 from coord.migration.bypass import ASKED_EVERY_S, Bypassers, Census, connections_in, take_census
 from coord.migration.relay import ClientRelay
-from tests.ensemble.processes import reserve_ports
+from tests.support.processes import reserve_ports
 
 CONS = """\
  /10.0.0.5:4100[1](queued=0,recved=9,sent=9,sid=0x1a,lop=SETD,est=1,to=4000,lcxid=0x8,lzxid=0x9)

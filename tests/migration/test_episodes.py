@@ -18,9 +18,9 @@ from coord.wire.frames import encode_frame, encode_reply
 from coord.wire.numbers import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse, RequestHeader
 from coord.wire.requests import GetDataRequest, SetAclRequest
-from tests.episodes import twice_async
 from tests.migration.test_copy import Taking
 from tests.migration.test_switch import OWNER, NotingDoor, Old
+from tests.support.episodes import twice_async
 
 SECRET = b"p" * 16
 

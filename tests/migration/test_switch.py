@@ -10,13 +10,13 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair
 
-from coord.cli.migrate import Migration
+from coord.cli.data.migrate import Migration
 from coord.client import ClientConfig, QuotaExceeded, State
 from coord.migration.relay import ClientRelay, NobodyAnswers, OldSession
 from coord.migration.switch import STOPPED_S, NotYet, Switch
 from coord.wire.address import Address
 from coord.wire.records import ConnectRequest
-from tests.ensemble.processes import reserve_ports
+from tests.support.processes import reserve_ports
 
 OWNER = 7
 
@@ -157,7 +157,7 @@ async def test_clients_go_on_with_the_old_ensemble_when_the_copy_fails(nursery, 
             raise QuotaExceeded
 
     said, lines = trio.open_memory_channel[str](1)
-    monkeypatch.setattr("coord.cli.migrate._say", said.send_nowait)
+    monkeypatch.setattr("coord.cli.data.migrate._say", said.send_nowait)
     (port,), most = reserve_ports(1), resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (1024, most))
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")

@@ -7,10 +7,10 @@ from coord.state.sessions import BARRED, LOCAL_IDS, password_of
 from coord.state.store import Table
 from coord.state.tree import DataTree
 from coord.wire.errors import SessionExpired
-from tests.episodes import twice
 from tests.operations.server import SETTINGS
 from tests.operations.test_slices import LIMITS, QUOTA, STATS, SlicingShell
 from tests.state.trees import check
+from tests.support.episodes import twice
 
 MAY_DIFFER = {
     **dict.fromkeys(("zxid", "last_session", "_origins", "_numbered"), "a counter"),

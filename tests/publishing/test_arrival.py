@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord.client import testing
-from coord.client.readers import reporting
+from coord.client._configuration.readers import reporting
 from coord.client.releases import Release
 from coord.publishing.arrival import OTHERS_S, await_readers, read_readers
 from coord.publishing.subtree import read_tree

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord.client import Acl, Id, Permission, testing
-from coord.client.recipes.once import PREFIX
+from coord.client.recipes._writes.exactly_once import PREFIX
 from coord.client.znodes import Nodes, Tree, new_marker
 from coord.publishing.applying import plan_apply, require_publishable, with_acls, with_parents
 from coord.publishing.edits import (
@@ -30,7 +30,7 @@ from coord.publishing.subtree import read_subtree, subtree_of
 from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.numbers import OpCode
 from tests.client.conftest import fake
-from tests.ensemble.commands import committed, run
+from tests.support.commands import committed, run
 
 __all__ = ["fake"]
 

@@ -4,9 +4,9 @@ from typing import Any
 
 import attrs
 
+from tests.proofs.simulation.ensemble import SimulatedEnsemble
+from tests.proofs.simulation.life import Life
 from tests.replica.served import ServedClient
-from tests.simulation.ensemble import SimulatedEnsemble
-from tests.simulation.life import Life
 
 
 class WakingClient(ServedClient):

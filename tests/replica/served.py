@@ -10,14 +10,14 @@ from coord import jute
 from coord.operations.batch import encode_entry
 from coord.operations.machine import StateMachine
 from coord.operations.slices import BUDGET, Budget
-from coord.replica.clients import Clients
-from coord.replica.connections import Connection
+from coord.replica.clients.connections import Connection
+from coord.replica.clients.leases import ReadBarriers, ReplicaLease
+from coord.replica.clients.origin import Origin
+from coord.replica.clients.outbox import NOWHERE
+from coord.replica.clients.replies import Replies
+from coord.replica.clients.requests import Clients
 from coord.replica.disk_reserve import DiskReserve
-from coord.replica.driver import ClientLimits
-from coord.replica.leases import ReadBarriers, ReplicaLease
-from coord.replica.origin import Origin
-from coord.replica.outbox import NOWHERE
-from coord.replica.replies import Replies
+from coord.replica.driver_interface import ClientLimits
 from coord.state.dict_store import DictStore
 from coord.state.genesis import FORMAT_LEVEL, Settings
 from coord.state.watches import WatchTable

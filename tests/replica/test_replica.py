@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from coord.operations.batch import encode_bundle
-from coord.replica import transfers
+from coord.replica.clients.origin import OvertakenError
 from coord.replica.messages import (
     BarrierRequest,
     Echo,
@@ -16,11 +16,11 @@ from coord.replica.messages import (
     RefusalGround,
     encode,
 )
-from coord.replica.origin import OvertakenError
+from coord.replica.peers import snapshot_transfers as transfers
 from coord.wire.opcodes import OpCode
+from tests.proofs.simulation import stock
 from tests.replica.ensemble import ServedEnsemble
-from tests.replica.test_links import hello
-from tests.simulation import stock
+from tests.replica.peers.test_links import hello
 from tests.storage.samples import snapshot_named
 
 

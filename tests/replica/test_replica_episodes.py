@@ -5,12 +5,12 @@ import pytest
 from coord.replica.disk_reserve import MIB, Space
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.requests import ReconfigRequest
-from tests.episodes import twice
+from tests.proofs.simulation import stock
+from tests.replica.clients.test_client_episodes import ROOMY
 from tests.replica.ensemble import ServedEnsemble
+from tests.replica.peers.test_reconfiguration import superuser
 from tests.replica.served import ServedClient
-from tests.replica.test_changes import superuser
-from tests.replica.test_client_episodes import ROOMY
-from tests.simulation import stock
+from tests.support.episodes import twice
 
 CLOCKS = (
     "now_ms _now_ms _next_check_ms _asked_ms echoed_ms _ticked_ms _looked_ms _sent_ms _reported_ms"

@@ -12,14 +12,14 @@ import pytest
 from benchmarks import workloads
 from benchmarks.papers.virtual import PATH, Conditions, VirtualEnsemble, overwrite
 from coord import jute
-from coord.tasks.client_connections import ClientSocket
-from coord.tasks.poller import Poller
+from coord.driver.net.client_connections import ClientSocket
+from coord.driver.net.poller import Poller
 from coord.wire.frames import encode_frame
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest
-from tests.pages import ROOT, page
+from tests.support.pages import ROOT, page
 
-NOT_IN_MEMORY = ("storage/log.py", "tasks/peer_links.py")
+NOT_IN_MEMORY = ("storage/log.py", "driver/net/peer_links.py")
 """The virtual disk and the virtual network stand in for them."""
 EACH_ROUND = {"Clients.have_work", "Clients.are_waiting"}
 """What a replica asks in every round, with or without a request."""
@@ -118,6 +118,8 @@ def test_a_request_goes_forward_through_the_calls_that_the_page_lists(heading, s
 
 def test_neither_a_write_nor_its_reply_comes_back_to_the_files_that_took_the_request():
     calls = way_of(overwrite(1)).calls
-    later = calls[calls.index(("replica/origin.py", "Origin.add")) :]
-    entered = {name for file, name in later if file.endswith(("/clients.py", "_connections.py"))}
+    later = calls[calls.index(("replica/clients/origin.py", "Origin.add")) :]
+    entered = {
+        name for file, name in later if file.endswith(("clients/requests.py", "_connections.py"))
+    }
     assert entered <= EACH_ROUND

@@ -9,7 +9,7 @@ import pytest
 from coord.state.watches import FEW_WATCHERS, WATCH_BYTES, WatchKind, WatchTable
 from coord.wire.errors import QuotaExceeded
 from coord.wire.numbers import EventType, WatcherType
-from tests.episodes import twice
+from tests.support.episodes import twice
 
 CREATED, DELETED = EventType.NODE_CREATED, EventType.NODE_DELETED
 CHANGED, CHILDREN = EventType.NODE_DATA_CHANGED, EventType.NODE_CHILDREN_CHANGED

@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from coord.replica.disk_reserve import MIB, SHORT_ENSEMBLE, Space
-from coord.replica.transfers import Transfers
+from coord.replica.peers.snapshot_transfers import Transfers
 from coord.state.genesis import FORMAT_LEVEL
 from coord.status import event_log
 from coord.status.event_log import HOPELESS, EventLog, Level, Line, Topic

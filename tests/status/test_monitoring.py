@@ -10,8 +10,8 @@ from coord.replica.disk_reserve import MIB, Space
 from coord.status.four_letter_words import answer
 from coord.status.metrics import metrics
 from coord.status.status import ServerFacts, Status
-from tests.ensemble.commands import run
 from tests.replica.ensemble import ServedEnsemble
+from tests.support.commands import run
 
 TEXTS = {"version", "server_state", "peer_state"}
 WARNING = 'the file\tsays "majority"\nand more: 100 % \\ <b>'

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from coord.cli.slots import uncommitted_slots, voted_slots
+from coord.cli.ensemble.status_explain import uncommitted_slots, voted_slots
 from coord.operations.slices import SLICE_NAMES
 from coord.status.admin_pages import page
 from coord.status.diagnosis import diagnose

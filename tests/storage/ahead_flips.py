@@ -18,16 +18,16 @@ from tempfile import TemporaryDirectory
 from coord import jute
 from coord.consensus.configuration import EnsembleMember, MemberRole
 from coord.consensus.settings import NodeSettings
-from coord.replica.driver import RecoveredState, ReplicaSettings
+from coord.driver.disk.checkpointer import Checkpointer
+from coord.replica.driver_interface import RecoveredState, ReplicaSettings
 from coord.replica.replica import Replica
 from coord.storage import write_ahead
 from coord.storage.errors import DamagedLog
 from coord.storage.storage import Storage
 from coord.storage.write_ahead import AHEAD, PAGE_BYTES
-from coord.tasks.checkpointer import Checkpointer
-from tests.ensemble.runs import options
 from tests.operations.server import SETTINGS
 from tests.replica.served import ServedClient
+from tests.support.runs import options
 
 OUTCOMES = REPAIRED, NO_ENTRY, UNUSED, REFUSED = (
     "serves after peers have sent entries",

@@ -14,8 +14,8 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
+from coord.backups.catch_up import write_checkpoint
 from coord.consensus.log import HardState, position_after
-from coord.storage.catch_up import write_checkpoint
 from coord.storage.errors import Damaged
 from coord.storage.storage import Storage
 from coord.storage.write_ahead import AHEAD

@@ -6,12 +6,12 @@ from tempfile import TemporaryDirectory
 
 import lmdb
 
+from coord.backups import catch_up
 from coord.consensus import log
 from coord.consensus.configuration import Configuration
 from coord.consensus.effects import InstalledSnapshot, Persist
 from coord.consensus.log import HardState, LogEntry, LogPosition
 from coord.state.store import PATH_KEY, Store, Table
-from coord.storage import catch_up
 from coord.storage.checkpoint import CheckpointWriter
 from coord.storage.folder import DataFolder
 from coord.storage.log import DurableLog

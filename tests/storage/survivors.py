@@ -4,12 +4,12 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+from coord.backups.catch_up import write_checkpoint
 from coord.consensus.configuration import Configuration
 from coord.consensus.effects import Persist
 from coord.consensus.log import EntryKind, HardState, LogPosition, make_entry, position_after
 from coord.operations.machine import StateMachine
 from coord.state.genesis import Settings
-from coord.storage.catch_up import write_checkpoint
 from coord.storage.storage import Storage
 from tests.operations.server import SETTINGS, TIME_MS, configuration
 from tests.operations.shell import MachineShell

@@ -4,10 +4,10 @@ import shutil
 
 import pytest
 
+from coord.backups.catch_up import finish_checkpoint
 from coord.consensus.log import LogPosition
 from coord.state.dict_store import DictStore
 from coord.state.store import Table
-from coord.storage.catch_up import finish_checkpoint
 from coord.storage.checkpoint import CheckpointLimits, read_journal
 from coord.storage.errors import DamagedTree, DiskFull, StorageFailed
 from coord.storage.tree import TreeStore

@@ -4,8 +4,8 @@ from contextlib import closing
 
 import pytest
 
+from coord.backups.catch_up import write_checkpoint
 from coord.consensus.log import HardState, LogPosition, position_after
-from coord.storage.catch_up import write_checkpoint
 from coord.storage.errors import DamagedEntry
 from coord.storage.log_file import LogFile
 from coord.storage.storage import Storage

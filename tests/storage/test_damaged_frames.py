@@ -5,10 +5,10 @@ import shutil
 import attrs
 import pytest
 
+from coord.backups.catch_up import write_checkpoint
 from coord.consensus.log import HardState, VoteState, position_after
-from coord.storage.catch_up import write_checkpoint
-from coord.storage.environment import Environment
 from coord.storage.errors import DamagedEntry, DamagedLog, StorageFailed
+from coord.storage.lmdb_environment import Environment
 from coord.storage.log_file import FLUSHED, LARGE_BYTES, FlushMark
 from coord.storage.write_ahead import AHEAD, PAGE_BYTES
 from tests.storage import ahead_flips

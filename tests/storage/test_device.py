@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from coord.storage import device
-from tests.pages import ROOT
+from coord.storage import flushes as device
+from tests.support.pages import ROOT
 
 F_FULLFSYNC = 51
 
@@ -49,4 +49,4 @@ def test_a_failure_is_raised(on_macos):
 def test_no_other_module_flushes_by_itself():
     sources = (ROOT / "coord").rglob("*.py")
     flushing = [path.name for path in sources if re.search(r"os\.f(data)?sync", path.read_text())]
-    assert flushing == ["device.py"]
+    assert flushing == ["flushes.py"]

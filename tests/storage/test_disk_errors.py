@@ -7,9 +7,9 @@ import lmdb
 import pytest
 
 from coord.storage import log_file
-from coord.storage.environment import DATA, Environment
 from coord.storage.errors import DamagedLog, DamagedTree, DataFolderError, DiskFull, StorageFailed
 from coord.storage.folder import IDENTITY, DataFolder
+from coord.storage.lmdb_environment import DATA, Environment
 from coord.storage.log_file import FlushMark
 from coord.storage.snapshots import SnapshotWriter
 from tests.storage.samples import history, persist
@@ -43,7 +43,7 @@ def opened(path, map_bytes=1 << 30):
 )
 def test_a_file_that_cannot_be_opened(tmp_path, monkeypatch, error, wanted):
     monkeypatch.setattr(lmdb, "open", raising(error))
-    monkeypatch.setattr("coord.storage.environment.free_bytes", lambda _: 1 << 40)
+    monkeypatch.setattr("coord.storage.lmdb_environment.free_bytes", lambda _: 1 << 40)
     with pytest.raises(wanted) as raised:
         opened(tmp_path)
     assert raised.type is wanted
@@ -80,7 +80,7 @@ def test_a_library_without_lmdb_0_9_is_refused(tmp_path, monkeypatch, version):
 
 def test_an_identity_that_cannot_be_read_or_written(tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr("coord.storage.environment.flush_file", failing_with(errno.ENOSPC))
+        patch.setattr("coord.storage.lmdb_environment.flush_file", failing_with(errno.ENOSPC))
         with pytest.raises(DataFolderError, match="cannot be written: No space"):
             DataFolder(tmp_path, 1)
     (tmp_path / IDENTITY).mkdir()
@@ -89,7 +89,7 @@ def test_an_identity_that_cannot_be_read_or_written(tmp_path, monkeypatch):
 
 
 def test_a_file_system_without_locks_is_not_called_in_use(tmp_path, monkeypatch):
-    monkeypatch.setattr("coord.unix.flock", failing_with(errno.ENOLCK))
+    monkeypatch.setattr("coord.host.unix.flock", failing_with(errno.ENOLCK))
     with pytest.raises(DataFolderError, match="cannot be used: No locks"):
         DataFolder(tmp_path, 1)
 

@@ -4,16 +4,16 @@ import os
 
 import pytest
 
+from coord.backups.backup_file import Backup
+from coord.backups.followed_backup import ArchiveWriter, GapError, stretches_in
+from coord.backups.followed_scrub import READ_AGAIN_S, ArchiveScrub
 from coord.consensus.log import HardState, position_after
 from coord.storage import snapshots, write_ahead
-from coord.storage.archive import ArchiveWriter, GapError, stretches_in
-from coord.storage.archive_scrub import READ_AGAIN_S, ArchiveScrub
-from coord.storage.backups import Backup
 from coord.storage.checkpoint import CheckpointLimits
 from coord.storage.errors import SnapshotError, TransferExpired
 from coord.storage.log_file import LARGE_BYTES
 from coord.storage.snapshots import IDLE_SECONDS_MAX, SnapshotReader
-from tests.episodes import twice
+from tests.backups.test_followed_backup import Followed
 from tests.storage.samples import (
     everything,
     fill,
@@ -24,7 +24,7 @@ from tests.storage.samples import (
     snapshot_named,
 )
 from tests.storage.survivors import StoredReplica
-from tests.storage.test_archive import Followed
+from tests.support.episodes import twice
 
 LOG_MOVES_ON = {
     "_state": "where the log stands",

@@ -6,13 +6,13 @@ from contextlib import closing
 
 import pytest
 
-from coord.storage.archive_scrub import ArchiveScrub
-from coord.storage.environment import DATA, whole_file
-from coord.storage.founding import Rescue
+from coord.backups.followed_scrub import ArchiveScrub
+from coord.backups.restore import Rescue
+from coord.storage.lmdb_environment import DATA, whole_file
 from coord.storage.log_file import FLUSHED
+from tests.backups.test_followed_backup import Followed
 from tests.storage.samples import history, persist
 from tests.storage.survivors import StoredReplica
-from tests.storage.test_archive import Followed
 
 
 def content_of(file):

@@ -169,8 +169,8 @@ def test_root_gives_a_link_to_the_owner_and_not_the_file_behind_it(tmp_path, mon
     (link.parent / "lost+found").mkdir()  # it stays root's
     if not os.geteuid():
         os.chown(link.parent, 1234, 1234)
-    monkeypatch.setattr("coord.unix.geteuid", lambda: 0)
-    monkeypatch.setattr("coord.unix.chown", chown)
+    monkeypatch.setattr("coord.host.unix.geteuid", lambda: 0)
+    monkeypatch.setattr("coord.host.unix.chown", chown)
     give_to_owner(link.parent)
     assert given == [link]
 

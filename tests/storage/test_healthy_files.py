@@ -11,9 +11,9 @@ from random import Random
 
 import pytest
 
-from coord.storage.environment import DATA, Environment, Transaction
 from coord.storage.errors import DamagedTree
-from coord.storage.pages import HEAD_BYTES, OVERFLOWS, RUN, PageChecker, meta_pages
+from coord.storage.lmdb_environment import DATA, Environment, Transaction
+from coord.storage.lmdb_pages import HEAD_BYTES, OVERFLOWS, RUN, PageChecker, meta_pages
 
 DATABASES = {b"one": False, b"two": False}
 

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from coord.storage.errors import DamagedTree
-from coord.storage.pages import NUMBER_AT, Scrub
+from coord.storage.lmdb_pages import NUMBER_AT, Scrub
 from coord.storage.tree import TreeStore
 from coord.storage.tree_file import DATABASES
 from tests.storage.samples import fill, flush_all

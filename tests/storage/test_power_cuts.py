@@ -8,10 +8,10 @@ import pytest
 
 from coord.consensus.log import ORIGIN, HardState, position_after
 from coord.storage import recovery, write_ahead
-from coord.storage.environment import Environment
 from coord.storage.errors import DamagedEntry, DamagedLog, StorageFailed
+from coord.storage.lmdb_environment import Environment
+from coord.storage.lmdb_pages import NUMBER_AT, meta_pages
 from coord.storage.log_file import FLUSHED, LARGE_BYTES, FlushMark
-from coord.storage.pages import NUMBER_AT, meta_pages
 from tests.storage.power_cuts import AHEAD_BYTES, PAGE, found_after, play, writes
 from tests.storage.samples import flip_bit, history, persist
 

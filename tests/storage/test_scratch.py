@@ -14,7 +14,7 @@ def test_the_next_one_removes_what_was_left_and_nothing_of_the_living_or_of_othe
         (tmp_path / "kind-left" / "kind-left").touch()  # a lock that nobody holds
         kept = {living, tmp_path / "kind-copy"}
         with monkeypatch.context() as another, scratch_folder("other-", tmp_path) as other:
-            another.setattr("coord.unix.geteuid", lambda: living.stat().st_uid + 1)
+            another.setattr("coord.host.unix.geteuid", lambda: living.stat().st_uid + 1)
             with scratch_folder("kind-", tmp_path) as theirs:
                 assert {*tmp_path.iterdir()} == {*kept, tmp_path / "kind-left", other, theirs}
         with scratch_folder("kind-", tmp_path) as own:

@@ -5,11 +5,11 @@ from contextlib import nullcontext
 
 import pytest
 
+from coord.backups import catch_up
 from coord.consensus.log import ORIGIN, HardState, position_after
 from coord.state.store import Table
-from coord.storage import catch_up
-from coord.storage.environment import Environment
 from coord.storage.errors import DamagedLog, DamagedTree, DataFolderError
+from coord.storage.lmdb_environment import Environment
 from coord.storage.snapshots import SnapshotReader
 from coord.storage.storage import Storage
 from tests.storage.samples import everything, fill, flush_all, history, persist, snapshot_named

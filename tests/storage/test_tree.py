@@ -9,7 +9,7 @@ from coord.state.record import STAT
 from coord.state.store import Table
 from coord.storage.checkpoint import CheckpointLimits
 from coord.storage.errors import DamagedTree
-from coord.storage.mapped import releasing
+from coord.storage.mapped_memory import releasing
 from coord.storage.memtable import MISSING, UNNAMED_MAX, Memtable, RecordCache
 from coord.storage.tree_file import NAME_MAX, PathKeys
 from tests.storage.samples import begin_flush, everything, fill, flip_bit, flush_all, plant

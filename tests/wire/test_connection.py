@@ -17,7 +17,7 @@ from coord.wire.frames import FrameError, encode_frame, encode_reply
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
 from coord.wire.requests import SetDataRequest
-from tests.episodes import twice
+from tests.support.episodes import twice
 from tests.wire.recorded import RECORDED
 
 CONNECT = ConnectRequest(0, 0, 4000, 0, bytes(16), False)

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.cli.importing import _algorithms
+from coord.cli.data.importing import _algorithms
 from coord.state.genesis import settings_of
 from coord.state.record import OPEN_ACL, creates_of, stat_of
 from coord.state.sessions import SessionTable
@@ -84,6 +84,6 @@ def test_an_exported_snapshot_is_whole_and_both_directions_report_progress(tmp_p
 
 
 def test_an_import_warns_of_hashes_that_no_password_fits(capsys, monkeypatch):
-    monkeypatch.setattr("coord.cli.importing.hash_sizes", lambda _acl: {20})
+    monkeypatch.setattr("coord.cli.data.importing.hash_sizes", lambda _acl: {20})
     assert _algorithms(SimpleNamespace(acls=lambda: [b""]), ("SHA-256",)) == ("SHA-256",)
     assert "no password fits those entries" in capsys.readouterr().err

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from coord import jute
-from coord.cli.importing import import_
+from coord.cli.data.importing import import_
 from coord.state.permissions import AclList
 from coord.wire.records import Acl, Id
 from coord.zookeeper import backup

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import click
 
+from coord.cli.connecting import hosts_option
 from coord.cli.options import BEFORE_COMMAND, PATH, command_argument, flag, json_option
-from coord.cli.servers import hosts_option
 from coord.lazy import lasting_imports
 
 

@@ -7,13 +7,13 @@ from typing import Final, TypeVar
 from coord.cli.shell import walks
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, command
-from coord.cli.znode import data_record, record, stat_record, stat_text
+from coord.cli.znode_format import data_record, record, stat_record, stat_text
 from coord.client import Acl, BadVersion, NodeExists, NoNode
-from coord.client.acls import acl_of_text
+from coord.client._inputs.acls import acl_of_text
 from coord.client.typed import from_json
 from coord.client.znodes import parent_of
-from coord.difference import difference
-from coord.duration import seconds_of
+from coord.text.difference import difference
+from coord.text.duration import seconds_of
 from coord.wire.numbers import letters_of
 
 BATCH: Final = 1000

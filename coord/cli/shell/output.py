@@ -11,7 +11,7 @@ import click
 import trio
 
 from coord.cli.shell.syntax import Arguments
-from coord.cli.znode import for_terminal, print_line, stat_record, stat_text
+from coord.cli.znode_format import for_terminal, print_line, stat_record, stat_text
 from coord.client import Stat
 
 if TYPE_CHECKING:

@@ -22,11 +22,11 @@ from prompt_toolkit.lexers import Lexer
 from prompt_toolkit.output import ColorDepth
 from prompt_toolkit.patch_stdout import StdoutProxy
 
-from coord import unix
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import quoted, split
 from coord.client import State, ZooKeeperError
 from coord.client.errors import ClientClosed
+from coord.host import unix
 
 SECRET: Final = "addauth"
 """Lines that start with this may hold a password, and are not saved in the history file."""

@@ -9,10 +9,10 @@ from coord import __version__
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, command, split, whole
 from coord.cli.shell.watches import KINDS
-from coord.cli.znode import data_record
+from coord.cli.znode_format import data_record
 from coord.client import NoWatcher
-from coord.client.ensemble import members
-from coord.textfile import read_text
+from coord.client._server_list_watch import members
+from coord.text.textfile import read_text
 
 MODES: Final = {"PERSISTENT": False, "PERSISTENT_RECURSIVE": True}
 """Maps each mode of addWatch to whether it is recursive."""

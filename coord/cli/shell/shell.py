@@ -5,20 +5,20 @@ from typing import Final
 
 import trio
 
-from coord.cli.console import REFUSED, UNAVAILABLE, WRONG, first_error, with_reasons
-from coord.cli.servers import (
+from coord.cli.connecting import (
     CONNECTED_WITHIN_S,
     client_config,
     is_guessed,
     no_answer,
     say_if_guessed,
 )
+from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, first_error, with_reasons
 from coord.cli.shell.output import Output
 from coord.cli.shell.syntax import ShellCommand, UsageError, split
 from coord.cli.shell.watches import Watches
 from coord.client import Client, Instrument, State, ZooKeeperError, connect
+from coord.client._network.server_choice import await_names
 from coord.client.errors import ClientClosed
-from coord.client.servers import await_names
 
 DONE: Final = 0
 WRITES: Final = (

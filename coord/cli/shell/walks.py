@@ -8,7 +8,7 @@ import trio
 
 from coord.cli.shell.output import Output, ProgressBar
 from coord.client import Acl, Answer, Client, NoNode, NotEmpty, ZooKeeperError
-from coord.client.parallel import for_each
+from coord.client._requests.parallel import for_each
 
 AT_ONCE: Final = 500
 AHEAD_MAX: Final = 10 * AT_ONCE

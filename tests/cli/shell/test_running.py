@@ -6,11 +6,11 @@ import pytest
 import trio
 import trio.testing
 
-from coord.cli.running import UNAVAILABLE
-from coord.cli.servers import no_answer
+from coord.cli.child.running import UNAVAILABLE
+from coord.cli.connecting import no_answer
+from coord.cli.run.watch import Watching
 from coord.cli.shell import running
 from coord.cli.shell.running import _run, run_script
-from coord.cli.watch import Watching
 from tests.cli.shell.in_memory import HOSTS, outcome, shell
 from tests.client.conftest import autojump_clock, fake
 
@@ -36,7 +36,7 @@ async def test_a_command_whose_servers_do_not_answer_ends(monkeypatch, capsys, a
     def connected(_config):
         raise trio.TooSlowError
 
-    monkeypatch.setattr("coord.cli.running.connected", connected)
+    monkeypatch.setattr("coord.cli.child.running.connected", connected)
     with trio.fail_after(60):
         assert await Watching(**RUNNING, as_json=False, once=False, fail=False).run() == UNAVAILABLE
     assert "no server of one:1 answers" in capsys.readouterr().err

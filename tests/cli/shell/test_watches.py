@@ -9,7 +9,7 @@ import trio.testing
 from coord.client import Client, NoAuth
 from tests.cli.shell.in_memory import outcome, shell
 from tests.client.conftest import autojump_clock, fake
-from tests.episodes import twice_async
+from tests.support.episodes import twice_async
 
 __all__ = ["autojump_clock", "fake", "shell"]
 WORLD = {

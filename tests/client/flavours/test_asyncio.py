@@ -10,7 +10,9 @@ import pytest
 import trio
 
 from coord import client
-from coord.client import bridge, standstill, testing
+from coord.client import testing
+from coord.client._diagnosis import standstill
+from coord.client._flavours import bridge
 from tests.client.waiting import compute_until, without_aliases
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from coord import client
 from coord.client import testing
-from coord.client.asyncio_cancelling import CLEANUP_SECONDS, DROPPED_SECONDS
+from coord.client._flavours.asyncio_cancelling import CLEANUP_SECONDS, DROPPED_SECONDS
 
 
 class Hurried(asyncio.SelectorEventLoop):

@@ -7,8 +7,9 @@ import pytest
 from outcome import Value
 
 from coord import client
-from coord.client import asyncio_tasks, blocking, testing
-from coord.client.bridge import Visit
+from coord.client import blocking, testing
+from coord.client._flavours import asyncio_tasks
+from coord.client._flavours.bridge import Visit
 
 
 @pytest.fixture

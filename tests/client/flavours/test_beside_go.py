@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from coord.client.recipes.strays import GUARD
+from coord.client.recipes._locking.go_strays import GUARD
 from tests.client.flavours.obedient import obedient
 from tests.client.flavours.test_beside_kazoo import is_taken
 from tests.client.waiting import until_contended
-from tests.ensemble.commands import run_coord
+from tests.support.commands import run_coord
 
 GOPATH = os.environ.get("COORD_TEST_GOPATH", "/usr/share/gocode")
 """Where the library is; Debian's is from 2018, and a later one may be put under the same name."""

@@ -15,7 +15,7 @@ from coord import client
 from tests.client.conftest import SESSION_SECONDS
 from tests.client.pairs import OURS, is_kept_out
 from tests.client.waiting import until_contended
-from tests.ensemble.servers import kazoo as connected_kazoo
+from tests.support.servers import kazoo as connected_kazoo
 
 layouts = pytest.mark.parametrize("layout", ["coord", "kazoo"])
 

@@ -14,7 +14,9 @@ from contextvars import Context, ContextVar, copy_context
 import pytest
 
 from coord import client
-from coord.client import blocking, bridge, standstill, testing
+from coord.client import blocking, testing
+from coord.client._diagnosis import standstill
+from coord.client._flavours import bridge
 from coord.client.threads import ThreadScope
 from tests.client.flavours import usage
 from tests.client.waiting import compute_until, until_contended, without_aliases

@@ -6,9 +6,10 @@ from queue import SimpleQueue
 import pytest
 
 from coord import client
-from coord.client import asyncio_tasks, blocking, testing, threads
-from coord.client.askers import ThreadAsker
-from coord.client.bridge import Errand, ReadErrand, Visit, is_abandoned, loss_in
+from coord.client import blocking, testing, threads
+from coord.client._diagnosis.self_deadlock import ThreadAsker
+from coord.client._flavours import asyncio_tasks
+from coord.client._flavours.bridge import Errand, ReadErrand, Visit, is_abandoned, loss_in
 from coord.wire.numbers import OpCode
 
 

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from coord.client import cache_view
+from coord.client._flavours import cache_view
 from tests.client.flavours.clients import in_asyncio, zk
 
 __all__ = ["zk"]

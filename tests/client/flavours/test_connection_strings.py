@@ -12,9 +12,11 @@ import trio
 from kazoo.hosts import collect_hosts
 
 from coord import client
-from coord.cli import migrate, servers, status
+from coord.cli import connecting as servers
+from coord.cli.data import migrate
+from coord.cli.ensemble import status
 from coord.client.config import ClientConfig, ClientConfigError, Hosts, Tls, for_any_client
-from tests.ensemble.commands import coord_here, run_coord
+from tests.support.commands import coord_here, run_coord
 
 SERVERS = (("a", 1), ("b", 2))
 SIX = {"session_timeout": 6}

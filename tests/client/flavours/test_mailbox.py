@@ -6,8 +6,8 @@ from contextlib import suppress
 
 import pytest
 
-from coord.client import bridge
-from coord.client.mailbox import Mailbox
+from coord.client._flavours import bridge
+from coord.client._flavours.mailbox import Mailbox
 
 
 def test_an_interrupt_after_any_call_into_c_leaves_no_lock_of_trio_held(without_collector):

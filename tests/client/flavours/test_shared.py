@@ -8,7 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from coord import client
-from coord.client import blocking, ending, shared, testing
+from coord.client import blocking, shared, testing
+from coord.client._process import exit_and_fork as ending
 from coord.client.shared import Sharing, _Lasting
 
 

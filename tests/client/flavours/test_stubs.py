@@ -17,8 +17,8 @@ from coord import client
 from coord.client import blocking, testing
 from tests.client.flavours import programs
 from tests.client.flavours.rewriting import FLAVOURS, in_flavour
-from tests.ensemble.commands import run
-from tests.pages import ROOT, blocks, page
+from tests.support.commands import run
+from tests.support.pages import ROOT, blocks, page
 
 PROGRAMS = Path(programs.__file__).read_text()
 STUBS = {each.module: ast.parse(each.text()) for each in (stub.Stub(), stub.StubForThreads())}

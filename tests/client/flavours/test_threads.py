@@ -12,8 +12,8 @@ from outcome import Value
 
 from coord import client
 from coord.client import blocking, testing, threads
-from coord.client.askers import ThreadAsker
-from coord.client.bridge import Block, Body
+from coord.client._diagnosis.self_deadlock import ThreadAsker
+from coord.client._flavours.bridge import Block, Body
 
 
 @pytest.fixture

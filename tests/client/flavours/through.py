@@ -18,9 +18,9 @@ import attrs
 import trio
 
 from coord import client
-from coord.client.asyncio_tasks import ASYNCIO
-from coord.client.bridge import HOME, Body, TrioThread, Visit
-from coord.client.remote import Flavour, Remote
+from coord.client._flavours.asyncio_tasks import ASYNCIO
+from coord.client._flavours.bridge import HOME, Body, TrioThread, Visit
+from coord.client._flavours.proxies import Flavour, Remote
 from coord.client.threads import THREADS
 
 

@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client.recipes.layouts import ELECTIONS
+from coord.client.recipes._locking.layouts import ELECTIONS
 from coord.wire.numbers import OpCode, WatcherType
 from tests.client.conftest import at_real_servers, layouts
 from tests.client.waiting import contenders, says_nothing, until_quiet

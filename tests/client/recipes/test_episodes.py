@@ -10,7 +10,7 @@ import trio
 from coord import client
 from coord.wire.numbers import OpCode
 from tests.client.waiting import is_taken, is_waited_for, leave, until_quiet
-from tests.episodes import twice_async
+from tests.support.episodes import twice_async
 
 MAY_GROW = {"loop": "it leads to the test's servers; `as_new_after` checks what recipes put there"}
 MAY_DIFFER = dict.fromkeys(

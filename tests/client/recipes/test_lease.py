@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client.recipes.lease_holder import SKEW_SECONDS
+from coord.client.recipes._locking.kazoo_lease import SKEW_SECONDS
 from coord.client.session import DRIFT, MARGIN
 from coord.wire.numbers import OpCode
 from tests.client import mishaps

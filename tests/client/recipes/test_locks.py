@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client.recipes.layouts import LOCKS
+from coord.client.recipes._locking.layouts import LOCKS
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers, layouts
 from tests.client.waiting import contenders, is_taken, is_waited_for, leave, until_quiet

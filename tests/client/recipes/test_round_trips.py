@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from coord.client import testing
-from coord.client.recipes import order
+from coord.client.recipes._locking import order
 from coord.wire.numbers import OpCode
 from tests.client.slow import far_away
 from tests.client.waiting import until_quiet

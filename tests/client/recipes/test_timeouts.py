@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client.waiting import TRY_SECONDS
+from coord.client._requests.waiting import TRY_SECONDS
 from tests.client.waiting import enter
 
 

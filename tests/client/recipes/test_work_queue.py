@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client.recipes import once
+from coord.client.recipes._writes import exactly_once as once
 from coord.wire.numbers import OpCode
 from tests.client import mishaps
 from tests.client.conftest import at_real_servers

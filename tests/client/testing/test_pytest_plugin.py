@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord.client.testing import pytest_plugin
-from tests.ensemble.commands import run_python
+from tests.support.commands import run_python
 
 TESTS = """
 import asyncio, pytest, trio

@@ -12,7 +12,7 @@ import trio.testing
 from coord import client
 from coord.client import testing
 from coord.wire.numbers import OpCode
-from tests.pages import blocks, page
+from tests.support.pages import blocks, page
 
 KIT = testing.__doc__ or ""
 EXAMPLES = [

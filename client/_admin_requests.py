@@ -1,0 +1,116 @@
+"""The requests that only coord's commands send: reconfiguration, log entries, backups, history."""
+
+from contextlib import suppress
+from itertools import takewhile
+from typing import Final
+
+import attrs
+import trio
+
+from coord.client._requests.abilities import VISIT_FAILURES, ServerVisit, visit
+from coord.client.client import Client
+from coord.client.connection import Pending
+from coord.client.errors import Away
+from coord.wire.errors import BadArguments, Unimplemented
+from coord.wire.numbers import OpCode
+from coord.wire.requests import (
+    BACKUP_PIECES,
+    AlterReply,
+    AlterRequest,
+    BackupReply,
+    BackupRequest,
+    EntriesReply,
+    EntriesRequest,
+    HistoryRequest,
+    ReconfigRequest,
+    SyncRequest,
+)
+
+
+async def alter(zk: Client, wanted: ReconfigRequest, *, is_trial: bool = False) -> AlterReply:
+    """Change the configuration; with `is_trial`, only ask what it would become.
+
+    A refusal comes in the reply, with its reason. Raises NoAuth without the right to write
+    /zookeeper/config, and Unimplemented from ZooKeeper or an older coord. After ConnectionLoss the
+    outcome is unknown.
+    """
+    requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    reply: AlterReply = await requests.read(OpCode.ALTER, AlterRequest(wanted, is_trial))
+    return reply
+
+
+async def log_entries(zk: Client, after: int, rehearsed_s: int = 0) -> EntriesReply:
+    """Return the next log entries after the index `after`, if there are any yet.
+
+    `rehearsed_s` reports the Unix time at which a restore from the caller's backup was last tested.
+    Raises NoAuth, Unimplemented from ZooKeeper or an older coord, and BadArguments if the server
+    has trimmed those entries.
+    """
+    requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    reply: EntriesReply = await requests.read(OpCode.ENTRIES, EntriesRequest(after, rehearsed_s))
+    return reply
+
+
+async def kept_history(zk: Client, request: HistoryRequest) -> bytes | None:
+    """Return the answer of the first replica that keeps a history; None if no replica does.
+
+    The request's path includes the chroot. Raises NoAuth, and Away if a replica that may keep one
+    does not answer.
+    """
+    loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    silent = []
+    for address in loop.servers:
+        try:
+            async with visit(loop, address) as server:
+                with suppress(Unimplemented):
+                    if await server.can("history"):
+                        return await _history_pieces(server, request)
+        except (*VISIT_FAILURES, BadArguments):  # the latter: this process stood still
+            silent.append("{}:{}".format(*address))
+    if silent:
+        raise Away(
+            f"no replica that keeps a history answers; nothing came from {', '.join(silent)}"
+        )
+    return None
+
+
+async def _history_pieces(server: ServerVisit, request: HistoryRequest) -> bytes:
+    await server.ask(OpCode.SYNC, SyncRequest("/"))
+    answer = bytearray()
+    while True:
+        reply = await server.ask(OpCode.HISTORY, attrs.evolve(request, offset=len(answer)))
+        if reply.piece is None:
+            await trio.sleep(ASK_AGAIN_S)
+        elif reply.piece:
+            answer += reply.piece
+        else:
+            return bytes(answer)
+
+
+ASK_AGAIN_S: Final = 0.1
+"""The pause while the server writes a checkpoint or serves another backup."""
+
+
+async def backup_pieces(zk: Client, number: int) -> list[bytes]:
+    """Return piece `number` of a running backup and some after it. Raises as `backup_piece`."""
+    requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    asked = [Pending(OpCode.BACKUP, BackupRequest(number + more)) for more in range(BACKUP_PIECES)]
+    await requests.exchange_all(asked)
+    # Requests past the last piece fail, and so do lost ones. The caller asks again for the rest.
+    answered = takewhile(lambda each: each.error == 0, asked)
+    pieces = [each.decoded(None, str).piece for each in answered]
+    return pieces or [await backup_piece(zk, number)]
+
+
+async def backup_piece(zk: Client, number: int) -> bytes:
+    """Return one piece of a backup. Ask in order; piece 0 starts the backup.
+
+    Raises NoAuth, and Unimplemented from ZooKeeper or an older coord. BadArguments means that the
+    server has changed or the backup took too long: start again.
+    """
+    requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    while True:
+        reply: BackupReply = await requests.read(OpCode.BACKUP, BackupRequest(number))
+        if reply.piece is not None:
+            return reply.piece
+        await trio.sleep(ASK_AGAIN_S)

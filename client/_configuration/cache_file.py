@@ -1,0 +1,57 @@
+"""Keeps the last valid release of a configuration on disk.
+
+The file has the znodes' data, not the object, so a newer program validates it by its own class.
+"""
+
+import json
+import os
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import attrs
+
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client.releases import Release, release_in
+from coord.client.znodes import new_marker
+
+_log = LibraryLog("readers")
+
+
+class CacheFile:
+    """The file of one configuration. Its methods block, log their failures, and raise none."""
+
+    def __init__(self, file: str | os.PathLike[str], path: str) -> None:
+        self.file = Path(file).expanduser().absolute()
+        self._path = path
+
+    def load(self) -> tuple[Release, dict[str, bytes]] | None:
+        """Return the release and its files; None if there is no usable one."""
+        try:
+            raw = json.loads(self.file.read_bytes())
+            files = {path: text.encode("latin-1") for path, text in raw["files"].items()}
+            if raw["path"] == self._path and "/" in files:
+                return release_in(raw), files
+            _log.warning("%s is ignored: it is for %s, not %s", self.file, raw["path"], self._path)
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:
+            _log.warning("%s is ignored: %r", self.file, error)
+        return None
+
+    def store(self, release: Release, files: Mapping[str, bytes]) -> None:
+        """Replace the file in one step, by one that only its owner may read."""
+        texts = {path: data.decode("latin-1") for path, data in files.items()}
+        data = json.dumps(attrs.asdict(release) | {"path": self._path, "files": texts}).encode()
+        new = self.file.with_name(f".{self.file.name}.{new_marker()[:12]}")
+        try:
+            self.file.parent.mkdir(0o700, parents=True, exist_ok=True)
+            with open(new, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as stream:
+                stream.write(data)
+                stream.flush()
+                os.fsync(stream.fileno())
+            new.replace(self.file)
+        except OSError as error:
+            _log.warning("cannot keep the configuration for a start without servers: %s", error)
+            with suppress(OSError):
+                new.unlink()

@@ -1,0 +1,240 @@
+"""Named readers of a configuration report the release that they use, and one that they refuse.
+
+A report of PATH is the ephemeral znode `PATH.coord-readers/NAME@MARKER`, with JSON as its data.
+
+1. Reports lie beside the configuration, so writing one wakes no reader.
+2. Each session of a reader writes a znode of its own. So readers may share a name, and a reader
+   that restarts need not wait for its old session to expire.
+3. Reporting never delays or stops a reader. A refusal by the servers is logged once, and retried.
+4. Others may read a report, and a reason may quote values. So a report omits the words that occur
+   in znodes which not everybody may read.
+"""
+
+import json
+import math
+import re
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Literal, Self
+
+import attrs
+import trio
+
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._diagnosis.scopes import scope
+from coord.client._requests.calls import Calls
+from coord.client._requests.parallel import for_each
+from coord.client.errors import ClientClosed, ReplyLost, SessionChanged
+from coord.client.operations import Operations
+from coord.client.releases import REPORTS, Release, release_in
+from coord.client.session import Session
+from coord.client.watches import Iteration, TreeWatch
+from coord.client.znodes import Znode, new_marker
+from coord.frozen import frozen
+from coord.wire.errors import NoAuth, NodeExists, NoNode, SessionExpired, ZooKeeperError
+from coord.wire.numbers import CreateFlag, OpCode, Permission, WatcherType
+from coord.wire.records import Id
+from coord.wire.requests import GetAclRequest
+
+RETRY_SECONDS = 10.0
+PROBLEMS_MAX = 20
+PROBLEM_LETTERS_MAX = 2000
+TAIL = 5
+"""A word of a reason quotes a znode if its last so many letters occur in that znode."""
+
+_log = LibraryLog("readers")
+
+
+@frozen
+class ReaderReport:
+    """What one reader says of itself."""
+
+    name: str
+    using: Release | None = None
+    """None while the reader has had no valid release."""
+    refused: Release | None = None
+    """The latest release that the reader has seen, if it refused that one."""
+    problems: tuple[str, ...] = ()
+    """Why it refused."""
+    since_ms: int = 0
+    """When the report was written, by the servers' clock."""
+
+    @classmethod
+    def read(cls, znode: Znode) -> Self | None:
+        """Return the report in a znode; None if its data are something else."""
+        try:
+            raw = json.loads(znode.data)
+            told = raw["using"], raw["refused"]
+            using, refused = (None if each is None else release_in(each) for each in told)
+            problems = tuple(map(str, raw["problems"]))
+            return cls(str(raw["name"]), using, refused, problems, znode.stat.mtime_ms)
+        except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
+            return None
+
+    def standing(self, tree: Mapping[str, Znode]) -> Literal["uses", "refuses", "behind"]:
+        """Say what the reader did with the release in `tree`, or with one that has replaced it."""
+        latest = self.refused or self.using
+        if latest is None:
+            return "behind"
+        asked = Release.of(tree, is_subtree=latest.is_subtree, unreadable=latest.unreadable)
+        if latest.digest != asked.digest and not 0 < asked.zxid <= latest.zxid:
+            return "behind"
+        return "uses" if self.refused is None else "refuses"
+
+
+class ReleaseReporter:
+    """Keeps the report of one reader on the servers."""
+
+    def __init__(self, calls: Calls, full: str, name: str) -> None:
+        if not isinstance(name, str) or not name:
+            raise ValueError(f"the name of a reader must be a text, not {name!r}")
+        self.report = ReaderReport(name)
+        self._calls = calls
+        self._full = full
+        self._folder = full + REPORTS
+        self._wake: Callable[[], None] = lambda: None
+        self._path = ""
+        self._session: Session | None = None
+        self._written: ReaderReport | None = None
+        self._quoted: Mapping[str, Znode] = {}
+
+    def uses(self, release: Release) -> None:
+        """Report that the reader uses this release."""
+        self.report, self._quoted = ReaderReport(self.report.name, release), {}
+        self._wake()
+
+    def refuses(
+        self, release: Release, problems: Sequence[str], tree: Mapping[str, Znode] | None = None
+    ) -> None:
+        """Report that the reader refuses this release, and goes on with the one before.
+
+        tree: the znodes whose data the problems may quote (rule 4).
+        """
+        self._quoted = tree or {}
+        told = tuple(each[:PROBLEM_LETTERS_MAX] for each in problems[:PROBLEMS_MAX])
+        self.report = attrs.evolve(self.report, refused=release, problems=told)
+        self._wake()
+
+    async def run(self) -> None:
+        """Write the report after each change and in each new session; delete it when cancelled."""
+        # The waiter sets no watch. Its flag is raised when the connection is lost.
+        waiter = self._calls.watches.wait_for(self._folder, WatcherType.DATA)
+        self._wake, is_refused = waiter.raise_flag, False
+        try:
+            while True:
+                waiter.lower_flag()
+                try:
+                    await self._write()
+                    is_refused = False
+                except (ReplyLost, SessionChanged, SessionExpired):
+                    continue
+                except ZooKeeperError as error:
+                    if not is_refused:
+                        self._tell_of(error)
+                    is_refused = True
+                with trio.move_on_after(RETRY_SECONDS if is_refused else math.inf):
+                    await waiter.wait()
+        except ClientClosed:
+            pass
+        finally:
+            self._calls.watches.leave(waiter)
+            if self._path:
+                self._calls.loop.discard(self._path)
+
+    def _tell_of(self, error: ZooKeeperError) -> None:
+        _log.warning(
+            "the reader %s works, but cannot report: %r. It must be able to create znodes below %s",
+            self.report.name,
+            error,
+            self._calls.user_path(self._folder),
+        )
+
+    async def _write(self) -> None:
+        calls, session = self._calls, await self._calls.loop.attached()
+        if session is not self._session:
+            name = "".join(c if c.isascii() and c.isalnum() else "-" for c in self.report.name)
+            self._path = f"{self._folder}/{name[:100]}@{new_marker()[:12]}"
+            self._session, self._written = session, None
+        while self._written != (report := self.report):
+            raw = attrs.asdict(report, filter=lambda field, _: field.name != "since_ms")
+            data = json.dumps(raw | {"problems": await self._discreet(report.problems)}).encode()
+            exists, self._written = self._written is not None, None
+            try:
+                if not exists:
+                    with suppress(NodeExists):  # an earlier reply was lost
+                        await calls.create(self._path, data, CreateFlag.EPHEMERAL, session=session)
+                        self._written = report
+                        continue
+                await calls.set(self._path, data, session=session)
+                self._written = report
+            except NoNode:
+                await calls.ensure(self._folder, container=True)
+
+    async def _discreet(self, problems: Sequence[str]) -> list[str]:
+        """Return the problems without the words of closed znodes, except in the key at the end."""
+        told = set(re.findall(r"\w+", " ".join(problems)))
+        secret: set[str] = set()
+
+        async def look_at(file: tuple[str, Znode]) -> None:
+            path = (self._full.rstrip("/") + file[0]).rstrip("/") or "/"
+            text = file[1].data.decode(errors="replace")
+            quoted = told.intersection(re.findall(r"\w+", text))
+            # A reason may have cut a word short, or put an escape such as \n before it.
+            quoted |= {word for word in told if len(word) >= TAIL and word[-TAIL:] in text}
+            if not quoted:
+                return
+            with suppress(NoNode, NoAuth):
+                reply = await self._calls.read(OpCode.GET_ACL, GetAclRequest(path))
+                anyone = Id("world", "anyone")
+                if any(each.id == anyone and each.perms & Permission.READ for each in reply.acl):
+                    return
+            secret.update(quoted)
+
+        await for_each(look_at, self._quoted.items())
+        parts = (each.partition(" @ $") for each in problems)
+        return [
+            re.sub(r"\w+", lambda word: "…" if word[0] in secret else word[0], text) + at + key
+            for text, at, key in parts
+        ]
+
+
+@scope
+async def reporting(zk: Operations, path: str, name: str) -> AsyncIterator[ReleaseReporter]:
+    """Report as a reader of the configuration at `path` while a block runs."""
+    reporter = ReleaseReporter(zk._calls, zk._full(path), name)  # noqa: SLF001
+    running = trio.CancelScope()
+
+    async def run() -> None:
+        with running:
+            await reporter.run()
+
+    zk._calls.loop.nursery.start_soon(run)  # noqa: SLF001
+    try:
+        yield reporter
+    finally:
+        running.cancel()
+
+
+class Reports(Iteration[list[ReaderReport]]):
+    """The reports of a configuration's readers, sorted by name: at once, and after each change."""
+
+    def __init__(self, calls: Calls, full: str) -> None:
+        self._states = TreeWatch(calls, full + REPORTS)
+        super().__init__(calls, full + REPORTS, self._states.stop)
+
+    async def _next(self) -> list[ReaderReport]:
+        tree = await anext(self._states)
+        found = (ReaderReport.read(tree[f"/{name}"]) for name in tree.children())
+        return sorted(filter(None, found), key=lambda report: report.name)
+
+
+def watch_reports(zk: Operations, path: str) -> Reports:
+    """Iterate over the reports of the readers of the configuration at `path`."""
+    return Reports(zk._calls, zk._full(path))  # noqa: SLF001
+
+
+async def read_reports(zk: Operations, path: str) -> list[ReaderReport]:
+    """Return the reports of the readers of the configuration at `path`."""
+    await zk.sync()
+    async with watch_reports(zk, path) as reports:
+        return await anext(reports)

@@ -1,0 +1,1 @@
+"""Runs the Trio client in a background thread, for programs with threads or asyncio."""

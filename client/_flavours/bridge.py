@@ -1,0 +1,505 @@
+"""Runs all clients of a program that uses threads or asyncio, in one background Trio thread.
+
+The *caller* is the program's thread or asyncio task. An *errand* is one of its calls, run as a Trio
+task. A *body* is the program's code inside a `with` block, or a callback; it runs in the caller. A
+*hold* is a lock, lease or leadership that a block has acquired.
+
+1. An object that was made in the Trio thread stays there. Callers send functions to that thread.
+2. A Trio context manager must end in the task that entered it. So one task keeps each block open,
+   and waits while the body runs in the caller.
+3. A caller that stops waiting cancels its errand and waits for the cleanup, so no znode of the
+   errand stays on the servers.
+4. A lost hold is released only after its body has ended, as in Trio: no other holder enters early.
+5. A caller may wake long after it got a hold, for example if its event loop is busy. If the hold is
+   lost by then, the body does not begin. A body whose event loop was closed counts as ended.
+6. A forked child starts its own Trio thread at first use. It cannot use the parent's objects.
+"""
+
+import os
+import select
+import sys
+import threading
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
+from contextvars import Context, ContextVar, copy_context
+from functools import partial
+from queue import SimpleQueue
+from typing import Any, TypeVar
+
+import attrs
+import trio
+from outcome import Error, Outcome, Value, capture
+
+from coord.client import Answer, Held, Lease
+from coord.client._diagnosis import standstill
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._diagnosis.self_deadlock import ASKER, Asker
+from coord.client._flavours.mailbox import Mailbox
+from coord.client._process.exit_and_fork import FORGETTERS, PROCESS, THREAD_NAME, notice_fork
+from coord.client.errors import ClientClosed, ForeignUse, LockLost
+from coord.client.watches import Iteration
+from coord.frozen import define, frozen
+from coord.host.clock import boottime, steady_trio
+
+Result = TypeVar("Result")
+
+Tell = Callable[["Outcome[Any] | Visit"], object]
+"""Passes callbacks to run (`Visit`), and then the outcome, from the Trio thread to the caller."""
+
+_log = LibraryLog("bridge")
+
+HOME: ContextVar[Tell] = ContextVar("HOME")
+"""Sends a `Visit` to the caller for which the current Trio task works."""
+
+
+_HOLDS = (Held, Lease)
+
+LOOK_SECONDS = 5.0
+"""The interval of the check whether a body's loop was closed."""
+
+
+class Abandoned(BaseException):
+    """The outcome of a cancelled errand or body. Its arguments say what the errand waited for."""
+
+
+def _nothing(*_arguments: object) -> None:
+    pass
+
+
+def is_abandoned(outcome: Outcome[Any]) -> bool:
+    """Whether the outcome is that of a cancelled errand."""
+    return isinstance(getattr(outcome, "error", None), Abandoned)
+
+
+def awaited_by(outcome: Outcome[Any]) -> tuple[str, ...]:
+    """Return the sentences that say what a cancelled errand waited for."""
+    return outcome.error.args if isinstance(outcome, Error) and is_abandoned(outcome) else ()
+
+
+def refuse_green(module: str) -> None:
+    """Raise RuntimeError where gevent or eventlet has patched `thread` or `select`.
+
+    Trio cannot run there, and a greenlet that waited for a client would block all others.
+    """
+    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+    if gevent is not None and gevent.is_module_patched(module.replace("thread", "threading")):
+        name = "gevent"
+    elif eventlet is not None and eventlet.is_monkey_patched(module):
+        name = "eventlet"
+    else:
+        return
+    raise RuntimeError(
+        f"this client needs real threads, and {name} has patched the process: use workers with"
+        f" threads (gunicorn -k gthread, celery -P threads), or kazoo with its handler for {name}"
+    )
+
+
+def _wake(token: trio.lowlevel.TrioToken, function: Callable[[], None]) -> None:
+    try:
+        token.run_sync_soon(function)
+    except BaseException:
+        # In Python 3.14 a signal handler can raise after `with` has taken Trio's lock and before
+        # the block begins. The lock would stay taken, and block all other threads.
+        with suppress(AttributeError, RuntimeError):  # the lock was not left taken
+            token._reentry_queue.lock.release()  # noqa: SLF001
+        raise
+
+
+@frozen(eq=False)
+class TrioThread:
+    """A thread that runs Trio until the process ends."""
+
+    _token: trio.lowlevel.TrioToken
+    _nursery: trio.Nursery
+    _ident: int = attrs.field(factory=threading.get_ident)
+    _process: int = attrs.field(factory=os.getpid)
+    _mailbox: Mailbox = attrs.field(init=False)
+
+    @_mailbox.default
+    def _new_mailbox(self) -> Mailbox:
+        return Mailbox(partial(_wake, self._token))
+
+    @classmethod
+    def begin(cls) -> "TrioThread":
+        """Start the thread; return when it runs, or raise why it cannot."""
+        begun: SimpleQueue[Outcome[TrioThread]] = SimpleQueue()
+        is_running = False
+
+        async def live() -> None:
+            nonlocal is_running
+            steady_trio()
+            async with trio.open_nursery() as nursery:
+                begun.put(Value(cls(trio.lowlevel.current_trio_token(), nursery)))
+                is_running = True
+                await trio.sleep_forever()
+
+        def run() -> None:
+            try:
+                trio.run(live)
+            except BaseException as error:  # for example, no free file descriptor
+                if is_running:
+                    raise
+                error.add_note("the clients need a thread that runs Trio")
+                begun.put(Error(error))
+
+        refuse_green("thread")
+        if not hasattr(select, "epoll") and not hasattr(select, "kqueue"):
+            refuse_green("select")
+        threading.Thread(target=run, name=THREAD_NAME, daemon=True).start()
+        return begun.get().unwrap()
+
+    @property
+    def is_foreign(self) -> bool:
+        """Whether the thread is gone: this process is a fork, or Python is finalizing."""
+        return os.getpid() != self._process or sys.is_finalizing()
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the caller runs in this thread, and so must not wait for it."""
+        return threading.get_ident() == self._ident
+
+    def soon(self, function: Callable[..., object], *arguments: object) -> None:
+        """Schedule a synchronous function in the thread."""
+        if sys.is_finalizing():  # Python has stopped the thread: a caller would wait for ever
+            raise ClientClosed("the process has ended, and with it all clients")
+        if self.is_foreign:
+            raise ForeignUse("this is a fork of the process that connected: connect anew in it")
+        self._mailbox.put(function, *arguments)
+
+    def spawn(self, function: Callable[[], Awaitable[None]], context: Context) -> None:
+        """Start a task in the caller's context, so that tracing sees the caller's span."""
+        self.soon(context.run, self._nursery.start_soon, function)
+
+    def later(self, seconds: float, function: Callable[[], object]) -> None:
+        """Schedule a synchronous function in the thread after a delay on Trio's clock."""
+
+        async def call() -> None:
+            await trio.sleep(seconds)
+            function()
+
+        self.spawn(call, Context())
+
+    def check_caller(self) -> None:
+        """Raise RuntimeError if the caller must not wait: it is this thread, or a greenlet."""
+        refuse_green("thread")
+        if self.is_current:
+            raise RuntimeError("this call runs in the clients' thread, so it would wait for itself")
+
+    def ask(self, function: Callable[[], Result]) -> Result:
+        """Run a quick synchronous function in the thread, and return its result."""
+        if self.is_current:
+            return function()
+        answer: SimpleQueue[Outcome[Result]] = SimpleQueue()
+        self.soon(lambda: answer.put(capture(function)))
+        return answer.get().unwrap()
+
+    def ask_hold(self, hold: Held | Lease, function: Callable[[], Result]) -> Result:
+        """Like `ask`, for a function that only compares a hold's deadline with its clock."""
+        if hold._calls.loop.clock is boottime and not self.is_foreign:  # noqa: SLF001
+            return function()  # any thread can read that clock
+        return self.ask(function)
+
+
+def is_body_error(outcome: Outcome[Any], error: BaseException | None) -> bool:
+    """Whether the block's error is the one that its body raised.
+
+    A coroutine turns StopIteration into RuntimeError, which counts as the same error.
+    """
+    ended = getattr(outcome, "error", None)
+    if isinstance(error, StopIteration) and isinstance(ended, RuntimeError):
+        return ended.__cause__ is error
+    return ended is error
+
+
+def take_back(thread: TrioThread, function: Any, outcome: Outcome[Any]) -> None:
+    """If a watch yielded a change after its caller gave up, have it yield that change again."""
+    if function.func is Iteration.__anext__ and isinstance(outcome, Value):
+        thread.soon(function.args[0].take_back, outcome.value)
+
+
+def holds_in(value: Any) -> list[Held | Lease]:
+    """Return the holds in the value of a block."""
+    values = value if isinstance(value, tuple) else (value,)
+    return [each for each in values if isinstance(each, _HOLDS)]
+
+
+def loss_in(value: Any, thread: TrioThread) -> LockLost | None:
+    """Return the error of the first lost hold in the value of a block, if any."""
+    for each in holds_in(value):
+        if thread.ask_hold(each, each.seconds_left) <= 0:
+            return LockLost(each.path, each.token, each.lost or "its proof is too old")
+    return None
+
+
+_beginning = threading.Lock()
+_thread: TrioThread | None = None
+
+
+def trio_thread() -> TrioThread:
+    """Return the Trio thread of this process; start it if needed."""
+    global _thread
+    notice_fork()
+    if _thread is None:
+        with _beginning:
+            if _thread is None:
+                _thread = TrioThread.begin()
+    return _thread
+
+
+def _forget() -> None:
+    global _thread, _beginning
+    _thread, _beginning = None, threading.Lock()
+
+
+FORGETTERS.append(_forget)
+
+
+@define(eq=False)
+class Body:
+    """The Trio thread's side of a body that runs in another thread or in an asyncio task."""
+
+    thread: TrioThread
+    _on_over: Callable[[], object]
+    """Called in the Trio thread when the body has to end, as after a lost lock."""
+    _line: Callable[[], str | None] = _nothing
+    """Finds the line at which an asyncio body waits. The thread's stack does not show it."""
+    _is_gone: Callable[[], bool] | None = None
+    """Whether the body's loop was closed. The body then counts as ended. None for a thread."""
+    is_over: bool = attrs.field(default=False, init=False)
+    runs_in: int = attrs.field(default=0, init=False)
+    """The id of the thread that runs the body or its loop."""
+    holds: Sequence[Held | Lease] = attrs.field(default=(), init=False)
+    errands: "set[Errand]" = attrs.field(factory=set, init=False)
+    """The body's running calls, which are cancelled when it has to end."""
+    _end: Outcome[Any] | None = attrs.field(default=None, init=False)
+    _ended: trio.Event = attrs.field(factory=trio.Event, init=False)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the body has reported its outcome."""
+        return self._end is not None
+
+    def begin(self, value: Any) -> None:
+        """Record that the body begins in the calling thread with this value."""
+        self.runs_in, self.holds = threading.get_ident(), holds_in(value)
+        for each in self.holds:
+            PROCESS.runs_in[each] = threading.current_thread()
+
+    def end(self, outcome: Outcome[Any]) -> None:
+        """Report the outcome, Abandoned if the body was interrupted. Only the first call counts."""
+        if self._end is None:
+            self._end = outcome
+        self.thread.soon(self._ended.set)
+
+    async def run(self) -> Any:
+        """Wait for the body to end; return its result or raise its error."""
+        try:
+            await self._until_ended()
+        # the hold is lost or the block cancelled: wait for the body (rule 4)
+        except trio.Cancelled:
+            if not self._ended.is_set():
+                self.is_over = True
+                for errand in self.errands:
+                    errand.cancel()
+                self._on_over()
+            with trio.CancelScope(shield=True):
+                with trio.move_on_after(standstill.PATIENCE_SECONDS):
+                    await self._until_ended()
+                goes_on = not self._ended.is_set() and PROCESS.ended_by is None
+                if goes_on and (line := standstill.line_of(self.runs_in) or self._line()):
+                    _log.warning(
+                        "a hold is lost, but its body goes on, at %s:"
+                        " call held.check() before each side effect there",
+                        line,
+                    )
+                await self._until_ended()
+        assert self._end is not None
+        self._on_over, self._line, self._is_gone = _nothing, _nothing, None  # as in `Errand._end`
+        if is_abandoned(self._end) and self.is_over:
+            await trio.sleep_forever()  # raises the pending Cancelled
+        return self._end.unwrap()
+
+    async def _until_ended(self) -> None:
+        if self._is_gone is None:
+            if not self._ended.is_set():
+                await self._ended.wait()
+            return
+        while not self._ended.is_set():
+            if self._is_gone():
+                self.end(Error(Abandoned()))
+            with trio.move_on_after(LOOK_SECONDS):
+                await self._ended.wait()
+
+
+@frozen
+class Visit:
+    """A callback of the program, sent from the Trio thread to the waiting caller to run there."""
+
+    run: Callable[[], Any]
+    _body: Body
+
+    def refuse(self) -> None:
+        """Skip the callback, because the caller has given up."""
+        self._body.end(Error(Abandoned()))
+
+
+@define(eq=False)
+class Errand:
+    """A function that runs as a task of the Trio thread, for a caller that waits elsewhere."""
+
+    thread: TrioThread
+    _function: Callable[[], Awaitable[Any]]
+    _tell: Tell
+    _asker: Asker
+    _within: Sequence[Body] = ()
+    """The bodies that the caller is in. If one has to end, the errand is cancelled."""
+    _context: Context = attrs.field(factory=copy_context, init=False)
+    _scope: trio.CancelScope | None = attrs.field(default=None, init=False)
+    _is_cancelled: bool = attrs.field(default=False, init=False)
+    _visit: Visit | None = attrs.field(default=None, init=False)
+    outcome: Outcome[Any] | None = attrs.field(default=None, init=False)
+    """The outcome. Ctrl-C may make the caller drop the copy that `_tell` gave it."""
+
+    def start(self) -> None:
+        """Start the task."""
+        self.thread.check_caller()
+        self.thread.spawn(self._run, self._context)
+
+    def cancel(self) -> None:
+        """Cancel the errand from any thread. Unless it has ended, its outcome is Abandoned."""
+        self.thread.soon(self.stop)
+
+    def give_up(self) -> None:
+        """Cancel the errand, and skip the callback that waits for the caller, if any."""
+        if self._visit is not None:
+            self._visit.refuse()
+        self.cancel()
+
+    def stop(self) -> None:
+        """Cancel the errand from the Trio thread. If it has not begun, it sends nothing."""
+        self._is_cancelled = True
+        if self._scope is not None:
+            self._scope.cancel()
+
+    def detach(self) -> None:
+        """Keep running even if the caller's bodies have to end."""
+        for body in self._within:
+            body.errands.discard(self)
+
+    def _attach(self) -> None:
+        for body in self._within:
+            body.errands.add(self)
+            if body.is_over:
+                self.stop()
+
+    async def _run(self) -> None:
+        ASKER.set(self._asker)
+        HOME.set(self._ask)
+        outcome: Outcome[Any]
+        try:
+            with trio.CancelScope() as self._scope:
+                self._attach()
+                if self._is_cancelled:
+                    self._scope.cancel()
+                try:
+                    outcome = Value(await self._function())
+                except (trio.Cancelled, BaseExceptionGroup) as cancelled:
+                    outcome = Error(Abandoned(*getattr(cancelled, "__notes__", ())))
+                    raise
+        except BaseException as error:  # noqa: BLE001  (the caller raises it)
+            outcome = Error(error)
+        self._end(outcome)
+
+    def _ask(self, visit: Outcome[Any] | Visit) -> None:
+        assert isinstance(visit, Visit)
+        self._visit = visit
+        self._tell(visit)
+
+    def _end(self, outcome: Outcome[Any]) -> None:
+        self.detach()
+        self.outcome = outcome
+        # Without references back to its block, all is freed at once and not by the collector.
+        tell, self._tell = self._tell, _nothing
+        self._function, self._scope = trio.lowlevel.checkpoint, None
+        tell(outcome)
+
+
+@define(eq=False)
+class ReadErrand(Errand):
+    """An errand that is a single read. It needs no task if the request can be sent at once."""
+
+    _answer: Answer[Any] = attrs.field(kw_only=True)
+    _post: Callable[[Answer[Any]], bool] = attrs.field(kw_only=True)
+    """Sends the request if it can; returns whether it did."""
+    _is_posted: bool = attrs.field(default=False, init=False)
+
+    def start(self) -> None:
+        """Send the read from the Trio thread."""
+        self.thread.check_caller()
+        self.thread.soon(self._begin)
+
+    def _begin(self) -> None:
+        self._attach()
+        try:
+            self._is_posted = not self._is_cancelled and self._post(self._answer)
+        except Exception as error:  # noqa: BLE001  (the caller raises it)
+            self._end(Error(error))
+            return
+        if self._is_posted:
+            self._answer.when_settled(self._settled)
+        else:
+            self.thread.spawn(self._run, self._context)
+
+    def _settled(self) -> None:
+        self._is_posted = False
+        if self._answer.error is None or self._answer.is_lost:  # after a loss a task retries
+            self.thread.spawn(self._run, self._context)
+        else:
+            self._end(capture(self._answer.result))
+
+    def stop(self) -> None:
+        """Cancel the read from the Trio thread."""
+        super().stop()
+        if self._is_posted:
+            self._answer.when_settled(None)
+            self._end(Error(Abandoned(f"waited for a server to answer {self._answer}")))
+
+
+class Block:
+    """A context manager that one Trio task enters and leaves while the body runs elsewhere."""
+
+    def __init__(
+        self,
+        body: Body,
+        enter: Callable[[], AbstractAsyncContextManager[Any]],
+        tells: tuple[Tell, Tell],
+        asker: Asker,
+        within: Sequence[Body] = (),
+    ) -> None:
+        """`tells[0]` gets the block's value or the error on entry; `tells[1]` its final outcome."""
+        self._body = body
+        self._enter = enter
+        self._tell_entered, self._tell_ended = tells
+        self._is_entered = False
+        self.life = Errand(body.thread, self._live, self._end, asker, within)
+        """Enters and leaves the block. Cancelling it after the body cuts the exit short."""
+
+    def give_up(self) -> None:
+        """Stop entering, and release whatever was acquired."""
+        self._body.end(Error(Abandoned()))
+        self.life.cancel()
+
+    async def _live(self) -> None:
+        async with self._enter() as value:
+            self.life.detach()  # from here on the body decides when the block ends
+            self._is_entered = True
+            self._tell_entered(Value(value))
+            await self._body.run()
+
+    def _end(self, outcome: Outcome[Any] | Visit) -> None:
+        if not self._is_entered:
+            self._tell_entered(outcome)
+        if not isinstance(outcome, Visit):
+            for each in self._body.holds:  # else a callback would, where it can swallow a Ctrl-C
+                PROCESS.runs_in.pop(each, None)
+        self._tell_ended(outcome)

@@ -1,0 +1,267 @@
+"""Proxies through which threads and asyncio use the client, which runs in a background Trio thread.
+
+A proxy class is generated from the real class, with the same name and methods, so each operation is
+written once:
+
+1. A coroutine runs in the Trio thread while the caller waits. A context manager is entered and left
+   there too, while the code inside its block runs in the caller.
+2. Other methods and properties run briefly in the Trio thread. Two kinds run in the caller: those
+   in IN_PLACE only read, and those of a `Collector`, such as a transaction, only fill a list. A
+   cache is read in the caller too: see `cache_view`.
+3. An object without async methods, such as a Znode, is a value and needs no proxy.
+"""
+
+import inspect
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
+from contextvars import Context
+from functools import partial, wraps
+from types import GenericAlias
+from typing import Any, ClassVar, NoReturn, get_origin
+from weakref import ref
+
+from coord.client import Answer, Batch, Cache, Client, ConfigWatch, Held
+from coord.client._flavours.bridge import HOME, Errand, ReadErrand, TrioThread, Visit
+from coord.client._flavours.cache_view import VIEWED, WAITS, CacheView
+from coord.client._process.worker_threads import run_blocking
+from coord.client.transactions import Collector
+from coord.client.watches import Iteration
+
+Make = Callable[[], Any]
+Work = Callable[[], Awaitable[Any]]
+
+READS: dict[Callable[..., Any], Callable[..., Answer[Any]]] = {
+    Client.get: Batch.get,
+    Client.exists: Batch.exists,
+}
+"""The most frequent reads. To save starting a Trio task, each is sent as a batch of one request."""
+
+
+IN_PLACE = frozenset({vars(ConfigWatch)["current"].fget})
+"""Frequent methods that read one thing atomically."""
+
+OF_DEADLINE = frozenset({Held.check, Held.seconds_left})
+"""What a body asks before each side effect. See `TrioThread.ask_hold`."""
+
+PROTOCOLS = frozenset(
+    {"__getitem__", "__len__", "__contains__", "__iter__"}
+    | {"__aenter__", "__aexit__", "__aiter__", "__anext__"}
+)
+
+
+def is_remote(cls: type) -> bool:
+    """Whether the objects of a class need a proxy."""
+    return (
+        cls.__module__.startswith("coord.client.")
+        and not issubclass(cls, Answer)
+        and any(inspect.iscoroutinefunction(getattr(cls, name, None)) for name in dir(cls))
+    )
+
+
+class Remote:
+    """The proxy of an object in the Trio thread."""
+
+    _flavour: ClassVar["Flavour"]
+
+    def __init__(self, target: Any, thread: TrioThread) -> None:
+        self._target = target
+        self._thread = thread
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        return self._flavour.wrap(getattr(self._target, name), self._thread)
+
+    def __repr__(self) -> str:
+        return repr(self._target)
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(f"a {type(self).__name__} stays in its process: connect in the other one")
+
+
+def _in_thread(value: Any) -> Any:
+    return value._target if isinstance(value, Remote) else value
+
+
+def _ask_hold(remote: Remote, function: Make) -> Any:
+    return remote._thread.ask_hold(remote._target, function)
+
+
+def _stop(remote: Remote) -> None:
+    """Stop a watch whose proxy the program has dropped."""
+    if not remote._thread.is_foreign:
+        remote._thread.soon(remote._target.stop)
+
+
+class Flavour(ABC):
+    """One way to use the client, from threads or from asyncio: how to call, and to enter blocks."""
+
+    names: ClassVar[dict[str, str]] = {}
+    """The special methods that have another name in this flavour."""
+
+    def __init__(self, block: type, inside: type) -> None:
+        self._block = block
+        self._inside = inside
+        """The class that runs the program's callbacks in the caller: `ThreadBody` or `TaskBody`."""
+        self._classes: dict[type, type[Remote] | None] = {}
+
+    @abstractmethod
+    def call(self, remote: Remote, function: Work, make: Callable[..., Errand] = Errand) -> Any:
+        """Run a function in the Trio thread, and give the caller its result.
+
+        remote: the proxy, kept alive during the call because a dropped iteration stops.
+        """
+
+    def explain(self, text: str | None) -> str | None:
+        """Adapt a docstring to this flavour."""
+        return text
+
+    def wrap(self, value: Any, thread: TrioThread) -> Any:
+        """Return the proxy of an object, or the object itself if it is a value."""
+        if type(value) is tuple:
+            return tuple(self.wrap(each, thread) for each in value)
+        remote = self.remote_class(type(value))
+        if remote is None:
+            return value
+        if not isinstance(value, Iteration):
+            return remote(value, thread)
+        # An iteration stops when its proxy is dropped, so `with` must not make a second one.
+        if (proxy := value.__dict__.get("_proxy", lambda: None)()) is None:
+            value.__dict__["_proxy"] = ref(proxy := remote(value, thread))
+        return proxy
+
+    def remote_class(self, cls: type) -> type[Remote] | None:
+        """Return the proxy class of a class; None for values."""
+        if cls not in self._classes:
+            self._classes[cls] = self._make_class(cls) if is_remote(cls) else None
+        return self._classes[cls]
+
+    def _make_class(self, cls: type) -> type[Remote]:
+        members: dict[str, Any] = {"__doc__": self.explain(cls.__doc__), "_flavour": self}
+        for name in dir(cls):
+            member = inspect.getattr_static(cls, name)
+            if name.startswith("_") and name not in PROTOCOLS:
+                continue
+            if isinstance(member, property):
+                assert member.fget is not None
+                members[name] = property(
+                    self._method(cls, member.fget), doc=self.explain(member.__doc__)
+                )
+            elif inspect.isfunction(member):
+                members[self.names.get(name, name)] = self._method(cls, member)
+        if issubclass(cls, AsyncIterator):
+            members["__del__"] = _stop
+        if hasattr(cls, "__class_getitem__"):  # for annotations, as Typed[Flags]
+            members["__class_getitem__"] = classmethod(GenericAlias)
+        bases = tuple(filter(None, map(self.remote_class, cls.__bases__)))
+        return type(cls.__name__, bases or (Remote,), members)
+
+    def _method(self, cls: type, function: Callable[..., Any]) -> Callable[..., Any]:
+        kind = inspect.unwrap(function)
+        if inspect.iscoroutinefunction(kind):
+            carry = self._call
+        elif inspect.isasyncgenfunction(kind) or _opens_a_block(function):
+            carry = self._open
+        elif inspect.isgeneratorfunction(kind):
+            carry = self._open_at_once
+        elif cls is Cache and function.__name__ in VIEWED:
+            carry = self._view
+        elif function in OF_DEADLINE:
+            carry = _ask_hold
+        elif function is Client.config:
+            carry = self._configure
+        elif issubclass(cls, Collector) or function in IN_PLACE:
+            carry = self._do
+        else:
+            carry = self._ask
+
+        @wraps(function)
+        def method(remote: Remote, *args: Any, **options: Any) -> Any:
+            if options:
+                options = {name: _in_thread(each) for name, each in options.items()}
+            there = map(_in_thread, args)
+            return carry(remote, partial(function, remote._target, *there, **options))
+
+        method.__doc__ = self.explain(function.__doc__)
+        return method
+
+    def _call(self, remote: Remote, function: "partial[Any]") -> Any:
+        """Run a coroutine in the Trio thread. Its callback arguments run in the caller."""
+        WAITS.count += 1
+        read = READS.get(function.func)
+        if read is not None and type(remote._target) is Client and "sync" not in function.keywords:
+            batch = remote._target.batch()
+            batch.is_used = True  # no warning: the request is sent without `batch.send`
+            answer = read(batch, *function.args[1:], **function.keywords)
+            post = remote._target._calls.loop.post_now
+            return self.call(remote, function, partial(ReadErrand, answer=answer, post=post))
+        back = partial(self._visitor, remote._thread)
+        options = {name: back(each) for name, each in function.keywords.items()}
+        given = partial(function.func, *map(back, function.args), **options)
+        return self.call(remote, given)
+
+    def _visitor(self, thread: TrioThread, given: Any) -> Any:
+        """Wrap a callback so that it runs in the caller when the Trio thread calls it."""
+        if not callable(given) or isinstance(given, type):
+            # An iterator may run the program's code, so consume it here, in the caller.
+            return list(given) if isinstance(given, Iterator) else given
+
+        async def visit(*arguments: Any) -> Any:
+            inside = self._inside(thread)
+            HOME.get()(Visit(partial(inside.run, given, arguments), inside.body))
+            return await inside.body.run()
+
+        return visit
+
+    def _open(self, remote: Remote, function: "partial[Any]") -> Any:
+        for name, each in function.keywords.items():
+            if callable(each):
+                function.keywords[name] = self.beside(each)
+        return self._block(remote._thread, function)
+
+    def beside(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Wrap a callback that the client calls while a block runs, such as a health check."""
+        return function
+
+    def later(self, thread: TrioThread, function: Callable[[Any], Any]) -> Callable[[Any], Any]:  # noqa: ARG002
+        """Wrap a callback that a background task of the client awaits, such as `on_change`."""
+        return lambda value: run_blocking(Context().run, function, value, is_pooled=False)
+
+    def running_loop(self) -> Any:
+        """Return the event loop of this flavour that runs in the calling thread, or None."""
+        return None
+
+    def _configure(self, remote: Remote, function: "partial[Any]") -> Any:
+        if callable(on_change := function.keywords.get("on_change")):
+            function = partial(function, on_change=self.later(remote._thread, on_change))
+        return self._ask(remote, function)
+
+    def _view(self, remote: Remote, function: "partial[Any]") -> Any:
+        if "_view" not in remote.__dict__:
+            remote.__dict__.setdefault("_view", CacheView(remote._target, remote._thread.ask))
+        return remote._view.read(self.running_loop(), function)
+
+    def _do(self, remote: Remote, function: Make) -> Any:
+        return self.wrap(function(), remote._thread)
+
+    def _ask(self, remote: Remote, function: Make) -> Any:
+        result = remote._thread.ask(function)
+        return remote if result is remote._target else self.wrap(result, remote._thread)
+
+    @contextmanager
+    def _open_at_once(self, remote: Remote, function: Make) -> Iterator[Any]:
+        ask = remote._thread.ask
+        manager: AbstractContextManager[Any] = ask(function)
+        value = ask(manager.__enter__)
+        try:
+            yield self.wrap(value, remote._thread)
+        except BaseException as error:
+            if not ask(partial(manager.__exit__, type(error), error, error.__traceback__)):
+                raise
+        else:
+            ask(partial(manager.__exit__, None, None, None))
+
+
+def _opens_a_block(function: Callable[..., Any]) -> bool:
+    return get_origin(inspect.signature(function).return_annotation) is AbstractAsyncContextManager

@@ -1,0 +1,1 @@
+"""Checks and parses what users pass in: arguments, ACLs, JSON and TOML."""

@@ -1,0 +1,1 @@
+"""Keeps a consistent local copy of a subtree, for caches and watches."""

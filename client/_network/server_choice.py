@@ -1,0 +1,292 @@
+"""Chooses which server the client tries next, and when it tries again.
+
+`coord.host.dns` resolves names at each attempt. SRV records are looked up at the start, and again
+after a failed *pass*, in which every server was tried once. If a server does not answer within 0.25
+s, the next one is tried in parallel, and the first connection wins.
+"""
+
+import contextlib
+import os
+import random
+import socket
+import ssl
+import sys
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+import trio
+
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client.config import ClientConfigError, OpenStream, is_service
+from coord.host import dns as names
+from coord.host.pem import reason_of
+from coord.wire.address import Address
+
+if TYPE_CHECKING:
+    from coord.client._network.srv_records import SrvRecords
+
+STAGGER_SECONDS = 0.25
+"""How long one server has before the next one is tried as well, as RFC 8305 has it."""
+
+TOLD_SECONDS = 5.0
+"""After so long without any server, the log says why."""
+
+PAUSE_SECONDS = (0.05, 1.0)
+"""The first and the longest pause after all servers have failed."""
+
+ATTEMPT_SECONDS = 3.0
+"""The time limit of an attempt, whatever the session timeout: a proxy may accept connections for a
+dead server. It doubles each time all servers fail, to allow for a busy one."""
+
+ATTEMPT_SECONDS_MIN = 0.5
+"""The shortest time limit of an attempt: a server may have to ask its leader."""
+
+WINSOCK = 10_000
+"""Error numbers from this one on are Winsock's, which `os.strerror` does not know."""
+NO_NAME = "no answer yet, perhaps from the name server"
+
+_log = LibraryLog("servers")
+
+
+class Unreachable(OSError):  # noqa: N818  (named after what happened)
+    """None of the servers can be reached; says why, for each."""
+
+
+def service_of(host: str) -> "SrvRecords | None":
+    """Return the SRV records of a service name; None for a host."""
+    if not is_service(host):
+        return None
+    try:
+        from coord.client._network.srv_records import SrvRecords
+    except ImportError as error:
+        install = f"{sys.executable} -m pip install 'coord[srv]'"
+        fault = f"hosts: to look up {host} takes dnspython: {install}"
+        raise ClientConfigError([fault]) from error
+    return SrvRecords(host)
+
+
+async def open_any(host: str, port: int) -> trio.abc.Stream:
+    """Connect to one of a name's addresses, in random order.
+
+    `trio.open_tcp_stream` always begins with the first address. All clients would gather on that
+    server, and keep trying it when it turns them away.
+    """
+    if Address(host, port).ip is not None:
+        return await trio.open_tcp_stream(host, port)
+    places = await _places(host, port)
+    if len(places) == 1:
+        return await trio.open_tcp_stream(*places[0])
+    return await ServerList(places, trio.open_tcp_stream).reach()
+
+
+async def await_names(addresses: Sequence[tuple[str, int]]) -> None:
+    """Wait until the IP address of one of these servers is known, or every look-up has failed.
+
+    Callers use it so that the DNS does not use up their time limit for connecting.
+    """
+    if service := service_of(addresses[0][0]):
+        addresses = await service.look_up()
+
+    async def look_up(host: str) -> None:
+        with contextlib.suppress(OSError, UnicodeError):
+            await names.look_up(host)
+            nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        for host, _port in addresses:
+            nursery.start_soon(look_up, host)
+
+
+async def _places(host: str, port: int) -> tuple[tuple[str, int], ...]:
+    if not _has_own_resolver():
+        return tuple((ip, port) for ip in await names.look_up(host))
+    found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    told = (socket.getnameinfo(place, names.IN_NUMBERS) for *_, place in found)
+    return tuple(dict.fromkeys((ip, int(service)) for ip, service in told))
+
+
+def _has_own_resolver() -> bool:
+    """Whether the program has given Trio its own resolver, which then replaces the system's."""
+    resolver = trio.socket.set_custom_hostname_resolver(None)  # Trio has no getter
+    trio.socket.set_custom_hostname_resolver(resolver)
+    return resolver is not None
+
+
+class ServerList:
+    """The addresses of the servers, in the order in which they are tried."""
+
+    def __init__(
+        self,
+        addresses: tuple[tuple[str, int], ...],
+        open_stream: OpenStream,
+        *,
+        uses_dns: bool = False,
+    ) -> None:
+        self.uses_dns = uses_dns
+        """Whether `open_stream` is the library's own, which looks hosts up."""
+        self._caches_names = uses_dns and not _has_own_resolver()
+        self.open_stream = open_stream
+        self._service = service_of(addresses[0][0])
+        self._given = list(addresses) if self._service is None else []
+        self._order = self._given.copy()
+        random.shuffle(self._order)  # so that the clients of an ensemble spread over it
+        self._failed_attempts = 0
+        self._failed_passes = 0
+        """Passes in which all servers failed, since the last connection that lasted."""
+        self._reasons: dict[tuple[str, int], str] = {}
+        self._reached = addresses[0]
+        self._logged: set[str] = set()
+        self._members: list[tuple[str, int]] = []
+
+    def __len__(self) -> int:
+        return len(self._order)
+
+    def __iter__(self) -> Iterator[tuple[str, int]]:
+        return iter(self._order.copy())
+
+    def follow(self, members: list[tuple[str, int]]) -> None:
+        """Also try the ensemble's members. The user's addresses stay: they may lead to members."""
+        self._members = members
+        wanted = {*self._given, *members}
+        new = wanted.difference(self._order)
+        self._order = [*(each for each in self._order if each in wanted), *new]
+        self._learn_names()
+
+    def _learn_names(self) -> None:
+        """Resolve all names now, so that they are known if the DNS fails later."""
+        if self._caches_names:
+            for host, _port in self._order:
+                names.learn(host)
+
+    def patience(self, session_timeout: float) -> float:
+        """Return the time limit of an attempt. All servers share half of the session timeout."""
+        longest = ATTEMPT_SECONDS * (1 << min(self._failed_passes, 10))
+        return max(ATTEMPT_SECONDS_MIN, min(session_timeout / 2 / max(1, len(self)), longest))
+
+    async def look_up(self, nursery: trio.Nursery) -> None:
+        """Update the addresses before each pass over the servers.
+
+        SRV records are looked up before the first pass and after a failed one. The call waits for a
+        slow DNS only if no server is known; otherwise the lookup goes on in the nursery.
+        """
+        is_due = not self._order or (self._failed_passes > 0 and self._failed_attempts == 0)
+        if self._service is not None and is_due:
+            self._given = await self._service.look_up_soon(nursery)
+            self._order = self._given.copy()
+            self.follow(self._members)
+        elif self._failed_attempts == 0:
+            self._learn_names()
+
+    async def reach(self) -> trio.abc.Stream:
+        """Connect to any server, and move it to the front; raise Unreachable if all fail."""
+        won: list[trio.abc.Stream] = []
+
+        async def attempt(address: tuple[str, int], failed: trio.Event) -> None:
+            if (stream := await self._try(address)) is None:
+                failed.set()
+            elif won:  # another attempt has just won
+                await trio.aclose_forcefully(stream)
+            else:
+                won.append(stream)
+                self._reached = address
+                self._order = [address, *(each for each in self._order if each != address)]
+                nursery.cancel_scope.cancel()
+
+        try:
+            async with trio.open_nursery() as nursery:
+                for address in self:
+                    nursery.start_soon(attempt, address, failed := trio.Event())
+                    with trio.move_on_after(STAGGER_SECONDS):
+                        await failed.wait()
+        except BaseException:
+            if won:
+                await trio.aclose_forcefully(won[0])
+            raise
+        if not won:
+            raise Unreachable(self.why)
+        return won[0]
+
+    async def _try(self, address: tuple[str, int]) -> trio.abc.Stream | None:
+        is_unknown = self._caches_names and not names.is_known(address[0])
+        if self._reasons.get(address, NO_NAME) == NO_NAME:
+            self._reasons[address] = NO_NAME if is_unknown else "no answer yet"
+        try:
+            return await self.open_stream(*address)
+        except (OSError, UnicodeError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            self._reasons[address] = self._reason(*address, error)
+            return None
+
+    @property
+    def why(self) -> str:
+        """Why each server that was tried has failed."""
+        reasons = [f"{Address(*each)}: {why}" for each, why in self._reasons.items()]
+        if self._service is not None and self._service.why:
+            reasons.insert(0, self._service.why)
+        return "; ".join(reasons) or "none was tried yet"
+
+    async def complain(self, scope: trio.CancelScope) -> None:
+        """Log why each server has failed, unless the scope is cancelled within TOLD_SECONDS."""
+        with scope:
+            await trio.sleep(TOLD_SECONDS)
+            _log.warning("no server for %.0f s, trying on: %s", TOLD_SECONDS, self.why)
+
+    def serves(self) -> None:
+        """Forget why servers have failed, because one has accepted the session."""
+        self._reasons.clear()
+
+    def refuses(self, error: Exception) -> None:
+        """Record why the last server that accepted a connection gave no session, or dropped it."""
+        silence = isinstance(error, trio.TooSlowError)
+        self._reasons[self._reached] = (
+            "no answer" if silence else self._reason(*self._reached, error)
+        )
+
+    def failed(self, why: str, *, all_failed: bool = False) -> bool:
+        """Count a failure of the front server, or of all; return whether the pass is over."""
+        _log.debug("%s", why)
+        self._rotate()
+        self._failed_attempts = len(self) if all_failed else self._failed_attempts + 1
+        if self._failed_attempts < len(self):
+            return False
+        self._failed_attempts = 0
+        self._failed_passes += 1
+        return True
+
+    @property
+    def have_all_failed(self) -> bool:
+        """Whether each server has failed since the last connection that lasted."""
+        return self._failed_passes > 0
+
+    def worked(self) -> None:
+        """Reset the backoff after losing a connection that had lasted."""
+        self._failed_attempts = self._failed_passes = 0
+        self._rotate()
+        if self._service is not None:
+            self._order.sort(key=self._service.priority)
+
+    async def pause(self) -> None:
+        """Back off, longer after each failed pass."""
+        first, longest = PAUSE_SECONDS
+        pause = min(longest, first * 2 ** min(max(self._failed_passes - 1, 0), 10))
+        await trio.sleep(pause * random.uniform(0.5, 1))
+
+    def _rotate(self) -> None:
+        self._order = self._order[1:] + self._order[:1]
+
+    def _reason(self, host: str, port: int, error: Exception) -> str:
+        """Return why a server failed. A TLS error is also logged once: retries will not cure it."""
+        cause: BaseException = error.__cause__ or error
+        while isinstance(cause, BaseExceptionGroup):  # one for each address of the host
+            cause = cause.exceptions[0]
+        text = str(cause) or type(cause).__name__
+        if isinstance(cause, ssl.SSLError):
+            text = reason_of(cause, "this client")
+        elif isinstance(cause, ConnectionRefusedError):  # Windows has no text for its number
+            text = "Connection refused"
+        elif isinstance(cause, OSError) and cause.errno:  # below 0: a resolver's error
+            text = os.strerror(cause.errno) if 0 < cause.errno < WINSOCK else cause.strerror or text
+        told = f"{Address(host, port)}: {text}"
+        if isinstance(cause, ssl.SSLError) and told not in self._logged:
+            self._logged.add(told)
+            _log.warning("%s", told)
+        return text

@@ -1,0 +1,1 @@
+"""The client's part in its process: exit, forks, and worker threads."""

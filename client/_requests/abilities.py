@@ -1,0 +1,92 @@
+"""Finds out what a server can do beyond ZooKeeper's protocol, and visits servers that can.
+
+A server closes the connection at an op code that it does not know. So a client first reads
+ABILITIES_PATH, on each connection. ZooKeeper and older replicas answer NoNode.
+"""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from typing import Any, Final
+
+import trio
+
+from coord import jute
+from coord.client._requests.session_loop import SessionLoop
+from coord.client.connection import (
+    FAILURES,
+    SASL,
+    ConnectionBroken,
+    Pending,
+    SessionConnection,
+    attach,
+    log_in,
+)
+from coord.frozen import frozen
+from coord.wire.connection import Reply
+from coord.wire.errors import NoNode, error_for
+from coord.wire.numbers import ABILITIES_PATH, OpCode
+from coord.wire.requests import AuthRequest, CloseSessionRequest, GetDataReply, GetDataRequest
+
+ASK_ABILITIES: Final = GetDataRequest(ABILITIES_PATH, watch=False)
+VISIT_FAILURES: Final = (ConnectionBroken, *FAILURES)
+GOODBYE_SECONDS: Final = 1.0
+
+
+def abilities_in(reply: Reply) -> frozenset[str]:
+    """Return the abilities in the reply to a getData of `ASK_ABILITIES`."""
+    if reply.error == NoNode.code:
+        return frozenset()
+    if reply.error:
+        raise error_for(reply.error)
+    return frozenset((jute.decode(GetDataReply, reply.body)[0].data or b"").decode().split())
+
+
+@frozen
+class ServerVisit:
+    """A short session at one chosen server. Its requests go one at a time, and set no watch."""
+
+    _loop: SessionLoop
+    _connection: SessionConnection
+
+    async def ask(self, opcode: OpCode, request: object) -> Any:
+        """Return the reply's record. Raises its error, or one of VISIT_FAILURES."""
+        pending = Pending(opcode, request)
+        pending.settle(await self._reply(opcode, request))
+        return pending.decoded(None, self._loop.user_path)
+
+    async def can(self, ability: str) -> bool:
+        """Return whether the server has an ability."""
+        return ability in abilities_in(await self._reply(OpCode.GET_DATA, ASK_ABILITIES))
+
+    async def _reply(self, opcode: OpCode, request: object) -> Reply:
+        with trio.fail_after(self._loop.config.session_timeout):
+            return await self._connection.ask_first(opcode, request)
+
+
+@asynccontextmanager
+async def visit(loop: SessionLoop, address: tuple[str, int]) -> AsyncIterator[ServerVisit]:
+    """Log in at a server as the client does; raises one of VISIT_FAILURES.
+
+    Moving the client's own session there would cut off its requests in flight.
+    """
+    seconds = loop.config.session_timeout
+    with trio.fail_after(seconds / 2):
+        stream = await loop.servers.open_stream(*address)
+    connection = SessionConnection(stream, 0, 1, loop.clock, lambda _event: None, lambda: None)
+    is_attached = False
+    try:
+        with trio.fail_after(seconds / 2):
+            await attach(connection, None, loop.config, loop.clock)
+            for each in loop.identities:
+                if each.scheme == SASL:
+                    await log_in(connection, each.credential)
+                else:
+                    auth = AuthRequest(0, each.scheme, each.credential)
+                    await connection.ask_first(OpCode.AUTH, auth)
+        is_attached = True
+        yield ServerVisit(loop, connection)
+    finally:
+        if is_attached:
+            with trio.move_on_after(GOODBYE_SECONDS), suppress(*VISIT_FAILURES):  # else it expires
+                await connection.ask_first(OpCode.CLOSE_SESSION, CloseSessionRequest())
+        await connection.aclose()

@@ -1,0 +1,717 @@
+"""Keeps a session alive: connects, resumes it, and opens a new one after an expiry.
+
+All requests pass through here. They wait until the connection has *room*, which means fewer than
+`in_flight` unanswered requests. A request may be *pinned* to a session: it then fails instead of
+running in a later one. Locks and other *holds* need a recent reply as proof that their session
+lives (see `client.session`).
+
+With `read_only`, while no server gives a session, a server without a quorum may answer reads in a
+temporary session, which can hold no lock. The client keeps trying the other servers, and moves all
+requests to the first one that gives a real session.
+"""
+
+import math
+import os
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from copy import copy
+from functools import partial
+from itertools import chain, count
+from typing import Any
+
+import trio
+
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._network.release_on_crash import Lifelines
+from coord.client._network.server_choice import ServerList, Unreachable
+from coord.client._requests.watch_registry import WatchRegistry
+from coord.client.config import Auth, ClientConfig
+from coord.client.connection import (
+    FAILURES,
+    SASL,
+    THROTTLED_SECONDS,
+    ConnectionBroken,
+    Decode,
+    NotSent,
+    Pending,
+    PendingRequest,
+    SessionConnection,
+    attach,
+    attach_read_only,
+    log_in,
+)
+from coord.client.errors import (
+    CLOSED,
+    Away,
+    ClientClosed,
+    ForeignUse,
+    ReplyLost,
+    SessionChanged,
+    refused_identity,
+)
+from coord.client.instruments import Call, Instrument, Instruments, State
+from coord.client.session import Clock, ExportedSession, Prove, Session, Watchdog
+from coord.frozen import frozen
+from coord.jute import EncodeError
+from coord.wire.connection import Notification, Reply
+from coord.wire.errors import AuthFailed, NotReadOnly, ThrottledOp, error_for
+from coord.wire.numbers import EventType, OpCode
+from coord.wire.requests import (
+    CloseSessionRequest,
+    DeleteRequest,
+    RemoveWatchesRequest,
+    SyncRequest,
+)
+
+LASTING_SECONDS = 1.0
+"""A connection that lasts this long resets the backoff. Also the interval of `tidy`."""
+
+DISCARDED_MAX = 1000
+_PASSING = (NotReadOnly.code, ThrottledOp.code)
+
+TOGETHER_MAX = 8
+"""A pipeline of at most this many requests leaves with one write, such as a create and the listing
+behind it. The server then answers them with one, too."""
+
+LOGGED = 10
+_UNOBSERVED = nullcontext()
+_log = LibraryLog("keeper")
+
+
+@frozen(eq=False)
+class Waiting:
+    """A task that waits for a connection with room."""
+
+    since: float
+    requests: Sequence[Pending]
+    session: Session | None
+
+
+def new_sync() -> Pending:
+    """Return a sync. Later reads of its connection see every write that was done before it."""
+    return Pending(OpCode.SYNC, SyncRequest("/"))
+
+
+def _unless_throttled(then: Callable[[Reply], None], reply: Reply) -> None:
+    if reply.error != ThrottledOp.code:
+        then(reply)
+
+
+class SessionLoop:
+    """Owns the connection and the session, one of each at a time."""
+
+    _was_connected = False
+    nursery: trio.Nursery
+    """For tasks that may run as long as the client."""
+
+    def __init__(
+        self,
+        config: ClientConfig,
+        servers: ServerList,
+        clock: Clock,
+        instruments: Instruments,
+        given: ExportedSession | None,
+    ) -> None:
+        self.config = config
+        self.servers = servers
+        self.clock = clock
+        self.instruments = instruments
+        self.watches = WatchRegistry()
+        self.user_path = config.hosts.user_path
+        self.session: Session | None = None if given is None else given.resumable()
+        """The latest session, even if it has ended; None before the first."""
+        self.lifelines = Lifelines(self.session, is_wanted=config.release_on_crash)
+        self._identities = list(config.auth)
+        """Sent on every connection; `add_auth` appends to it."""
+        self.watchdog = Watchdog(clock)
+        self._zxid = 0 if given is None else given.zxid
+        self._told_state = State.AWAY
+        self.since = trio.current_time()
+        """When the client last connected or disconnected, by Trio's clock."""
+        self.leases: set[Any] = set()  # the held leases, for `client._process.exit_and_fork`
+        self.is_ending = False
+        """Whether the close has begun. No new hold can be acquired then."""
+        self._connection: SessionConnection | None = None
+        self._refusal: Exception | None = None
+        """Set at the close: the error for new requests. Requests that already wait go on."""
+        self._failure: Exception | None = None
+        """The error for all requests, waiting ones too, once the client cannot go on."""
+        self._lot = trio.lowlevel.ParkingLot()
+        self._waiting: dict[Waiting, None] = {}
+        """The tasks that wait for room, in order. A woken task stays here until it runs."""
+        self._idle: trio.Event | None = None
+        """Wakes `close` when a request may have finished; None before the close."""
+        self._discarded: set[str] = set()
+        """The znodes whose `discard` has had no reply."""
+        self._numbers = count(1)
+        self._process = os.getpid()
+        self._trio_run = trio.lowlevel.current_trio_token()
+
+    @property
+    def stream(self) -> trio.abc.Stream | None:
+        """The stream of the session's connection; None without one."""
+        return self._live.stream if self._live and self.state is State.CONNECTED else None
+
+    @property
+    def _live(self) -> SessionConnection | None:
+        return self._connection if self._connection and self._connection.lost is None else None
+
+    @property
+    def live(self) -> SessionConnection | None:
+        """The connection, if there is one and the client is open."""
+        return self._live if self._refusal is None and not self.is_forked else None
+
+    @property
+    def identities(self) -> list[Auth]:
+        """The client's logins, in the order in which a new connection needs them."""
+        return sorted(self._identities, key=lambda each: each.scheme != SASL)
+
+    @property
+    def zxid(self) -> int:
+        """The last zxid seen."""
+        return self._zxid if self._connection is None else self._connection.zxid or self._zxid
+
+    @property
+    def state(self) -> State:
+        """The state of the connection and the session."""
+        if self._refusal is not None:
+            return State.CLOSED
+        connection, session = self._live, self.session
+        if connection is not None:
+            return State.CONNECTED if connection.session is session else State.READ_ONLY
+        return State.EXPIRED if session is not None and session.ended is not None else State.AWAY
+
+    async def prove(self, session: Session, prove: Prove) -> None:
+        """Wait for a proof that the session lives now."""
+        asked_at = self.clock()
+        while session.proofs.latest(prove) < asked_at:
+            with suppress(ReplyLost):
+                if prove == "sync":
+                    await self.call(OpCode.SYNC, SyncRequest("/"), session)
+                else:
+                    await self._aside(SessionConnection.post_ping, session)
+
+    def too_old(self) -> str:
+        """Return the reason to give for a hold that has no recent proof."""
+        if self.is_forked:
+            return "this is a fork of the process that holds it"
+        return self.watchdog.lookout.explain("its proof is too old")
+
+    async def add_auth(self, scheme: str, credential: bytes) -> None:
+        """Send a credential, and keep it for later connections."""
+        if scheme == SASL:
+            raise ValueError("a login by SASL comes first on a connection: give it to connect()")
+        post = partial(SessionConnection.post_auth, scheme=scheme, credential=credential)
+        reply = None
+        while reply is None:
+            with suppress(ReplyLost):
+                reply = await self._aside(post, None)
+        if reply.error:
+            is_refused = reply.error == AuthFailed.code
+            raise refused_identity(scheme) if is_refused else error_for(reply.error)
+        self._identities.append(Auth(scheme, credential))
+
+    # Requests go out in order, on the current connection or the next one.
+
+    async def call(  # noqa: PLR0913
+        self,
+        opcode: OpCode,
+        request: object,
+        session: Session | None = None,
+        then: Callable[[Reply], None] | None = None,
+        *,
+        decode: Decode | None = None,
+        waits: bool = True,
+        insists: bool = True,
+        syncs: bool = False,
+    ) -> Any:
+        """Send a request; return the result of `decode`, or the reply's record.
+
+        A request that is pinned to `session` raises SessionChanged once that session has ended.
+        `then` gets the reply before any later reply or event is handled. If `waits` is false, a
+        missing connection raises Away. With `insists`, a request that the server has throttled, and
+        so not run, is repeated after a pause; `then` gets only the last reply. With `syncs`, a
+        sync travels ahead of the request.
+        """
+        if then is not None and insists:
+            then = partial(_unless_throttled, then)
+        while True:
+            pending = Pending(opcode, request, then)
+            sync = new_sync() if syncs else None
+            if self.instruments:
+                with self._observed([pending] if sync is None else [sync, pending]):
+                    await self.exchange(pending, session, waits=waits, sync=sync)
+            else:
+                await self.exchange(pending, session, waits=waits, sync=sync)
+            if not insists or pending.error != ThrottledOp.code:
+                return pending.decoded(decode, self.user_path)
+            await trio.sleep(THROTTLED_SECONDS)
+
+    async def exchange(
+        self,
+        pending: Pending,
+        session: Session | None = None,
+        *,
+        waits: bool = True,
+        sync: Pending | None = None,
+    ) -> None:
+        """Send a request, and wait until it is answered or lost.
+
+        sync: goes right before the request, on the same connection. If it fails, so does the
+            request, whose reply may be stale.
+        """
+        self.check_use()
+        await trio.lowlevel.checkpoint_if_cancelled()  # a cancelled request is not sent
+        while True:
+            if (connection := self._ready(session)) is None:
+                connection = await self.room(session, waits=waits, requests=(pending,))
+            if sync is None:
+                connection.post(pending)
+            else:
+                sync.renew()
+                connection.post_together((sync, pending))
+            await pending.settled()
+            if not pending.is_unsent:
+                break
+            pending.renew()
+        if sync is not None and sync.error and not pending.is_lost:
+            pending.settle(sync.reply)
+
+    async def exchange_all(
+        self, requests: Sequence[Pending], session: Session | None = None, *, waits: bool = True
+    ) -> None:
+        """Send requests in their order, and wait until each has an outcome.
+
+        Without `waits`, a request that finds no connection gets Away as its outcome.
+        """
+        self.check_use()
+        await trio.lowlevel.checkpoint_if_cancelled()
+        with self._observed(requests) if self.instruments else _UNOBSERVED:
+            left = requests
+            while left:
+                await self._post_all(left, session, waits=waits)
+                for each in reversed(left):  # replies come in order, so one wait suffices
+                    if not each.is_settled:
+                        await each.settled()
+                left = [each for each in left if each.is_unsent]
+                for each in left:
+                    each.renew()
+
+    async def _post_all(
+        self, requests: Sequence[Pending], session: Session | None, *, waits: bool
+    ) -> None:
+        connection = self._ready(session)
+        if connection is not None and len(requests) <= min(TOGETHER_MAX, connection.room):
+            connection.post_together(requests)
+            return
+        for number, each in enumerate(requests):
+            before = self._connection
+            if (connection := self._ready(session)) is None:
+                try:
+                    connection = await self.room(session, waits=waits, requests=requests[number:])
+                except Away as away:
+                    for unsent in requests[number:]:
+                        unsent.settle(Away(*away.args))  # a copy, without the traceback's frames
+                    return
+                if connection is not before and any(one.is_unsent for one in requests[:number]):
+                    for unsent in requests[number:]:  # earlier requests must be sent again first
+                        unsent.settle(NotSent())
+                    return
+            try:
+                connection.post(each)
+            except EncodeError as error:
+                each.settle(EncodeError(*error.args))
+
+    def _ready(self, session: Session | None) -> SessionConnection | None:
+        """Return the connection if a request can be sent at once; else `room` must decide."""
+        connection = self._connection
+        if connection is None or connection.room <= 0 or self._failure is not None:
+            return None
+        is_right = session is None or (session is connection.session and session.ended is None)
+        return connection if is_right else None
+
+    def post(self, opcode: OpCode, request: object) -> None:
+        """Send a request whose outcome nobody waits for, if there is a connection with room."""
+        if self._connection is not None and self._connection.room > 0:
+            self._connection.post(Pending(opcode, request))
+
+    def discard(self, path: str) -> None:
+        """Delete a znode with a unique name, on this connection or a later one. Nobody waits."""
+        if len(self._discarded) < DISCARDED_MAX:
+            self._discarded.add(path)
+        if connection := self._live:
+            connection.post(Pending(OpCode.DELETE, DeleteRequest(path, -1), self._forget(path)))
+
+    def _forget(self, path: str) -> Callable[[Reply], None]:
+        return lambda reply: None if reply.error in _PASSING else self._discarded.discard(path)
+
+    def will_watch(self, path: str) -> bool:
+        """Whether a request without an outcome sets a one-time watch on this znode."""
+        sent = () if self._connection is None else self._connection.requests()
+        return any(
+            getattr(each.request, "watch", False) and each.path == path
+            for each in chain(sent, *(waiting.requests for waiting in self._waiting))
+        )
+
+    def post_now(self, pending: Pending) -> bool:
+        """Send a request unless it must wait or instruments exist; return whether it was sent."""
+        connection = self._connection
+        if connection is None or connection.room <= 0 or self.instruments:
+            return False
+        if self._refusal is not None or self._failure is not None:
+            return False
+        connection.post(pending)
+        return True
+
+    def tidy(self) -> None:
+        """Remove the watches that nobody needs any longer."""
+        for path, kind in self.watches.sweep():
+            if connection := self._live:
+                connection.post(Pending(OpCode.REMOVE_WATCHES, RemoveWatchesRequest(path, kind)))
+
+    def pending(self) -> list[PendingRequest]:
+        """Return the requests that have no outcome: first those that were sent, in their order."""
+        now = trio.current_time()
+        return [
+            *(() if self._connection is None else self._connection.unanswered()),
+            *(
+                request.seen(now - waiting.since, waiting.session, is_sent=False)
+                for waiting in self._waiting
+                for request in waiting.requests
+            ),
+        ]
+
+    async def room(
+        self,
+        session: Session | None = None,
+        *,
+        waits: bool = True,
+        requests: Sequence[Pending] = (),
+    ) -> SessionConnection:
+        """Return the connection once there is one with room for another request.
+
+        `requests` are those that the caller wants to send; `pending()` shows them during the wait.
+        """
+        waiting: Waiting | None = None
+        while True:
+            if self._failure is not None:
+                raise copy(self._failure)  # a copy, so that each caller gets its own traceback
+            if session is not None and session.ended is not None:
+                self._on_room()  # this task sends nothing, so wake another in its place
+                raise SessionChanged(session.ended)
+            connection = self._live
+            if connection and connection.room > 0 and session in (None, connection.session):
+                return connection
+            if connection is None and not waits and self._was_connected:
+                raise Away(f"there is no connection: {self.servers.why}")
+            waiting = waiting or Waiting(trio.current_time(), requests, session)
+            self._waiting[waiting] = None
+            try:
+                await self._lot.park()
+            finally:
+                del self._waiting[waiting]
+                if self._idle is not None:
+                    self._idle.set()
+
+    async def _aside(
+        self, post: Callable[[SessionConnection], Pending], session: Session | None
+    ) -> Reply:
+        self.check_use()
+        while True:
+            pending = post(await self.room(session))
+            await pending.settled()
+            if not pending.is_unsent:
+                return pending.reply
+
+    def check_use(self) -> None:
+        """Raise ClientClosed after the close, and ForeignUse in a fork or another Trio run."""
+        if self._refusal is not None:
+            raise copy(self._refusal)
+        if self.is_forked:
+            raise ForeignUse("this is a fork of the process that connected: connect anew in it")
+        if trio.lowlevel.current_trio_token() is not self._trio_run:
+            raise ForeignUse("another run of Trio connected: connect anew in this one")
+
+    @property
+    def is_forked(self) -> bool:
+        """Whether this process is a fork of the one that connected."""
+        return os.getpid() != self._process
+
+    @contextmanager
+    def _observed(self, requests: Sequence[Pending]) -> Iterator[None]:
+        began = trio.current_time()
+        calls = [Call(next(self._numbers), each.opcode, each.path) for each in requests]
+        for call in calls:
+            self.instruments.tell(Instrument.request, call)
+        try:
+            yield
+        finally:
+            for call, each in zip(calls, requests, strict=True):
+                seconds = trio.current_time() - began
+                self.instruments.tell(Instrument.reply, call, each.error, seconds)
+
+    def _fail(self, error: Exception) -> None:
+        if self._failure is None:
+            self._failure = error
+        self._wake()
+
+    def _wake(self) -> None:
+        if self._lot:
+            self._lot.unpark_all()
+        if self._idle is not None:
+            self._idle.set()
+
+    def _on_room(self) -> None:
+        room = 0 if self._connection is None else self._connection.room
+        if self._lot and room > 0:
+            self._lot.unpark(count=room)
+        if self._idle is not None:
+            self._idle.set()
+
+    # The life of the client.
+
+    async def connected(self) -> None:
+        """Wait for the first connection; raise Away after `connect_timeout`."""
+        seconds = self.config.connect_timeout
+        with trio.move_on_after(math.inf if seconds is None else seconds):
+            await self.room()
+            return
+        away = Away(f"no connection within {seconds:g} s: {self.servers.why}")
+        self._fail(away)  # other threads or tasks may have queued requests already
+        raise copy(away)
+
+    def begin_away(self) -> None:
+        """Let `when_away` apply before the first connection too: nobody waits in `connected`."""
+        self._was_connected = True
+
+    async def attached(self) -> Session:
+        """Return the session once it has a connection.
+
+        A session from `export_session` may still own the earlier client's locks. This then also
+        waits until `own` reports their release.
+        """
+        self.check_use()
+        while True:
+            session = (await self.room()).session
+            if session is not None and session is self.session and not session.is_inherited:
+                return session
+            await self._lot.park()
+
+    def own(self, session: Session) -> None:
+        """Record that an earlier client's holds in this session are released."""
+        session.is_inherited = False
+        self._wake()
+
+    async def close(self, finish: Callable[[], Awaitable[None]]) -> None:
+        """Refuse new requests, finish the waiting ones and close the session, within a time limit.
+
+        After `close_timeout` the requests fail, and the session is left to expire. A task that
+        still holds a lock loses it. If that task does not stop in time, the session is also left to
+        expire, so that no other holder enters early. In a fork this does nothing.
+
+        finish: waits for the cleanups that must run before requests are refused.
+        """
+        if self.is_forked:
+            return
+        self.is_ending = True
+        holds = set() if self.session is None else self.session.holds.copy()
+        for hold in holds:
+            hold.lose(CLOSED)
+        with trio.move_on_after(self.config.close_timeout, shield=True) as limit:
+            for hold in holds:
+                await hold.given_back()
+            await finish()
+        self._refusal = ClientClosed(CLOSED)
+        self.since = trio.current_time()
+        with trio.CancelScope(deadline=limit.deadline, shield=True):
+            while self._waiting or (self._connection is not None and self._connection.is_busy):
+                self._idle = trio.Event()
+                await self._idle.wait()
+            self._fail(self._refusal)
+            session = connection.session if (connection := self._live) else None
+            if connection and not (session and (session.is_exported or session.holds)):
+                goodbye = Pending(OpCode.CLOSE_SESSION, CloseSessionRequest())
+                connection.post(goodbye)
+                await goodbye.settled()
+        if left := self.pending():
+            first = ", ".join(str(each) for each in left[:LOGGED])
+            _log.debug("closed with %d without an outcome, first: %s", len(left), first)
+        self._fail(self._refusal)
+        self._tell_state()
+
+    def halt(self, reason: str) -> None:
+        """Lose all holds and fail all calls, without a word to the servers. For the test kit."""
+        self.is_ending, self._refusal = True, ClientClosed(reason)
+        for lease in self.leases.copy():
+            lease.lose(reason)
+        if self.session is not None:
+            self.session.end(reason)
+        self._fail(self._refusal)
+
+    def _on_event(self, notification: Notification) -> None:
+        event = notification.event
+        if self.instruments and event.event_type > 0:
+            self.instruments.tell(Instrument.watch, EventType(event.event_type), event.path or "")
+        self.watches.notify(notification)
+
+    def _tell_state(self) -> None:
+        state = self.state
+        if state is not self._told_state:
+            self._told_state = state
+            self.instruments.tell(Instrument.state, state)
+
+    # Connections.
+
+    async def run(self) -> None:
+        """Keep a session until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.watchdog.run)
+            while self._failure is None:
+                search = trio.CancelScope()
+                nursery.start_soon(self.servers.complain, search)
+                connection = await self._attach(nursery)
+                search.cancel()
+                began = trio.current_time()
+                await self._serve(connection)
+                self.servers.refuses(ConnectionBroken(connection.lost))
+                if trio.current_time() - began >= LASTING_SECONDS:
+                    self.servers.worked()
+                elif self.servers.failed(f"connection lost: {connection.lost}"):
+                    await self.servers.pause()
+            nursery.cancel_scope.cancel()
+
+    async def _serve(self, connection: SessionConnection) -> None:
+        try:
+            async with trio.open_nursery() as tasks:
+                tasks.start_soon(self._tidy, connection)
+                await connection.run()
+                tasks.cancel_scope.cancel()
+        finally:
+            self._detach(connection)
+
+    async def _attach(self, nursery: trio.Nursery) -> SessionConnection:
+        while True:
+            await self.servers.look_up(nursery)
+            connection = await self._try_next_server(nursery)
+            if connection is not None and connection.session is not None:
+                self._replace(connection, connection.session)
+                return connection
+            if self.session is not None and self.session.ended is not None:
+                self._tell_state()
+                self._wake()  # pinned requests fail now
+
+    async def _try_next_server(self, nursery: trio.Nursery) -> SessionConnection | None:
+        """Ask a server for the session. If it gives none, return None or a closed connection.
+
+        After all servers have failed, try read-only service if that is allowed, and back off.
+        """
+        connection = None
+        try:
+            with self._attempt():
+                stream = await self.servers.reach()
+            connection = self._new_connection(stream)
+            connection.lifeline = self.lifelines.of(stream, self.session)
+            with self._attempt():
+                session = await attach(connection, self.session, self.config, self.clock)
+                if session is not None:
+                    await self._log_in(connection)
+                connection.session = session
+        except (ConnectionBroken, *FAILURES) as error:
+            if connection is not None:
+                self.servers.refuses(error)
+            if self.servers.failed(self.servers.why, all_failed=isinstance(error, Unreachable)):
+                if self.config.read_only and self._connection is None:
+                    await self._read_only(nursery)
+                await self.servers.pause()
+        finally:
+            if connection is not None and connection.session is None:
+                await connection.aclose()
+        return connection
+
+    def _attempt(self) -> AbstractContextManager[object]:
+        return trio.fail_after(self.servers.patience(self.config.session_timeout))
+
+    async def _read_only(self, nursery: trio.Nursery) -> None:
+        """Find a read-only server, and send requests there until another gives a session."""
+        for address in self.servers:
+            connection = None
+            try:
+                with self._attempt():
+                    connection = self._new_connection(await self.servers.open_stream(*address))
+                    session = await attach_read_only(connection, self.config, self.clock)
+                    await self._log_in(connection)
+                    connection.session = session
+            except (ConnectionBroken, *FAILURES):
+                continue
+            finally:
+                if connection is not None and connection.session is None:
+                    await connection.aclose()
+            self._install(connection)
+            nursery.start_soon(self._serve, connection)
+            return
+
+    def _new_connection(self, stream: trio.abc.Stream) -> SessionConnection:
+        return SessionConnection(
+            stream, self.zxid, self.config.in_flight, self.clock, self._on_event, self._on_room
+        )
+
+    def _replace(self, connection: SessionConnection, session: Session) -> None:
+        _log.info("session %#x attached", session.id)
+        asked = self.config.session_timeout
+        if session is not self.session and session.timeout < asked:
+            _log.warning("asked for a session_timeout of %g s, got %g", asked, session.timeout)
+        self.lifelines.attached(connection.verdict)
+        self.servers.serves()
+        self.session = session
+        session.detached = trio.Event()
+        if self._connection is not None:
+            self._connection.drop("a server with a quorum was found")
+            self.watches.interrupt(self._connection.heard_at)
+        self._install(connection)
+
+    def _install(self, connection: SessionConnection) -> None:
+        for identity in self._identities:
+            if identity.scheme != SASL:
+                posted = connection.post_auth(identity.scheme, identity.credential)
+                posted.then = partial(self._check_credential, connection, identity.scheme)
+        self._connection, self._was_connected = connection, True
+        for path in sorted(self._discarded):
+            self.discard(path)
+        self.since = trio.current_time()
+        self._tell_state()
+        self._wake()
+
+    async def _log_in(self, connection: SessionConnection) -> None:
+        for identity in self._identities:
+            if identity.scheme == SASL:
+                try:
+                    await log_in(connection, identity.credential)
+                except AuthFailed as error:
+                    self._fail(error)
+
+    def _check_credential(self, connection: SessionConnection, scheme: str, reply: Reply) -> None:
+        """Fail the client if the server refuses a credential: no connection would work."""
+        if reply.error:
+            error = refused_identity(scheme)
+            connection.refused = error.reason
+            self._fail(error)
+
+    def _detach(self, connection: SessionConnection) -> None:
+        if self._refusal is None:
+            _log.info("connection lost: %s", connection.lost)
+        if connection.session is not None:
+            connection.session.detached.set()
+        if connection is self._connection:
+            self._zxid = self.zxid
+            self._connection = None
+            self.since = trio.current_time()
+            self.watches.interrupt(connection.heard_at)
+            self._tell_state()
+            self._wake()
+
+    async def _tidy(self, connection: SessionConnection) -> None:
+        while True:
+            await trio.sleep(LASTING_SECONDS)
+            if connection.lost is not None:
+                return
+            self.tidy()

@@ -1,0 +1,153 @@
+"""Adds notes to a cancelled call that say what it waited for, and implements `timeout=`.
+
+The timeouts of Trio and asyncio raise their own errors, which the library never sees. The library
+sees only the cancellation, and adds the notes there. A traceback shows them above the timeout.
+"""
+
+import math
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
+from datetime import timedelta
+from functools import cache
+from typing import Any, Final, TypeVar
+
+import trio
+
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._diagnosis.scopes import scope
+from coord.client._inputs.arguments import numbers, refuse_odd_flags
+from coord.client._requests.session_loop import SessionLoop
+from coord.client.errors import TimedOut
+from coord.client.instruments import State
+from coord.text.duration import seconds_of
+from coord.wire.numbers import OpCode
+
+Value = TypeVar("Value")
+
+TRY_SECONDS: Final = 10.0
+"""The time limit of a single try, which needs a server's answer. Without one, a deadline that has
+just passed would wait for ever during an outage."""
+
+_REPLY: Final = "a server to answer"
+
+_log = LibraryLog("waiting")
+
+
+def note_wait(cancelled: BaseException, what: str, loop: SessionLoop) -> None:
+    """Note what a cancelled call waited for. Of earlier notes, only a request's is kept."""
+    notes = [f"waited for {what}"]
+    earlier = getattr(cancelled, "__notes__", ())
+    notes += [each for each in earlier if each.startswith(f"waited for {_REPLY}")]
+    if loop.state in (State.AWAY, State.EXPIRED):
+        notes.append(f"no server answered: {loop.servers.why}")
+    cancelled.__notes__ = notes
+
+
+class _Noting:
+    """The block of `waiting_for`. A generator would cost several times as much."""
+
+    __slots__ = ("_loop", "_what")
+
+    def __init__(self, what: str, loop: SessionLoop) -> None:
+        self._what, self._loop = what, loop
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if error is not None and isinstance(error, trio.Cancelled | BaseExceptionGroup):
+            note_wait(error, self._what, self._loop)
+
+
+def waiting_for(what: str, loop: SessionLoop) -> "AbstractContextManager[None, None]":
+    """If the block is cancelled, note what it waited for."""
+    return _Noting(what, loop)
+
+
+def note_request(cancelled: BaseException, opcode: OpCode, sent: object, loop: SessionLoop) -> None:
+    """Note on a cancellation which request it waited for."""
+    path = loop.user_path(getattr(sent, "path", None) or "")
+    note_wait(cancelled, f"{_REPLY} {opcode.name.lower().rstrip('2')} {path}".rstrip(), loop)
+
+
+def seconds_to_wait(timeout: object) -> float:
+    """Return a user's `timeout` in seconds, infinity for None. Raises ValueError."""
+    if timeout is None:
+        return math.inf
+    if isinstance(timeout, timedelta):
+        return timeout.total_seconds()
+    if isinstance(timeout, str):
+        return seconds_of(timeout)
+    given: Any = timeout
+    if isinstance(timeout, bool) or not isinstance(timeout, numbers.Number) or math.isnan(given):
+        raise ValueError(f"timeout must be seconds, or None for no limit, not {timeout!r:.40}")
+    return float(given)
+
+
+@contextmanager
+def time_limit(
+    seconds: float, late: type[trio.WouldBlock] = TimedOut
+) -> Iterator[trio.CancelScope]:
+    """Raise `late` if the block takes too long or raises WouldBlock.
+
+    With `seconds` of 0 or less the block must try only once. It lifts the limit by setting the
+    scope's deadline to infinity.
+    """
+    told, seconds = "", seconds if seconds > 0 else TRY_SECONDS
+    with trio.move_on_after(seconds) as limit:
+        try:
+            yield limit
+        except (trio.Cancelled, BaseExceptionGroup) as cancelled:
+            told = "; ".join(getattr(cancelled, "__notes__", ()))
+            raise
+        except trio.WouldBlock as refusal:
+            if limit.deadline == math.inf:
+                raise
+            raise late(*refusal.args) from None
+    if limit.cancelled_caught:
+        raise late(f"{seconds:g} s have passed: {told}".removesuffix(": "))
+
+
+def with_wait_limit(
+    wait: object, make: Callable[..., AbstractAsyncContextManager[Value]], timeout: object = None
+) -> AbstractAsyncContextManager[Value]:
+    """Return the block of `make(wait=…)`, whose entry is limited by a user's `timeout` or `wait`.
+
+    `wait` raises a plain WouldBlock: programs tell that from the TimeoutError of an outer limit.
+    """
+    if timeout is not None:
+        if wait is not True:
+            raise ValueError("pass timeout without wait: timeout=0 tries once")
+        seconds = seconds_to_wait(timeout)
+        return make(wait=True) if seconds == math.inf else _entered_within(seconds, make, TimedOut)
+    if isinstance(wait, bool):
+        return make(wait=wait)
+    if isinstance(wait, int) and wait == 1:
+        _tell_of_one()
+    elif isinstance(wait, numbers.Number | timedelta):
+        seconds = seconds_to_wait(wait)
+        return _entered_within(seconds, make, trio.WouldBlock) if seconds > 0 else make(wait=False)
+    try:
+        refuse_odd_flags(wait=wait)
+    except ValueError:
+        raise ValueError(f"wait must be True, False or seconds, not {wait!r:.40}") from None
+    return make(wait=bool(wait))
+
+
+@cache
+def _tell_of_one() -> None:
+    _log.warning("wait=1 means True, and waits without a limit: for one second write timeout=1")
+
+
+@scope
+async def _entered_within(
+    seconds: float,
+    make: Callable[..., AbstractAsyncContextManager[Value]],
+    late: type[trio.WouldBlock],
+) -> AsyncIterator[Value]:
+    with time_limit(seconds, late) as limit:
+        async with make(wait=seconds > 0) as value:
+            limit.deadline = math.inf
+            if limit.cancel_called:  # the limit has just passed: do not begin the body
+                await trio.lowlevel.checkpoint()
+            yield value

@@ -1,0 +1,1 @@
+"""What locks, elections, semaphores and leases share: acquiring, holding and cleaning up."""

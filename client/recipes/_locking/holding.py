@@ -1,0 +1,253 @@
+"""The life of a hold: a client's possession of a lock, permit, leadership, lease or the like.
+
+An `Acquirer` creates a znode, the `Place`, and waits until it may hold. `BaseHold.block` runs the
+user's `async with` body, and then deletes the znode. A hold is certain only until its deadline. A
+*proof* moves the deadline: a reply which shows that the session, or the lease, was still alive.
+
+1. The body runs in a cancel scope. The client cancels it when the session ends, when the deadline
+   passes, or when somebody deletes the znode. The block then raises LockLost.
+2. The client deletes the znode only after the body and all its child tasks have ended. The next
+   holder therefore never runs beside them.
+3. A hold reports that it has ended from the moment its release begins. A task that outlives the
+   block therefore cannot act beside the next holder.
+
+Cancellation is not enough, because a suspended process does not notice it. A write under a lock
+should carry `held.token` for its receiver to check (`Fence`). A write to the same ensemble should
+go through `held.client` or `held.transaction()`, which add a *guard*: a check of the znode.
+"""
+
+from collections.abc import AsyncIterator, Awaitable
+from contextlib import asynccontextmanager
+from typing import Self, TypeVar
+
+import attrs
+import trio
+
+from coord.client._diagnosis.scopes import scope
+from coord.client._diagnosis.standstill import watch_end
+from coord.client._requests.calls import Calls
+from coord.client.errors import (
+    BLOCK_ENDED,
+    CLOSED,
+    ClientClosed,
+    LockLost,
+    NothingToGuard,
+    SessionChanged,
+)
+from coord.client.recipes._locking.leftovers import Janitor, Place
+from coord.client.recipes._locking.local_waiters import Lines, Turn
+from coord.client.recipes._locking.queue_view import Queues
+from coord.client.session import Prove, Session
+from coord.client.transactions import Guard
+from coord.frozen import define, frozen
+
+AnyPlace = TypeVar("AnyPlace", bound=Place)
+
+
+@frozen
+class Acquirer:
+    """Takes places of one kind for a client, and releases them."""
+
+    calls: Calls
+    janitor: Janitor
+    lines: Lines
+    queues: Queues
+    nursery: trio.Nursery
+    prove: Prove
+    """Which replies count as proofs: "ping" accepts those to pings too, "sync" does not."""
+
+    async def acquire(self, *, wait: bool) -> Place:
+        """Wait until a place can be held; without `wait`, raise WouldBlock instead.
+
+        A cancellation at any point leaves nothing behind.
+        """
+        raise NotImplementedError
+
+    async def release(self, place: Place) -> bool:
+        """Give a place up; return whether its znode is known to be gone. Cannot be cancelled."""
+        try:
+            return await self.janitor.remove(place)
+        finally:
+            place.end_turn()
+
+    async def _in_turn(self, turn: Turn, taking: Awaitable[AnyPlace]) -> AnyPlace:
+        """Await a place and store `turn` in it, or end the turn if that fails.
+
+        The turn keeps this client's other tasks away from the same lock until `release`.
+        """
+        try:
+            place = await taking
+        except BaseException:
+            turn.leave()
+            raise
+        place.turn = turn
+        return place
+
+    @asynccontextmanager
+    async def _attempt(self, place: Place) -> AsyncIterator[None]:
+        """Take a place in the block, then prove its session. Delete the znode if either fails."""
+        try:
+            yield
+            await self._prove(place.session)
+        except BaseException:
+            await self.janitor.remove(place)
+            raise
+
+    async def _prove(self, session: Session, *, is_kept: bool = False) -> None:
+        """Get a fresh proof unless there is a recent one, so that the deadline lies ahead.
+
+        The body must begin right afterwards: during another wait the hold could pass to others.
+
+        is_kept: the connection has asked for proofs all along, as it does for a holder.
+        """
+        loop, how = self.calls.loop, self.prove
+        if is_kept:
+            is_recent = session.proofs.deadline(how) - loop.clock() > session.timeout / 4
+        else:
+            is_recent = loop.clock() - session.proofs.latest(how) <= session.timeout / 6
+        if not is_recent:
+            await loop.prove(session, how)
+        while session.proofs.deadline(how) <= loop.clock():
+            await loop.prove(session, how)  # the process was suspended while the reply travelled
+        if session.ended is not None:
+            raise SessionChanged(session.ended)
+        if loop.is_ending:
+            raise ClientClosed(CLOSED)  # no task would be left to cancel the body
+        await trio.lowlevel.checkpoint_if_cancelled()
+
+
+@define(eq=False)
+class BaseHold:
+    """A hold of any kind, from the start of its block to its release."""
+
+    path: str
+    """The path that was asked for."""
+    token: int
+    """The fencing token: greater than that of every earlier holder that it excludes."""
+    _source: Acquirer = attrs.field(kw_only=True, repr=False)
+    _place: Place = attrs.field(kw_only=True, repr=False)
+    _scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
+    _body: trio.lowlevel.Task = attrs.field(
+        factory=trio.lowlevel.current_task, init=False, repr=False
+    )
+    _reason: str | None = attrs.field(default=None, init=False)
+
+    def guard(self) -> Guard:
+        """Return a guard: it makes a transaction fail with NoNode unless this is still held.
+
+            async with zk.transaction() as both:
+                both.add(held.guard())
+                both.set_data("/state", b"...")
+
+        Raises LockLost when the block has ended.
+        """
+        if self._is_released:
+            raise NothingToGuard(self.path, self.token, self._reason or BLOCK_ENDED)
+        return self._guard()
+
+    def check(self) -> None:
+        """Raise LockLost unless the hold is certain to be valid now. Call it before side effects.
+
+            held.check()
+            await pay(invoice)
+
+        It sends no request: it compares the clock with the hold's deadline. The process can be
+        suspended right afterwards; only a token or a guard protects against that. After the block
+        it always raises.
+        """
+        if self.seconds_left() <= 0:
+            raise self._error(self.lost or self._overdue())
+
+    def seconds_left(self) -> float:
+        """Return how long the hold lasts if no server answers any more; 0 once lost or ended."""
+        return 0.0 if self._is_released else self._seconds_proved()
+
+    @property
+    def lost(self) -> str | None:
+        """Why it is no longer held, which may be that its block has ended; None while it is held.
+
+        After a loss the block raises LockLost.
+        """
+        return self._reason or (BLOCK_ENDED if self._is_released else None)
+
+    def lose(self, reason: str) -> None:
+        """Cancel the body. For the client's own use."""
+        if self._reason is None:
+            self._reason = reason
+            self._scope.cancel()
+            watch_end(self.path, self._body, lambda: self._is_released)
+
+    async def given_back(self) -> None:
+        """Wait until the body has ended and the znode is gone. For the client's own use."""
+        await self._place.done.wait()
+
+    @scope
+    async def block(self) -> AsyncIterator[Self]:
+        """Run the body, release the place, and report any loss. For the client's own use."""
+        error: Exception | None = None
+        try:
+            self._start_watching()
+            try:
+                with self._scope:
+                    yield self
+            except Exception as raised:  # noqa: BLE001  (raised again after the release)
+                error = raised
+            if self._seconds_proved() <= 0:
+                self.lose(self._overdue())
+        finally:
+            self._place.is_unwanted = True  # rule 3
+            await self._stop_watching()
+            is_gone = await self._source.release(self._place)
+        self._released(was_missing=is_gone and self._place.was_missing)
+        if self._reason is not None:
+            lost = self._error(self._reason)
+            if error is not None:
+                lost.add_note(f"meanwhile the body raised {error!r}")
+            elif not self._scope.cancelled_caught:
+                lost.add_note("the body ran to its end all the same")
+            raise lost from error
+        if error is not None:
+            raise error
+
+    def _deadline(self) -> float:
+        """Return until when the hold is certain, by the client's clock."""
+        raise NotImplementedError
+
+    def _start_watching(self) -> None:
+        """Start the tasks that move the deadline, and that call `lose`."""
+        raise NotImplementedError
+
+    async def _stop_watching(self) -> None:
+        """End those tasks. Cannot be cancelled."""
+        raise NotImplementedError
+
+    def _released(self, *, was_missing: bool) -> None:
+        """Hook, called after the release. was_missing: somebody else had deleted the znode."""
+
+    def _guard(self) -> Guard:
+        return Guard(self._place.path, is_over=lambda: self._is_released)
+
+    def _overdue(self) -> str:
+        """Return the reason to report when the deadline has passed."""
+        return self._calls.loop.too_old()
+
+    def _seconds_proved(self) -> float:
+        loop = self._calls.loop
+        if self._reason is not None or loop.is_forked:
+            return 0.0  # a forked child has no connection that would tell it of a loss
+        return max(0.0, self._deadline() - loop.clock())
+
+    @property
+    def _calls(self) -> Calls:
+        return self._source.calls
+
+    @property
+    def _is_released(self) -> bool:
+        return self._place.is_unwanted
+
+    def _demand_block(self) -> None:
+        if self._is_released:
+            raise self._error(self._reason or BLOCK_ENDED)
+
+    def _error(self, reason: str) -> LockLost:
+        return LockLost(self.path, self.token, reason)

@@ -1,0 +1,277 @@
+"""The znodes that recipes create, and the janitor task that deletes them when they are left over.
+
+A task that gives up a lock, or stops waiting for one, must delete its znode (`Place`). It cannot
+wait long for that: it may be cancelled, or there may be no connection. It tries briefly, and then
+a task of the janitor keeps trying for as long as the owning session lasts.
+
+A closing client waits for the deletes, within its time limit. An ephemeral znode then goes with its
+session anyway, unless the session was exported for another process to resume. A killed client
+deletes nothing: the client that resumes its session releases what it held.
+"""
+
+from contextlib import suppress
+from functools import partial
+
+import attrs
+import trio
+
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._requests.calls import Calls, once_permitted
+from coord.client.errors import ClientClosed, ReplyLost
+from coord.client.recipes._locking.layouts import is_of_a_hold
+from coord.client.recipes._locking.local_waiters import Turn
+from coord.client.recipes._locking.presence import Presence
+from coord.client.recipes._writes import multi
+from coord.client.session import Session
+from coord.client.znodes import Znode
+from coord.frozen import define
+from coord.wire.errors import (
+    AuthFailed,
+    BadVersion,
+    NoNode,
+    SessionExpired,
+    Unimplemented,
+    ZooKeeperError,
+)
+from coord.wire.numbers import OpCode
+from coord.wire.requests import GetEphemeralsRequest
+
+PATIENCE_SECONDS = 1.0
+"""How long a task waits for its znode to be deleted; at most a third of the session timeout."""
+
+_log = LibraryLog("recipes.leftovers")
+
+
+@define(eq=False)
+class Place:
+    """A znode by which this client waits for something or holds it. It may not exist yet."""
+
+    session: Session
+    parent: str
+    marker: str
+    """A random id in its name, by which the client finds it after a lost reply."""
+    path: str = ""
+    """Empty until the servers' sequence number is known."""
+    aliases: tuple[str, ...] = ()
+    """The znodes by which other libraries see it. They are created and deleted with it."""
+    is_owned: bool = True
+    """Whether the session owns it: the znode is ephemeral."""
+    token: int = 0
+    """The zxid at which the place was taken: greater than that of every earlier place."""
+    turn: Turn | None = None
+    """Keeps this client's other tasks away from the same lock until the release; see `lines`."""
+    presence: Presence = attrs.field(factory=Presence, init=False)
+    """Knows whether somebody else has deleted it, once it is watched."""
+    is_unwanted: bool = attrs.field(default=False, init=False)
+    """Whether its release has begun. A hold then reports that it has ended."""
+    done: trio.Event = attrs.field(factory=trio.Event, init=False)
+    """Set when it is gone, or when the janitor has given up."""
+    was_missing: bool = attrs.field(default=False, init=False)
+    """Whether it had gone before the janitor deleted it."""
+
+    @property
+    def name(self) -> str:
+        """The znode's name."""
+        return self.path.rpartition("/")[2]
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        """The znode and its aliases."""
+        return self.path, *self.aliases
+
+    def end_turn(self) -> None:
+        """Admit this client's next task that wants the same lock."""
+        if self.turn is not None:
+            self.turn.leave()
+            self.turn = None
+
+    def finish(self) -> None:
+        """Record that it is gone, or that the janitor has given up."""
+        self.presence.close()
+        self.done.set()
+
+    async def take_away(self, calls: Calls) -> None:
+        """Delete it; raise NoNode when it is missing."""
+        path = self.path or await self.find(calls)
+        if not path:
+            return
+        if not self.aliases:
+            await calls.delete(path, session=self.session)
+            return
+        paths = (path, *self.aliases)
+        try:
+            await multi.apply(calls, *map(multi.delete, paths), session=self.session)
+        except NoNode:
+            for each in paths:  # somebody has deleted one of them
+                with suppress(NoNode):
+                    await calls.delete(each, session=self.session)
+            raise
+
+    async def find(self, calls: Calls) -> str:
+        """Find the znode by its marker, and note its aliases; return "" if it does not exist."""
+        await calls.sync(self.session)
+        found = [f"{self.parent}/{name}" for name in await self._marked(calls)]
+        found.sort(key=lambda path: path[-10:])  # the znode was created before its aliases
+        self.aliases = tuple(dict.fromkeys((*self.aliases, *found[1:])))
+        return found[0] if found else ""
+
+    async def _marked(self, calls: Calls) -> list[str]:
+        names = await calls.names(self.parent, self.session)
+        return [name for name in names if self.marker in name]
+
+
+@define(eq=False)
+class SharedName(Place):
+    """A place whose path other clients use too, so only its content shows whose it is."""
+
+    def is_ours(self, znode: Znode) -> bool:
+        """Whether this client wrote the znode: by default, whether its data is the marker."""
+        return znode.data == self.marker.encode()
+
+    async def take_away(self, calls: Calls) -> None:
+        """Delete it; raise NoNode when it is missing or another client's."""
+        session = self.session if self.is_owned else None
+        await calls.sync(session)
+        znode = await calls.get(self.path, session=session)
+        if not self.is_ours(znode):
+            raise NoNode(self.path)
+        await calls.delete(self.path, znode.stat.version, session)
+
+
+class Janitor:
+    """Deletes the znodes of released places. No place waits for another.
+
+    The backlog drains once there is a connection, and the places of an ended session need no
+    request.
+    """
+
+    def __init__(self, calls: Calls, nursery: trio.Nursery) -> None:
+        self._calls = calls
+        self._nursery = nursery
+        self._leaving: dict[Place, None] = {}
+        self._is_stuck = False
+        """Whether the latest try has timed out. Tasks then do not wait until one has succeeded."""
+        self._heir = trio.CancelScope()
+
+    async def remove(self, place: Place) -> bool:
+        """Have a znode deleted; return whether it is gone already. Cannot be cancelled."""
+        place.is_unwanted = True
+        place.presence.then = None
+        if place.done.is_set() or place in self._leaving:
+            return place.done.is_set()
+        self._leaving[place] = None
+        is_tried = not (self._is_stuck or self._calls.loop.is_forked)
+        try:
+            if is_tried:
+                patience = min(PATIENCE_SECONDS, place.session.timeout / 3)
+                with trio.move_on_after(patience, shield=True):
+                    await self._remove(place, is_first=True)
+        finally:
+            if not place.done.is_set():
+                self._is_stuck = True
+                self.remove_soon(place, is_first=not is_tried)
+        return place.done.is_set()
+
+    def remove_soon(self, place: Place, *, is_first: bool = True) -> None:
+        """Have a znode deleted in the background. is_first: no delete has been sent yet."""
+        self._leaving[place] = None
+        with suppress(RuntimeError):  # the client has ended
+            self._nursery.start_soon(partial(self._remove, place, is_first=is_first))
+
+    async def finish(self) -> None:
+        """Wait for the deletes. Warn of znodes that stay and outlive the client's session."""
+        self._heir.cancel()
+        lasting = [each for each in self._leaving if not each.is_owned or each.session.is_exported]
+        try:
+            for place in list(self._leaving):
+                await place.done.wait()
+        finally:
+            for where in (each.path or each.parent for each in lasting if not each.done.is_set()):
+                _log.warning(
+                    "%s stays behind: the client closed before a server could delete it", where
+                )
+
+    async def inherit(self, session: Session, seconds: float) -> None:
+        """Delete the znodes of recipes, such as locks, that a killed client left in this session.
+
+        The session's other ephemeral znodes belong to the program, and stay. This client takes no
+        lock until it has listed the old znodes, so that it cannot delete one of its own.
+
+        seconds: the earlier client's session timeout; that of the resumed session may differ.
+        """
+        calls = self._calls
+        held: list[str] | None = None
+        with self._heir:
+            while True:
+                try:
+                    if held is None:
+                        held = await once_permitted(partial(_held, calls, session))
+                        calls.loop.own(session)
+                    if held:
+                        await _outlast(calls, session, seconds)
+                    while held:
+                        with suppress(NoNode):
+                            await once_permitted(partial(calls.delete, held[-1], session=session))
+                        held.pop()
+                except ReplyLost:
+                    continue
+                except (SessionExpired, ClientClosed, Unimplemented):
+                    pass  # ZooKeeper before 3.6 cannot list a session's znodes
+                except ZooKeeperError as error:
+                    _log.warning("the holds of an earlier client stay behind: %r", error)
+                calls.loop.own(session)
+                return
+
+    async def _remove(self, place: Place, *, is_first: bool) -> None:
+        await self._take_away(place, is_first=is_first)
+        self._is_stuck = False
+        del self._leaving[place]
+        place.finish()
+
+    async def _take_away(self, place: Place, *, is_first: bool) -> None:
+        while True:
+            try:
+                await once_permitted(partial(place.take_away, self._calls))
+            except ReplyLost:
+                is_first = False
+                continue
+            except BadVersion:
+                continue  # somebody has written it since we read it
+            except NoNode:
+                place.was_missing = is_first
+            except SessionExpired:
+                place.was_missing = True
+            except ClientClosed:
+                pass  # the session is being closed, or will expire
+            except ZooKeeperError as error:
+                if isinstance(error, AuthFailed) and place.is_owned:
+                    return  # the client has ended, and the znode goes with its session
+                where = place.path or f"{place.parent}/{place.marker}"
+                _log.warning("%s stays behind: %r", where, error)
+            return
+
+
+async def _outlast(calls: Calls, session: Session, seconds: float) -> None:
+    """Wait one session timeout: if the earlier client still runs, it gives up its locks by then.
+
+    Start over after a lost connection: that client may have taken the session back.
+    """
+    is_over = False
+    while not is_over:
+        await calls.sync(session)
+        with trio.move_on_after(max(seconds, session.timeout)) as waiting:
+            await session.detached.wait()
+        is_over = waiting.cancelled_caught
+
+
+async def _held(calls: Calls, session: Session) -> list[str]:
+    await calls.sync(session)
+    held = []
+    request = GetEphemeralsRequest("/")
+    for path in (await calls.read(OpCode.GET_EPHEMERALS, request, session)).paths:
+        found = is_of_a_hold(path)
+        if isinstance(found, str):
+            found = await calls.exists(found, session=session) is not None
+        if found:
+            held.append(path)
+    return held

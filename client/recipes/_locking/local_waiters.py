@@ -1,0 +1,179 @@
+"""Orders the tasks of one client that want the same lock.
+
+The tasks wait in a *line* inside the process, first come first served; a `Turn` is one task's
+position in it. Only the first task joins the lock's queue at the servers. A process therefore has
+one znode per lock, however many of its writers wait. A reader waits in the line only until the
+writers ahead of it have joined at the servers.
+
+A task that would certainly wait for itself gets an error. If a deadlock is only possible, as when
+the holder's child task asks for the same lock, the task waits and a warning names both.
+"""
+
+import math
+from collections import OrderedDict
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
+
+import attrs
+import trio
+
+from coord.client._diagnosis import standstill
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._diagnosis.self_deadlock import ASKER, PARENTS, Asker, TrioAsker, note_parent
+from coord.frozen import define
+
+_log = LibraryLog("recipes.lines")
+
+
+def _warn_of_wait(path: str, holder: Asker, waiter: Asker) -> None:
+    if holder.who is waiter.who:
+        _log.warning(
+            "%s waits for %s behind a block that it has left open itself: it goes on only if"
+            " another thread or task leaves that block. Locks are not reentrant",
+            waiter.describe(),
+            path,
+        )
+    else:
+        _log.warning(
+            "%s waits for %s behind %s: if the holder waits for it in turn, neither"
+            " goes on. Pass on what the block gives instead of taking it again",
+            waiter.describe(),
+            path,
+            holder.describe(),
+        )
+
+
+@define(eq=False)
+class _Line:
+    turns: "dict[Turn, None]" = attrs.field(factory=dict)
+    waiting: "OrderedDict[Turn, trio.Event]" = attrs.field(factory=OrderedDict)
+    """The turns that are not through yet, in order of arrival."""
+    writer: "Turn | None" = None
+    """The turn that is through and alone."""
+    by_asker: "dict[int, list[Turn]]" = attrs.field(factory=dict)
+    """The same turns by `Asker.key`: thousands of tasks may stand in line."""
+    watching: trio.CancelScope | None = None
+    notes: dict[str, list[str]] = attrs.field(factory=dict)
+
+    def admits(self, turn: "Turn") -> bool:
+        """Let a turn through, unless it must wait for the writer; return whether it is through."""
+        if self.writer is None or (self.writer.has_joined and not turn.is_alone):
+            turn.is_through = True
+            self.writer = turn if turn.is_alone else self.writer
+        return turn.is_through
+
+    def move_up(self) -> None:
+        """Let the first turns through, as far as possible."""
+        while self.waiting and self.admits(next(iter(self.waiting))):
+            self.waiting.popitem(last=False)[1].set()
+
+    async def watch(self, path: str, scope: trio.CancelScope) -> None:
+        """Warn, once per holder, if a holder seems to wait for a task behind it."""
+        with scope:
+            while True:
+                before = set(self.turns)
+                await trio.sleep(standstill.PATIENCE_SECONDS)
+                for holder, waiter in self._suspects(before):
+                    holder.is_named = True
+                    _warn_of_wait(path, holder.asker, waiter.asker)
+
+    def _suspects(self, waiters: "set[Turn]") -> "Iterator[tuple[Turn, Turn]]":
+        """Yield each holder with a later turn that waits for it, and on which it may depend.
+
+        A holder may depend on a task that it has started, and on any if it waits for a thread.
+        """
+        # For readers and for writers: the next waiter behind, by each of its parents and by None.
+        behind: dict[bool, dict[int | None, Turn]] = {False: {}, True: {}}
+        for turn in reversed(self.turns):
+            if turn.is_through and not turn.is_named and (later := behind[turn.is_alone]):
+                if child := later.get(id(turn.asker.who)):
+                    yield turn, child
+                elif turn.asker.waits_for_a_thread():
+                    yield turn, later[None]
+            if turn in waiters:
+                keys = dict.fromkeys((None, *turn.parents), turn)
+                behind[True].update(keys)
+                behind[False].update(keys if turn.is_alone else ())
+
+
+@define(eq=False)
+class Turn(AbstractContextManager["Turn"]):
+    """One task's position in a line, until `leave` or the end of a `with` block."""
+
+    _lines: dict[str, _Line]
+    _path: str
+    asker: Asker
+    is_alone: bool
+    is_through: bool = False
+    """Whether its wait in the line is over."""
+    has_joined: bool = False
+    """Whether it has its place in the queue at the servers."""
+    is_named: bool = False
+    """Whether the log has said that another task waits for it."""
+    parents: tuple[int, ...] = attrs.field(factory=PARENTS.get, init=False)
+
+    @property
+    def notes(self) -> dict[str, list[str]]:
+        """What the tasks in this line pass on to each other, until the line is empty."""
+        return self._lines[self._path].notes
+
+    def joined(self) -> None:
+        """Record that it has its place at the servers, and admit the readers behind it."""
+        self.has_joined = True
+        self._lines[self._path].move_up()
+
+    def __exit__(self, *_exception: object) -> None:
+        self.leave()
+
+    def leave(self) -> None:
+        """Leave the line, and admit the next task."""
+        line = self._lines[self._path]
+        del line.turns[self]
+        line.waiting.pop(self, None)
+        if line.writer is self:
+            line.writer = None
+        line.move_up()
+        line.by_asker[self.asker.key].remove(self)
+        if not line.by_asker[self.asker.key]:
+            del line.by_asker[self.asker.key]
+        if not line.turns:
+            del self._lines[self._path]
+            if line.watching is not None:
+                line.watching.cancel()
+
+
+class Lines:
+    """The lines of one client, by path. An empty line is removed."""
+
+    def __init__(self) -> None:
+        self._lines: dict[str, _Line] = {}
+
+    async def take(self, path: str, *, alone: bool, wait: bool, until: float = math.inf) -> Turn:
+        """Join the line for `path`. With `alone`, wait until earlier turns with `alone` have left.
+
+        Raises RuntimeError when this task would wait for itself. Raises trio.WouldBlock instead of
+        waiting without `wait`, or beyond the time `until`.
+        """
+        asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
+        line = self._lines[path] = self._lines.get(path) or _Line()
+        if wait and any(asker.stops(each.asker) for each in line.by_asker.get(asker.key, ())):
+            raise RuntimeError(f"this task holds {path} and would wait for itself")
+        if wait and line.turns and line.watching is None:
+            line.watching = trio.CancelScope()
+            trio.lowlevel.spawn_system_task(line.watch, path, line.watching)
+        turn = Turn(self._lines, path, asker, alone)
+        line.turns[turn] = None
+        line.by_asker.setdefault(asker.key, []).append(turn)
+        if line.waiting or not line.admits(turn):
+            try:
+                if wait:
+                    admitted = line.waiting[turn] = trio.Event()
+                    with trio.move_on_at(until):
+                        await admitted.wait()
+                if not turn.is_through:
+                    raise trio.WouldBlock(f"a task of this client holds or waits for {path}")  # noqa: TRY301
+            except BaseException:
+                turn.leave()
+                raise
+        note_parent(asker.who)
+        return turn

@@ -1,0 +1,91 @@
+"""Who waits for whom among the contenders of a queue. Nothing here sends a request.
+
+The lowest number is first. A writer waits for all contenders ahead of it, and a reader only for the
+writers. Those are its *blockers*.
+"""
+
+import math
+from bisect import bisect_left
+from collections.abc import Collection, Iterator, Sequence
+
+from coord.client.errors import WouldDeadlock
+from coord.client.recipes._locking.layouts import Contender, sort_names
+
+_ZOOKEEPERS_LAST = (1 << 31) - 1
+"""Once ZooKeeper's counter gets here, it repeats this number and hands out negative ones."""
+
+
+class Listing:
+    """The children of a queue's znode at one moment."""
+
+    def __init__(self, names: Sequence[str]) -> None:
+        self.names = frozenset(names)
+        self.queue, self.foreign, self.others = sort_names(names) if names else ([], [], set())
+        """The contenders in their order, those of them that are not in our own layout, and the
+        names that belong to no contender."""
+        self.zxid: float = math.inf
+        """That of the last change that it shows, if known."""
+        self._writers: list[Contender] | None = None
+        self._sorted: list[str] | None = None
+
+    def marked(self, marker: str) -> Iterator[str]:
+        """Yield the names with this marker. Many contenders may search one listing."""
+        names = self._sorted = self._sorted or sorted(self.names)
+        for prefix in (marker, f"_c_{marker}"):
+            yield from names[bisect_left(names, prefix) : bisect_left(names, f"{prefix}~")]
+
+    def leave_out(self, names: Collection[str]) -> None:
+        """Drop contenders that have been deleted, or that turned out to be none."""
+        self.queue = [each for each in self.queue if each.name not in names]
+        self.foreign = [each for each in self.foreign if each.name not in names]
+        self._writers = None
+
+    @property
+    def has_order(self) -> bool:
+        """Whether the numbers still say which contender came first."""
+        queue = self.queue
+        if len(queue) < 2:
+            return True
+        return queue[0].number >= 0 and not queue[-2].number == queue[-1].number == _ZOOKEEPERS_LAST
+
+    def blockers(self, own: Contender, base: str | None = None) -> list[Contender]:
+        """Return the contenders that `own` waits for, in their order.
+
+        base: the name of the znode that an upgrading reader has already.
+        """
+        if own.kind == "read":
+            if self._writers is None:  # many readers may share this listing
+                self._writers = [each for each in self.queue if each.kind != "read"]
+            return self._writers[: bisect_left(self._writers, own)]
+        ahead = self.queue[: bisect_left(self.queue, own)]
+        if own.kind == "write":
+            return ahead
+        if any(each.kind != "read" for each in ahead):
+            raise WouldDeadlock("a writer or another upgrade waits for this reader to leave")
+        return [each for each in ahead if each.name != base]
+
+    def behind(self, own: Contender) -> Iterator[Contender]:
+        """Yield the contenders that have joined after `own`."""
+        first = bisect_left(self.queue, (own.number + 1,))
+        return (self.queue[at] for at in range(first, len(self.queue)))
+
+
+def holder_count(queue: Sequence[Contender]) -> int:
+    """Return how many contenders at the head of a queue hold the lock."""
+    if [each.kind for each in queue[:2]] == ["read", "upgrade"]:
+        return 2
+    readers = next((at for at, each in enumerate(queue) if each.kind != "read"), len(queue))
+    return readers or min(1, len(queue))
+
+
+def nearest_turns(blockers: Sequence[Contender]) -> list[list[Contender]]:
+    """Return the last two turns of the blockers. A turn is one writer, or a run of readers."""
+    turns: list[list[Contender]] = []
+    for each in reversed(blockers):
+        if turns and each.kind == turns[-1][-1].kind == "read":
+            turns[-1].append(each)
+        elif len(turns) < 2:
+            turns.append([each])
+        else:
+            break
+    return turns

@@ -1,0 +1,62 @@
+"""Finds a recipe of another kind on the same path, such as a lease where a lock is wanted.
+
+Locks and elections share one queue, and so exclude each other. Leases and semaphores keep their
+holders elsewhere. Each recipe therefore lists its path after it has created its own znode, and
+raises ValueError if another kind has a holder there. Of two that come together, at least one sees
+the other. A lease begins under the lock at its path, so it waits for a lock's holder instead.
+"""
+
+import re
+from collections.abc import Collection
+
+from coord.client._requests.calls import Calls
+from coord.client.recipes._locking import kazoo_lease as lease_holder
+from coord.client.recipes._locking.layouts import BARE_KAZOO, SWEEPS, LayoutName
+from coord.client.recipes._locking.leftovers import Place
+from coord.client.session import Session
+
+_PERMITS: dict[LayoutName, tuple[str, str]] = {
+    "coord": ("permits", rf"(?!{SWEEPS})[0-9a-f]{{32}}-[0-9a-f]{{16}}-\d{{10,}}"),
+    "curator": ("leases", r"_c_[0-9a-f-]{36}-lease-\d{10,}"),
+}
+"""The child under which a library keeps its permits, and their names. A lock may be there too."""
+
+_TERM = re.compile("term-[0-9a-f]{32}")
+
+
+def refusal(calls: Calls, path: str, rival: str, wanted: str) -> ValueError:
+    """Return the error for a recipe whose path is in use by another kind."""
+    return ValueError(
+        f"{calls.user_path(path)} is in use as {rival}, which would not exclude {wanted}:"
+        " give each of them a path of its own"
+    )
+
+
+async def semaphore_at(
+    calls: Calls, path: str, names: Collection[str], session: Session, but: str = ""
+) -> LayoutName | None:
+    """Return the library whose semaphore has a holder among the children of `path`, if any."""
+    for library, (child, pattern) in _PERMITS.items():
+        if library != but and child in names:
+            permits = await calls.names(f"{path}/{child}", session)
+            if any(map(re.compile(pattern).fullmatch, permits)):
+                return library
+    if but == "kazoo" or not any(map(BARE_KAZOO.fullmatch, names)):
+        return None
+    # An application may use such names too, but only kazoo creates this door.
+    return "kazoo" if await calls.exists(f"{path}-__lock__", session=session) else None
+
+
+async def has_lease(calls: Calls, path: str, names: Collection[str], own: Place) -> bool:
+    """Whether the lease at `path` was running, by the servers' clock, when `own` was created."""
+    terms = [name for name in names if _TERM.fullmatch(name)]
+    if not terms and lease_holder.NAME not in names:
+        return False
+    stat = await calls.exists(own.path, session=own.session)
+    now = 0.0 if stat is None else stat.ctime_ms / 1000
+    for name in terms:
+        term = await calls.find(f"{path}/{name}", session=own.session)
+        if term is not None and term.stat.mtime_ms / 1000 + lease_holder.lasts(term, 0.0) > now:
+            return True
+    theirs = await calls.find(lease_holder.path_below(path), session=own.session)
+    return theirs is not None and lease_holder.seconds_left(theirs, now) > 0

@@ -1,0 +1,1 @@
+"""The writes of recipes: transactions, and writes that are applied exactly once."""

@@ -1,0 +1,62 @@
+"""Transactions for recipes.
+
+Unlike `Transaction`, they take full paths (with the chroot), can be restricted to one session, and
+report which write failed, so that a recipe can decide what to do next.
+"""
+
+from typing import Any
+
+from coord.client._requests.calls import Calls
+from coord.client.connection import Pending
+from coord.client.errors import MultiFailed
+from coord.client.session import Session
+from coord.client.transactions import commit as commit
+from coord.wire.multi import MultiOperation, MultiRequest
+from coord.wire.numbers import CreateFlag, OpCode
+from coord.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetDataRequest
+
+_FAILED = OpCode.ERROR.to_bytes(4, signed=True)
+"""Begins the reply to a multi that has failed."""
+
+
+def create(
+    calls: Calls, path: str, data: bytes = b"", flag: CreateFlag = CreateFlag.PERSISTENT
+) -> MultiOperation:
+    """Create a znode with the default ACL. The reply has only its path, as in ZooKeeper."""
+    return MultiOperation(OpCode.CREATE, CreateRequest(path, data, calls.default_acl, flag))
+
+
+def set_data(path: str, data: bytes, version: int = -1) -> MultiOperation:
+    """Replace the data of a znode if it has this version. The reply has its Stat."""
+    return MultiOperation(OpCode.SET_DATA, SetDataRequest(path, data, version))
+
+
+def delete(path: str, version: int = -1) -> MultiOperation:
+    """Delete a znode, if it has this version."""
+    return MultiOperation(OpCode.DELETE, DeleteRequest(path, version))
+
+
+def check(path: str, version: int = -1) -> MultiOperation:
+    """Require that a znode exists and has this version."""
+    return MultiOperation(OpCode.CHECK, CheckRequest(path, version))
+
+
+async def apply(
+    calls: Calls, *operations: MultiOperation, session: Session | None = None
+) -> list[Any]:
+    """Like `commit`, but raise the failed write's own error."""
+    try:
+        return await commit(calls, *operations, session=session)
+    except MultiFailed as failed:
+        raise failed.error from None
+
+
+def pending(*operations: MultiOperation) -> Pending:
+    """Return a multi that can travel in a pipeline."""
+    return Pending(OpCode.MULTI, MultiRequest(operations))
+
+
+def is_applied(sent: Pending) -> bool:
+    """Whether a multi from `pending` has succeeded. Raises ReplyLost if that is unknown."""
+    reply = sent.reply
+    return not reply.error and not reply.body.startswith(_FAILED)

@@ -1,0 +1,1 @@
+"""Backup files and followed backups: writing, checking, replaying and restoring them."""

@@ -1,0 +1,110 @@
+"""Takes a backup from the data folder of a stopped replica."""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from coord.backups.backup_file import Backup
+from coord.backups.catch_up import bring_up_to_date, finish_checkpoint
+from coord.consensus.configuration import Configuration
+from coord.consensus.log import HardState
+from coord.storage.errors import DamagedEntry, DamagedLog, DataFolderError, LostLog
+from coord.storage.folder import DataFolder, give_to_owner, replica_of
+from coord.storage.storage import Storage
+from coord.storage.tree import TreeStore
+
+
+def open_stopped(path: Path, *, may_lack_entries: bool = False) -> Storage:
+    """Open a data folder that holds a state; raises StorageError."""
+    storage = Storage.open(path, replica_of(path), may_lack_entries=may_lack_entries)
+    if storage.log.last_index:
+        return storage
+    let_go(storage)
+    if storage.damaged_index is not None:
+        raise DamagedEntry(storage.damaged_index)
+    raise DataFolderError(f"The data folder {path} is empty: it holds no znodes.")
+
+
+def let_go(storage: Storage) -> None:
+    """Close a data folder, and give its files back to the folder's owner."""
+    storage.close()
+    give_to_owner(storage.folder.path)
+
+
+@contextmanager
+def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
+    """Take a backup of what is committed in a data folder; raises StorageError.
+
+    `tell` gets a sentence about entries that are left out, because they may be uncommitted or the
+    log is damaged or gone. The tree is usable without the log, and holds only committed entries.
+    """
+    try:
+        storage = open_stopped(path, may_lack_entries=True)
+    except (DamagedLog, LostLog) as error:
+        fault = f"the log in {path} is gone" if isinstance(error, LostLog) else str(error)
+        with _tree_alone(path, fault) as tree:
+            tell(f"{fault}. Left out is what came after entry {tree.point.index}")
+            yield from _backup_of(tree)
+        return
+    log, hard = storage.log, storage.hard_state()
+    last = log.last_index
+    try:
+        bring_up_to_date(storage.tree, log, min(hard.commit_index, last))
+        # The stored commit index lags. But if this replica is the only voter, all that it has
+        # stored is committed.
+        if _votes_alone(storage, hard):
+            bring_up_to_date(storage.tree, log, last)
+        elif not storage.tree.configuration:
+            raise DataFolderError(
+                f"{path} alone does not show whether any of its entries was acknowledged: take the"
+                " backup of another replica, or of the ensemble when it serves"
+            )
+        elif hard.commit_index < last:
+            tell(
+                f"entries {hard.commit_index + 1} to {last} of the log are left out: whether they"
+                f" were acknowledged is not known in {path} alone; the ensemble knows it, once it"
+                " serves"
+            )
+        if storage.damaged_index is not None:
+            tell(
+                f"{DamagedEntry(storage.damaged_index)}. Left out is what came after entry"
+                f" {storage.tree.point.index}"
+            )
+        yield from _backup_of(storage.tree)
+    finally:
+        let_go(storage)
+
+
+def _backup_of(tree: TreeStore) -> Iterator[Backup]:
+    backup = Backup.begin(tree, time.time_ns() // 1_000_000)
+    assert backup is not None, "the tree is scrubbed and has a checkpoint"
+    yield backup
+    backup.close()
+
+
+@contextmanager
+def _tree_alone(path: Path, fault: str) -> Iterator[TreeStore]:
+    folder = DataFolder(path, replica_of(path))
+    nothing = f"{fault}. No tree is known to be valid without the log"
+    try:
+        trees = folder.trees()
+        if len(trees) != 1:
+            raise DamagedLog(nothing)
+        with closing(TreeStore.open(folder.tree_path(trees[0]))) as tree:
+            finish_checkpoint(tree)
+            if not tree.configuration:  # it has no checkpoint, or its transfer did not end
+                raise DamagedLog(nothing)
+            yield tree
+    finally:
+        folder.close()
+        give_to_owner(path)
+
+
+def _votes_alone(storage: Storage, hard: HardState) -> bool:
+    """Tell whether this replica was the only voter for all uncommitted entries."""
+    encoded = storage.tree.configuration
+    if not encoded:  # the first configuration is in force before it is known to be committed
+        encoded = storage.log.read(1, 1, 0)[0].payload
+    is_newest = hard.configuration_index <= max(1, hard.commit_index)
+    return is_newest and Configuration.decode(encoded).voters() == (storage.folder.replica_id,)

@@ -1,0 +1,282 @@
+"""Founds a new ensemble from an existing state: a backup, or the folder of a last survivor.
+
+The state goes into a new tree. One log transaction then makes that tree the valid one, and sets
+where the log begins and the first configuration, so the switch is atomic. This replica is the only
+voter. The others start with empty folders, fetch the state, and then become voters.
+
+A *rescue* founds the ensemble from a survivor's folder. It keeps the old log and tree in a
+subfolder, which is a data folder itself.
+"""
+
+import secrets
+import shutil
+import time
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from typing import BinaryIO, Final
+
+import attrs
+
+from coord import jute
+from coord.backups.backup_file import Advance, BackupSummary, read
+from coord.backups.catch_up import (
+    AppliedState,
+    bring_up_to_date,
+    finish_checkpoint,
+    write_checkpoint,
+)
+from coord.backups.offline import let_go, open_stopped
+from coord.consensus.configuration import (
+    CHANCE_BITS,
+    Configuration,
+    EnsembleMember,
+    MemberRole,
+    ensemble_number,
+    shown_number,
+)
+from coord.consensus.effects import InstalledSnapshot, Persist
+from coord.consensus.epochs import epoch_above
+from coord.consensus.log import EntryKind, HardState, make_entry, position_after
+from coord.frozen import frozen
+from coord.operations.refounding import refound
+from coord.state.genesis import FORMAT_LEVEL, Settings
+from coord.state.passwords import Algorithms, lockout
+from coord.state.permissions import hash_sizes
+from coord.state.record import acl_of
+from coord.storage.errors import DataFolderError, StorageFailed
+from coord.storage.flushes import flush_file
+from coord.storage.folder import IDENTITY, Disks, lost_disks
+from coord.storage.lmdb_environment import DATA, FOLDER_MODE, LOG, sync_folder
+from coord.storage.storage import Storage
+from coord.storage.tree import TreeStore
+from coord.storage.tree_file import record_in
+
+KEPT: Final = "before-rescue"
+"""The name of the subfolder that a rescue keeps; the old ensemble's number follows."""
+
+
+@frozen
+class NewEnsemble:
+    """The ensemble to found: the replica that owns the data folder, and all intended members."""
+
+    replica: int
+    members: tuple[EnsembleMember, ...]
+    super_digest: str | None
+    """The super user's digest; None keeps the state's."""
+    ttl: bool = False
+    """True allows znodes with a time to live, even if the state does not."""
+    digest_algorithms: Algorithms = ()
+    """The hash algorithms for passwords; empty keeps the state's."""
+
+
+def restore(
+    path: Path,
+    file: BinaryIO,
+    founding: NewEnsemble,
+    progress: Advance,
+    later: Callable[[TreeStore], None] | None = None,
+    warn: Callable[[str], None] = lambda _sentence: None,
+) -> BackupSummary:
+    """Found an ensemble from a backup, in an empty data folder.
+
+    `progress` gets the number of records read. `later` may apply more entries and write a
+    checkpoint. `warn` gets a sentence if passwords may no longer match their ACLs. After a
+    StorageError the folder is still empty.
+    """
+    replica = founding.replica
+    storage = Storage.open(path, replica)
+    try:
+        if storage.log.last_index or storage.log.base.index:
+            raise DataFolderError(
+                f"The data folder {path} is not empty: it holds the state of replica {replica}."
+                " A backup is restored into an empty one."
+            )
+        name, target = storage.begin_import()
+        sizes: set[int] = set()
+        try:
+            for reading, nodes, rows in read(file):
+                target.put(nodes, rows)
+                sizes.update(*(hash_sizes(acl_of(record_in(*node))) for node in nodes))
+                progress(reading.records, reading.summary.records)
+            target.finish(reading.checkpoint)
+            if later is not None:
+                with closing(TreeStore.open(storage.folder.tree_path(name))) as tree:
+                    finish_checkpoint(tree)
+                    later(tree)
+        except BaseException:
+            target.abort()
+            storage.discard(name)
+            raise
+        stored = _found(storage, name, founding).digest_algorithms
+        if warning := _lost_passwords(sizes, stored, founding.digest_algorithms or stored):
+            warn(warning)
+        return reading.summary
+    finally:
+        let_go(storage)
+
+
+def _lost_passwords(sizes: set[int], stored: Algorithms, used: Algorithms) -> str:
+    if not sizes or set(used) <= set(stored) or set(stored) <= set(used):
+        return lockout(sizes, used)
+    return (
+        f"the backup's passwords are hashed with {' or '.join(stored)}, but the configuration names"
+        f" {' and '.join(used)}: they may fit no ACL. To accept both, run `coord settings"
+        f" --digest-algorithm {','.join(dict.fromkeys((*used, *stored)))}`"
+    )
+
+
+@frozen
+class Survivor:
+    """The state that a rescue would continue from."""
+
+    configuration: Configuration
+    """The configuration of the ensemble that has lost its quorum."""
+    replica: int
+    epoch: int
+    """The current epoch. A log of a later epoch has all committed entries, even if shorter."""
+    last_index: int
+    """The log's last entry. Anything that the others committed after it is lost."""
+    commit_index: int
+    zxid: int
+    """The last operation that survives, including uncommitted entries."""
+    time_ms: int
+    sessions: int
+    """How many sessions the rescue ends. `ephemerals` counts their znodes."""
+    ephemerals: int
+    damaged_index: int | None
+    """The next entry, if the log ends early because that entry is damaged."""
+
+
+class Rescue:
+    """The data folder of a last survivor, locked until `close`."""
+
+    def __init__(self, path: Path, *, may_lack_entries: bool = False) -> None:
+        """Read the folder's state without changing it; raises StorageError.
+
+        `may_lack_entries` accepts a log that ends at a damaged entry.
+        """
+        self._storage = storage = open_stopped(path, may_lack_entries=may_lack_entries)
+        try:
+            # In memory only: uncommitted entries must not reach this tree's file.
+            state = AppliedState(storage.tree)
+            state.apply_log(storage.log, storage.log.last_index)
+            machine = state.machine
+            self.survivor = Survivor(
+                configuration=Configuration.decode(state.configuration),
+                replica=storage.folder.replica_id,
+                epoch=storage.log.hard.current_epoch,
+                last_index=state.point.index,
+                commit_index=storage.hard_state().commit_index,
+                zxid=machine.zxid,
+                time_ms=machine.time_ms,
+                sessions=machine.session_count,
+                ephemerals=machine.ephemeral_count,
+                damaged_index=storage.damaged_index,
+            )
+        except BaseException:
+            let_go(storage)
+            raise
+
+    def carry_out(self) -> Path:
+        """Found a new ensemble with this state; return the folder that keeps the old one."""
+        storage, old = self._storage, self.survivor.configuration
+        folder, before = storage.folder, storage.log.tree
+        assert before is not None, "a folder that was opened has a tree"
+        kept = folder.path / f"{KEPT}.{shown_number(old.ensemble)}"
+        name = folder.new_tree()
+        try:
+            shutil.rmtree(kept, ignore_errors=True)  # left by an interrupted rescue
+            for part in (kept, kept / LOG, kept / before, folder.tree_path(name)):
+                part.mkdir(FOLDER_MODE)
+            _copy(folder.path / IDENTITY, kept / IDENTITY)
+            _copy(folder.log_path / DATA, kept / LOG / DATA)
+            _copy(folder.tree_path(before) / DATA, folder.tree_path(name) / DATA)
+            _link(folder.tree_path(before) / DATA, kept / before / DATA)
+            for part in (kept / LOG, kept / before, kept, folder.tree_path(name), folder.path):
+                sync_folder(part)
+        except OSError as error:
+            shutil.rmtree(kept, ignore_errors=True)
+            folder.remove_tree(name)
+            raise StorageFailed(
+                f"cannot copy the data in {folder.path}: {error.strerror}"
+            ) from None
+        _found(storage, name, NewEnsemble(folder.replica_id, old.members, None))
+        return kept
+
+    def close(self) -> None:
+        """Close the folder."""
+        let_go(self._storage)
+
+
+def rescue_last_disk(path: Path) -> Path | None:
+    """Rescue a folder if all other voters have lost their disks; return the kept subfolder."""
+    lost = lost_disks(path)
+    if not lost:
+        return None
+    with closing(Rescue(path)) as found:
+        is_last = _is_last(found.survivor.configuration, found.survivor.replica, lost)
+        return found.carry_out() if is_last else None
+
+
+def _is_last(configuration: Configuration, replica: int, lost: Disks) -> bool:
+    voters = {(m.id, m.disk_id) for m in configuration.members if m.role == MemberRole.VOTER}
+    others = {disk for disk in voters if disk[0] != replica}
+    return bool(others) and others != voters and others <= lost
+
+
+def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
+    """Make a tree the state of a new ensemble; return the settings that the tree had before."""
+    log, replica = storage.log, storage.folder.replica_id
+    with closing(TreeStore.open(storage.folder.tree_path(name))) as tree:
+        bring_up_to_date(tree, log, log.last_index)
+        old = Configuration.decode(tree.configuration)
+        settings = before = jute.decode_all(Settings, old.settings)
+        settings = attrs.evolve(
+            settings,
+            format_level=FORMAT_LEVEL,
+            password_key=secrets.token_bytes(32),
+            super_digest=founding.super_digest or settings.super_digest,
+            ttl_nodes=founding.ttl or settings.ttl_nodes,
+        ).with_digest_algorithms(founding.digest_algorithms or settings.digest_algorithms)
+        epoch = epoch_above(max(log.hard.promised, tree.point.epoch), replica)
+        time_ms = time.time_ns() // 1_000_000
+        configuration = Configuration(
+            ensemble=ensemble_number(time_ms, secrets.randbits(CHANCE_BITS), old.ensemble),
+            settings=jute.encode(settings),
+            quorums="majority",
+            members=tuple(
+                _in_first_role(member, replica, log.disk_id) for member in founding.members
+            ),
+        )
+        encoded = configuration.encode()
+        # The new log begins after an imaginary entry, so its chain checksums match no old log's.
+        point = position_after(make_entry(tree.point, epoch, EntryKind.CONFIGURATION, encoded))
+        refound(tree, configuration, time_ms)
+        write_checkpoint(tree, point, encoded)
+    snapshot = InstalledSnapshot(point.index, point.epoch, point.chain, name, configuration)
+    log.write([Persist(1, HardState(epoch, epoch, point.index, 0, point), None, (), snapshot)])
+    return before
+
+
+def _in_first_role(member: EnsembleMember, replica: int, disk_id: int) -> EnsembleMember:
+    if member.id == replica:
+        return attrs.evolve(member, disk_id=disk_id, role=MemberRole.VOTER)
+    is_observer = member.role == MemberRole.OBSERVER
+    role = MemberRole.OBSERVER if is_observer else MemberRole.LEARNER
+    return attrs.evolve(member, disk_id=0, role=role)
+
+
+def _link(source: Path, target: Path) -> None:
+    """Hard-link the old tree's file. Nobody writes to it once another tree is the valid one."""
+    try:
+        target.hardlink_to(source)
+    except OSError:  # some file systems have no hard links
+        _copy(source, target)
+
+
+def _copy(source: Path, target: Path) -> None:
+    shutil.copyfile(source, target)
+    target.chmod(0o600)
+    with target.open("rb") as copied:
+        flush_file(copied.fileno())

@@ -1,0 +1,1 @@
+"""Starts, signals and ends a child command on each system, also if its parent is killed."""

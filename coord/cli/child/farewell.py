@@ -1,0 +1,98 @@
+"""Closes the session of a `coord lock` that was killed, so that the next holder need not wait.
+
+The guardian calls this once the command and all its descendants are gone. It speaks the few frames
+itself, because importing the client library takes 0.2 s. If it fails, the session expires.
+"""
+
+import os
+import socket
+import struct
+from contextlib import suppress
+from io import BufferedReader
+
+ATTEMPT_S = 1.0
+"""The time that a server has for each step, before the next server is tried."""
+_AUTH, _SASL, _CLOSE_SESSION = 100, 102, -11
+_AUTH_XID = -4
+_FRAME_MAX = 1 << 16
+
+Server = tuple[str, int]
+TlsFiles = tuple[str | None, str | None, str | None, bool]
+"""The fields of `client.Tls`."""
+Identity = tuple[str, bytes]
+Farewell = tuple[list[Server], TlsFiles | None, list[Identity], tuple[int, int, bytes]]
+"""The arguments of `close_session`."""
+
+
+def close_session(
+    servers: list[Server],
+    tls: TlsFiles | None,
+    identities: list[Identity],
+    session: tuple[int, int, bytes],
+) -> None:
+    """Resume a session (timeout in ms, id, password) at the first server that serves. Close it."""
+    timeout_ms, session_id, password = session
+    greeting = struct.pack(">iqiq", 0, 0, timeout_ms, session_id) + _sized(password) + b"\0"
+    for server in servers:
+        with (
+            suppress(OSError, ValueError, struct.error),
+            _connected(server, tls) as connection,
+            connection.makefile("rb") as replies,
+        ):
+            connection.sendall(_sized(greeting))
+            if struct.unpack_from(">ii", _frame(replies))[1] > 0:  # else it has expired
+                for scheme, credential in identities:  # the servers may require a login
+                    _log_in(connection, replies, scheme, credential)
+                _ask(connection, replies, 2, _CLOSE_SESSION, b"")
+            return
+
+
+def _connected(server: Server, tls: TlsFiles | None) -> socket.socket:
+    if tls is None:
+        return socket.create_connection(server, ATTEMPT_S)
+    from pathlib import Path
+
+    from coord.host.pem import client_context
+
+    ca, certificate, key = (None if name is None else Path(name) for name in tls[:3])
+    context = client_context(ca, certificate, key, check_hostname=tls[3])
+    with socket.create_connection(server, ATTEMPT_S) as plain:
+        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return context.wrap_socket(plain, server_hostname=server[0].partition("%")[0].rstrip("."))
+
+
+def _log_in(
+    connection: socket.socket, replies: BufferedReader, scheme: str, credential: bytes
+) -> None:
+    if scheme != "sasl":
+        body = bytes(4) + _sized(scheme.encode()) + _sized(credential)
+        _ask(connection, replies, _AUTH_XID, _AUTH, body)
+        return
+    from coord.wire.digest_md5 import answer
+
+    user, _, password = credential.decode().partition(":")
+    challenge = _ask(connection, replies, 1, _SASL, _sized(b""))[4:]
+    told, _proof = answer(user, password, challenge, os.urandom(32).hex().encode())
+    _ask(connection, replies, 1, _SASL, _sized(told))
+
+
+def _ask(
+    connection: socket.socket, replies: BufferedReader, xid: int, opcode: int, body: bytes
+) -> bytes:
+    """Send a request and return the body of its reply. Raises ValueError if it is refused."""
+    connection.sendall(_sized(struct.pack(">ii", xid, opcode) + body))
+    while True:
+        answered, _zxid, error = struct.unpack_from(">iqi", reply := _frame(replies))
+        if error:
+            raise ValueError(f"error {error}")
+        if answered == xid:  # else it is an event
+            return reply[16:]
+
+
+def _frame(replies: BufferedReader) -> bytes:
+    (size,) = struct.unpack(">I", replies.read(4))
+    return replies.read(min(size, _FRAME_MAX))
+
+
+def _sized(data: bytes) -> bytes:
+    return struct.pack(">i", len(data)) + data

@@ -1,0 +1,193 @@
+"""How a command reaches the replicas: as a client, or with a four-letter word.
+
+The rest of coord is imported inside functions, so that `--help` loads neither Trio nor the client.
+"""
+
+import os
+import socket
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from typing import TYPE_CHECKING, TypeVar
+
+import click
+
+if TYPE_CHECKING:
+    from coord.client import Client, ClientConfig, Tls
+    from coord.config import Config
+    from coord.wire.address import Address
+
+Result = TypeVar("Result")
+
+DEFAULT_HOSTS = "127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183"
+NOT_SET = "neither --hosts nor COORD_HOSTS is set"
+GUESSED = (
+    f"warning: {NOT_SET}, so this command has guessed {DEFAULT_HOSTS}, without a chroot. Name the"
+    " servers as your other clients do"
+)
+TIMEOUT_S = 2.0
+"""The socket timeout for a four-letter word."""
+CONNECTED_WITHIN_S = 10.0
+NOT_KNOWN = (
+    "cannot tell whether replica {} serves: {} accepts connections but reports no status. Set"
+    " COORD_TLS_CA if it uses TLS, or make sure that it is stopped"
+)
+
+hosts_option = click.option(
+    "--hosts",
+    default=lambda: os.environ.get("COORD_HOSTS", DEFAULT_HOSTS),
+    show_default="COORD_HOSTS, else those of `coord dev`",
+    help="The servers' client addresses (host:port,host:port), or a name with SRV records.",
+)
+
+
+def is_guessed(hosts: str) -> bool:
+    """Whether `hosts` is the default, because the user named none."""
+    context = click.get_current_context(silent=True)
+    source = None if context is None else context.get_parameter_source("hosts")
+    is_default = source is click.core.ParameterSource.DEFAULT and hosts == DEFAULT_HOSTS
+    return is_default and "COORD_HOSTS" not in os.environ
+
+
+async def say_if_guessed() -> None:
+    """Warn once if a command holds or writes at servers that nobody named, except `coord dev`.
+
+    Call it after a server has answered. Under cron COORD_HOSTS is missing, and with it the chroot.
+    """
+    from coord.cli.output import warn
+    from coord.client._network.dev_addresses import dev_answers
+
+    context = click.get_current_context(silent=True)
+    if (
+        context is None
+        or GUESSED in context.meta
+        or not is_guessed(context.params.get("hosts", ""))
+    ):
+        return
+    context.meta[GUESSED] = True
+    if not await dev_answers():
+        warn(GUESSED)
+
+
+def _ask(host: str, port: int, word: str, tls: ssl.SSLContext | None, ip: str) -> str:
+    from coord.wire.address import certified_name
+
+    with _connected(ip or host, port) as plain:
+        connection = tls.wrap_socket(plain, server_hostname=certified_name(host)) if tls else plain
+        with connection:
+            # The newline completes a TLS header's 5 bytes, so a TLS server refuses us at once.
+            connection.sendall(f"{word}\n".encode())
+            parts = []
+            while part := connection.recv(65536):
+                parts.append(part)
+    return b"".join(parts).decode(errors="replace")
+
+
+def _connected(host: str, port: int) -> socket.socket:
+    from coord.host import dns as names
+
+    *others, last = names.look_up_blocking(host)
+    for ip in others:
+        with suppress(OSError):
+            return socket.create_connection((ip, port), timeout=TIMEOUT_S)
+    return socket.create_connection((last, port), timeout=TIMEOUT_S)
+
+
+def monitor(
+    host: str, port: int, tls: ssl.SSLContext | None = None, ip: str = ""
+) -> dict[str, str]:
+    """Return a replica's status, with keys that lack the prefix `zk_`. Raises OSError.
+
+    It sends `tell`, coord's extended `mntr`, and `mntr` to an older replica that closes the
+    connection. `ip` selects one of the host's addresses; by default the first that accepts is used.
+    """
+    answer = ""
+    with suppress(ConnectionResetError):
+        answer = _ask(host, port, "tell", tls, ip)
+    answer = answer or _ask(host, port, "mntr", tls, ip)
+    rows = (line.partition("\t") for line in answer.splitlines())
+    return {  # without control characters, which a terminal would obey
+        key.removeprefix("zk_"): "".join(each if each.isprintable() else " " for each in value)
+        for key, _tab, value in rows
+    }
+
+
+def said_by(address: "Address", tls: ssl.SSLContext | None) -> dict[str, str] | None:
+    """Return a replica's status; {} if something else answers; None if nothing does.
+
+    Tries without TLS first, then with it: a replica may accept only one of the two.
+    """
+    for way in dict.fromkeys((None, tls)):
+        try:
+            if told := monitor(address.host, address.port, way):
+                return told
+        except (ConnectionResetError, ssl.SSLError):
+            continue
+        except OSError:
+            return None
+    return {}
+
+
+def tls_of_environment() -> ssl.SSLContext | None:
+    """Return the TLS context from the COORD_TLS variables. Raises ValueError."""
+    files = client_config(os.environ.get("COORD_HOSTS", DEFAULT_HOSTS)).tls
+    return None if files is None else files.context()
+
+
+def tls_of_file(config: "Config") -> "Tls | None":
+    """Return the TLS settings with which a replica can be a client of the others."""
+    from coord.client import Tls
+
+    if config.tls_client_address is None:
+        return None
+    return Tls(ca=config.tls_authority, certificate=config.tls_certificate, key=config.tls_key)
+
+
+def shown(hosts: str) -> str:
+    """Return the hosts for a message, without a URL's query, which may hold a password."""
+    return f"{hosts} ({NOT_SET})" if is_guessed(hosts) else hosts.partition("?")[0]
+
+
+def no_answer(hosts: str) -> str:
+    """Return the message for servers that did not open a session in time."""
+    advice = "Check the addresses, and that the servers run: `coord status` asks each"
+    if is_guessed(hosts):
+        advice = "Name your servers, or start local ones with `coord dev`"
+    return f"no server of {shown(hosts)} answers. {advice}"
+
+
+def client_config(hosts: str) -> "ClientConfig":
+    """Return the client's settings from `hosts`, which may be a URL, and from the environment.
+
+    Raises ClientConfigError, a ValueError that lists all faults.
+    """
+    from coord.client import ClientConfig
+
+    return ClientConfig.from_env({**os.environ, "COORD_HOSTS": hosts})
+
+
+@asynccontextmanager
+async def connected(config: "ClientConfig") -> AsyncIterator["Client"]:
+    """Open a session, or raise trio.TooSlowError. DNS look-ups do not count towards the limit."""
+    import trio
+
+    from coord.client import connect
+    from coord.client._network.server_choice import await_names
+
+    await await_names(config.hosts.addresses)
+    with trio.fail_after(CONNECTED_WITHIN_S) as scope:
+        async with connect(config) as zk:
+            scope.deadline = float("inf")
+            yield zk
+
+
+def run_connected(config: "ClientConfig", work: Callable[["Client"], Awaitable[Result]]) -> Result:
+    """Run `work` in a session of its own, and return its result."""
+    import trio
+
+    async def run() -> Result:
+        async with connected(config) as zk:
+            return await work(zk)
+
+    # Ctrl-C must not hit one of the client's tasks: the session could not be closed then.
+    return trio.run(run, restrict_keyboard_interrupt_to_checkpoints=True)

@@ -1,0 +1,1 @@
+"""`coord backup`, `restore`, `rescue`, `import`, `export` and `migrate`: move whole trees."""

@@ -1,0 +1,211 @@
+"""`coord backup`: takes a backup, keeps one up to date (`--follow`), or checks either."""
+
+import json
+import sys
+import time
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import attrs
+import click
+import trio
+
+from coord.backups.backup_file import BackupError, read
+from coord.backups.followed_backup import ArchiveWriter, Stretch, stretches_in
+from coord.backups.followed_files import MISSING, Damage
+from coord.backups.followed_scrub import ArchiveScrub
+from coord.backups.offline import stopped_backup
+from coord.backups.rehearsal import note_rehearsal, rehearse_file, rehearse_folder, rehearsed_s
+from coord.cli.connecting import client_config, hosts_option, run_connected, shown
+from coord.cli.data.backup_file import copy, described, opened, report, source, write
+from coord.cli.data.backup_follow import Following
+from coord.cli.options import FOLDER, PATH, DefaultGroup, duration_option, flag, json_option, option
+from coord.cli.output import (
+    REFUSED,
+    UNAVAILABLE,
+    WRONG,
+    Ends,
+    explained,
+    give_up,
+    progress,
+    shown_time,
+    warn,
+    with_reasons,
+)
+from coord.client import NoAuth, OperationTimeout, ZooKeeperError
+from coord.state.genesis import NewerReleaseError
+from coord.storage.errors import DataFolderError, StorageError
+from coord.wire.errors import Unimplemented
+
+
+@click.group(cls=DefaultGroup)
+def backup() -> None:
+    """Take a backup, or check one.
+
+    `coord backup FILE` is short for `coord backup take FILE`, and `coord backup --follow FOLDER`
+    for `coord backup follow FOLDER`.
+    """
+
+
+@backup.command()
+@click.argument("file")
+@hosts_option
+@option("--data", type=PATH, help="Read a stopped replica's data folder instead of asking --hosts.")
+def take(file: str, hosts: str, data: Path | None) -> None:
+    """Write a snapshot of all znodes to FILE (- for standard output) while clients keep working.
+
+    FILE appears only once it is complete. Only you can read it, because it holds all data and the
+    password hashes in ACLs. If the ensemble has a super user, log in as that user with COORD_AUTH.
+
+    Exit status: 0 done; 1 the server refuses, or FILE cannot be written; 2 an argument or the data
+    folder cannot be used; 69 no server answers.
+    """
+    with explained(_ends(file, hosts)), opened(file) as target, progress("backup") as advance:
+        if data is None:
+            summary = run_connected(client_config(hosts), lambda zk: copy(zk, target, advance))
+        else:
+            with stopped_backup(data, warn) as pieces:
+                summary = write(target, pieces, advance)
+    report(file, summary)
+
+
+def _ends(file: str, hosts: str) -> Ends:
+    another = (
+        "the server offers no backups: it is not coord, or an older release. Stop an older replica,"
+        " and read its data folder with --data"
+    )
+    no_super = (
+        "the backup is refused: take it as the super user, with COORD_AUTH=digest:super:PASSWORD;"
+        " `coord settings` says whether there is one. If the password is lost, see"
+        ' "A forgotten super password" in docs/operating/changing.md'
+    )
+    stuck = "the server has no state to send: see `coord status`, or retry to reach another server"
+    return {
+        trio.TooSlowError: (UNAVAILABLE, f"no server of {shown(hosts)} answers"),
+        NoAuth: (REFUSED, no_super),
+        Unimplemented: (REFUSED, another),
+        OperationTimeout: (UNAVAILABLE, stuck),
+        ZooKeeperError: (
+            UNAVAILABLE,
+            lambda error: with_reasons(f"the backup failed: {type(error).__name__}", error),
+        ),
+        OSError: (REFUSED, lambda error: f"{file} cannot be written: {error.strerror}"),
+        (DataFolderError, ValueError): (WRONG, str),
+        StorageError: (REFUSED, str),
+    }
+
+
+@backup.command()
+@click.argument("folder", type=FOLDER)
+@hosts_option
+@duration_option("--every", "every_s", default="1d", help="The time between backups: 12h, 1d.")
+@option("--keep", default=7, type=click.IntRange(min=1), help="How many backups to keep.")
+@option("--hook", metavar="COMMAND", help="Copies FOLDER elsewhere; runs at most once a minute.")
+def follow(folder: Path, hosts: str, **options: Any) -> None:
+    """Keep backups in FOLDER, with every write between them, until stopped.
+
+    `coord restore FOLDER` can then restore any moment. You can kill this command at any time: at
+    its next start it resumes. Log in as the super user with COORD_AUTH.
+
+    Exit status: 1 the server refuses, or FOLDER cannot be written; 2 an argument or FOLDER cannot
+    be used; 69 no server answers.
+    """
+    with explained(_ends(str(folder), hosts)), closing(ArchiveWriter(folder)) as archive:
+        run_connected(client_config(hosts), lambda zk: Following(zk, archive, **options).run())
+
+
+@backup.command()
+@click.argument("file", type=click.Path(path_type=Path, exists=True, allow_dash=True))
+@json_option()
+@flag("--rehearse", help="Also restore it into a temporary folder.")
+def check(file: Path, *, as_json: bool, rehearse: bool) -> None:
+    """Read all of FILE, and report whether it is intact and what it holds.
+
+    If FILE is a folder of `coord backup --follow`, list the periods that can be restored, and the
+    files that are damaged or missing.
+
+    --rehearse also restores the newest state under TMPDIR or /var/tmp, opens it as a replica would,
+    and reads every znode. It needs no server. In a folder it records the time of the rehearsal,
+    which an alert watches.
+
+    Exit status 1: the backup is damaged, or the rehearsal fails.
+    """
+    ends: Ends = {
+        BackupError: (REFUSED, lambda error: f"{file} is no whole backup: {error}"),
+        (StorageError, NewerReleaseError): (REFUSED, lambda e: f"the rehearsal has failed: {e}"),
+        OSError: (REFUSED, lambda e: f"{e.filename or file} cannot be used: {e.strerror}"),
+    }
+    with explained(ends):
+        (_check_folder if file.is_dir() else _check_file)(file, as_json=as_json, rehearse=rehearse)
+
+
+def _check_file(file: Path, *, as_json: bool, rehearse: bool) -> None:
+    with source(str(file)) as opened_file, progress("check") as advance:
+        if rehearse:
+            summary = rehearse_file(opened_file, advance)
+        else:
+            for reading, _nodes, _rows in read(opened_file):
+                advance(reading.records, reading.summary.records)
+            summary = reading.summary
+    if as_json:
+        print(json.dumps(attrs.asdict(summary), indent=2))
+    else:
+        print(f"{file} is whole{', and was restored' if rehearse else ''}: {described(summary)}")
+
+
+def _check_folder(folder: Path, *, as_json: bool, rehearse: bool) -> None:
+    with progress("check") as advance:
+        found = ArchiveScrub(folder).look(0, advance)
+        stretches = stretches_in(folder, found)
+    if as_json:
+        print(json.dumps([_as_json(each) for each in stretches], indent=2))
+    else:
+        for each in stretches:
+            first = each.since.summary
+            since = f"{shown_time(first.taken_ms)}, zxid 0x{first.zxid:x}"
+            print(f"{folder} has every moment from {since}, to {shown_time(each.until_ms)}")
+    if not _report_damage(found, stretches):
+        sys.exit(REFUSED)
+    if not stretches:
+        give_up(f"{folder} holds no backup", REFUSED)
+    said = sys.stderr if as_json else sys.stdout
+    if rehearse:
+        with progress("rehearsal") as advance:
+            summary = rehearse_folder(folder, advance)
+        print(f"{folder} was restored: {described(summary)}", file=said)
+        try:
+            note_rehearsal(folder, int(time.time()))
+        except OSError as error:
+            warn(f"the rehearsal is not recorded: {folder} cannot be written: {error.strerror}")
+    elif last_s := rehearsed_s(folder):
+        print(f"its restore was last rehearsed {shown_time(1000 * last_s)}", file=said)
+
+
+def _report_damage(found: list[Damage], stretches: list[Stretch]) -> bool:
+    """Report all damage in a folder. Return True if none of it costs data."""
+    losses = {each.loss: each for each in stretches if each.loss is not None}
+    for loss, stretch in losses.items():
+        warn(f"{loss}. The last good moment before that is {shown_time(stretch.until_ms)}")
+    is_whole = not losses
+    for damage in found:
+        if damage in losses:
+            continue
+        if damage.is_of_backup and damage.fault != MISSING:
+            is_whole = False
+            warn(str(damage))
+        elif damage.is_torn_end:
+            warn(f"{damage}, as when `--follow` is stopped during a write. That is no damage")
+        else:
+            warn(f"{damage}. The periods listed can be restored without it")
+    return is_whole
+
+
+def _as_json(stretch: Stretch) -> dict[str, object]:
+    return {
+        "since": attrs.asdict(stretch.since),
+        "last": stretch.end.index,
+        "until_ms": stretch.until_ms,
+        "is_cut": stretch.loss is not None,
+        "damage": None if stretch.loss is None else str(stretch.loss),
+    }

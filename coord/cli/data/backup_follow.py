@@ -1,0 +1,195 @@
+"""`coord backup --follow`: keeps a folder of backups and appends the ensemble's log to it.
+
+A gap arises if the ensemble trims entries before they are fetched; a new backup bridges it. A scrub
+rereads the folder to find damage. A stretch is a backup and the unbroken log after it.
+"""
+
+import time
+from collections.abc import Sequence
+from typing import Final
+
+import trio
+
+from coord.backups.followed_backup import ArchiveWriter, GapError, Stretch, stretches_in
+from coord.backups.followed_files import Damage
+from coord.backups.followed_scrub import ArchiveScrub
+from coord.backups.rehearsal import rehearsed_s
+from coord.cli.data.backup_file import copy, described
+from coord.cli.output import shown_time, warn
+from coord.client import Client
+from coord.client._admin_requests import log_entries
+from coord.client._requests.parallel import for_each
+from coord.wire.errors import BadArguments
+
+POLL_S: Final = 0.5
+"""The pause between polls. It bounds the writes that are lost if the ensemble is lost."""
+LOG_BYTES_MAX: Final = 1 << 30
+"""This much log forces another backup, which bounds disk use and the time of a restore."""
+GAPS_MERGE_S: Final = 3600.0
+"""If two gaps in the log are closer than this, the second backup replaces the first."""
+HOOK_EVERY_S: Final = 60.0
+SCRUB_PAUSE_S: Final = 2.0, 60.0
+"""The shortest and the longest pause between two scrubs."""
+SCRUB_SHARE: Final = 0.02
+"""Within those bounds, scrubs take this share of the time."""
+
+
+class Following:
+    """Keeps one followed backup up to date."""
+
+    def __init__(
+        self, zk: Client, archive: ArchiveWriter, every_s: float, keep: int, hook: str | None
+    ) -> None:
+        self._zk, self._archive = zk, archive
+        self._every_s, self._keep, self._hook = every_s, keep, hook
+        self._copying = trio.Lock()
+        self._has_hook_run = False
+        """Whether the user's --hook command has run since the folder last changed."""
+        self._bridge = 0, 0.0
+        """The number and time of the last backup that bridged a gap; number 0 if none did."""
+        self._due_s = trio.current_time() + self._wait_s()
+        self._rehearsed_s = rehearsed_s(archive.folder)
+        """The time of the folder's last trial restore; sent to the replica for its metrics."""
+        self._cut: list[Stretch] = []
+        """The stretches that end in damage and were not fetched again yet."""
+
+    async def run(self) -> None:
+        """Run until an error."""
+        tasks = (self._follow, self._keep_backups, self._scrub, self._run_hook)
+        await for_each(lambda task: task(), tasks)
+
+    async def _follow(self) -> None:
+        archive = self._archive
+        if archive.loss is not None:
+            warn(f"{archive.loss}. Asking the ensemble for the lost entries")
+        while True:
+            if self._cut:
+                await self._fetch_again()
+            try:
+                reply = await log_entries(self._zk, archive.position.index, self._rehearsed_s)
+                archive.append(reply.ensemble, reply.entries)
+            except (GapError, BadArguments):
+                await self._bridge_gap()
+                continue
+            if reply.entries:
+                self._has_hook_run = False
+            else:
+                await trio.sleep(POLL_S)
+
+    async def _scrub(self) -> None:
+        """Find and repair damage while the ensemble still has the entries."""
+        scrub, is_first = ArchiveScrub(self._archive.folder), True
+        least_s, most_s = SCRUB_PAUSE_S
+        while True:
+            begun_s = trio.current_time()
+            found = await trio.to_thread.run_sync(scrub.look, begun_s, abandon_on_cancel=True)
+            pause_s = (trio.current_time() - begun_s) / SCRUB_SHARE
+            found = [each for each in found if not each.is_torn_end]
+            # Always at the start: an older folder shows a lost log file only by missing entries.
+            if found or is_first:
+                await self._repair(found)
+            is_first = False
+            self._rehearsed_s = rehearsed_s(self._archive.folder)
+            await trio.sleep(min(max(least_s, pause_s), most_s))
+
+    async def _repair(self, found: list[Damage]) -> None:
+        archive = self._archive
+        for damage in found:
+            warn(str(damage))
+        newest = archive.newest.number if archive.newest else 0
+        damaged = [
+            each
+            for each in found
+            if each.is_of_backup and (each.path.exists() or each.number >= newest)
+        ]
+        if damaged:
+            await self._back_up(damaged=damaged)
+        stretches = await trio.to_thread.run_sync(
+            stretches_in, archive.folder, abandon_on_cancel=True
+        )
+        self._cut = [each for each in stretches if each.loss is not None]
+
+    async def _fetch_again(self) -> None:
+        """Resume at the oldest damage whose entries the ensemble still has."""
+        archive, cut, self._cut = self._archive, self._cut, []
+        for stretch in cut:
+            said = f"{stretch.loss}. What was written after {shown_time(stretch.until_ms)}"
+            if (entries := await self._entries_after(stretch)) is None:
+                warn(f"{said} cannot be restored up to the next backup: the ensemble lacks it")
+            elif entries:
+                warn(f"{said} is fetched again")
+                archive.go_on_at(stretch.end)
+                return
+        # Only a new backup gets past the damage, or proves that the damage hides no write.
+        if archive.newest is not None and cut[-1].end.index >= archive.newest.position.index:
+            await self._back_up()
+
+    async def _entries_after(self, stretch: Stretch) -> Sequence[bytes] | None:
+        """Return the first entries after a stretch, or None if the ensemble has trimmed them."""
+        newest = self._archive.newest
+        if newest is None or newest.summary.ensemble != stretch.since.summary.ensemble:
+            return None
+        try:
+            return (await log_entries(self._zk, stretch.end.index)).entries
+        except BadArguments:
+            return None
+
+    async def _bridge_gap(self) -> None:
+        """Take a backup to get past entries that the ensemble no longer has.
+
+        While clients write faster than this command reads, gaps keep coming. Each such backup then
+        replaces the previous one. Otherwise they would soon push out all older backups.
+        """
+        (last, made_s), known = self._bridge, self._archive.newest
+        is_again = trio.current_time() - made_s < GAPS_MERGE_S and self._archive.is_in_place()
+        await self._back_up(instead_of=last if is_again else 0)
+        self._archive.go_on_after_newest()
+        if known is not None and self._archive.newest is not None:
+            self._bridge = self._archive.newest.number, trio.current_time()
+
+    def _wait_s(self) -> float:
+        """Return the time until the next backup is due, by the wall clock.
+
+        Only the start of this command uses the wall clock. Clocks of two hosts differ and jump, and
+        each needless backup pushes out the oldest one.
+        """
+        newest, every_s = self._archive.newest, self._every_s
+        age_s = 0 if newest is None else time.time() - newest.summary.taken_ms / 1000
+        return every_s - min(max(0, age_s), every_s)
+
+    async def _keep_backups(self) -> None:
+        archive = self._archive
+        while True:
+            await trio.sleep(POLL_S)
+            if archive.newest is None:
+                continue  # `_follow` is taking the first one
+            if trio.current_time() > self._due_s or archive.log_bytes > LOG_BYTES_MAX:
+                await self._back_up()
+
+    async def _back_up(self, instead_of: int = 0, damaged: Sequence[Damage] = ()) -> None:
+        async with self._copying:
+            before = self._archive.newest
+            await self._zk.sync("/")  # so that the backup holds all entries fetched so far
+            with self._archive.backup() as file:
+                summary = await copy(self._zk, file, lambda _done, _all: None)
+            # If the ensemble was replaced, keep the old one's last backup: it matters most.
+            if instead_of and before and before.summary.ensemble == summary.ensemble:
+                self._archive.drop(instead_of)
+            for damage in damaged:  # otherwise they would count towards --keep
+                self._archive.set_aside(damage)
+            self._archive.keep(self._keep)
+            self._due_s = trio.current_time() + self._every_s
+            self._has_hook_run = False
+        print(f"{self._archive.folder}: {described(summary)}", flush=True)
+
+    async def _run_hook(self) -> None:
+        while self._hook is not None:
+            await trio.sleep(POLL_S)
+            if self._has_hook_run or self._archive.newest is None:
+                continue
+            self._has_hook_run = True
+            done = await trio.run_process(self._hook, shell=True, check=False)
+            if done.returncode:
+                warn(f"the hook ended with status {done.returncode}")
+                self._has_hook_run = False
+            await trio.sleep(HOOK_EVERY_S)

@@ -1,0 +1,29 @@
+"""The exit status and message for each error of commands such as `restore` and `import`."""
+
+from contextlib import AbstractContextManager
+
+from coord.backups.backup_file import BackupError
+from coord.backups.followed_backup import ArchiveError
+from coord.cli.output import REFUSED, WRONG, Ends, explained
+from coord.state.genesis import NewerReleaseError
+from coord.storage.errors import DataFolderError, StorageError
+
+
+def data_errors(
+    source: object, *, unusable: int, place: object = None, own: Ends | None = None
+) -> AbstractContextManager[None]:
+    """End the command with one line if its data is bad, or its disk fails.
+
+    `unusable` is the exit status for a file, folder, address or value that cannot be used. `place`
+    is named if the system's error names no file; the default is `source`. `own` is tried first.
+    """
+    named = place or source
+    shared: Ends = {
+        BackupError: (REFUSED, lambda error: f"{source} is no whole backup: {error}"),
+        ArchiveError: (WRONG, str),
+        DataFolderError: (unusable, str),
+        (StorageError, NewerReleaseError): (REFUSED, str),
+        ValueError: (unusable, str),
+        OSError: (unusable, lambda e: f"{e.filename or named} cannot be used: {e.strerror or e}"),
+    }
+    return explained({**(own or {}), **shared})

@@ -1,0 +1,58 @@
+"""`coord export FILE FOLDER`: converts a backup into a ZooKeeper server's data."""
+
+from pathlib import Path
+from typing import BinaryIO
+
+import click
+
+from coord.cli.data.data_errors import data_errors
+from coord.cli.options import FOLDER
+from coord.cli.output import REFUSED, WRONG, give_up, progress
+from coord.state.genesis import settings_of
+from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms
+from coord.state.tree import DataTree
+from coord.storage.lmdb_environment import new_folder, whole_file
+from coord.wire.frames import FRAME_BYTES_MAX
+from coord.zookeeper.export import state_in, write_snapshot
+from coord.zookeeper.folder import VERSION
+
+
+@click.command()
+@click.argument("file", type=click.File("rb"))
+@click.argument("folder", type=FOLDER)
+def export(file: BinaryIO, folder: Path) -> None:
+    """Convert the backup in FILE into FOLDER, a dataDir for new ZooKeeper servers.
+
+    Give each server a copy of FOLDER, then start them. FOLDER holds all znodes except ephemeral
+    ones, with their data, Stats, ACLs, sequence numbers and times to live.
+
+    Exit status: 0 done; 1 FILE is damaged or the disk fails, and nothing is left behind; 2 FOLDER
+    already has data.
+    """
+    errors = data_errors(file.name, unusable=REFUSED, place=folder)
+    with errors, new_folder(folder / VERSION) as inner:
+        if any(not path.name.startswith(".") for path in inner.iterdir()):
+            give_up(f"{inner} has data already: name a new folder", WRONG)
+        with progress("backup") as advance, state_in(file, inner, advance) as store:
+            snapshot = inner / f"snapshot.{DataTree(store).zxid:x}"
+            with whole_file(snapshot, is_large=True) as target, progress("snapshot") as done:
+                count, longest = write_snapshot(target, store, done)
+            algorithms = settings_of(DataTree(store)).digest_algorithms
+    print(f"{snapshot}: {count} znodes. Give each server of ZooKeeper a copy of {folder}")
+    if algorithms != DEFAULT_ALGORITHMS:
+        print(_digest_advice(algorithms))
+    if longest > FRAME_BYTES_MAX:
+        allowed = longest + FRAME_BYTES_MAX
+        print(f"A znode has {longest} bytes: start them with -Djute.maxbuffer={allowed}")
+
+
+def _digest_advice(algorithms: Algorithms) -> str:
+    """Tell the user to configure the digest algorithm, which a snapshot cannot hold."""
+    hashed = f"Passwords are hashed with {' and '.join(algorithms)}"
+    line = "DigestAuthenticationProvider.digestAlg="
+    if len(algorithms) == 1:
+        return f"{hashed}: write {line}{algorithms[0]} into each zoo.cfg"
+    return (
+        f"{hashed}, and ZooKeeper takes one algorithm: write {line}NAME into each zoo.cfg. ACL"
+        " entries hashed with another algorithm will match no password"
+    )

@@ -1,0 +1,87 @@
+"""`coord import FOLDER FILE`: converts a ZooKeeper server's data into a backup."""
+
+from pathlib import Path
+
+import click
+
+from coord.backups.backup_file import BackupSummary
+from coord.cli.data.backup_file import STANDARD, opened, report, write
+from coord.cli.data.data_errors import data_errors
+from coord.cli.options import EXISTING_FOLDER, algorithm_option, option
+from coord.cli.output import REFUSED, WRONG, progress, warn
+from coord.state.passwords import DEFAULT_ALGORITHMS, Algorithms, guessed, lockout
+from coord.state.permissions import hash_sizes
+from coord.zookeeper.backup import converted
+from coord.zookeeper.folder import (
+    MissingFiles,
+    follow_logs,
+    has_logs,
+    newest_snapshot,
+    require_files,
+)
+from coord.zookeeper.tree import ZnodeTree, scratch_tree
+
+
+@click.command("import")
+@click.argument("folder", type=EXISTING_FOLDER)
+@click.argument("file")
+@option("--logs", type=EXISTING_FOLDER, help="The server's dataLogDir, if it has one.")
+@algorithm_option("The server's digestAlg, such as SHA3-256. By default it is guessed from ACLs.")
+def import_(folder: Path, file: str, logs: Path | None, digest_algorithm: Algorithms) -> None:
+    """Convert FOLDER, a ZooKeeper server's dataDir, into the backup FILE (- for standard output).
+
+    FILE gets the newest state in FOLDER: all znodes with their data, Stats, ACLs, sequence numbers
+    and times to live. `coord restore` founds an ensemble with it. FOLDER is only read, and may be a
+    copy. The leader's folder has every acknowledged write.
+
+    Exit status: 0 done; 1 a log is damaged, or FILE cannot be written; 2 FOLDER has no ZooKeeper
+    data, or a snapshot or a log is missing.
+    """
+    with data_errors(file, unusable=REFUSED, own={MissingFiles: (WRONG, str)}):
+        summary = convert(folder, logs or folder, file, digest_algorithm)
+    report(file, summary)
+
+
+def convert(folder: Path, logs: Path, file: str, named: Algorithms) -> BackupSummary:
+    """Write the backup of a ZooKeeper server's folders. `named` is its digestAlg, if known."""
+    require_files(folder, logs)
+    scratch = Path.cwd() if file == STANDARD else Path(file).absolute().parent
+    with opened(file) as target, scratch_tree(scratch) as znodes:
+        _read(znodes, folder, logs)
+        algorithms = _algorithms(znodes, named)
+        with converted(znodes, scratch, algorithms) as pieces, progress("backup") as advance:
+            return write(target, pieces, advance)
+
+
+def _algorithms(znodes: ZnodeTree, named: Algorithms) -> Algorithms:
+    sizes = {size for acl in znodes.acls() for size in hash_sizes(acl)}
+    found = named or guessed(sizes) or DEFAULT_ALGORITHMS
+    if warning := lockout(sizes, found):
+        warn(warning)
+    elif not named and found != DEFAULT_ALGORITHMS:
+        warn(
+            f"the ACLs hold hashes of {' or '.join(found)}; ZooKeeper's files do not name"
+            " the algorithm. The restored ensemble accepts each of these, so every password works."
+            " To keep one, give ZooKeeper's DigestAuthenticationProvider.digestAlg with"
+            " --digest-algorithm, here or later to `coord settings`"
+        )
+    return found
+
+
+def _read(znodes: ZnodeTree, folder: Path, logs: Path) -> None:
+    with progress("snapshot") as advance:
+        damaged = newest_snapshot(znodes, folder, advance)
+    for sentence in damaged:
+        warn(sentence)
+    if not has_logs(logs):
+        warn(
+            f"{logs} holds no log: what was written after the snapshot is left out. If"
+            " the server's zoo.cfg has a dataLogDir, name it with --logs"
+        )
+    with progress("logs") as advance:
+        follow_logs(znodes, logs, advance)
+    if znodes.newest_zxid > znodes.zxid:
+        warn(
+            f"the snapshot has some of the writes up to 0x{znodes.newest_zxid:x}, and"
+            f" the logs end at 0x{znodes.zxid:x}: supply all logs, or some changes are partial"
+        )

@@ -1,0 +1,227 @@
+"""`coord migrate`: moves a running ZooKeeper's clients and znodes to coord.
+
+Clients connect through a relay, a TCP proxy that leads to ZooKeeper until the switch and to coord
+afterwards. Meanwhile the znodes are copied. Bypassers are clients that do not use the relay.
+"""
+
+import os
+import signal
+import sys
+from functools import partial
+from typing import Final
+
+import attrs
+import click
+import trio
+
+from coord.cli.connecting import client_config, connected, hosts_option, say_if_guessed, shown
+from coord.cli.data.data_errors import data_errors
+from coord.cli.options import option
+from coord.cli.output import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG, Advance, Ends, progress
+from coord.client import Client, ClientConfig, NoAuth, Unimplemented, ZooKeeperError
+from coord.client.config import is_service
+from coord.driver.net import sockets
+from coord.driver.resources import take_descriptors
+from coord.host import unix
+from coord.migration.bypass import Bypassers
+from coord.migration.copy import Copy
+from coord.migration.hashing import hash_alike, probed_algorithms
+from coord.migration.relay import ClientRelay
+from coord.migration.switch import Bypassed, NotYet, Switch, race
+from coord.state.passwords import Algorithms
+from coord.wire.address import Address
+
+TOLD_EVERY_S: Final = 5.0
+SWITCH_S: Final = 0.0005
+"""Python's thread switch interval: copying a large tree must not delay the relay's thread."""
+PORT: Final = 2181
+FROM_AUTH: Final = "COORD_FROM_AUTH"
+"""An environment variable, because every user of a host can see a command's options."""
+IN_CLEAR: Final = (
+    "the relay works without TLS: name addresses at which both ensembles accept plain connections,"
+    " and unset COORD_TLS_CA and the other TLS variables"
+)
+NO_CHROOT: Final = "name hosts and ports alone: programs keep their own chroots"
+
+
+@click.command()
+@option("--from", "source", required=True, help="ZooKeeper's servers (host:port,...), or a URL.")
+@option("--listen", default=f"0.0.0.0:{PORT}", help="The relay's address for your programs.")
+@hosts_option
+def migrate(source: str, listen: str, hosts: str) -> None:
+    """Move from a running ZooKeeper to the empty ensemble at --hosts, without downtime.
+
+    1. Point your programs at --listen instead of ZooKeeper, in any order. This command relays them
+    to ZooKeeper, and they keep their sessions.
+
+    2. When all of them use the relay, send SIGUSR1. Within about a second they all work with coord,
+    and keep their locks and ephemeral znodes.
+
+    3. Point them at coord, in any order. Then stop this command with Ctrl-C.
+
+    Log in as the super user of both: COORD_AUTH for coord and COORD_FROM_AUTH for ZooKeeper, each
+    as digest:super:PASSWORD.
+
+    Exit status: 0 stopped after the switch; 1 refused; 2 an address or the new ensemble cannot be
+    used; 69 no server answers; 130 stopped before the switch, and ZooKeeper is unchanged.
+    """
+    no_answer = f"no server of {shown(source)}, or of {shown(hosts)}, answers"
+    no_super = "be the super user of both ensembles"
+    own: Ends = {
+        trio.TooSlowError: (UNAVAILABLE, no_answer),
+        NoAuth: (REFUSED, lambda error: f"refused ({error}): {no_super}"),
+        Unimplemented: (REFUSED, f"{shown(hosts)} is not coord, or an older release"),
+        ZooKeeperError: (REFUSED, lambda e: f"the migration failed: {type(e).__name__} {e}"),
+        sockets.ListenError: (WRONG, str),
+    }
+    with data_errors(listen, unusable=WRONG, own=own), progress("znodes") as advance:
+        address = Address.parse(listen, PORT)
+        theirs = ClientConfig.from_env(_environment_for(source))
+        ours = attrs.evolve(client_config(hosts), default_acl=None)  # the copy keeps its ACLs
+        if theirs.tls or ours.tls:
+            raise ValueError(IN_CLEAR)
+        for each in (theirs.hosts, ours.hosts):
+            if each.chroot or is_service(each.addresses[0][0]):
+                raise ValueError(f"{each}: {NO_CHROOT}")
+        if set(theirs.hosts.addresses) & set(ours.hosts.addresses):
+            raise ValueError(f"--from and --hosts are one ensemble: {shown(hosts)}")
+        trio.run(say_if_guessed)
+        sys.exit(trio.run(lambda: Migration(theirs, ours, advance).run(address)))
+
+
+def _environment_for(source: str) -> dict[str, str]:
+    """Return the environment for ZooKeeper's client, which has its own login."""
+    found = {**os.environ, "COORD_HOSTS": source, "COORD_AUTH": os.environ.get(FROM_AUTH, "")}
+    return {name: text for name, text in found.items() if text and name != FROM_AUTH}
+
+
+class Migration:
+    """One run of `coord migrate`. The relay runs in this thread, the copy in another one."""
+
+    def __init__(self, source: ClientConfig, target: ClientConfig, advance: Advance) -> None:
+        self._source = source
+        self._target = target
+        self._advance = advance
+        self._relay = ClientRelay(source.hosts.addresses, target.hosts.addresses)
+        self._copy: Copy | None = None
+        self._mover: trio.lowlevel.TrioToken | None = None
+        """The Trio token of the copying thread, once the first copy is complete."""
+        self._asked = trio.Event()
+        """Set when the user asks for the switch. Only the copying thread may touch it."""
+        self._has_switched = False
+
+    async def run(self, listen: Address) -> int:
+        """Run until SIGINT or SIGTERM. Return the exit status."""
+        listeners = [
+            trio.SocketListener(trio.socket.from_stdlib_socket(each))
+            for each in sockets.listen("--listen", listen)
+        ]
+        sys.setswitchinterval(SWITCH_S)
+        take_descriptors()  # two for each client
+        serve = partial(trio.serve_listeners, self._relay.serve, listeners)
+        await race(serve, self._report, self._handle_signals, self._move_apart)
+        return 0 if self._has_switched else INTERRUPTED
+
+    async def _handle_signals(self) -> None:
+        with trio.open_signal_receiver(unix.SIGUSR1, signal.SIGINT, signal.SIGTERM) as signals:
+            async for number in signals:
+                if number != unix.SIGUSR1:
+                    return
+                if self._has_switched:
+                    _say("switched already")
+                elif self._mover is None:
+                    _say("not switched: the first copy is not complete")
+                else:
+                    self._mover.run_sync_soon(lambda: self._asked.set())
+
+    async def _report(self) -> None:
+        told = ""
+        while True:
+            await trio.sleep(TOLD_EVERY_S)
+            if self._copy is None:
+                continue
+            here = self._relay.connections
+            if self._has_switched:
+                now = f"{here} clients are still connected here"
+            else:
+                now = f"{self._copy.behind} operations behind; {here} clients use the relay"
+                if self._copy.fault:
+                    now += f"; {self._copy.fault}"
+            if self._relay.take_found_nobody():
+                now += "; others were dropped because no server accepts them"
+            if now != told:
+                _say(now)
+            told = now
+
+    async def _move_apart(self) -> None:
+        """Run the copy in its own thread.
+
+        If the copy fails after clients may have connected, keep relaying them to the old ensemble:
+        most of them know only the relay's address.
+        """
+        try:
+            await trio.to_thread.run_sync(trio.run, self._move, abandon_on_cancel=True)
+        except Exception as error:
+            if self._copy is None or self._has_switched:
+                raise
+            self._copy = self._mover = None
+            reason = f"{type(error).__name__} {error}".strip()
+            _say(
+                f"the copy has failed: {reason}. The relay keeps leading to the old ensemble. Point"
+                " your programs back at it, stop this command, and retry with an empty new ensemble"
+            )
+        await trio.sleep_forever()
+
+    async def _move(self) -> None:
+        async with connected(self._source) as source, connected(self._target) as target:
+            copy = Copy(source, target, self._advance)
+            await copy.check_target()
+            if others := set(await target.get_children("/")) - {"zookeeper"}:
+                found = f"/{min(others)}"
+                raise ValueError(
+                    f"the new ensemble is not empty: it has {found}. If a run that never"
+                    f" switched has left it, delete it: coord shell -- deleteall {found}"
+                )
+            probed = await probed_algorithms(self._source)
+            await copy.look()
+            if hidden := copy.hidden():
+                raise NoAuth(f"{hidden[0]} cannot be read in full in the old ensemble")
+            await _hash_alike(target, probed, copy)
+            self._copy, self._mover = copy, trio.lowlevel.current_trio_token()
+            _say(f"{len(copy.znodes)} znodes are there. To switch: kill -USR1 {os.getpid()}")
+            switch = Switch(source, target, copy, self._relay, _say)
+            bypassers = Bypassers(self._source.hosts.addresses, source, self._relay, _say)
+            while not self._has_switched:
+                await race(self._asked.wait, copy.follow, bypassers.keep_telling)
+                self._asked = trio.Event()
+                # The digest algorithm was guessed, and new ACLs may change the guess.
+                if probed is None:
+                    await _hash_alike(target, probed, copy)
+                await self._switch(switch, bypassers)
+            await switch.watch_late_writes(bypassers.tell)
+
+    async def _switch(self, switch: Switch, bypassers: Bypassers) -> None:
+        try:
+            took_s = await switch.carry_out()
+        except Bypassed as reason:
+            await bypassers.tell(f"not switched: {reason}", reason.owner)
+            return
+        except NotYet as reason:
+            _say(f"not switched: {reason}")
+            return
+        self._has_switched = True
+        moved = len(self._relay.moved)
+        _say(f"switched in {took_s:.1f} s, with {moved} sessions and what they hold.")
+        _say("Stop ZooKeeper, and give your programs the addresses of coord.")
+        # Clients that only read, or rarely write, may still be connected to ZooKeeper.
+        if (left := await bypassers.census()).connections:
+            _say(f"These still work with ZooKeeper: {'; '.join(left.described())}")
+
+
+async def _hash_alike(target: Client, probed: Algorithms | None, copy: Copy) -> None:
+    if change := await hash_alike(target, probed, copy.hash_sizes()):
+        _say(change)
+
+
+def _say(sentence: str) -> None:
+    print(sentence, flush=True)

@@ -1,0 +1,101 @@
+"""`coord restore FILE CONFIG`: founds a new ensemble from a backup."""
+
+import sys
+from pathlib import Path
+
+import click
+
+from coord.backups.backup_file import BackupSummary
+from coord.backups.replay import LossError, Replay, WantedState, restore_moment
+from coord.backups.restore import NewEnsemble
+from coord.backups.restore import restore as restore_into
+from coord.cli.connecting import NOT_KNOWN, said_by, tls_of_environment, tls_of_file
+from coord.cli.data.backup_file import described, source
+from coord.cli.data.data_errors import data_errors
+from coord.cli.options import PATH, epoch_ms, option, parsed
+from coord.cli.output import REFUSED, WRONG, Ends, give_up, progress, shown_time, warn
+from coord.config import Config, ConfigError, load
+
+
+def _zxid(text: str) -> int:
+    try:
+        return int(text, 0)
+    except ValueError:
+        raise ValueError(f"{text} is not a zxid: write 0x1f or 31") from None
+
+
+def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
+    founding = NewEnsemble(
+        config.id, config.members, config.super_digest or None, config.ttl, config.digest_algorithms
+    )
+    is_folder = Path(file).is_dir()
+    if not is_folder and moment != WantedState():
+        give_up("--at and --zxid need a folder of `coord backup --follow`", WRONG)
+    with progress("restore") as advance:
+        if not is_folder:
+            with source(file) as backup:
+                return restore_into(config.data_dir, backup, founding, advance, warn=warn)
+        try:
+            replay = restore_moment(Path(file), moment, config.data_dir, founding, advance, warn)
+        except LossError as error:
+            give_up(str(error), REFUSED if error.damage.is_of_backup else WRONG)
+    _warn_of(replay, moment)
+    return replay.summary
+
+
+def _warn_of(replay: Replay, moment: WantedState) -> None:
+    for damage in replay.passed_over:
+        warn(f"{damage}. {replay.path.name} and the logs were taken instead")
+    last_ms = replay.summary.taken_ms
+    if replay.is_at_end and moment.zxid is None and (moment.time_ms or 0) > last_ms:
+        warn(
+            f"the last write in the folder is of {shown_time(last_ms)}, before the time of"
+            " --at. If `--follow` had stopped by then, later writes are not restored"
+        )
+
+
+def refuse_beside(config: Config) -> None:
+    """Exit if another replica of the configuration serves: a restore would split the ensemble."""
+    own = tls_of_file(config)
+    tls = own.context() if own is not None and own.ca is not None else tls_of_environment()
+    for other in config.replicas:
+        if other.id != config.id and other.client is not None:
+            told = said_by(other.client, tls)
+            if told == {}:
+                print(NOT_KNOWN.format(other.id, other.client), file=sys.stderr)
+            if told and told.get("coord_serving") == "1":
+                give_up(
+                    f"replica {other.id} at {other.client} serves: start this one with its empty"
+                    " folder, and it follows. To go back to the backup, stop all others first",
+                    REFUSED,
+                )
+
+
+@click.command()
+@click.argument("file")
+@click.argument("config", type=PATH)
+@option("--at", callback=parsed(epoch_ms), help="Restore this time: 2026-12-20T10:30, in UTC.")
+@option("--zxid", callback=parsed(_zxid), help="Restore the state right after this write.")
+def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
+    """Found a new ensemble from the backup in FILE (- for standard input).
+
+    FILE may be a folder of `coord backup --follow`. Its newest state is restored, unless --at or
+    --zxid selects another.
+
+    CONFIG configures one replica, whose data folder must be empty. Start that replica with `coord
+    serve`. Then start the others with empty folders: they fetch the state, and then vote. Restore
+    on one host only, because each restore founds a separate ensemble.
+
+    Exit status: 0 done; 1 FILE is damaged, the disk fails, or another replica of CONFIG serves; 2
+    CONFIG or the data folder cannot be used, or FILE lacks that moment, as after a damaged log.
+    """
+    own: Ends = {ConfigError: (WRONG, lambda e: "; ".join(f"{config}: {x}" for x in e.faults))}
+    with data_errors(file, unusable=WRONG, own=own):
+        found = load(config)
+        refuse_beside(found)
+        summary = _restored(file, WantedState(zxid, at), found)
+    print(f"restored into {found.data_dir}: {described(summary)}")
+    others = [str(member.id) for member in found.members if member.id != found.id]
+    print(f"start replica {found.id} now: coord serve {config}")
+    if others:
+        print(f"then the others ({', '.join(others)}), each with an empty data folder")

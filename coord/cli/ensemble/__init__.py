@@ -1,0 +1,1 @@
+"""`coord status`, `member`, `leader`, `settings` and `quorum`: inspect or change an ensemble."""

@@ -1,0 +1,363 @@
+"""`coord member`: lists or changes the ensemble's members while it serves."""
+
+import json
+import ssl
+from collections.abc import Callable
+from functools import wraps
+from typing import Any, Final
+
+import attrs
+import click
+import trio
+
+from coord.cli.connecting import hosts_option, said_by
+from coord.cli.ensemble.reconfiguration import (
+    ASK_AGAIN_S,
+    OBSERVER,
+    VOTER,
+    ReconfigClient,
+    ReconfigError,
+    abilities,
+    changing,
+    connecting,
+    dry_run_option,
+    print_phases,
+    run_reconfig,
+    voters_of,
+)
+from coord.cli.options import (
+    REPLICA_ID,
+    Decorator,
+    combined,
+    flag,
+    json_option,
+    parsed,
+    quorum_text,
+)
+from coord.cli.output import NOT_YET, compact_table, progress, table_console
+from coord.quorums import QuorumError
+from coord.quorums.tolerance import named
+from coord.wire.address import Address
+from coord.wire.requests import AlterReply, EnsembleTold, MemberTold
+
+SILENCE_S: Final = 30.0
+"""The command stops waiting for a new member that has had no leader for this long."""
+STARTS_WITHIN_S: Final = 30.0
+UNFOUNDED: Final = "0" * 16
+"""The ensemble id that a replica reports before it belongs to an ensemble."""
+
+
+@attrs.frozen
+class NewMember:
+    """A replica that is to become a member, or to get other addresses or another role."""
+
+    id: int
+    peer: Address
+    client: Address
+    skips_check: bool = False
+
+    def line(self, role: str) -> str:
+        """Return this member's line in ZooKeeper's syntax. coord ignores the second port."""
+        as_there = OBSERVER if role == OBSERVER else "participant"
+        return f"server.{self.id}={self.peer}:{self.peer.port}:{as_there};{self.client}"
+
+    def told(self, role: str) -> MemberTold:
+        """Return this member as the ensemble will report it once it has caught up."""
+        is_whole = role == VOTER
+        return MemberTold(self.id, role, str(self.peer), str(self.client), is_whole, is_level=True)
+
+
+def new_member_arguments(name: str) -> Decorator:
+    """Add the arguments that make a `NewMember`. `name` is the argument for its id."""
+
+    def gather(command: Callable[..., None]) -> Callable[..., None]:
+        @wraps(command)
+        def gathered(*, peer: Address, client: Address, no_check: bool, **others: Any) -> None:
+            command(new=NewMember(others.pop(name), peer, client, no_check), **others)
+
+        return gathered
+
+    return combined(
+        click.argument(name, type=REPLICA_ID),
+        click.argument("peer", callback=parsed(Address.parse)),
+        click.argument("client", callback=parsed(Address.parse)),
+        flag("--no-check", help="Do not check that the replica runs at CLIENT."),
+        gather,
+    )
+
+
+def _ids(words: tuple[str, ...]) -> tuple[int, ...]:
+    """Parse `4 5` or `4,5`."""
+    return tuple(dict.fromkeys(REPLICA_ID(each) for word in words for each in word.split(",")))
+
+
+_quorums = click.option(
+    "--quorums", default="", callback=quorum_text, help="Also change the quorum system."
+)
+
+
+@click.group()
+def member() -> None:
+    """List or change the ensemble's members while it serves.
+
+    Exit status: 0 done; 1 refused, and nothing was changed; 2 wrong usage; 69 no server answers; 75
+    another change is in progress, or a new member does not catch up.
+    """
+
+
+@member.command(name="list")
+@json_option()
+@connecting
+async def list_members(reconfig: ReconfigClient, *, as_json: bool) -> None:
+    """List the members with their roles, and say how many more may fail."""
+    reply = await reconfig.look()
+    if as_json:
+        print(json.dumps({"leader": reply.leader, **attrs.asdict(reply.after)}, indent=2))
+    else:
+        _print_members(reply)
+        print(abilities(reply.after))
+
+
+@member.command()
+@new_member_arguments("replica")
+@flag("--observer", help="Add an observer, which serves clients but does not vote.")
+@_quorums
+@flag("--no-wait", help="Do not wait until the replica has caught up.")
+@dry_run_option
+@hosts_option
+def add(
+    *, new: NewMember, observer: bool, quorums: str, no_wait: bool, dry_run: bool, hosts: str
+) -> None:
+    """Add REPLICA, which replicas reach at PEER and clients at CLIENT (both host:port).
+
+    Start the replica first, with an empty data folder. It follows the leader at once, and votes
+    when it has caught up.
+    """
+    if quorums and (observer or no_wait):
+        raise click.UsageError("--quorums cannot be combined with --observer or --no-wait")
+    role = OBSERVER if observer else VOTER
+    first = new.line(OBSERVER if quorums else role)
+
+    async def work(reconfig: ReconfigClient) -> None:
+        _require_free((await reconfig.look()).before, new)
+        await require_running(reconfig, new)
+        reply = await reconfig.preview(first)
+        print_phases(reply.before, _foreseen(reply.after, new.told(role), quorums))
+        await reconfig.change(first)
+        if quorums:
+            await _promote(reconfig, new, VOTER, quorums)
+        elif not observer and not no_wait:
+            await await_member(reconfig, new, lambda told: told.role == VOTER)
+        what = "is a member, and votes when it has caught up" if no_wait else _does(role)
+        print(f"replica {new.id} {what}")
+
+    run_reconfig(hosts, work, dry_run=dry_run)
+
+
+@member.command()
+@click.argument("replicas", nargs=-1, required=True, callback=parsed(_ids))
+@_quorums
+@changing
+async def remove(reconfig: ReconfigClient, replicas: tuple[int, ...], quorums: str) -> None:
+    """Remove REPLICAS, which then stop by themselves. Never reuse their ids."""
+    await reconfig.show_and_change(_line_of(quorums), ",".join(map(str, replicas)))
+    print(f"removed: {named(replicas)}")
+
+
+@member.command()
+@click.argument("old", type=REPLICA_ID)
+@new_member_arguments("new")
+@_quorums
+@changing
+async def replace(reconfig: ReconfigClient, old: int, new: NewMember, quorums: str) -> None:
+    """Replace replica OLD, dead or alive, with replica NEW at PEER and CLIENT.
+
+    Start NEW first, with an empty data folder. When it has caught up, it takes over OLD's vote in
+    one step. If this command is interrupted, run it again to resume.
+    """
+    before = (await reconfig.look()).before
+    role = OBSERVER if _member(before, old).role == OBSERVER else VOTER
+    _require_free(before, new)
+    await require_running(reconfig, new)
+    told = (await reconfig.preview(new.line(OBSERVER))).after
+    print_phases(before, _foreseen(told, new.told(role), quorums, leaving=old))
+    await reconfig.change(new.line(OBSERVER))
+    await _promote(reconfig, new, role, quorums, leaving=old)
+    print(f"replica {new.id} {_does(role)} instead of replica {old}")
+
+
+@member.command()
+@new_member_arguments("replica")
+@changing
+async def move(reconfig: ReconfigClient, new: NewMember) -> None:
+    """Change REPLICA's addresses to PEER (for replicas) and CLIENT (for clients).
+
+    The replica keeps its data folder. If it finds the others by itself, you do not need this.
+    """
+    line = new.line(_member((await reconfig.look()).before, new.id).role)
+    await require_running(reconfig, new)
+    await reconfig.show_and_change(line)
+    print(f"replica {new.id} is known at {new.peer} and {new.client}")
+
+
+@member.command()
+@click.argument("replica", type=REPLICA_ID)
+@click.argument("new_role", metavar="[voter|observer]", type=click.Choice([VOTER, OBSERVER]))
+@_quorums
+@changing
+async def role(reconfig: ReconfigClient, replica: int, new_role: str, quorums: str) -> None:
+    """Make REPLICA a voter, or an observer, which serves clients but does not vote."""
+    found = _member((await reconfig.look()).before, replica)
+    if not found.client_address:
+        raise ReconfigError(f"replica {replica} has no client address: use `coord member move`")
+    places = (Address.parse(found.peer_address), Address.parse(found.client_address))
+    changed = NewMember(replica, *places)
+    joining = f"{changed.line(new_role)}\n{_line_of(quorums)}"
+    reply = await reconfig.preview(joining)
+    print_phases(reply.before, _foreseen(reply.after, changed.told(new_role), quorums))
+    await reconfig.change(joining)
+    await await_member(reconfig, changed, lambda told: told.role == new_role)
+    print(f"replica {replica} {_does(new_role)}")
+
+
+@member.command()
+@click.argument("replica", type=REPLICA_ID)
+@changing
+async def readmit(reconfig: ReconfigClient, replica: int) -> None:
+    """Give REPLICA its vote back after it has lost its disk.
+
+    The ensemble does this by itself, unless the leader has readmit = "manual".
+    """
+    if _member((await reconfig.look()).before, replica).is_whole:
+        raise ReconfigError(f"replica {replica} votes, and has its original disk")
+    await reconfig.show_and_change(f"server.{replica}.disk=new")
+    print(f"replica {replica} votes again")
+
+
+async def _promote(
+    reconfig: ReconfigClient, new: NewMember, role: str, quorums: str, leaving: int = 0
+) -> None:
+    """Wait until an observer has caught up. Then change role, quorums and members in one step."""
+    await await_member(reconfig, new, lambda told: told.is_level)
+    joining = f"{new.line(role)}\n{_line_of(quorums)}"
+    await reconfig.change(joining, str(leaving) if leaving else "")
+
+
+def _line_of(quorums: str) -> str:
+    return f"quorums={quorums}" if quorums else ""
+
+
+def _does(role: str) -> str:
+    return "follows and serves" if role == OBSERVER else "votes"
+
+
+def _member(told: EnsembleTold, replica: int) -> MemberTold:
+    for found in told.members:
+        if found.id == replica:
+            return found
+    raise ReconfigError(f"replica {replica} is not a member")
+
+
+def _require_free(told: EnsembleTold, new: NewMember) -> None:
+    """Refuse an id that is taken, unless an interrupted run of this command took it."""
+    for found in told.members:
+        is_begun = found.role != VOTER and found.peer_address == str(new.peer)
+        if found.id == new.id and not is_begun:
+            raise ReconfigError(
+                f"replica {found.id} is a {found.role} already, at {found.peer_address}: no id is"
+                " used twice"
+            )
+
+
+def _foreseen(told: EnsembleTold, new: MemberTold, quorums: str, leaving: int = 0) -> EnsembleTold:
+    """Return the ensemble with the new member. Refuse if the quorum system does not fit it."""
+    others = [other for other in told.members if other.id not in (new.id, leaving)]
+    members = tuple(sorted([*others, new], key=lambda each: each.id))
+    after = attrs.evolve(told, members=members, quorums=quorums or told.quorums)
+    try:
+        voters_of(after)
+    except QuorumError as error:
+        hint = "" if quorums else "; give others with --quorums"
+        raise ReconfigError(f"refused: {after.quorums}: {error}{hint}") from None
+    return after
+
+
+def _print_members(reply: AlterReply) -> None:
+    table = compact_table(("replica", "role", "peer", "client", ""))
+    for each in reply.after.members:
+        role = "leader" if each.id == reply.leader else each.role
+        table.add_row(str(each.id), role, each.peer_address, each.client_address, _state(each))
+    table_console().print(table)
+
+
+def _state(each: MemberTold) -> str:
+    if each.role == VOTER and each.is_level and not each.is_whole:
+        return "without a vote: it has lost its disk"
+    if each.is_level:
+        return "in step"
+    return "behind" if each.is_whole else "away, or behind"
+
+
+async def require_running(reconfig: ReconfigClient, new: NewMember) -> None:
+    """Refuse unless the replica runs at its address, without another ensemble's data."""
+    if new.skips_check or reconfig.is_dry_run:
+        return
+    replica, place = new.id, new.client
+    said = await _asked(place, reconfig.tls)
+    if not said:  # a proxy, such as Docker's, accepts connections before the replica does
+        print(f"waiting for replica {replica} to answer at {place}", flush=True)
+        with trio.move_on_after(STARTS_WITHIN_S):
+            while not said:
+                await trio.sleep(ASK_AGAIN_S)
+                said = await _asked(place, reconfig.tls)
+    if said is None:
+        raise ReconfigError(
+            f"nobody answers at {place} within {STARTS_WITHIN_S:g} s: start replica {replica} there"
+            " first, or use --no-check"
+        )
+    if said.get("coord_replica") != str(replica):
+        who = f"replica {said['coord_replica']}" if "coord_replica" in said else "no replica"
+        raise ReconfigError(f"{place} is {who}, and not replica {replica}")
+    ensemble = said.get("coord_ensemble", UNFOUNDED)
+    if ensemble not in (UNFOUNDED, await _ensemble(reconfig, replica)):
+        raise ReconfigError(
+            f"replica {replica} at {place} has data of another ensemble: write `join` into its"
+            " file, and start it with an empty folder"
+        )
+
+
+async def await_member(
+    reconfig: ReconfigClient, new: NewMember, until: Callable[[MemberTold], bool]
+) -> None:
+    """Wait until the member satisfies `until`. Give up if it has no leader for SILENCE_S."""
+    heard_s = trio.current_time()
+    with progress(f"replica {new.id} catches up") as advance:
+        while True:
+            now = (await reconfig.look()).before
+            if any(member.id == new.id and until(member) for member in now.members):
+                return
+            if said := await _asked(new.client, reconfig.tls):
+                if said.get("coord_leader", "0") != "0":
+                    heard_s = trio.current_time()
+                applied, known = (int(said.get(f"coord_{w}_index", 0)) for w in ("applied", "last"))
+                advance(applied, max(applied, known))
+            if trio.current_time() - heard_s > SILENCE_S:
+                raise ReconfigError(
+                    f"replica {new.id} is a member, but has followed no leader for"
+                    f" {SILENCE_S:g} s: start it, or look at its log",
+                    NOT_YET,
+                )
+            await trio.sleep(ASK_AGAIN_S)
+
+
+async def _ensemble(reconfig: ReconfigClient, but: int) -> str:
+    for member in (await reconfig.look()).before.members:
+        if member.id != but and member.client_address:
+            said = await _asked(Address.parse(member.client_address), reconfig.tls)
+            if said and "coord_ensemble" in said:
+                return said["coord_ensemble"]
+    return ""
+
+
+async def _asked(place: Address, tls: ssl.SSLContext | None) -> dict[str, str] | None:
+    return await trio.to_thread.run_sync(said_by, place, tls, abandon_on_cancel=True)

@@ -1,0 +1,303 @@
+"""`coord quorum`: checks, compares and explains quorum systems."""
+
+import json
+import re
+import sys
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import attrs
+import click
+
+from coord.cli.ensemble import quorum_figures as figures
+from coord.cli.ensemble.registers import outcome, print_scene, read_scene, table_record
+from coord.cli.options import (
+    EXISTING_FILE,
+    REPLICA_ID,
+    combined,
+    duration_option,
+    flag,
+    json_option,
+    option,
+    quorum_text,
+)
+from coord.quorums import QuorumError, QuorumSystem, excerpt, greatest_id, parse
+from coord.quorums.decisions import client_table, decided, decision_table
+from coord.quorums.planning import (
+    Assumptions,
+    Delays,
+    Objective,
+    TooLargeError,
+    analyse,
+    look_ahead,
+    plan,
+)
+from coord.quorums.planning.candidates import VOTERS_MAX
+from coord.quorums.planning.migration import Step, migration
+from coord.quorums.tolerance import LiveVoters, named, tolerance
+from coord.text.textfile import read_text
+
+ROWS = 12
+"""The rows that `plan` prints without --all."""
+
+
+class _Commands(click.Group):
+    """Imports `set` only when it is called: the others need no client."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return sorted([*super().list_commands(ctx), "set"])
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name != "set":
+            return super().get_command(ctx, cmd_name)
+        from coord.cli.ensemble.settings_and_leader import set_command
+
+        return set_command
+
+
+@click.group(cls=_Commands)
+def quorum() -> None:
+    """Check, compare and change quorum systems."""
+
+
+_replicas = option(
+    "--replicas",
+    type=REPLICA_ID,
+    help="The number of voters. Default: the greatest id in TEXT, or 3.",
+)
+_down = partial(click.option, "--down", metavar="IDS", help="The replicas that are down: 2,5.")
+_PROBABILITY = click.FloatRange(0, 1, min_open=True, max_open=True)
+_assumption_options = combined(
+    option("--p", default=0.01, type=_PROBABILITY, help="The probability that a replica is down."),
+    duration_option("--mttf", unit="h", default="30d", help="Mean time to failure: 30d, 12h."),
+    duration_option("--mttr", unit="h", default="1h", help="Mean time to repair."),
+    option(
+        "--delays",
+        type=EXISTING_FILE,
+        help="A matrix of one-way delays in ms, with each replica's disk on the diagonal.",
+    ),
+)
+
+
+@quorum.command()
+@click.argument("text", callback=quorum_text)
+@_replicas
+@_assumption_options
+@json_option()
+def check(text: str, replicas: int | None, *, as_json: bool, **given: Any) -> None:
+    """Check that TEXT is a safe quorum system, and show its fault tolerance, load and latency.
+
+    Exit status 1: TEXT is refused.
+    """
+    try:
+        system = _system(text, replicas)
+    except QuorumError as error:
+        refusal = {"accepted": False, "reason": str(error)}
+        print(json.dumps(refusal) if as_json else f"refused: {error}")
+        sys.exit(1)
+    assumptions = _assumptions(**given)
+    try:
+        analysis = analyse(system, assumptions)
+    except TooLargeError:
+        print(f"accepted: {system.text} over {len(system.members)} replicas, too many for figures")
+        return
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+    if as_json:
+        print(json.dumps({"accepted": True, **figures.record(analysis)}, indent=2))
+        return
+    print(f"accepted: {system.text} over {len(system.members)} replicas")
+    figures.print_analysis(system, analysis, assumptions)
+
+
+@quorum.command(name="plan")
+@option(
+    "--replicas", required=True, type=click.IntRange(1, VOTERS_MAX), help="The number of voters."
+)
+@_assumption_options
+@option(
+    "--objective",
+    default="availability",
+    type=click.Choice([objective.value for objective in Objective]),
+    help="What the table is sorted by.",
+)
+@flag("--all", "show_all", help=f"Show more than {ROWS} rows.")
+@json_option()
+def plan_command(
+    *, replicas: int, objective: str, show_all: bool, as_json: bool, **given: Any
+) -> None:
+    """Compare quorum systems for --replicas voters. Omits those that another beats in every way."""
+    assumptions = _assumptions(**given)
+    if assumptions.delays is not None and assumptions.delays.count != replicas:
+        raise click.UsageError(
+            f"--delays has {assumptions.delays.count} rows, for {replicas} replicas"
+        )
+    found = plan(replicas, assumptions, Objective(objective))
+    if as_json:
+        print(json.dumps([figures.record(analysis) for analysis in found], indent=2))
+        return
+    figures.print_plan(found if show_all else found[:ROWS], len(found), assumptions)
+
+
+@quorum.command()
+@click.argument("text", callback=quorum_text)
+@_down(required=True)
+@_replicas
+@json_option()
+def whatif(text: str, down: str, replicas: int | None, *, as_json: bool) -> None:
+    """Show what the quorum system TEXT can do with some replicas down, and what could fail next.
+
+    Exit status 1: nothing can be committed.
+    """
+    gone = _read_ids(down)
+    try:
+        outlook = look_ahead(_system(text, replicas), gone)
+    except ValueError as error:
+        print(f"refused: {error}", file=sys.stderr)
+        sys.exit(2)
+    if as_json:
+        print(json.dumps(attrs.asdict(outlook), indent=2))
+    else:
+        figures.print_outlook(outlook)
+    sys.exit(0 if outlook.now.commits else 1)
+
+
+def _system(text: str, replicas: int | None) -> QuorumSystem:
+    return parse(text, range(1, (replicas or greatest_id(text) or 3) + 1))
+
+
+def _assumptions(p: float, mttf: float, mttr: float, delays: Path | None) -> Assumptions:
+    measured = None if delays is None else read_delays(delays)
+    return Assumptions(p=p, mttf_h=mttf / 3600, mttr_h=mttr / 3600, delays=measured)
+
+
+def read_delays(path: Path) -> Delays:
+    """Read a matrix: one line per replica, numbers separated by spaces or commas, # comments.
+
+    Also accepts what spreadsheets write: semicolons, quotes, and a separator at the end.
+    """
+    try:
+        lines = [line.partition("#")[0].strip(" \t,;") for line in read_text(path).splitlines()]
+        rows = [_delays_of(line, number) for number, line in enumerate(lines, 1) if line]
+        return Delays(tuple(rows))
+    except (OSError, ValueError) as error:
+        raise click.UsageError(f"{path}: {error}") from None
+
+
+def _delays_of(line: str, number: int) -> tuple[float, ...]:
+    cells = line.split(";") if ";" in line else re.split(r"[\s,]+", line)
+    found = []
+    for cell in (cell.strip(" \t\"'") for cell in cells):
+        try:
+            found.append(float(cell))
+        except ValueError:
+            raise ValueError(f"line {number}: {excerpt(cell)} is not a number of ms") from None
+    return tuple(found)
+
+
+@quorum.command()
+@click.argument("old", callback=quorum_text)
+@click.argument("new", callback=quorum_text)
+@option(
+    "--replicas",
+    type=REPLICA_ID,
+    help="The number of voters now. Default: the greatest id in OLD, or in NEW, or 3.",
+)
+@option(
+    "--new-replicas",
+    type=REPLICA_ID,
+    help="The number of voters at the end. Default: the greatest id in NEW, or as now.",
+)
+@_down(default="")
+@json_option()
+def migrate(
+    old: str, new: str, replicas: int | None, new_replicas: int | None, down: str, *, as_json: bool
+) -> None:
+    """List the commands that take an ensemble from the quorum system OLD to NEW.
+
+    For each step, show how many replicas may fail during and after it, and which would block it.
+
+    Exit status: 0 every step is possible; 1 replicas that are down block a step; 2 OLD or NEW is
+    not a quorum system.
+    """
+    gone = _read_ids(down)
+    count = replicas or greatest_id(old) or greatest_id(new) or 3
+    try:
+        first = parse(old, range(1, count + 1))
+        last = parse(new, range(1, (new_replicas or greatest_id(new) or count) + 1))
+    except QuorumError as error:
+        print(f"refused: {error}", file=sys.stderr)
+        sys.exit(2)
+    steps = migration(first, last, gone)
+    if as_json:
+        print(json.dumps([_record(step) for step in steps], indent=2))
+    else:
+        _print_steps(first, steps, gone)
+    sys.exit(1 if any(step.obstacle for step in steps) else 0)
+
+
+def _read_ids(down: str) -> frozenset[int]:
+    if not re.fullmatch(r"\s*|\d{1,3}(\s*,\s*\d{1,3})*", down):
+        raise click.UsageError(f"--down {excerpt(down)}: write ids with commas between: 2,5")
+    return frozenset(map(int, re.findall(r"\d+", down)))
+
+
+def _print_steps(first: QuorumSystem, steps: Sequence[Step], gone: frozenset[int]) -> None:
+    voters = named(first.members).replace("replica", "voter", 1)
+    now = tolerance(LiveVoters(first, frozenset(first.members) - gone))
+    print(f"{voters}, {first.text}: {now}")
+    if not steps:
+        print("nothing is to be changed")
+    for number, step in enumerate(steps, 1):
+        print(f"{number}. {_command(step)}")
+        print(f"   during: {step.obstacle or step.during}")
+        print(f"   after:  {step.after}")
+        print(f"   blocked while these are down: {figures.examples(step.stops_with)}")
+
+
+def _command(step: Step) -> str:
+    also = f' --quorums "{step.quorums}"' if step.is_other_system else ""
+    if step.joins:
+        return f"coord member add {step.joins} PEER CLIENT{also}"
+    if step.leaves:
+        return f"coord member remove {step.leaves}{also}"
+    return f'coord quorum set "{step.quorums}"'
+
+
+def _record(step: Step) -> dict[str, object]:
+    return {
+        "command": _command(step),
+        "quorums": step.quorums,
+        "during": attrs.asdict(step.during),
+        "after": attrs.asdict(step.after),
+        "obstacle": step.obstacle,
+    }
+
+
+@quorum.command()
+@click.argument("file", type=EXISTING_FILE)
+@json_option()
+def explain(file: Path, *, as_json: bool) -> None:
+    """Show what a table of write-once registers decides, given their quorums.
+
+    FILE is TOML. [registers] has rows such as R0 = "- A _ ?", with one word per server: a value, -
+    for nil, _ for unwritten, ? for not read. In [quorums], R0 = "0*1 + 2*3" applies from that
+    register set on. owned = ["R0"] names the register sets in which a single client writes a single
+    value; with it, the output also shows what a client that read the table may conclude.
+
+    Exit status 1: two values are decided.
+    """
+    states, quorums, owned = read_scene(file)
+    tables = {"contents": decision_table(states, quorums)}
+    if owned:
+        tables["conclusions"] = client_table(states, quorums, owned)
+    if as_json:
+        print(json.dumps({name: table_record(states, tables[name]) for name in tables}, indent=2))
+    else:
+        for name, table in tables.items():
+            print("by the registers:" if name == "contents" else "for a client that read them:")
+            print_scene(states, table)
+            print(outcome(table))
+    sys.exit(1 if len(decided(tables["contents"])) > 1 else 0)

@@ -1,0 +1,218 @@
+"""How a command changes the ensemble: it previews the change, prints its effect, and applies it."""
+
+import ssl
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from functools import partial, wraps
+from typing import Any, Final
+
+import trio
+
+from coord.cli.connecting import client_config, hosts_option, run_connected, say_if_guessed, shown
+from coord.cli.options import combined, flag
+from coord.cli.output import (
+    NOT_YET,
+    REFUSED,
+    UNAVAILABLE,
+    WRONG,
+    Ends,
+    explained,
+    give_up,
+    with_reasons,
+)
+from coord.client import Client, ConnectionLoss, NoAuth, ZooKeeperError
+from coord.client._admin_requests import alter
+from coord.frozen import define
+from coord.quorums import parse
+from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
+from coord.wire.errors import Unimplemented
+from coord.wire.requests import AlterReply, EnsembleTold, ReconfigRequest
+
+PATIENCE_S: Final = 30.0
+"""The longest wait for a leader, or for another change to finish."""
+ASK_AGAIN_S: Final = 0.2
+VOTER: Final = "voter"
+OBSERVER: Final = "observer"
+
+dry_run_option = flag("--dry-run", help="Only show what may fail before, during and after.")
+
+
+class ReconfigError(Exception):
+    """The command cannot finish. Carries the exit status."""
+
+    def __init__(self, sentence: str, status: int = REFUSED) -> None:
+        super().__init__(sentence)
+        self.status = status
+
+
+class _DryRunOver(Exception):  # noqa: N818  (no error)
+    """A dry run has reached its first change."""
+
+
+@define
+class ReconfigClient:
+    """Reads, previews and changes the ensemble's configuration."""
+
+    _zk: Client
+    tls: ssl.SSLContext | None = None
+    """For asking replicas directly, such as those that are not members yet."""
+    is_dry_run: bool = False
+
+    async def look(self) -> AlterReply:
+        """Return the current configuration."""
+        return await self._ask(_request("", ""), is_trial=True)
+
+    async def preview(self, joining: str = "", leaving: str = "") -> AlterReply:
+        """Return the result of a change without making it. Raises ReconfigError."""
+        return await self._ask_until_free(_request(joining, leaving), is_trial=True)
+
+    async def change(self, joining: str = "", leaving: str = "") -> None:
+        """Make a change. Raises ReconfigError. In a dry run, the command ends here."""
+        await say_if_guessed()
+        if self.is_dry_run:
+            raise _DryRunOver
+        wanted = _request(joining, leaving)
+        previewed = await self._ask_until_free(wanted, is_trial=True)
+        try:
+            await self._ask_until_free(wanted, is_trial=False)
+        except NoAuth:
+            why = NOT_ALLOWED if previewed.before.has_super else NOBODY_ALLOWED
+            raise ReconfigError(why) from None
+        except ReconfigError:
+            # A retry after a lost reply may be refused although the change was made, so check.
+            if _shape(await self.look()) != _shape(previewed):
+                raise
+
+    async def show_and_change(self, joining: str, leaving: str = "") -> AlterReply:
+        """Print what a change means, and make it."""
+        reply = await self.preview(joining, leaving)
+        print_phases(reply.before, reply.after)
+        await self.change(joining, leaving)
+        return reply
+
+    async def _ask_until_free(self, wanted: ReconfigRequest, *, is_trial: bool) -> AlterReply:
+        failure = ReconfigError(NO_LEADER, UNAVAILABLE)
+        with trio.move_on_after(PATIENCE_S):
+            while True:
+                reply = await self._ask(wanted, is_trial=is_trial)
+                if not reply.refusal:
+                    return reply
+                if reply.refusal.startswith("'digest_algorithm="):  # an older leader's error
+                    raise ReconfigError(f"refused: {ONLY_SHA1}")
+                if not reply.is_busy:
+                    is_kept = "quorums=" not in (wanted.joining or "")
+                    misfits = is_kept and reply.refusal.startswith("quorums = ")
+                    hint = ": name others with --quorums" if misfits else ""
+                    raise ReconfigError(f"refused: {reply.refusal}{hint}")
+                failure = ReconfigError(NOT_OVER, NOT_YET)
+                await trio.sleep(ASK_AGAIN_S)
+        raise failure
+
+    async def _ask(self, wanted: ReconfigRequest, *, is_trial: bool) -> AlterReply:
+        with trio.move_on_after(PATIENCE_S):
+            return await alter(self._zk, wanted, is_trial=is_trial)
+        raise ReconfigError(NO_LEADER, UNAVAILABLE)
+
+
+def run_reconfig(
+    hosts: str, work: Callable[[ReconfigClient], Awaitable[None]], *, dry_run: bool
+) -> None:
+    """Connect and run `work`. An error exits with one line."""
+    no_answer = f"no server of {shown(hosts)} serves: `coord status` says why"
+    lost = "the connection was lost: `coord member list` says what was done"
+    ends: Ends = {
+        trio.TooSlowError: (UNAVAILABLE, no_answer),
+        Unimplemented: (REFUSED, "the server lacks this command: it is not coord, or too old"),
+        ConnectionLoss: (UNAVAILABLE, lost),
+        ZooKeeperError: (REFUSED, lambda e: with_reasons(f"refused: {type(e).__name__}", e)),
+        ValueError: (WRONG, str),
+    }
+    with explained(ends), suppress(_DryRunOver):
+        config = client_config(hosts)
+        tls = None if config.tls is None else config.tls.context()
+        try:
+            run_connected(config, lambda zk: work(ReconfigClient(zk, tls, dry_run)))
+        except ReconfigError as error:
+            give_up(str(error), error.status)
+
+
+def connecting(work: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+    """Add --hosts to an async command, and pass it a `ReconfigClient` first."""
+
+    @hosts_option
+    @wraps(work)
+    def command(*, hosts: str, dry_run: bool = False, **options: Any) -> None:
+        run_reconfig(hosts, partial(work, **options), dry_run=dry_run)
+
+    return command
+
+
+changing = combined(dry_run_option, connecting)
+
+
+def print_phases(before: EnsembleTold, after: EnsembleTold) -> None:
+    """Print what may fail before, during and after a change."""
+    print(*phases(before, after), sep="\n", flush=True)
+
+
+def _request(joining: str, leaving: str) -> ReconfigRequest:
+    return ReconfigRequest(joining or None, leaving or None, None, -1)
+
+
+def _shape(reply: AlterReply) -> object:
+    """Return what a change sets. Members that catch up to become voters count as voters."""
+    told = reply.after
+    members = [(m.id, m.role == "observer", m.peer_address, m.client_address) for m in told.members]
+    return members, told.quorums, told.ttl, told.has_super, reply.digest_algorithms
+
+
+NO_LEADER: Final = (
+    f"no leader has answered for {PATIENCE_S:g} s: `coord status` says what is missing"
+)
+NOT_OVER: Final = f"another change is still in progress after {PATIENCE_S:g} s: see the log"
+ONLY_SHA1: Final = "the leader runs a release that knows only SHA-1: upgrade every replica first"
+NOT_ALLOWED: Final = (
+    "only the super user may change the ensemble: COORD_AUTH=digest:super:PASSWORD. If the password"
+    ' is lost, add super_users = ["digest:super:HASH"] to the file of one replica, restart it, and'
+    ' run `coord settings --super-password` there: see "A forgotten super password" in'
+    " docs/operating/changing.md"
+)
+NOBODY_ALLOWED: Final = (
+    "the ensemble has no super user, and only that user may change it: add super_digest to the file"
+    " of one replica, restart it, and connect to it with COORD_AUTH=digest:super:PASSWORD"
+)
+
+
+def voters_of(told: EnsembleTold) -> LiveVoters:
+    """Return the voters. Raises QuorumError if the quorum system does not fit them."""
+    voters = [member.id for member in told.members if member.role == VOTER]
+    up = frozenset(member.id for member in told.members if member.is_whole)
+    return LiveVoters(parse(told.quorums, voters), up)
+
+
+def phases(before: EnsembleTold, after: EnsembleTold) -> Iterator[str]:
+    """Say what may fail before, during and after a change."""
+    old, new = voters_of(before), voters_of(after)
+    if _described(old) == _described(new) and old.up == new.up:
+        yield f"the quorums stay as they are: {_tolerated(old)}"
+        return
+    yield f"before: {_described(old)}: {_tolerated(old)}"
+    yield f"during: quorums of both are needed: {_tolerated(old, new)}"
+    yield f"after:  {_described(new)}: {_tolerated(new)}"
+
+
+def abilities(told: EnsembleTold) -> str:
+    """Describe the quorums, and what may fail."""
+    live = voters_of(told)
+    return f"{_described(live)}: {_tolerated(live)}"
+
+
+def _described(live: LiveVoters) -> str:
+    voters = named(live.system.members).replace("replica", "voter", 1)
+    return f"{voters}, {live.system.text}"
+
+
+def _tolerated(*sides: LiveVoters) -> str:
+    """Say what may fail or, if a quorum is missing already, what to do."""
+    missing = (shortage(live.system, live.up, has_leader=True) for live in sides)
+    return next(filter(None, missing), str(tolerance(*sides)))

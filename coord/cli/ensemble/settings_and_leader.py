@@ -1,0 +1,144 @@
+"""`coord settings`, `coord leader move` and `coord quorum set`."""
+
+import json
+from typing import Final
+
+import click
+import trio
+
+from coord.cli.connecting import hosts_option
+from coord.cli.ensemble.reconfiguration import (
+    ASK_AGAIN_S,
+    ReconfigClient,
+    ReconfigError,
+    abilities,
+    changing,
+    dry_run_option,
+    run_reconfig,
+)
+from coord.cli.options import REPLICA_ID, algorithm_option, flag, json_option, option, quorum_text
+from coord.cli.output import NOT_YET, warn
+from coord.state.passwords import Algorithms, digest_id
+from coord.wire.requests import AlterReply
+
+
+@click.command()
+@option("--ttl/--no-ttl", default=None, help="Whether znodes may have a time to live.")
+@option("--super-digest", metavar="TEXT", help='Set the super user to "super:HASH"; "" removes it.')
+@flag("--super-password", help="Prompt for the super user's new password.")
+@algorithm_option("The hash for passwords, such as SHA3-256. Separate several with commas.")
+@json_option()
+@dry_run_option
+@hosts_option
+def settings(  # noqa: PLR0913 - one for each option
+    *,
+    ttl: bool | None,
+    super_digest: str | None,
+    super_password: bool,
+    digest_algorithm: Algorithms,
+    as_json: bool,
+    dry_run: bool,
+    hosts: str,
+) -> None:
+    """Show or change the settings that all replicas share.
+
+    Exit status: 0 done; 1 refused, and nothing was changed; 2 wrong usage; 69 no server answers; 75
+    another change is in progress.
+    """
+    if super_password and super_digest is not None:
+        raise click.UsageError("--super-password and --super-digest exclude each other")
+    password = None
+    if super_password:
+        password = click.prompt("New password", hide_input=True, confirmation_prompt=True, err=True)
+    values = {
+        "digest_algorithm": ",".join(digest_algorithm) or None,
+        "ttl": None if ttl is None else str(ttl).lower(),
+        "super_digest": super_digest,
+    }
+
+    async def work(reconfig: ReconfigClient) -> None:
+        before = reply = await reconfig.look()
+        if password is not None:
+            algorithm = (digest_algorithm or before.digest_algorithms)[0]
+            values["super_digest"] = digest_id(f"super:{password}".encode(), algorithm)
+        if wanted := "\n".join(f"{k}={value}" for k, value in values.items() if value is not None):
+            reply = await reconfig.preview(wanted)
+            if not dry_run:
+                await reconfig.change(wanted)
+        _warn_of_dropped(before.digest_algorithms, reply.digest_algorithms)
+        _print_settings(reply, as_json=as_json)
+
+    run_reconfig(hosts, work, dry_run=dry_run)
+
+
+def _warn_of_dropped(before: Algorithms, after: Algorithms) -> None:
+    if dropped := [name for name in before if name not in after]:
+        warn(
+            "with this setting no password fits ACL entries hashed with"
+            f" {' or '.join(dropped)}. If there are any, keep them with --digest-algorithm"
+            f" {','.join((*after, *dropped))}"
+        )
+
+
+def _print_settings(reply: AlterReply, *, as_json: bool) -> None:
+    told, algorithms = reply.after, ",".join(reply.digest_algorithms)
+    if as_json:
+        shown = {"ttl": told.ttl, "has_super": told.has_super, "quorums": told.quorums}
+        print(json.dumps(shown | {"digest_algorithm": algorithms}))
+        return
+    print(f"ttl: {'znodes may have a time to live' if told.ttl else 'no znode has a time to live'}")
+    print(f"super user: {'there is one' if told.has_super else 'none'}")
+    print(f"quorums: {told.quorums}")
+    print(f"digest algorithm: {algorithms}")
+
+
+TAKEN_OVER_WITHIN_S: Final = 10.0
+"""A hand-over takes milliseconds, an election a second or two."""
+
+
+@click.group()
+def leader() -> None:
+    """Choose the leader."""
+
+
+@leader.command()
+@click.argument("replica", type=REPLICA_ID)
+@changing
+async def move(reconfig: ReconfigClient, replica: int) -> None:
+    """Hand the leadership over to REPLICA.
+
+    Exit status: 0 REPLICA leads; 1 refused; 2 wrong usage; 69 no server answers; 75 another replica
+    became the leader.
+    """
+    wanted = f"leader={replica}"
+    now = await reconfig.preview(wanted)
+    if now.leader != replica:
+        print(f"before: replica {now.leader} leads; {abilities(now.before)}")
+        print("during: writes wait until the new leader is confirmed; reads go on")
+        print(f"after:  replica {replica} leads; the quorums stay as they are", flush=True)
+        await reconfig.change(wanted)
+        await _await_leader(reconfig, replica)
+    print(f"replica {replica} leads")
+
+
+async def _await_leader(reconfig: ReconfigClient, replica: int) -> None:
+    leads = 0
+    with trio.move_on_after(TAKEN_OVER_WITHIN_S):
+        while leads != replica:
+            await trio.sleep(ASK_AGAIN_S)
+            leads = (await reconfig.look()).leader
+        return
+    raise ReconfigError(f"replica {leads} leads, and not replica {replica}: try again", NOT_YET)
+
+
+@click.command(name="set")
+@click.argument("text", callback=quorum_text)
+@changing
+async def set_command(reconfig: ReconfigClient, text: str) -> None:
+    """Change the ensemble's quorum system to TEXT while it serves.
+
+    Exit status: 0 done; 1 refused, and nothing was changed; 2 wrong usage; 69 no server answers; 75
+    another change is in progress.
+    """
+    reply = await reconfig.show_and_change(f"quorums={text}")
+    print(f"quorums: {reply.after.quorums}")

@@ -1,0 +1,146 @@
+"""`coord status`: every replica, what is wrong, what still works, and what to do."""
+
+import json
+import os
+import sys
+from collections.abc import Sequence
+from typing import Final, NoReturn
+
+import attrs
+import click
+import trio
+from rich.console import Console
+from rich.table import Table
+from rich.text import Text
+
+from coord.cli.connecting import hosts_option, is_guessed
+from coord.cli.ensemble.status_explain import (
+    print_slots,
+    slot_record,
+    uncommitted_slots,
+    voted_slots,
+    written,
+)
+from coord.cli.ensemble.status_queries import Row, ask_all
+from coord.cli.options import flag, json_option
+from coord.cli.output import TABLE_WIDTH, compact_table, warn
+from coord.client import ClientConfig, ClientConfigError
+from coord.client._network.server_choice import service_of
+from coord.status.diagnosis import diagnose, is_former, known_as, newest_of, releases, remarks
+
+HEADINGS: Final = ("replica", "address", "role", "epoch", "zxid", "applied", "lag", "digest")
+
+
+@click.command()
+@hosts_option
+@json_option()
+@flag("--explain", help="Show what may become of uncommitted entries.")
+@flag("--strict", help="Let the exit status cover the ensemble, even if one replica is asked.")
+def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
+    """Show every replica, and say what is wrong, what still works, and what to do.
+
+    A name with several addresses stands for every replica behind it. Without --hosts and
+    COORD_HOSTS, the command asks `coord dev` or else the ensemble of this host's replica. For TLS,
+    set COORD_TLS_CA and the other COORD_TLS variables, or write zks://HOSTS?tls_ca=FILE.
+
+    --explain shows the newest uncommitted slots of the log as registers, with a row per epoch and a
+    column per voter, and what each quorum decides. An entry is named by the epoch that proposed it;
+    - means that no entry can be stored there any more, _ that one can, ? unknown. Votes on the fast
+    path are shown likewise with the fast quorums, each named by the start of its checksum.
+
+    Exit status, the first that applies: 0 all is well; 1 a replica does not answer or does not
+    serve, as without a quorum; 2 wrong usage; 3 a disk is nearly full, so writes are refused; 4 all
+    replicas asked serve, but a voter is away or has lost its vote. If you ask one replica, as a
+    health check does, the status is 0 or 1 unless you add --strict.
+    """
+    try:
+        config = _config(hosts)
+        tls = None if config.tls is None else config.tls.context()
+        if is_guessed(hosts):
+            from coord.cli.ensemble.own_host import hosts_here
+
+            hosts, tls = hosts_here(tls)
+            config = _config(hosts)
+        service = service_of(config.hosts.addresses[0][0])
+    except ClientConfigError as error:
+        _refuse(error.faults)
+    addresses: Sequence[tuple[str, int]] = config.hosts.addresses
+    if service is not None:
+        addresses = sorted(trio.run(service.look_up)) or _refuse([service.why], 1)
+    rows = trio.run(ask_all, addresses, tls)
+    verdict = diagnose(rows)
+    uncommitted = [*uncommitted_slots(rows), *voted_slots(rows)] if explain else []
+    if as_json:
+        told = [{**row, "verdict": attrs.asdict(verdict)} for row in rows]
+        print(json.dumps([*told, *map(slot_record, uncommitted)], indent=2))
+    else:
+        _print(rows, verdict.findings)
+        if explain:
+            print_slots(uncommitted)
+    sys.exit(verdict.status_for(len(rows), strict=strict))
+
+
+def _config(hosts: str) -> ClientConfig:
+    """Read the addresses and the TLS settings. A session's settings do not matter here."""
+    tls = {name: text for name, text in os.environ.items() if name.startswith("COORD_TLS")}
+    return ClientConfig.from_env({**tls, "COORD_HOSTS": hosts})
+
+
+def _refuse(faults: Sequence[str], exit_status: int = 2) -> NoReturn:
+    for fault in faults:
+        warn(fault)
+    sys.exit(exit_status)
+
+
+def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
+    """Print the table, and then the findings: the last lines are those that stay on screen."""
+    console = Console(highlight=False, markup=False, emoji=False)
+    if not console.is_terminal:
+        console.width = TABLE_WIDTH
+    console.print(_table(rows, is_narrow=console.width < TABLE_WIDTH))
+    founded = [row for row in rows if row.get("coord_quorums")]
+    quorums = f"quorums: {newest_of(founded)['coord_quorums']}" if founded else ""
+    notes = (remark for row in rows for remark in remarks(row, rows))
+    for line in filter(None, (quorums, releases(rows), _share_by_votes(rows), *notes, *findings)):
+        console.print(Text(line), soft_wrap=not console.is_terminal)
+
+
+def _share_by_votes(rows: Sequence[Row]) -> str:
+    def total(name: str) -> int:
+        return sum(int(row.get(f"coord_{name}_total", 0)) for row in rows)
+
+    decided, entries = total("entries_by_votes"), total("entries")
+    if not decided:
+        return ""
+    return (
+        f"committed without the leader: {100 * decided / entries:.0f} % of the entries;"
+        f" {total('collisions')} collisions, {total('settled_entries')} entries settled"
+    )
+
+
+def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
+    headings = [heading for heading in HEADINGS if not is_narrow or heading != "applied"]
+    table = compact_table(headings)
+    newest = max((int(row.get("coord_commit_index", "0")) for row in rows), default=0)
+    for row in rows:
+        if "fault" in row:
+            table.add_row(str(known_as(row, rows) or "?"), row["address"], "does not answer")
+            continue
+        role = row.get("server_state", "?")
+        if is_former(row, rows):
+            role = "former member"
+        elif row.get("coord_serving") != "1":
+            role += ", no leader"
+        applied = row.get("coord_applied_index", "0")
+        cells = {
+            "replica": row.get("coord_replica", "?"),
+            "address": row["address"],
+            "role": role,
+            "epoch": written(int(row.get("coord_epoch", "0")), " of "),
+            "zxid": f"0x{int(row.get('coord_zxid', '0')):x}",
+            "applied": applied,
+            "lag": str(newest - int(applied)),
+            "digest": row.get("coord_digest", "?"),
+        }
+        table.add_row(*(cells[heading] for heading in headings))
+    return table

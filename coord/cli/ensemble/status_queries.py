@@ -1,0 +1,103 @@
+"""Asks the replicas behind some addresses for their status. One name may have several replicas."""
+
+import ssl
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from coord.cli.connecting import TIMEOUT_S, monitor
+from coord.client._requests.parallel import for_each, results_of
+from coord.host import dns as names
+from coord.host.pem import reason_of
+from coord.status.diagnosis import members_of
+from coord.wire.address import Address
+
+ANSWERED_WITHIN_S: Final = 5.0
+"""The time limit for each replica. All are asked at once, and DNS look-ups do not count."""
+
+Row = dict[str, str]
+
+
+async def ask_all(addresses: Sequence[tuple[str, int]], tls: ssl.SSLContext | None) -> list[Row]:
+    """Return each replica's status, or a `fault`, in the order of the addresses."""
+    places = [Address(*each) for each in addresses]
+    found = await results_of(lambda place: _ask_name(place, tls), places)
+    members = members_of([row for rows in found.values() for row in rows])
+    is_unclear = any(len(rows) > 1 and "fault" in row for rows in found.values() for row in rows)
+    owners = await _owners(members) if is_unclear else {}
+    return [
+        row for place in places for row in one_per_replica(place, found[place], members, owners)
+    ]
+
+
+def one_per_replica(
+    name: Address, rows: Sequence[Row], members: Mapping[int, str], owners: Mapping[str, int]
+) -> list[Row]:
+    """Reduce the rows for a name's IP addresses to one row per replica.
+
+    `members` maps ids to client addresses. `owners` maps "IP:port" to ids.
+    """
+    replicas: dict[int, Row] = {}
+    unknown = []
+    for row in sorted(rows, key=lambda row: "fault" in row):  # prefer an answer to a fault
+        if "coord_replica" in row:
+            replicas.setdefault(int(row["coord_replica"]), row)
+        elif owner := owners.get(row["address"]):
+            replicas.setdefault(owner, row | {"address": members[owner]})
+        else:
+            unknown.append(row)
+    found = [row for _replica, row in sorted(replicas.items())]
+    if len(found) == 1 and "fault" not in found[0]:
+        unknown = []  # the host has more addresses than its replica listens on
+    found += unknown
+    return [found[0] | {"address": str(name)}] if len(found) == 1 else found
+
+
+async def _ask_name(name: Address, tls: ssl.SSLContext | None) -> list[Row]:
+    """Return a row for each IP address of a name, in the family that its replicas listen on."""
+    try:
+        ips = await names.look_up(name.host)
+    except (OSError, UnicodeError) as error:
+        return [{"address": str(name), "fault": str(getattr(error, "strerror", "") or error)}]
+
+    async def ask(ip: str) -> Row:
+        with trio.move_on_after(ANSWERED_WITHIN_S):
+            return await trio.to_thread.run_sync(_answer, name, ip, tls, abandon_on_cancel=True)
+        return {"fault": f"no answer within {ANSWERED_WITHIN_S:g} s"}
+
+    rows = await results_of(ask, sorted(ips))
+    served = names.served_family({ip: "fault" not in row for ip, row in rows.items()})
+    return [{"address": str(Address(ip, name.port))} | rows[ip] for ip in served]
+
+
+async def _owners(members: Mapping[int, str]) -> dict[str, int]:
+    owners: dict[str, int] = {}
+
+    async def look_up(member: int) -> None:
+        with suppress(OSError, ValueError):
+            place = Address.parse(members[member])
+            for ip in await names.look_up(place.host):
+                owners[str(Address(ip, place.port))] = member
+
+    await for_each(look_up, members)
+    return owners
+
+
+def _answer(name: Address, ip: str, tls: ssl.SSLContext | None) -> Row:
+    row: Row = {}
+    try:
+        row = monitor(name.host, name.port, tls, ip)
+    except ConnectionResetError:
+        pass  # the server expects TLS, or is no replica
+    except ssl.SSLError as error:
+        return {"fault": f"no TLS connection: {reason_of(error, 'this client')}"}
+    except TimeoutError:  # with TLS, the error's own text would be OpenSSL's
+        return {"fault": f"no answer within {TIMEOUT_S:g} s"}
+    except OSError as error:
+        return {"fault": str(error.strerror or error)}
+    if "server_state" in row:
+        return row
+    hint = "" if tls else "; if it uses TLS, set COORD_TLS_CA"
+    return {"fault": f"it reports no status{hint}"}

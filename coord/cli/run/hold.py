@@ -1,0 +1,217 @@
+"""Runs a command while holding a lock or a leadership (a hold), for `coord lock` and `elect`.
+
+The servers confirm the hold up to a deadline. A separate process, `coord.cli.child.guardian`, ends
+the command before then. The exit status is the command's own, unless the hold was refused or lost.
+"""
+
+import os
+import signal
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, Literal
+
+import attrs
+import trio
+
+from coord.cli.child import guardian
+from coord.cli.child.guarding import GuardianProcess, start_guardian
+from coord.cli.child.running import Child, Running
+from coord.cli.child.start_failures import start_failure
+from coord.cli.connecting import say_if_guessed
+from coord.cli.output import NOT_YET, UNAVAILABLE, warn
+from coord.client import Client, ClientConfig, Held, LayoutName, LockLost, ZooKeeperError
+from coord.frozen import define
+
+if TYPE_CHECKING:
+    from coord.cli.child.farewell import Farewell
+    from coord.cli.znodes.holders import Party
+
+GRACE_SHARE: Final = 0.1
+"""The time between SIGTERM and the deadline, as a share of the session timeout."""
+TELL_SHARE: Final = 0.05
+"""The interval between deadlines sent to the guardian, as a share of the session timeout."""
+WIND_UP_SHARE: Final = 0.4
+"""After a forwarded SIGTERM, descendants may outlive the command by this share of the session
+timeout before their grace period begins: a script dies at once, while its program still saves."""
+SAME_STOP_S: Final = 0.1
+"""A supervisor that signals every process may reach this one so much later than the command."""
+KILL_S: Final = 5.0
+"""A process that outlives SIGKILL this long is reported and left."""
+LEFT_POLL_S: Final = 0.01
+QUIET_WAIT_S: Final = 0.5
+"""A command that has waited this long names the holder."""
+HOLDER_WITHIN_S: Final = 1.0
+"""A refused command allows the servers this long to name the holder."""
+_AFTER_A_SIGNAL: Final = range(129, 160)
+"""The exit statuses of a command that a signal has ended, also as a shell passes them on."""
+
+
+@define(eq=False, kw_only=True)
+class Holding(Running):
+    """One run of `coord lock` or `coord elect`."""
+
+    what: Literal["lock", "lead"]
+    """The method of `Client` that takes the hold."""
+    data: str
+    layout: LayoutName
+    wait: bool
+    session_timeout: float | None
+    """In seconds; None leaves it to the environment."""
+    timeout: float | None = None
+    """How many seconds to wait for PATH; None: for ever, unless `wait` is false."""
+    _ended: str | None = None
+    _deadline: float = 0.0
+    _told: set[int] = attrs.field(factory=set, init=False)
+    """The forwarded signals that have asked the command to end."""
+
+    def _settings(self) -> ClientConfig:
+        config = super()._settings()
+        timeout_s = self.session_timeout or config.session_timeout
+        # The session must outlive this process, until the guardian has ended the command.
+        return attrs.evolve(config, session_timeout=timeout_s, release_on_crash=False)
+
+    def _take(self, number: int) -> bool:
+        if signal.Signals(number).name not in ("SIGUSR1", "SIGUSR2"):
+            self._told.add(number)
+        return super()._take(number)
+
+    async def _work(self, zk: Client) -> None:
+        take, timeout_s = zk.lock if self.what == "lock" else zk.lead, zk.session.timeout
+        limit_s = self.timeout if self.wait else 0
+        await say_if_guessed()
+        waiting = trio.CancelScope()
+        if limit_s != 0:
+            zk._nursery.start_soon(self._tell_of_wait, zk, waiting)  # noqa: SLF001
+        try:
+            with start_guardian(timeout_s * GRACE_SHARE) as guard:
+                self._own.add(guard.pid)
+                guard.entrust(_farewell(zk))
+                hold = take(self.path, os.fsencode(self.data), layout=self.layout, timeout=limit_s)
+                async with hold as held:
+                    waiting.cancel()
+                    guard.entrust(_farewell(zk))  # the first session may have expired
+                    await self._run(held, guard, zk.session.timeout)
+        except trio.WouldBlock:
+            waiting.cancel()
+            self._give_up(f"{await self._holder(zk)}, so {self.command[0]} was not run", NOT_YET)
+        except LockLost as lost:
+            self._ended = lost.reason
+        finally:
+            waiting.cancel()
+        self._own.clear()
+        if self._ended is not None:
+            self._give_up(f"{self.path} was lost: {self._ended}", UNAVAILABLE)
+
+    async def _tell_of_wait(self, zk: Client, waiting: trio.CancelScope) -> None:
+        with waiting:
+            await trio.sleep(QUIET_WAIT_S)
+            if holder := await self._other_holder(zk):
+                with suppress(OSError):  # a closed standard error is no reason to leave the queue
+                    warn(f"waiting: {self._held_by(holder)}")
+
+    async def _holder(self, zk: Client) -> str:
+        """Say why the hold was not granted."""
+        if not zk.standing.is_connected:
+            return f"no server answered while this command waited for {self.path}"
+        with trio.move_on_after(HOLDER_WITHIN_S):
+            if holder := await self._other_holder(zk):
+                return self._held_by(holder)
+        return f"{self.path} is held by another client"
+
+    def _held_by(self, holder: object) -> str:
+        return (
+            f"{self.path} is {'held' if self.what == 'lock' else 'led'} by another client, {holder}"
+        )
+
+    async def _other_holder(self, zk: Client) -> "Party | None":
+        from coord.cli.znodes.holders import Survey  # a free lock needs none of it
+
+        with suppress(ZooKeeperError):
+            holder = await Survey(zk).first_holder(self.path)
+            if not (holder and holder.znode and holder.znode.stat.ephemeral_owner == zk.session.id):
+                return holder
+        return None
+
+    def _variables(self, held: Held) -> dict[str, str]:
+        prefix = "COORD_LOCK" if self.what == "lock" else "COORD_TERM"
+        return self._environment() | {
+            f"{prefix}_PATH": self.path,
+            f"{prefix}_TOKEN": str(held.token),
+            # The path is relative to the chroot, as a client with the same COORD_HOSTS sees it.
+            f"{prefix}_ZNODE": f"{self.path}/{held.guard().path.rpartition('/')[2]}",
+        }
+
+    async def _run(self, held: Held, guard: GuardianProcess, timeout_s: float) -> None:
+        """Run the command, and leave none of its processes behind, except daemons."""
+        self._deadline = guardian.clock() + held.seconds_left()
+        try:
+            child = self._child = guard.start(self.command, self._variables(held), self._deadline)
+        except OSError as error:
+            self._ended = guard.finish()
+            if self._ended is None:
+                self._status = start_failure(self.command, error)
+            return
+        with child:
+            try:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._prolong, held, child, guard, timeout_s * TELL_SHARE)
+                    self._status = await child.wait()
+                    if not self._told and self._status != 128 + guardian.KILL:
+                        await _outlast(child, SAME_STOP_S)
+                    if signal.SIGTERM in self._told:
+                        await _outlast(child, timeout_s * WIND_UP_SHARE)
+                    elif not self._told and self._status not in _AFTER_A_SIGNAL:
+                        child.spare_daemons()
+                    nursery.cancel_scope.cancel()
+            finally:
+                with trio.CancelScope(shield=True):
+                    await self._end(child, guard)
+                self._child = None
+                self._ended = guard.finish()
+
+    async def _prolong(
+        self, held: Held, child: Child, guard: GuardianProcess, interval_s: float
+    ) -> None:
+        told = True
+        while told:
+            self._deadline = guardian.clock() + held.seconds_left()
+            told = guard.tell(self._deadline)
+            await trio.sleep(interval_s if told else 0)
+        child.signal(guardian.KILL)
+
+    async def _end(self, child: Child, guard: GuardianProcess) -> None:
+        """End the command's remaining processes, within the grace period and the deadline."""
+        if not child.has_left_some:
+            return
+        ends_at = min(self._deadline, guardian.clock() + guard.grace_s)
+        if guard.tell(f"end {ends_at}"):
+            await _outlast(child, ends_at - guardian.clock())
+        with trio.move_on_after(KILL_S):
+            while True:
+                child.signal(guardian.KILL)
+                await trio.sleep(LEFT_POLL_S)
+                if not child.has_left_some:
+                    return
+        warn(f"a process of {self.command[0]} runs on after SIGKILL, perhaps as another user")
+        await child.wait()
+
+
+async def _outlast(child: Child, seconds: float) -> None:
+    """Wait until nothing of the command is left, for at most this long."""
+    with trio.move_on_after(max(0.0, seconds)):
+        while True:  # on most systems no event tells when the child's own children have exited
+            if not child.has_left_some:
+                return
+            await trio.sleep(LEFT_POLL_S)
+
+
+def _farewell(zk: Client) -> "Farewell":
+    """Return what the guardian needs to close this client's session."""
+    loop, session = zk._calls.loop, zk.session  # noqa: SLF001
+    files = None
+    if (tls := loop.config.tls) is not None:
+        ca, certificate, key = (str(e) if e else None for e in (tls.ca, tls.certificate, tls.key))
+        files = ca, certificate, key, tls.check_hostname
+    identities = [(each.scheme, each.credential) for each in loop.config.auth]
+    identities.sort(key=lambda each: each[0] != "sasl")  # that login comes first
+    timeout_ms = round(session.timeout * 1000)
+    return [*loop.servers], files, identities, (timeout_ms, session.id, session.password)

@@ -1,0 +1,1 @@
+"""`coord serve`, `dev`, `init` and `entrypoint`: the commands that set up and run replicas."""

@@ -1,0 +1,65 @@
+"""`coord serve --check`: judges a configuration. It writes nothing and uses no network."""
+
+import logging
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from coord.cli.output import WRONG
+from coord.cli.serve.serving import joining
+from coord.client import ClientConfig, ClientConfigError
+from coord.config import Config, ConfigError, load
+from coord.config.credentials import CredentialError, contexts
+from coord.storage.errors import DataFolderError
+from coord.storage.file_systems import doubts
+from coord.storage.folder import check_folder
+
+LOG = logging.getLogger(__name__)
+
+
+def check(path: Path, join: str) -> int:
+    """Log the faults and warnings that a start would, or print a summary. Return the status."""
+    try:
+        config = joining(load(path), join)
+        faults = [*_faults(config)]
+    except ConfigError as error:
+        faults = error.faults
+    for fault in faults:
+        LOG.critical("%s: %s", path, fault)
+    if faults:
+        return WRONG
+    for doubt in _doubts(config):
+        LOG.warning("%s", doubt)
+    members = "joins an ensemble" if config.join else f"of {len(config.replicas)}"
+    clients = " and ".join(str(each) for each in (config.listen, config.tls_client_address) if each)
+    where = f"clients at {clients}, data in {config.data_dir}"
+    print(f"{path} is valid: replica {config.id} {members}, {where}")
+    return 0
+
+
+def _faults(config: Config) -> Iterator[str]:
+    try:
+        if config.join:
+            ClientConfig.of(config.join)
+    except ClientConfigError as error:
+        yield f"join: {error}"
+    try:
+        check_folder(config.data_dir, config.id)
+    except DataFolderError as error:
+        if isinstance(error.__cause__, PermissionError):  # the service may run as another user
+            text = (
+                "this user cannot read the data folder %s; to check it too, use the replica's user"
+            )
+            LOG.warning(text, config.data_dir)
+        else:
+            yield f"data_dir: {error}"
+
+
+def _doubts(config: Config) -> Iterator[str]:
+    yield from config.doubts
+    yield from doubts(config.data_dir, os.environ)
+    try:
+        if config.tls is not None:
+            contexts(config.tls)
+    except CredentialError as error:  # `load` has refused all other faults of these files
+        yield f"{error}; the replica would wait until it is valid"

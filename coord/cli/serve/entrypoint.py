@@ -1,0 +1,191 @@
+"""`coord entrypoint`: starts a container, also in the place of ZooKeeper's official image.
+
+A container begins as root, because its volumes may belong to either of two users: ZooKeeper's, or
+coord's own. This process becomes that user, and then the replica.
+"""
+
+import logging
+import os
+import re
+import socket
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NoReturn
+
+import click
+
+from coord.cli.options import option
+from coord.cli.output import WRONG, Ends, explained, give_up, warn
+from coord.cli.serve.zoo_variables import ZooImage
+from coord.host import unix
+
+OWN_FILE: Final = Path("/etc/coord/coord.toml")
+OWN_VOLUME: Final = Path("/var/lib/coord")
+OWN_USER: Final = 2181
+ZOOKEEPERS_USER: Final = 1000
+HOME: Final = "coord"
+"""The subfolder of ZooKeeper's dataDir that holds all that coord writes."""
+ANSWER_S: Final = 3.0
+_UNREADABLE: Final[Ends] = {
+    OSError: (WRONG, lambda error: f"{error.filename} cannot be read: {error.strerror}"),
+    ValueError: (WRONG, str),
+}
+
+
+@click.command(context_settings={"allow_interspersed_args": False})
+@option("--health", metavar="URL", help="Check the replica; at URL, unless it replaces ZooKeeper.")
+@click.argument("words", nargs=-1, type=click.UNPROCESSED)
+def entrypoint(health: str | None, words: tuple[str, ...]) -> None:
+    """Start a container: serve /etc/coord/coord.toml, or else take ZooKeeper's place.
+
+    Without that file, the ZOO_ variables of ZooKeeper's official image configure the replica, and a
+    single server takes over the data that it finds.
+
+    WORDS run instead: a command of coord, `zkServer.sh start-foreground`, `zkServer.sh status`, or
+    any program.
+    """
+    if health:
+        sys.exit(_status() if _replaces_zookeeper() else _ask(health))
+    root = click.get_current_context().find_root()
+    assert isinstance(root.command, click.Group)
+    if not words or Path(words[0]).name == "zkServer.sh":
+        _zk_server(*words[1:] if words else ("start-foreground",))
+    commands = {*root.command.list_commands(root)} - {
+        "ls",
+        "rm",
+    }  # those stay the system's programs
+    if words[0].startswith("-") or words[0] in commands:
+        _become(ZOOKEEPERS_USER if _replaces_zookeeper() else OWN_USER)
+        _run_coord(*words)
+    try:
+        os.execvp(words[0], words)
+    except OSError as error:
+        give_up(f"{words[0]} is no command of coord, and cannot be run: {error.strerror}", WRONG)
+
+
+def _zk_server(*words: str) -> NoReturn:
+    if words[:1] == ("status",):
+        sys.exit(_status(*map(Path, words[1:2])))
+    if words[:1] != ("start-foreground",):
+        give_up("of zkServer.sh this image has only start-foreground and status", WRONG)
+    if OWN_FILE.exists():
+        _become(OWN_USER)
+        _run_coord("serve", str(OWN_FILE))
+    with suppress(OSError):
+        if any(OWN_VOLUME.glob("identity.json")) or any(OWN_VOLUME.glob("*/identity.json")):
+            give_up(f"{OWN_VOLUME} holds a replica's data, but {OWN_FILE} is missing", WRONG)
+    _replace_zookeeper(_image(*map(Path, words[1:2])))
+
+
+def _image(file: Path | None = None) -> ZooImage:
+    with explained(_UNREADABLE):
+        return ZooImage(file)
+
+
+def _replaces_zookeeper() -> bool:
+    with suppress(OSError, ValueError):
+        return not OWN_FILE.exists() and (ZooImage().data / HOME / "zoo.cfg").exists()
+    return False
+
+
+def _replace_zookeeper(image: ZooImage) -> NoReturn:
+    """Write the replica's zoo.cfg, take over ZooKeeper's data, and serve."""
+    # imported here, because a health check runs every few seconds
+    from coord.cli.data.data_errors import data_errors
+    from coord.cli.serve.takeover import take_over
+    from coord.config import ConfigError, load
+    from coord.storage.lmdb_environment import sync_folder, whole_file
+
+    if faults := image.faults():
+        give_up("; ".join(faults), WRONG)
+    if ignored := image.ignored():
+        warn(f"ignored variables: {', '.join(ignored)}")
+    home = image.data / HOME
+    file = home / "zoo.cfg"
+    # `coord serve` looks for Java's flags beside its own file, and in this variable.
+    os.environ.pop("SERVER_JVMFLAGS", None)
+    os.environ["JVMFLAGS"] = image.flags
+    own: Ends = {ConfigError: (WRONG, lambda error: "; ".join(error.faults))}
+    with data_errors(image.data, unusable=WRONG, own=own):
+        _hand_over(image, home)
+        _become(ZOOKEEPERS_USER)
+        home.mkdir(0o700, parents=True, exist_ok=True)
+        sync_folder(image.data)
+        unix.flock(os.open(home, os.O_RDONLY), unix.LOCK_EX)  # until the exec
+        (replica := home / "replica").mkdir(0o700, exist_ok=True)
+        for path, text in ((replica / "myid", image.own_id()), (file, image.text(replica))):
+            if not path.exists() or path.read_bytes() != text.encode():  # a full disk still starts
+                with whole_file(path) as written:
+                    written.write(text.encode())
+        logging.disable(logging.WARNING)  # the replica logs them
+        take_over(image.data, image.logs, load(file), file)
+    _run_coord("serve", str(file))
+
+
+def _hand_over(image: ZooImage, home: Path) -> None:
+    """As root, give the volumes and coord's files to ZooKeeper's user; not ZooKeeper's files."""
+    if unix.geteuid() == 0:
+        image.data.mkdir(parents=True, exist_ok=True)
+        own = () if home.is_symlink() else (home, *home.rglob("*"))
+        for path in (image.data, image.logs, *own):
+            with suppress(OSError):  # network shares may refuse; the start then names the file
+                if path.lstat().st_uid != ZOOKEEPERS_USER:
+                    unix.chown(path, ZOOKEEPERS_USER, -1, follow_symlinks=False)
+
+
+def _become(user: int) -> None:
+    """Give up root's rights. A container that was started as another user stays that user.
+
+    The image begins with coord's group. Another group means `--user root`, as for volumes that are
+    root's. That is honoured, except in the place of ZooKeeper's image, which does not honour it.
+    """
+    if unix.geteuid() != 0 or (user == OWN_USER and unix.getegid() != OWN_USER):
+        return
+    groups = [group for group in unix.getgroups() if group not in (0, OWN_USER)]
+    trial = [sys.executable, "-S", "-c", ""]
+    try:
+        subprocess.run(trial, user=user, group=user, extra_groups=groups, check=True)
+    except (OSError, subprocess.CalledProcessError) as error:
+        warn(
+            f"staying root, because user {user} cannot run coord ({error}). A container without the"
+            f" capabilities SETUID and SETGID needs --user {user}:{user}"
+        )
+        return
+    unix.setgroups(groups)
+    unix.setgid(user)
+    unix.setuid(user)
+    if os.environ.get("HOME") == "/root":
+        os.environ["HOME"] = str(OWN_VOLUME) if user == OWN_USER else "/tmp"
+
+
+def _run_coord(*words: str) -> NoReturn:
+    os.execv(sys.executable, [sys.executable, "-P", "-m", "coord", *words])
+
+
+def _status(named: Path | None = None) -> int:
+    """Print the replica's mode as `zkServer.sh status` does. Return 0 if the replica serves."""
+    from coord.config import ConfigError, load
+
+    file = OWN_FILE if OWN_FILE.exists() else _image(named).data / HOME / "zoo.cfg"
+    logging.disable(logging.WARNING)
+    with suppress(ConfigError, OSError):
+        if place := load(file).listen:
+            host = "127.0.0.1" if place.is_wildcard else place.host
+            with socket.create_connection((host, place.port), ANSWER_S) as link:
+                link.sendall(b"srvr")
+                if mode := re.search("Mode: .*", link.makefile(errors="replace").read()):
+                    print(mode[0])
+                    return 0
+    print("Error contacting service. It is probably not running.")
+    return 1
+
+
+def _ask(url: str) -> int:
+    """Return 0 if the URL answers with success. Docker sets http_proxy in every container."""
+    from urllib.request import ProxyHandler, build_opener
+
+    with explained({OSError: (1, lambda error: f"{url}: {error}")}):
+        build_opener(ProxyHandler({})).open(url, timeout=ANSWER_S).close()
+    return 0

@@ -1,0 +1,145 @@
+"""`coord init`: writes the files of a production ensemble, and says what to do with them."""
+
+import os
+import secrets
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from shlex import quote
+from typing import Any, Final
+
+import click
+
+from coord.cli.options import FOLDER, option, parsed
+from coord.cli.output import REFUSED, WRONG, give_up, warn
+from coord.cli.serve.ensemble_files import (
+    DATA_DIR,
+    PROGRAM,
+    SECRET,
+    EnsembleFiles,
+    planned,
+    unit_path,
+)
+from coord.config import ConfigError, structure
+from coord.text.textfile import toml_of
+
+PORT: Final = click.IntRange(1024, 65535)
+HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
+"""ProtectHome and PrivateTmp in the unit hide these folders from the replica."""
+
+
+@click.command()
+@click.argument("hosts", nargs=-1, required=True, metavar="HOST[:PORT]...")
+@option("-o", "--output", type=FOLDER, default="coord-ensemble", help="The folder to write to.")
+@option(
+    "--data-dir",
+    default=DATA_DIR,
+    metavar="PATH",
+    callback=parsed(unit_path),
+    help="The folder for the data, on each host.",
+)
+@option(
+    "--program",
+    default=PROGRAM,
+    metavar="PATH",
+    callback=parsed(unit_path),
+    help="The command `coord` on each host, for the systemd unit.",
+)
+@option("--peer-port", type=PORT, help="The port for the other replicas, instead of PORT + 707.")
+@option("--admin-port", type=PORT, help="The port for the console, instead of PORT + 6000.")
+@option("--quorums", default="majority", help="The quorum system; see `coord quorum`.")
+def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
+    """Write the files of a production ensemble with one replica on each HOST.
+
+    \b
+      coord init 10.0.0.1 10.0.0.2 10.0.0.3
+
+    HOST is a name or an IP address that the other hosts and the clients can reach. PORT is the
+    client port, 2181 by default; with a port, write IPv6 as [::1]:2181. A host that is named
+    several times gets several replicas, and their ports count up.
+
+    Each host gets a folder with its configuration and its systemd unit. The file super.env holds a
+    new password for the super user. No file is overwritten, and no host is contacted.
+
+    Exit status: 0 done; 1 a file exists or cannot be written; 2 an argument cannot be used.
+    """
+    try:
+        replicas = planned(hosts, {"peer": options["peer_port"], "admin": options["admin_port"]})
+        paths = options["data_dir"], options["program"]
+        files = EnsembleFiles(replicas, options["quorums"], *paths, secrets.token_hex(20))
+        structure(toml_of(files.configuration(replicas[0])))
+    except ConfigError as error:
+        give_up(error.faults[0], WRONG)
+    except ValueError as error:
+        give_up(str(error), WRONG)
+    try:
+        _write(files, output)
+    except FileExistsError as error:
+        way = "name another folder with --output. A running ensemble needs the old password"
+        give_up(f"{error.filename} already exists, so nothing was written: {way}", REFUSED)
+    except OSError as error:
+        way = "nothing was written; name another folder with --output"
+        give_up(f"cannot write {error.filename or output}: {error.strerror}; {way}", REFUSED)
+    for doubt in _doubts(files):
+        warn(f"warning: {doubt}")
+    print("\n".join(_next_steps(files, output)))
+
+
+def _write(files: EnsembleFiles, output: Path) -> None:
+    """Create all files or none. A file has its mode before it has its text."""
+    with ExitStack() as undo:
+        for name, text, mode in files.texts():
+            path = output / name
+            for folder in reversed(path.parents):
+                if not folder.is_dir():
+                    folder.mkdir(0o700)
+                    undo.callback(folder.rmdir)
+            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+            undo.callback(path.unlink)
+            with open(descriptor, "w", encoding="utf-8") as file:
+                file.write(text)
+        undo.pop_all()
+
+
+def _doubts(files: EnsembleFiles) -> Iterator[str]:
+    count = len(files.replicas)
+    if count < 3:
+        yield "with fewer than three replicas, the ensemble stops when one of them fails"
+    elif count % 2 == 0 and files.quorums == "majority":
+        yield f"{count} replicas tolerate no more failures than {count - 1}; use an odd number"
+    if files.shares_hosts:
+        yield "several replicas share a host, so they fail together; for production use one each"
+    for name, path in (("--data-dir", files.data_dir), ("--program", files.program)):
+        for hidden in filter(path.is_relative_to, HIDDEN):
+            yield (
+                f"the systemd unit hides {hidden} from the replica, so it cannot use {name} {path};"
+                " choose another path, or run `coord serve` without the unit"
+            )
+
+
+def _next_steps(files: EnsembleFiles, output: Path) -> Iterator[str]:
+    program, secret = quote(str(files.program)), quote(str(output / SECRET))
+    yield f"Wrote the super user's password to {secret} (keep it safe), and for each host:"
+    for each in files.replicas:
+        ports = f"clients at {each.client}, peers at {each.peer}"
+        yield f"  {output / each.folder}/  replica {each.id}: {ports}"
+    yield f"\n1. Install coord as {program} on each host, and copy the host's folder there."
+    yield "2. In that folder, as root:"
+    yield "     useradd --system coord"
+    if str(files.data_dir) != DATA_DIR:
+        yield f"     install -d -o coord -g coord -m 700 {quote(str(files.data_dir))}"
+    name = "coord-*" if files.shares_hosts else "coord"
+    yield f"     install -m 640 -g coord {name}.toml /etc/"
+    yield f"     install -m 644 {name}.service /etc/systemd/system/"
+    if files.shares_hosts:
+        yield f"     for file in {name}.toml; do {program} serve --check /etc/$file; done"
+    else:
+        yield f"     {program} serve --check /etc/coord.toml"
+    yield f"     systemctl enable --now --no-block {name}.service"
+    yield "3. The ensemble serves once every replica has started. Check it:"
+    yield f"     export COORD_HOSTS={quote(files.hosts)}"
+    yield "     coord status"
+    yield '\nStill open (see "The first hour" in the manual):'
+    yield "  logins   anybody who reaches these ports can read and write; nothing is encrypted"
+    yield f"  backups  none are taken; `coord backup` needs the variables in {secret}"
+    yield "  alerts   nothing tells you when a replica fails"

@@ -1,0 +1,137 @@
+"""Reads the settings of ZooKeeper's official container image: its variables, or its zoo.cfg.
+
+Rules
+1. As in that image, a zoo.cfg in ZOO_CONF_DIR replaces the variables that would make one.
+2. Java's flags `-Dzookeeper.KEY=…` count as keys that the file may override. So
+   `coord.config.zoo_cfg` honours or refuses them like the file's own.
+3. A variable or flag that asks for logins or TLS is refused, also one of another vendor's image.
+4. A single server runs standalone, and publishes no address. Otherwise Curator would follow
+   /zookeeper/config to the default name, localhost.
+"""
+
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+from coord.config.zoo_cfg import java_flags, properties
+from coord.consensus.epochs import REPLICA_MAX
+from coord.text.textfile import read_text
+
+_KEYS: Final = {
+    "ZOO_DATA_DIR": ("dataDir", "/data"),
+    "ZOO_DATA_LOG_DIR": ("dataLogDir", "/datalog"),
+    "ZOO_TICK_TIME": ("tickTime", "2000"),
+    "ZOO_MAX_CLIENT_CNXNS": ("maxClientCnxns", "60"),
+    "ZOO_ADMINSERVER_ENABLED": ("admin.enableServer", ""),
+    "ZOO_4LW_COMMANDS_WHITELIST": ("4lw.commands.whitelist", ""),
+    "ZOO_INIT_LIMIT": ("initLimit", ""),
+    "ZOO_SYNC_LIMIT": ("syncLimit", ""),
+    "ZOO_STANDALONE_ENABLED": ("standaloneEnabled", ""),
+    "ZOO_AUTOPURGE_PURGEINTERVAL": ("autopurge.purgeInterval", ""),
+    "ZOO_AUTOPURGE_SNAPRETAINCOUNT": ("autopurge.snapRetainCount", ""),
+}
+"""Each variable's key in a zoo.cfg, and its default."""
+_OTHERS: Final = "ZOO_(CONF_DIR|LOG_DIR|MY_ID|SERVERS|CFG_EXTRA|PORT)"
+_OF_KUBERNETES: Final = r".*_(SERVICE_HOST|SERVICE_PORT.*|PORT_\d+_TCP.*)"
+"""Kubernetes sets these, and NAME_PORT, for each service, such as one named zoo or zookeeper."""
+_SECURITY: Final = (
+    "AUTH|SASL|JAAS|KERBEROS|KRB5|PASSWORD|_USERS?$|TLS|SSL|SECURE|X509|(KEY|TRUST)_?STORE|DIGEST"
+)
+_OFF: Final = ("", "0", "false", "no", "off", "none")
+_OF_JAVA: Final = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS")
+"""Java itself reads flags from these variables."""
+_FLAG: Final = r"""-D["']?zookeeper\.([\w.-]+)=\\?["']?([^\s"'\\;]+)"""
+_JAAS: Final = "java.security.auth.login.config"
+
+
+class ZooImage:
+    """What ZooKeeper would run with in this container."""
+
+    def __init__(self, file: Path | None = None) -> None:
+        """`file` replaces the zoo.cfg in ZOO_CONF_DIR. Raises OSError and ValueError."""
+        usual = Path(os.environ.get("ZOO_CONF_DIR") or "/conf", "zoo.cfg")
+        javas = (os.environ.get(name, "") for name in _OF_JAVA)
+        self.flags = "\n".join([*javas, java_flags((file or usual).parent)])
+        self._keys = dict(re.findall(_FLAG, os.path.expandvars(self.flags)))
+        self._has_file = file is not None or usual.exists()
+        self._keys.update(properties(read_text(file or usual) if self._has_file else _made_file()))
+        if dynamic := self._keys.pop("dynamicConfigFile", ""):
+            self._keys.update(properties(read_text(Path(dynamic))))
+            self._keys.pop("version", "")
+        self.data = Path(self._keys.pop("dataDir", "") or "/data").absolute()
+        self.logs = Path(self._keys.pop("dataLogDir", "") or self.data).absolute()
+        self._servers = [key for key in self._keys if re.fullmatch(r"server\.\d+", key)]
+
+    @property
+    def is_single(self) -> bool:
+        """Whether no other server is named."""
+        return len(self._servers) <= 1
+
+    def own_id(self) -> str:
+        """Return the text of `myid`. As in the official image, that file overrides ZOO_MY_ID."""
+        if self.is_single:
+            number = int(self._servers[0].partition(".")[2]) if self._servers else 1
+            return str(number if 1 <= number <= REPLICA_MAX else 1)
+        if (self.data / "myid").exists():
+            return read_text(self.data / "myid").strip()
+        return os.environ.get("ZOO_MY_ID") or "1"
+
+    def text(self, data_dir: Path) -> str:
+        """Return the zoo.cfg for a replica with this data folder."""
+        port = os.environ.get("ZOO_PORT", "")  # only the images of 3.4 have it
+        keys = {"clientPort": port if port.isdecimal() else "2181", "admin.enableServer": "true"}
+        keys |= self._keys | {"dataDir": str(data_dir).replace("$", "$$")}
+        if self.is_single and self._servers:  # rule 4
+            _peer, client, secure, *_ = f"{keys.pop(self._servers[0])};;".split(";")
+            host, _, port = client.strip().rpartition(":")
+            named = {"clientPortAddress": host, "clientPort": port, "secureClientPort": secure}
+            keys |= {key: value for key, value in named.items() if value}
+        return "".join(f"{key}={value}\n" for key, value in keys.items()).replace("\\", "\\\\")
+
+    def faults(self) -> list[str]:
+        """Return a sentence for each setting that it would be unsafe to skip."""
+        asking = [name for name, value in sorted(os.environ.items()) if _asks(name, value)]
+        asking += [f"-D{_JAAS}"] * (_JAAS in self.flags + os.environ.get("KAFKA_OPTS", ""))
+        found = []
+        if asking:
+            found.append(
+                f"{', '.join(asking)}: this asks for logins or TLS, and without them coord would"
+                " let in clients that ZooKeeper keeps out. Mount a TOML file at"
+                " /etc/coord/coord.toml, with tls_client_address, tls_certificate, tls_key and"
+                " tls_authority, or sasl_users and require_auth"
+            )
+        words = [] if self._has_file else os.environ.get("ZOO_SERVERS", "").split()
+        if wrong := [word for word in words if "=" not in word or ",server." in word]:
+            # Skipped, it would leave each server an ensemble of its own.
+            found.append(
+                f"ZOO_SERVERS: {wrong[0]!r} is not one server: write words such as"
+                " server.1=zoo1:2888:3888;2181, with spaces between them"
+            )
+        return found
+
+    def ignored(self) -> list[str]:
+        """Return the variables that are meant for ZooKeeper, and have no effect."""
+        return sorted(name for name in os.environ if _is_unknown(name))
+
+
+def _made_file() -> str:
+    values = {key: os.environ.get(name) or default for name, (key, default) in _KEYS.items()}
+    lines = [f"{key}={value}" for key, value in values.items() if value]
+    for name in ("ZOO_SERVERS", "ZOO_CFG_EXTRA"):
+        lines += os.environ.get(name, "").split()
+    return "\n".join(lines)
+
+
+def _is_unknown(name: str) -> bool:
+    is_known = name in _KEYS or re.fullmatch(f"{_OTHERS}|{_OF_KUBERNETES}", name)
+    is_service = os.environ[name].startswith("tcp://")
+    return name.startswith(("ZOO_", "ZOOKEEPER_", "ZK_")) and not is_known and not is_service
+
+
+def _asks(name: str, value: str) -> bool:
+    """Whether a variable asks for logins or TLS (rule 3)."""
+    is_off = value.strip().lower() in _OFF
+    if name.endswith("ALLOW_ANONYMOUS_LOGIN"):
+        return is_off and bool(value)
+    return _is_unknown(name) and not is_off and bool(re.search(_SECURITY, name))

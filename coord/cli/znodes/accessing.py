@@ -1,0 +1,158 @@
+"""Runs `coord put`, `get`, `ls` and `rm`, each in a session of its own, with the shell's output."""
+
+import sys
+from collections.abc import Awaitable, Callable
+from typing import Final, NoReturn
+
+import trio
+
+from coord.cli.connecting import (
+    CONNECTED_WITHIN_S,
+    client_config,
+    no_answer,
+    run_connected,
+    say_if_guessed,
+)
+from coord.cli.output import (
+    INTERRUPTED,
+    REFUSED,
+    UNAVAILABLE,
+    WRONG,
+    end_after_failed_output,
+    first_error,
+    warn,
+)
+from coord.cli.refusals import refusal_text
+from coord.cli.shell import walks
+from coord.cli.shell.output import Output
+from coord.cli.znode_format import data_record, print_bytes, stat_record
+from coord.client import Client, ConnectionLoss, NoNode, State, ZooKeeperError
+
+CHECK_S: Final = 1.0
+"""How often a command checks that it is still connected."""
+
+
+class Access:
+    """One run of a command on one path."""
+
+    def __init__(self, hosts: str, path: str, *, as_json: bool) -> None:
+        self.hosts, self.path = hosts, path
+        self.output = Output(as_json=as_json, colours=False)
+
+    def put(self, data: bytes, version: int | None) -> None:
+        """Create or replace the znode; with a version, only replace it."""
+
+        async def work(zk: Client) -> None:
+            await say_if_guessed()
+            if version is None:
+                stat = await zk.put(self.path, data, idempotent=True)
+            else:
+                stat = await zk.set(self.path, data, version)
+            self.output.show({"path": self.path, "stat": stat_record(stat)}, [])
+
+        self.run(work)
+
+    def get(self) -> None:
+        """Print the data."""
+
+        async def work(zk: Client) -> None:
+            await catch_up(zk)
+            data, stat = await zk.get(self.path)
+            if self.output.as_json or sys.stdout.isatty():
+                value = {"path": self.path, **data_record(data), "stat": stat_record(stat)}
+                self.output.show(value, [data.removesuffix(b"\n")])
+            else:
+                print_bytes(data)
+
+        self.run(work)
+
+    def ls(self, *, recursive: bool) -> None:
+        """Print the children's names, or all paths of the subtree."""
+
+        async def work(zk: Client) -> None:
+            await catch_up(zk)
+            if recursive:
+                await walks.show_paths(zk, self.path, self.output)
+            else:
+                names = sorted(await zk.get_children(self.path))
+                self.output.show(names, names)
+
+        self.run(work)
+
+    def rm(self, version: int | None, *, recursive: bool, force: bool) -> None:
+        """Delete the znode, or the subtree."""
+
+        async def work(zk: Client) -> None:
+            await say_if_guessed()
+            expected, deleted = -1 if version is None else version, True
+            try:
+                if not recursive:
+                    await zk.delete(self.path, expected, idempotent=version is None)
+                elif await zk.exists(self.path, sync=True):
+                    await walks.delete_recursively(zk, self.path, expected, self.output.bar)
+                else:
+                    raise NoNode(self.path)  # noqa: TRY301
+            except NoNode:
+                if not force:
+                    raise
+                deleted = False
+            self.output.show({"deleted": self.path if deleted else None}, [])
+
+        self.run(work)
+
+    def run(self, work: Callable[[Client], Awaitable[None]], *, is_endless: bool = False) -> None:
+        """Run `work` in a session. An error exits with one line.
+
+        is_endless: outlast a time without servers, instead of giving up.
+        """
+
+        async def watched(zk: Client) -> None:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._watch_connection, zk, is_endless)
+                await work(zk)
+                nursery.cancel_scope.cancel()
+
+        try:
+            run_connected(client_config(self.hosts), watched)
+        except* KeyboardInterrupt:
+            sys.exit(INTERRUPTED)
+        except* (ZooKeeperError, trio.TooSlowError, ValueError, OSError) as group:
+            self._fail(first_error(group))
+
+    async def _watch_connection(self, zk: Client, is_endless: bool) -> None:  # noqa: FBT001
+        was_away = False
+        while True:
+            await trio.sleep(CHECK_S)
+            is_away = not zk.standing.is_connected and zk.standing.seconds >= CONNECTED_WITHIN_S
+            if is_away and not is_endless:
+                raise ConnectionLoss
+            if is_away and not was_away:
+                warn(f"the lines above may be outdated: {no_answer(self.hosts)}")
+            elif was_away and not is_away:
+                warn("a server answers again")
+            was_away = is_away
+
+    def _fail(self, error: Exception) -> NoReturn:
+        name = type(error).__name__
+        if isinstance(error, trio.TooSlowError):
+            name, status, text = "ConnectionLoss", UNAVAILABLE, no_answer(self.hosts)
+        elif name == "ConnectionLoss":
+            status = UNAVAILABLE
+            text = (
+                f"the connection broke, so a write may or may not be done; {no_answer(self.hosts)}"
+            )
+        elif isinstance(error, ZooKeeperError):
+            status = UNAVAILABLE if isinstance(error, ConnectionLoss) else REFUSED
+            text = refusal_text(error, self.path)
+        elif isinstance(error, OSError):
+            end_after_failed_output(error)
+        else:
+            name, status, text = "ValueError", WRONG, str(error)
+        self.output.fault(name, text)
+        sys.exit(status)
+
+
+async def catch_up(zk: Client) -> None:
+    """Let later reads see what an earlier command has written through another server."""
+    if zk.state is not State.READ_ONLY:
+        await zk.sync()

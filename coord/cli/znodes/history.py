@@ -1,0 +1,350 @@
+"""`coord history`: lists the versions of a znode, or reverts to one."""
+
+import json
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+import click
+import trio
+
+from coord.backups.replay import WantedState
+from coord.cli.connecting import client_config, hosts_option, say_if_guessed
+from coord.cli.options import (
+    EXISTING_FILE,
+    EXISTING_FOLDER,
+    DefaultGroup,
+    combined,
+    epoch_ms,
+    flag,
+    json_option,
+    option,
+    parsed,
+)
+from coord.cli.output import REFUSED, WRONG, Ends, explained, give_up, progress, shown_time, warn
+from coord.cli.znode_format import data_record, for_terminal
+from coord.cli.znodes.reverting import acl_to_restore, before_last_release, edits_for, undone_since
+from coord.cli.znodes.reviewing import HIDDEN, confirm, error_text, in_session, review_options, show
+from coord.client import Client, ClientConfig, NoAuth, NoNode, Znode
+from coord.client._admin_requests import kept_history
+from coord.client.znodes import parent_of, writing
+from coord.history.audit_log import with_audit
+from coord.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
+from coord.history.queries import decoded, request_for
+from coord.history.reading import NoSuchVersion, ZnodeHistory, read_history
+from coord.publishing.edits import (
+    PublishError,
+    ZnodeEdit,
+    commit,
+    fitting,
+    require_unchanged,
+    transactions_of,
+)
+from coord.state.genesis import NewerReleaseError
+from coord.state.paths import is_path
+from coord.state.record import NodeKind
+from coord.storage.errors import StorageError
+from coord.text.difference import difference, visible
+from coord.text.duration import seconds_of
+
+ENDS: Final[Ends] = {
+    (NoSuchVersion, NewerReleaseError, NoAuth): (REFUSED, error_text),
+    (StorageError, ValueError, PublishError): (WRONG, lambda error: visible(str(error))),
+    OSError: (WRONG, error_text),
+}
+
+
+def _time_or_zxid(text: str) -> WantedState:
+    try:
+        return WantedState(time_ms=epoch_ms(text))
+    except ValueError:
+        with suppress(ValueError):
+            return WantedState(zxid=int(text, 0))
+        with suppress(ValueError, OverflowError):
+            ago_ms = round(1000 * seconds_of(text.removesuffix(" ago")))
+            return WantedState(time_ms=max(0, time.time_ns() // 1_000_000 - ago_ms))
+        raise
+
+
+def _last_time_or_zxid(text: str) -> WantedState:
+    """Parse --until. A time in whole seconds includes all of that second."""
+    last = _time_or_zxid(text)
+    if last.time_ms is None or last.time_ms % 1000:
+        return last
+    return WantedState(time_ms=last.time_ms + 999)
+
+
+def _version(text: str) -> dict[str, int]:
+    """Parse a version or a zxid into the arguments of `ZnodeHistory.version`."""
+    try:
+        return {"zxid": int(text, 16)} if text.lower().startswith("0x") else {"number": int(text)}
+    except ValueError:
+        raise ValueError(f"{text} is not a version: write 3, or a zxid such as 0x1f") from None
+
+
+_first = parsed(_time_or_zxid, WantedState())
+_last = parsed(_last_time_or_zxid, WantedState())
+_source_options = combined(
+    click.argument("path"),
+    option("--from", "folder", type=EXISTING_FOLDER, help="Read this `--follow` folder instead."),
+    hosts_option,
+    flag("--recursive", "-r", "is_recursive", help="Take the znodes below PATH, too."),
+    option("--since", callback=_first, help="The first time (1h; 2026-12-20T10:30, UTC) or zxid."),
+    option("--until", callback=_last, help="The last time or zxid."),
+)
+
+
+@click.group(cls=DefaultGroup)
+def history() -> None:
+    """Show what a znode held before and who changed it, or revert to an earlier version.
+
+    It asks a replica with `history = true`. With --from it reads the folder of `coord backup
+    --follow`, which may keep running. `coord history PATH` is short for `coord history list PATH`.
+    """
+
+
+@history.command("list")
+@_source_options
+@option("--version", callback=parsed(_version), help="Print only the data of this version or zxid.")
+@option("--audit", multiple=True, type=EXISTING_FILE, help="A replica's audit log; repeatable.")
+@json_option(help="Print one line of JSON per change.")
+def list_(version: Any, audit: Sequence[Path], *, as_json: bool, **source: Any) -> None:
+    """Show each version of PATH, oldest first, with its time, author and diff.
+
+    Exit status: 0 done; 1 there is no such znode or version, or the servers refuse; 2 the history
+    cannot be used; 69 no server answers.
+    """
+    with explained(ENDS):
+        plain = _read(**source)
+        found = with_audit(plain, audit)
+        if audit and found == plain:
+            warn("no audit line is about these changes: name the log of each replica with --audit")
+        data = None if version is None else found.version(**version).data
+    if data is not None:
+        is_text = as_json or sys.stdout.isatty()
+        told = json.dumps(data_record(data)).encode() if as_json else for_terminal(data)
+        sys.stdout.buffer.write(told + b"\n" if is_text else told)
+        return
+    for event in found.events:
+        if as_json:
+            print(json.dumps(_record(event)))
+        elif isinstance(event, Gap):
+            show(_gap_text(event))
+        else:
+            show(_heading(event), _lines(event))
+    if found.closed_zxid >= 0:
+        warn("versions that you may not read are left out")
+    elif all(isinstance(event, Gap) for event in found.events):
+        is_limited = any(source[bound] != WantedState() for bound in ("since", "until"))
+        if not is_limited:
+            give_up(
+                f"{source['folder'] or 'the history'} knows no znode {visible(found.path)}", REFUSED
+            )
+        warn(f"no change of {visible(found.path)} is known in that time")
+
+
+@history.command()
+@_source_options
+@option("--to", callback=parsed(_version), help="The version, or its zxid: 0x1f.")
+@option("--if-version", type=int, help="Replace this version, even if the folder lacks it.")
+@flag("--show-values", help="With --recursive, also show data that not everybody may read.")
+@review_options
+def revert(
+    to: Any, if_version: int | None, *, show_values: bool, dry_run: bool, yes: bool, **source: Any
+) -> None:
+    """Write an earlier version of PATH as its new version, after showing the diff and asking.
+
+    It writes only if the znode has not changed since the last write in the history. With --from,
+    PATH is the full path: a chroot in --hosts is ignored.
+
+    With --recursive it undoes the last write at or below PATH, such as a release of `coord config
+    apply`. With --to ZXID too, it brings the subtree back to its state after that zxid.
+
+    Exit status: 0 the znode has that data; 1 there is no such version, the znode has changed
+    meanwhile, or you or the servers refuse; 2 the history cannot be used; 69 no server answers.
+    """
+    hosts = source["hosts"]
+    with explained(ENDS):
+        settings = client_config(hosts)
+        if source["folder"] is not None:
+            settings = attrs.evolve(settings, hosts=attrs.evolve(settings.hosts, chroot=""))
+    if source["is_recursive"]:
+        if if_version is not None or source["until"] != WantedState():
+            raise click.UsageError("--recursive takes neither --if-version nor --until")
+        _revert_subtree(settings, to, source, show_values=show_values, dry_run=dry_run, yes=yes)
+        return
+    if to is None:
+        raise click.UsageError("Missing option '--to'.")
+    with explained(ENDS):
+        past = _read(**source)
+        path, wanted = past.path, past.version(**to)
+    live = in_session(hosts, settings, lambda zk: _current(zk, path, wanted), REFUSED)
+    trio.run(say_if_guessed)
+    if live is not None and live.data == wanted.data:
+        show(f"{path} has the data of version {wanted.version} already")
+        return
+    now = "deleted" if live is None else f"version {live.stat.version}"
+    show(
+        f"{path}: {now} -> the data of version {wanted.version}, of {shown_time(wanted.mtime_ms)}",
+        difference(live and live.data, wanted.data),
+    )
+    _require_expected(past, live, if_version)
+    with explained(ENDS):
+        acl = None if live else acl_to_restore(path, _with_last_acl(past, wanted))
+    if dry_run:
+        return
+    if not yes:
+        confirm("Revert?")
+    edit = ZnodeEdit(path, live, wanted.data, acl)
+    in_session(hosts, settings, lambda zk: commit(zk, [edit]))
+    show(f"reverted: {path} is at version {0 if live is None else live.stat.version + 1}")
+
+
+def _revert_subtree(
+    settings: ClientConfig, to: dict[str, int] | None, source: dict[str, Any], **flags: bool
+) -> None:
+    with explained(ENDS):
+        if to is None:
+            past = _read(**source)
+            zxid = before_last_release(past)
+        else:
+            [zxid] = to.values()
+            source["since"] = WantedState(zxid=zxid + 1)
+            past = _read(**source)
+        undone = undone_since(past, zxid)
+    plan = partial(edits_for, past=past, zxid=zxid, undone=undone)
+    edits, checks = in_session(source["hosts"], settings, plan)
+    trio.run(say_if_guessed)
+    if not edits:
+        show(f"{past.path} is as it was at zxid {zxid:#x} already")
+        return
+    show(f"{past.path}: back to its state at zxid {zxid:#x}")
+    for each, edit in zip(undone, edits, strict=True):
+        verb = "create" if edit.before is None else "delete" if edit.after is None else "set"
+        is_shown = flags["show_values"] or each.is_public
+        lines = difference(edit.before and edit.before.data, edit.after) if is_shown else [HIDDEN]
+        show(f"{verb} {edit.path}", lines)
+    spare = len(settings.hosts.chroot.encode())
+    first, *later = transactions_of(edits, spare)
+    if later:
+        warn(f"this takes {1 + len(later)} transactions, so readers will see it in parts")
+    if flags["dry_run"]:
+        return
+    if not flags["yes"]:
+        confirm("Revert?")
+
+    async def write(zk: Client) -> None:
+        await plan(zk)  # the user may have taken long
+        await require_unchanged(zk, checks)
+        for part in ([*fitting(checks, first, spare), *first], *later):
+            await commit(zk, part)
+
+    in_session(source["hosts"], settings, write)
+    show(f"reverted: {len(edits)} znode{'s' * (len(edits) > 1)}")
+
+
+def _read(folder: Path | None, path: str, hosts: str, **options: Any) -> ZnodeHistory:
+    if folder is not None:
+        with progress("history") as advance:
+            return read_history(folder, path, advance=advance, **options)
+    if not is_path(path.encode(errors="surrogateescape")):
+        raise ValueError(f"{path!r} is no path of a znode: write it as /app/config")
+    settings = client_config(hosts)
+    request = request_for((settings.hosts.chroot + path).rstrip("/") or "/", **options)
+    answer = in_session(hosts, settings, lambda zk: kept_history(zk, request))
+    if answer is None:
+        give_up(
+            "no server keeps a history: write `history = true` into the file of a replica of coord,"
+            " or name the folder of `coord backup --follow` with --from",
+            WRONG,
+        )
+    return decoded(answer, path, settings.hosts.user_path)
+
+
+async def _current(zk: Client, path: str, wanted: ZnodeVersion) -> Znode | None:
+    """Return the znode; None if it is missing and can be created."""
+    await zk.sync()
+    with suppress(NoNode):
+        return await zk.get(path)
+    if wanted.kind == NodeKind.EPHEMERAL:
+        raise PublishError(f"{path} was ephemeral: only its owner can bring it back")
+    if await zk.exists(parent_of(path)) is None:
+        raise PublishError(f"{parent_of(path)} is gone, too: revert or create it first")
+    return None
+
+
+def _require_expected(past: ZnodeHistory, live: Znode | None, if_version: int | None) -> None:
+    """Exit unless the znode matches --if-version or, without that option, the history."""
+    version, last = live and live.stat.version, past.latest
+    if if_version is not None:
+        if version != if_version:
+            give_up(f"the znode is not at version {if_version}; nothing was written", REFUSED)
+    elif (live and writing(live.stat)) != (last and (last.czxid, last.mzxid, last.mtime_ms)):
+        way_out = "" if live is None else f", or replace that change with --if-version {version}"
+        give_up(
+            f"somebody has changed {visible(past.path)} since the last write in the folder; nothing"
+            f" was written. Read the history again{way_out}",
+            REFUSED,
+        )
+
+
+def _with_last_acl(past: ZnodeHistory, wanted: ZnodeVersion) -> ZnodeVersion:
+    changes = (each for each in reversed(past.events) if isinstance(each, ZnodeChange))
+    return next((each.after or each.before for each in changes), None) or wanted
+
+
+def _heading(change: ZnodeChange) -> str:
+    version = "" if change.after is None else f"version {change.after.version}  "
+    return (
+        f"{shown_time(change.time_ms)}  {change.path}  {version}{change.action}"
+        f"{_author_text(change.author)}  zxid 0x{change.zxid:x}"
+    )
+
+
+def _author_text(author: Author | None) -> str:
+    if author is None:
+        return ""
+    who = f" by {', '.join(author.shown_users)}" if author.users else ""
+    where = f" from {author.address}" if author.address else ""
+    return f"{who}{where} (session 0x{author.session:x})"
+
+
+def _gap_text(gap: Gap) -> str:
+    since, until = (each and shown_time(each) for each in (gap.since_ms, gap.until_ms))
+    when = f"after {since}" if not until else f"before {until}"
+    if since and until:
+        when = f"between {since} and {until}"
+    return f"-- writes {when} are not known: {gap.reason}"
+
+
+def _lines(change: ZnodeChange) -> list[str]:
+    before, after = change.before, change.after
+    lines = difference(before.data if before else None, after.data if after else None)
+    if before and after and before.encoded_acl != after.encoded_acl:
+        sides = (("-", before), ("+", after))
+        lines += [visible(f"{sign} ACL {','.join(side.shown_acl)}") for sign, side in sides]
+    return lines or (["@ the same data"] if change.action == Action.SET else [])
+
+
+def _record(event: ZnodeChange | Gap) -> dict[str, Any]:
+    if isinstance(event, Gap):
+        return {"action": "gap", **attrs.asdict(event, filter=attrs.filters.exclude("zxids"))}
+    after, author = event.after, event.author
+    return {
+        "action": event.action.name.lower(),
+        "path": event.path,
+        "time_ms": event.time_ms,
+        "zxid": event.zxid,
+        "version": after and after.version,
+        "session": author and f"0x{author.session:x}",
+        "users": author.users if author else [],
+        "claimed": author.claimed if author else [],
+        "address": (author and author.address) or None,
+        **(data_record(after.data) if after else {}),
+        "difference": _lines(event),
+    }

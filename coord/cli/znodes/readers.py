@@ -1,0 +1,54 @@
+"""Prints the readers of a configuration, for `coord config status` and `apply --wait`."""
+
+import json
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+from coord.cli.output import give_up, shown_time
+from coord.cli.znodes.reviewing import show
+from coord.publishing.arrival import ReaderRow
+from coord.text.difference import first_few, visible
+
+NOT_TAKEN: Final = 3
+"""The exit status of `apply --wait` if the release is written, but a reader has not taken it."""
+_WORDS: Final = {"uses": "up to date", "refuses": "refusing", "behind": "behind", "gone": "gone"}
+
+
+def print_readers(rows: Sequence[ReaderRow]) -> None:
+    """Print a line for each reader, with its reasons below it."""
+    for path, standing, report in rows:
+        refused = f", refused {report.refused}" if report.refused else ""
+        show(
+            f"{path}  {report.name}  {_WORDS[standing]}: uses {report.using or 'no release'}"
+            f"{refused}, since {shown_time(report.since_ms)}",
+            [visible(line) for each in report.problems for line in each.splitlines() if line],
+        )
+
+
+def summary(rows: Sequence[ReaderRow]) -> str:
+    """Count the readers."""
+    counts = Counter(row.standing for row in rows)
+    told = ", ".join(f"{counts[each]:,} {word}" for each, word in _WORDS.items() if counts[each])
+    return f"{len(rows):,} reader{'s' * (len(rows) != 1)}: {told}" if rows else "no reader reports"
+
+
+def print_json(rows: Sequence[ReaderRow]) -> None:
+    """Print one object for each reader."""
+    for path, standing, report in rows:
+        using, refused = (each and each.digest for each in (report.using, report.refused))
+        told = {"path": path, "name": report.name, "state": standing, "using": using}
+        told |= {"refused": refused}
+        print(json.dumps({**told, "problems": report.problems, "since_ms": report.since_ms}))
+
+
+def require_taken(rows: Sequence[ReaderRow], at_least: int) -> None:
+    """Print the result of a wait, and exit unless enough readers report and all use the release."""
+    failed = [row for row in rows if row.standing != "uses"]
+    print_readers(failed)
+    print(summary(rows), flush=True)
+    if failed:
+        names = visible(first_few([row.report.name for row in failed]))
+        give_up(f"the release is written, but not taken by {names}: mend or revert it", NOT_TAKEN)
+    if len(rows) < at_least:
+        give_up(f"the release is written, but fewer than {at_least} readers report", NOT_TAKEN)

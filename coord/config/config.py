@@ -1,0 +1,523 @@
+"""Reads a replica's configuration into frozen classes, and reports all its faults at once."""
+
+import logging
+from collections.abc import Callable, Collection, Iterator
+from functools import partial
+from pathlib import Path
+from types import UnionType
+from typing import Any, get_args
+
+import attrs
+
+from coord.config.credentials import CLIENT_AUTH, CredentialError, CredentialFiles, contexts
+from coord.config.sasl import NAMES, KeytabError, logins
+from coord.config.zoo_cfg import ZooCfg, is_zoo_cfg, java_flags
+from coord.consensus.configuration import EnsembleMember, MemberRole
+from coord.frozen import frozen
+from coord.quorums import QuorumError, excerpt, parse
+from coord.quorums.text import ignored_size
+from coord.replica.clients.local_sessions import MODES
+from coord.replica.clients.origin import REQUEST_BYTES_MAX
+from coord.state.passwords import Algorithms, algorithms_in, hash_size
+from coord.state.recent import CHANGES_BYTES_MAX
+from coord.text.duration import seconds_of
+from coord.text.location import located
+from coord.text.textfile import read_text, toml_of
+from coord.wire.address import Address
+from coord.wire.connection import COMMANDS
+from coord.wire.frames import FRAME_BYTES_MAX
+
+LOG = logging.getLogger("coord.config")
+ROLES = ("voter", "observer")
+READMIT = ("auto", "manual")
+TLS_PEERS = ("accept", "want", "need")
+REPLICA_ID_MAX = 255
+INT_MAX = (1 << 31) - 1
+
+
+class ConfigError(Exception):
+    """The configuration is unusable. Each fault is one sentence that names its key."""
+
+    def __init__(self, faults: list[str]) -> None:
+        super().__init__("\n".join(faults))
+        self.faults = faults
+
+
+def _between(low: int, high: int) -> Any:
+    def check(_instance: object, attribute: "attrs.Attribute[int]", value: int) -> None:
+        if not low <= value <= high:
+            raise ValueError(f"{attribute.name} = {value} is not between {low} and {high}")
+
+    return check
+
+
+def _one_of(words: Collection[str]) -> Any:
+    quoted = [f'"{word}"' for word in words]
+    refusal = (
+        f"neither {' nor '.join(quoted)}" if len(words) == 2 else f"none of {', '.join(quoted)}"
+    )
+
+    def check(_instance: object, attribute: "attrs.Attribute[str]", value: str) -> None:
+        if value not in words:
+            raise ValueError(f"{attribute.name} = {value!r} is {refusal}")
+
+    return check
+
+
+@frozen
+class ReplicaConfig:
+    """One `[[replicas]]` table of the file."""
+
+    id: int = attrs.field(validator=_between(1, REPLICA_ID_MAX))
+    peer: Address
+    client: Address | None
+    """None only if a zoo.cfg omits it. The replica then listens at `Config.client_address`."""
+    role: str = attrs.field(default="voter", validator=_one_of(ROLES))
+
+
+@frozen
+class Config:
+    """A replica's configuration file. docs/reference/configuration.md explains each key.
+
+    `replicas`, `quorums`, `ttl`, `super_digest` and `digest_algorithm` count only when a new
+    ensemble first starts. Afterwards the configuration in the replicated log overrides them.
+    """
+
+    id: int = attrs.field(validator=_between(1, REPLICA_ID_MAX))
+    data_dir: Path
+    replicas: tuple[ReplicaConfig, ...]
+    client_address: Address | None = None
+    peer_address: Address | None = attrs.field(default=None, kw_only=True)
+    admin_address: Address | None = None
+    metrics_address: Address | None = attrs.field(default=None, kw_only=True)
+    console_editors: tuple[str, ...] = attrs.field(default=(), kw_only=True)
+    console_hosts: tuple[str, ...] = attrs.field(default=(), kw_only=True)
+    console_history: Path | None = attrs.field(default=None, kw_only=True)
+    tls_client_address: Address | None = None
+    tls_certificate: Path | None = None
+    tls_key: Path | None = None
+    tls_authority: Path | None = None
+    tls_client_auth: str = attrs.field(default="need", validator=_one_of(CLIENT_AUTH))
+    tls_peers: str | None = attrs.field(
+        default=None, kw_only=True, validator=attrs.validators.optional(_one_of(TLS_PEERS))
+    )
+    """None acts like "need", but is also allowed without `tls_authority`."""
+    tick_ms: int = attrs.field(default=2000, validator=_between(20, 600_000))
+    session_min_ms: int = attrs.field(default=0, validator=_between(0, INT_MAX))
+    session_max_ms: int = attrs.field(default=0, validator=_between(0, INT_MAX))
+    """0 means 20 ticks."""
+    heartbeat_ms: int = attrs.field(default=100, validator=_between(5, 60_000))
+    election_ms: int = attrs.field(default=1000, validator=_between(20, 600_000))
+    quorums: str = "majority"
+    readmit: str = attrs.field(default="auto", validator=_one_of(READMIT))
+    join: str = ""
+    ttl: bool = False
+    super_digest: str = ""
+    digest_algorithm: str = attrs.field(default="", kw_only=True)
+    super_users: tuple[str, ...] = ()
+    require_auth: tuple[str, ...] = ()
+    local_sessions: str = attrs.field(default=MODES[0], validator=_one_of(MODES))
+    read_only_mode: bool = attrs.field(default=True, kw_only=True)
+    outstanding_max: int = attrs.field(default=0, validator=_between(0, 1_000_000_000))
+    request_bytes_max: int = attrs.field(
+        default=FRAME_BYTES_MAX, validator=_between(FRAME_BYTES_MAX, REQUEST_BYTES_MAX)
+    )
+    connects_max: int = attrs.field(default=0, validator=_between(0, 1_000_000_000))
+    connects_per_s: int = attrs.field(default=1000, validator=_between(1, 1_000_000_000))
+    connections_per_host: int = attrs.field(default=0, validator=_between(0, 1_000_000_000))
+    changes_bytes_max: int = attrs.field(
+        default=CHANGES_BYTES_MAX, kw_only=True, validator=_between(1 << 16, 1 << 30)
+    )
+    four_letter_words: tuple[str, ...] = ("*",)
+    audit: bool = False
+    history: bool = attrs.field(default=False, kw_only=True)
+    history_bytes_max: int = attrs.field(
+        default=512 << 20, kw_only=True, validator=_between(1 << 20, 1 << 50)
+    )
+    sasl_users: dict[str, str] = attrs.field(factory=dict, repr=False)
+    sasl_keytab: Path | None = None
+    sasl_names: str = attrs.field(default=NAMES[0], validator=_one_of(NAMES))
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether the file names no other replica, and joins no ensemble."""
+        return len(self.replicas) == 1 and not self.join
+
+    @property
+    def session_timeouts_ms(self) -> tuple[int, int]:
+        """The shortest and the longest timeout that a client gets."""
+        least_ms = max(self.session_min_ms, 2 * self.tick_ms)
+        return least_ms, max(self.session_max_ms or 20 * self.tick_ms, least_ms)
+
+    @property
+    def digest_algorithms(self) -> Algorithms:
+        """The algorithms that the file names; raises ValueError."""
+        return algorithms_in(self.digest_algorithm) if self.digest_algorithm else ()
+
+    @property
+    def own(self) -> ReplicaConfig:
+        """This replica's table in `replicas`."""
+        return next(replica for replica in self.replicas if replica.id == self.id)
+
+    @property
+    def reached(self) -> tuple[str, str] | None:
+        """The peer and client address to tell other replicas; None if `peer` is a wildcard."""
+        peer, client = self.own.peer, self.own.client
+        if peer.is_wildcard and not self.is_alone:
+            return None
+        return str(peer), "" if client is None or client.is_wildcard else str(client)
+
+    @property
+    def listen(self) -> Address | None:
+        """The address for clients without TLS; None if there is none."""
+        tls, told = self.tls_client_address, self.own.client
+        if self.client_address is None and tls and told and tls.port == told.port:
+            return None
+        return self.client_address or told
+
+    @property
+    def places(self) -> dict[str, Address]:
+        """The listening addresses, by their keys."""
+        found = {
+            "client_address" if self.client_address else "client": self.listen,
+            "tls_client_address": self.tls_client_address,
+            "admin_address": self.admin_address,
+            "metrics_address": self.metrics_address,
+        }
+        if not self.is_alone:
+            key, place = self.peer_place
+            found[key] = place
+        return {key: address for key, address in found.items() if address is not None}
+
+    @property
+    def peer_place(self) -> tuple[str, Address]:
+        """The key and the value of the address at which this replica listens for peers."""
+        if self.peer_address is not None:
+            return "peer_address", self.peer_address
+        return "peer", self.own.peer
+
+    @property
+    def doubts(self) -> list[str]:
+        """A warning for each setting that is valid, but probably a mistake.
+
+        This replica's own address may be a wildcard, such as 0.0.0.0, because the other replicas'
+        files can give the real one. A replica that runs alone has no such help.
+        """
+        text = (
+            '{0} = "{1}" of replica {2} is published, but nobody can dial it: write the address'
+            ' that others use (in a zoo.cfg behind server.{2}=), and {0}_address = "{1}" for where'
+            " to listen"
+        )
+        found = [
+            text.format(key, address, item.id)
+            for item in self.replicas
+            if item.id != self.id or self.is_alone
+            for key, address in (("peer", item.peer), ("client", item.client))
+            if address and address.is_wildcard and (key == "client" or not self.is_alone)
+        ]
+        if self.super_digest and not hash_size(self.super_digest):
+            found.append(
+                'super_digest is not "super:" and the base64 of a hash: no password makes anybody'
+                " the super user"
+            )
+        return found
+
+    @property
+    def tls(self) -> CredentialFiles | None:
+        """The certificate files; None without TLS."""
+        if self.tls_certificate is None or self.tls_key is None:
+            return None
+        return CredentialFiles(
+            self.tls_certificate, self.tls_key, self.tls_authority, self.tls_client_auth
+        )
+
+    @property
+    def has_tls_peers(self) -> bool:
+        """Whether links between replicas may use TLS, with certificates on both sides."""
+        return self.tls_authority is not None
+
+    @property
+    def takes_plain_peers(self) -> bool:
+        """Whether this replica accepts links without TLS."""
+        return not self.has_tls_peers or self.tls_peers in ("accept", "want")
+
+    @property
+    def dials_in_clear(self) -> bool:
+        """Whether this replica dials without TLS."""
+        return not self.has_tls_peers or self.tls_peers == "accept"
+
+    @property
+    def voters(self) -> tuple[int, ...]:
+        """The voters' ids, ascending."""
+        return tuple(sorted(item.id for item in self.replicas if item.role == "voter"))
+
+    @property
+    def has_other_voters(self) -> bool:
+        """Whether another replica can lead, and send this one a snapshot."""
+        return bool(self.join or set(self.voters) - {self.id})
+
+    @property
+    def members(self) -> tuple[EnsembleMember, ...]:
+        """The replicas as consensus lists them. The file has no disk ids, so those are 0."""
+        roles = {"voter": MemberRole.VOTER, "observer": MemberRole.OBSERVER}
+        return tuple(
+            EnsembleMember(item.id, 0, roles[item.role], str(item.peer), str(item.client or ""))
+            for item in sorted(self.replicas, key=lambda item: item.id)
+        )
+
+    @property
+    def shown(self) -> tuple[tuple[str, str], ...]:
+        """The answer to the four-letter word `conf`, under ZooKeeper's names where it has them."""
+        places = {"clientPort": self.listen, "secureClientPort": self.tls_client_address}
+        least_ms, greatest_ms = self.session_timeouts_ms
+        return (
+            *((key, str(place.port)) for key, place in places.items() if place is not None),
+            ("dataDir", str(self.data_dir)),
+            ("tickTime", str(self.tick_ms)),
+            ("maxClientCnxns", str(self.connections_per_host)),
+            ("minSessionTimeout", str(least_ms)),
+            ("maxSessionTimeout", str(greatest_ms)),
+            ("serverId", str(self.id)),
+            ("heartbeatMs", str(self.heartbeat_ms)),
+            ("electionMs", str(self.election_ms)),
+            ("quorums", self.quorums),
+        )
+
+
+def _checked(kind: type, fault: str, value: object) -> Any:
+    if not isinstance(value, kind) or isinstance(value, bool) != (kind is bool):
+        raise ValueError(f"{value!r} is {fault}")
+    return value
+
+
+_text = partial(_checked, str, "not a string")
+_integer = partial(_checked, int, "not a whole number")
+_list = partial(_checked, list, "not a list of strings")
+
+
+def _tables(value: object) -> list[dict[str, Any]]:
+    if isinstance(value, list) and all(isinstance(each, dict) for each in value):
+        return value
+    raise ValueError("each one is a table of its own, and begins with a line [[replicas]]")
+
+
+def _milliseconds(value: object) -> int:
+    return round(1000 * seconds_of(value, "ms")) if isinstance(value, str) else int(_integer(value))
+
+
+_READERS: dict[object, Callable[[object], object]] = {
+    int: _integer,
+    str: _text,
+    bool: partial(_checked, bool, "neither true nor false"),
+    Path: lambda value: located(_text(value)).absolute(),
+    Address: Address.parse,
+    tuple[str, ...]: lambda value: tuple(map(_text, _list(value))),
+}
+
+
+def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> Any:
+    """Build `cls` from a table, or add to `faults` and return None. `where` is the table's key."""
+    fields, values, before = attrs.fields_dict(cls), {}, len(faults)
+    above = f"{where}." if where else ""
+    for name, field in fields.items():
+        if name in raw:
+            try:
+                values[name] = _value(field, raw[name], faults)
+            except (ValueError, OverflowError, OSError) as error:
+                faults.append(f"{above}{name}: {error}")
+        elif field.default is attrs.NOTHING:
+            faults.append(f"{above}{name}: is missing")
+    unknown = sorted(raw.keys() - fields.keys())
+    faults += (f"{above}{key}: unknown key; known are {', '.join(fields)}" for key in unknown)
+    for name, value in values.items():
+        try:
+            if (check := fields[name].validator) is not None:
+                check(None, fields[name], value)
+        except ValueError as error:
+            faults.append(f"{where}: {error}" if where else str(error))
+    return cls(**values) if len(faults) == before else None
+
+
+def _value(field: "attrs.Attribute[Any]", value: object, faults: list[str]) -> object:
+    """Convert a field's value; raises ValueError. Faults in nested tables go to `faults`."""
+    kind: object = field.type
+    if kind == tuple[ReplicaConfig, ...]:
+        return tuple(
+            _record(ReplicaConfig, table, f"{field.name}.[{place}]", faults)
+            for place, table in enumerate(_tables(value))
+        )
+    if kind == dict[str, str]:
+        return _table_of_texts(value, field.name, faults)
+    if isinstance(kind, UnionType):  # X | None
+        return None if value is None else _READERS[get_args(kind)[0]](value)
+    return _milliseconds(value) if field.name.endswith("_ms") else _READERS[kind](value)
+
+
+def _table_of_texts(value: object, where: str, faults: list[str]) -> dict[str, str]:
+    if not isinstance(value, dict):
+        raise ValueError('is not a table: write {name = "text"}')  # noqa: TRY004
+    for key, each in value.items():
+        if not isinstance(each, str):
+            faults.append(f"{where}.[{key}]: {each!r} is not a string")
+    return dict(value)
+
+
+def load(path: Path) -> Config:
+    """Read a replica's configuration; raises ConfigError with every fault found."""
+    try:
+        text = read_text(path)
+        if is_zoo_cfg(text):
+            return _translated(ZooCfg(text, java_flags(path.parent)))
+        raw = toml_of(text)
+    except OSError as error:
+        where = "" if error.filename in (None, str(path)) else f"{error.filename} "
+        raise ConfigError([f"{where}cannot be read: {error.strerror}"]) from None
+    except ValueError as error:
+        raise ConfigError([str(error)]) from None
+    return structure(raw)
+
+
+def _translated(found: ZooCfg) -> Config:
+    if found.faults:
+        raise ConfigError([f"a configuration file of ZooKeeper: {each}" for each in found.faults])
+    if found.unused:
+        ignored = ", ".join(sorted(found.unused))
+        LOG.warning("read as a file of ZooKeeper; ignored keys: %s", ignored)
+    if found.ignored_flags:
+        LOG.warning(
+            "ignored settings of ZooKeeper among Java's flags: %s. Write those that you need into"
+            " the configuration file",
+            ", ".join(found.ignored_flags),
+        )
+    for warning in found.warnings:
+        LOG.warning("%s", warning)
+    if found.admin_closed_by:
+        LOG.warning(
+            "no admin address is opened: %s asks for TLS there, and coord has only plain HTTP. For"
+            " the console and health checks remove that, set admin.serverAddress=127.0.0.1, and put"
+            " a proxy with TLS in front",
+            " with ".join(found.admin_closed_by),
+        )
+    return structure(found.settings)
+
+
+def structure(raw: dict[str, Any]) -> Config:
+    """Build a `Config` from parsed TOML; raises ConfigError with every fault found."""
+    faults: list[str] = []
+    config: Config = _record(Config, raw, "", faults)
+    faults = faults or list(_contradictions(config))
+    if faults:
+        raise ConfigError(faults)
+    quorums = parse(config.quorums, config.voters).text
+    if ignored := ignored_size(config.quorums):
+        LOG.warning("quorums = %s is read as %r: %s", excerpt(config.quorums), quorums, ignored)
+    return attrs.evolve(config, quorums=quorums)
+
+
+def _contradictions(config: Config) -> Iterator[str]:
+    ids = [replica.id for replica in config.replicas]
+    for number in sorted({number for number in ids if ids.count(number) > 1}):
+        yield f"replicas: id {number} appears {ids.count(number)} times; each id is used once"
+    if config.id not in ids:
+        listed = ", ".join(map(str, ids)) or "none"
+        yield f"id = {config.id} is not among the replicas (listed: {listed})"
+    places = [str(place) for item in config.replicas for place in (item.peer, item.client) if place]
+    for place in sorted({place for place in places if places.count(place) > 1}):
+        yield f"replicas: address {place} appears more than once; each needs its own"
+    yield from _shared_addresses(config, places, is_member=config.id in ids)
+    yield from _tls_faults(config)
+    yield from _client_faults(config)
+    yield from _user_faults(config)
+    yield from _console_faults(config)
+    if config.election_ms < 2 * config.heartbeat_ms:
+        yield (
+            f"election_ms = {config.election_ms} is less than twice heartbeat_ms = "
+            f"{config.heartbeat_ms}; a healthy leader would be deposed"
+        )
+    if not config.voters:
+        yield 'replicas: none is a "voter"; at least one must be'
+    else:
+        try:
+            parse(config.quorums, config.voters)
+        except QuorumError as error:
+            yield f"quorums = {excerpt(config.quorums)}: {error}"
+
+
+def _client_faults(config: Config) -> Iterator[str]:
+    if 0 < config.session_max_ms < config.session_min_ms:
+        yield (
+            f"session_max_ms = {config.session_max_ms} is less than session_min_ms = "
+            f"{config.session_min_ms}"
+        )
+    for scheme in config.require_auth:
+        if scheme not in ("sasl", "digest", "x509"):
+            yield f'require_auth: {scheme!r} is none of "sasl", "digest", "x509"'
+    for word in config.four_letter_words:
+        if word != "*" and word.encode() not in COMMANDS:
+            yield f"four_letter_words: there is no {word!r}"
+
+
+def _user_faults(config: Config) -> Iterator[str]:
+    for user in config.super_users:
+        if not user.startswith(("x509:", "sasl:", "digest:")):
+            yield f'super_users: {user!r} begins with neither "x509:" nor "sasl:" nor "digest:"'
+        elif user.startswith("digest:") and not hash_size(user.removeprefix("digest:")):
+            yield 'super_users: after "digest:" write the user, ":" and the base64 of a hash'
+    try:
+        _ = config.digest_algorithms
+    except ValueError as error:
+        yield f"digest_algorithm: {error}"
+    try:
+        logins({}, config.sasl_keytab)
+    except KeytabError as error:
+        yield f"sasl_keytab: {error}"
+
+
+def _console_faults(config: Config) -> Iterator[str]:
+    for user in config.console_editors:
+        if user != "*" and not (user.startswith("digest:") and hash_size(user[len("digest:") :])):
+            yield 'console_editors: write "digest:", the user, ":" and the base64 of a hash; or "*"'
+    if config.console_editors and config.admin_address is None:
+        yield "admin_address: missing, with console_editors"
+    if config.console_history and not config.console_editors:
+        yield "console_editors: missing, with console_history, which only editors see"
+    for host in config.console_hosts:
+        if "/" in host or ":" in host:
+            yield f"console_hosts: {host!r} is no host name; leave out the scheme and the port"
+
+
+def _shared_addresses(config: Config, places: list[str], *, is_member: bool) -> Iterator[str]:
+    taken = {*places, str(config.client_address)}
+    tls, admin, metrics = config.tls_client_address, config.admin_address, config.metrics_address
+    if tls is not None and str(tls) in taken:
+        # This replica's `client` may name its TLS address, unless it also listens there in clear.
+        is_told = is_member and str(tls) == str(config.own.client) != str(config.listen)
+        if not is_told:
+            yield f"tls_client_address = {tls} is the address of something else"
+    if admin is not None and str(admin) in {*taken, str(tls)}:
+        yield f"admin_address = {admin} is the address of something else"
+    if metrics is not None and str(metrics) in {*taken, str(tls), str(admin)}:
+        yield f"metrics_address = {metrics} is the address of something else"
+    clients = config.listen if is_member else config.client_address
+    if config.peer_address is not None and config.peer_address in (clients, tls, admin, metrics):
+        yield f"peer_address = {config.peer_address} is the address of something else"
+
+
+def _tls_faults(config: Config) -> Iterator[str]:
+    keys = ("tls_client_address", "tls_certificate", "tls_key", "tls_authority")
+    given = [key for key in keys if getattr(config, key) is not None]
+    missing = [key for key in ("tls_certificate", "tls_key") if key not in given]
+    if given and missing:
+        yield f"{', '.join(missing)}: missing, with {', '.join(given)}"
+    elif given and len(given) == 2:
+        yield (
+            "tls_certificate is used for nothing: it needs tls_client_address (for clients), "
+            "tls_authority (for links between replicas and for clients' certificates), or both"
+        )
+    if config.tls_peers and not config.has_tls_peers:
+        yield f'tls_authority: missing, with tls_peers = "{config.tls_peers}"'
+    if config.tls is not None:
+        try:
+            contexts(config.tls)
+        except CredentialError as error:
+            yield from () if error.is_early else error.faults

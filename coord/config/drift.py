@@ -1,0 +1,67 @@
+"""Finds where a replica's configuration file differs from the ensemble's configuration.
+
+Once an ensemble has first started, the configuration in its replicated log overrides the file. An
+operator who edits or copies a file may not expect that.
+"""
+
+import json
+from collections.abc import Iterator
+from typing import Final
+
+from coord import jute
+from coord.config.config import Config
+from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.operations.ensemble import is_for_listening
+from coord.state.genesis import Settings
+
+_ANOTHER_SUPER: Final = (
+    'the ensemble has another (if its password is lost, see "A forgotten super password" in'
+    " docs/operating/changing.md)"
+)
+
+
+def drift(config: Config, in_force: Configuration) -> Iterator[str]:
+    """Describe each difference: the key, its value in the file, and its value in the ensemble."""
+    yield from _compared("quorums", config.quorums, in_force.quorums)
+    ours, theirs = ({member.id: member for member in each.members} for each in (config, in_force))
+    for replica in sorted(ours.keys() | theirs.keys()):
+        if replica not in ours:
+            yield f"replica {replica} is a member, but is not listed here"
+        elif replica not in theirs:
+            yield f"replica {replica} is listed here, but is not a member"
+        else:
+            yield from _member(ours[replica], theirs[replica])
+    if in_force.settings:
+        yield from _settings(config, jute.decode_all(Settings, in_force.settings))
+
+
+def _member(own: EnsembleMember, other: EnsembleMember) -> Iterator[str]:
+    place = f"replica {own.id}:"
+    # A wildcard address only says where to listen, so it is not compared with the published one.
+    if not is_for_listening(own.peer_address):
+        yield from _compared(f"{place} peer", own.peer_address, other.peer_address)
+    if not is_for_listening(own.client_address):
+        yield from _compared(f"{place} client", own.client_address, other.client_address)
+    yield from _compared(f"{place} role", _role(own), _role(other))
+
+
+def _role(member: EnsembleMember) -> str:
+    """Return the role as a file writes it. A learner, which is to become a voter, counts as one."""
+    return "observer" if member.role == MemberRole.OBSERVER else "voter"
+
+
+def _settings(config: Config, settings: Settings) -> Iterator[str]:
+    yield from _compared("ttl", config.ttl, settings.ttl_nodes)
+    if config.digest_algorithms:
+        named, used = config.digest_algorithms, settings.digest_algorithms
+        yield from _compared("digest_algorithm", ",".join(named), ",".join(used))
+    # The file may omit `super_digest`. It is a password's hash, so the message omits its value.
+    if config.super_digest not in ("", settings.super_digest):
+        in_force = _ANOTHER_SUPER if settings.super_digest else "the ensemble has none"
+        yield f"super_digest: {in_force}"
+
+
+def _compared(key: str, here: object, in_force: object) -> Iterator[str]:
+    if here != in_force:
+        own, other = (json.dumps(value, ensure_ascii=False) for value in (here, in_force))
+        yield f"{key} = {own} here, {other} in the ensemble"

@@ -1,0 +1,363 @@
+"""Translates ZooKeeper's configuration file, so that `coord serve zoo.cfg` works.
+
+Keys without a counterpart are listed in a warning, and so are ZooKeeper's settings among Java's
+flags. If ignoring a key would weaken security, as with a demand for certificates, the file is
+refused. The admin address is the exception: coord serves only plain HTTP there, so if the file
+wants TLS, that address stays closed.
+
+A zoo.cfg need not give the other servers' client addresses. /zookeeper/config then lists none, as
+in ZooKeeper. coord does not guess them, because all replicas must derive the same list of members.
+"""
+
+import os
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from coord.consensus.epochs import REPLICA_MAX
+from coord.replica.clients.origin import REQUEST_BYTES_MAX
+from coord.text.location import located
+from coord.text.textfile import read_text
+from coord.wire.connection import COMMANDS
+from coord.wire.frames import FRAME_BYTES_MAX
+
+_ZK_KEY: Final = re.compile(r"^[ \t]*(dataDir|clientPort|server\.\d+)[ \t]*[=:]", re.MULTILINE)
+_COORD_KEY: Final = re.compile(r"^[ \t]*(data_dir|\[\[ *replicas *\]\])", re.MULTILINE)
+_PROPERTY: Final = re.compile(r"((?:\\.|[^\s=:\\])+)\s*[=:]?\s*(.*)")
+_SERVER: Final = re.compile(r"(\[[^\]]+\]|[^:]+):(\d+)(?::\d+)?(?::(\w+))?")
+_SECURITY_KEY: Final = re.compile(
+    r"ssl.*|secureClient.*|quorum\.auth\..*|authProvider\..*|.*requireClient.*|enforce\.auth\..*|"
+    r"client\.portUnification|portUnification|the secure port .*",
+    re.IGNORECASE,
+)
+_ADMIN_TLS: Final = ("admin.forceHttps", "admin.needClientAuth")
+_DIGEST_LOGINS: Final = "DigestAuthenticationProvider.enabled"
+_DIGEST_ALG: Final = "DigestAuthenticationProvider.digestAlg"
+_MAX_BUFFER: Final = "jute.maxbuffer"
+_FLAG: Final = re.compile(
+    r"""(?<!\w)-D["']?((?:zookeeper|jute|znode|fsync|readonlymode|java\.security\.auth)\.[\w.-]+)"""
+    r"""(?:=\\?["']?((?:\$\{[^}\s]*\}|[^\s"'\\;}])*))?"""
+)
+"""A flag of Java that ZooKeeper reads."""
+_FROM_FLAGS: Final = (_DIGEST_ALG, "readonlymode.enabled")
+"""The keys that a flag may stand for. `jute.maxbuffer` has its own rules."""
+_ASSIGNMENT: Final = re.compile(
+    r"""(?<![^\s;])(\w+)\+?=((?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|[^\s;"'\\])*)""", re.DOTALL
+)
+_VARIABLE: Final = re.compile(r"\$(\w+)|\$\{(\w+)(?::?[-=]([^${}]*))?\}")
+_SCRIPTS: Final = ("environment", "zookeeper-env.sh", "java.env")
+"""The files beside a zoo.cfg from which Debian's service and zkEnv.sh take Java's flags."""
+_WORDS: Final = sorted(word.decode() for word in COMMANDS)
+_ROLES: Final = {"participant": "voter", "observer": "observer"}
+_OFF: Final = ("", "0", "false", "no")
+ANYWHERE: Final = "[::]"
+"""All interfaces. This address and the two ports below are ZooKeeper's defaults."""
+ADMIN_PORT: Final = "8080"
+METRICS_PORT: Final = "7000"
+
+
+def is_zoo_cfg(text: str) -> bool:
+    """Whether a text is a zoo.cfg, and not a coord file with a typo."""
+    return bool(_ZK_KEY.search(text)) and not _COORD_KEY.search(text)
+
+
+def java_flags(folder: Path) -> str:
+    """Return the environment and scripts that hold Java's flags. The scripts are not run."""
+    texts = [os.environ.get(name, "") for name in ("SERVER_JVMFLAGS", "JVMFLAGS")]
+    variables = dict(os.environ)
+
+    def value_of(use: re.Match[str]) -> str:
+        return variables.get(use[1] or use[2]) or use[3] or use[0]
+
+    def assigned(assignment: re.Match[str]) -> str:
+        name, value = assignment[1], _VARIABLE.sub(value_of, assignment[2])
+        variables[name] = value.strip("\"'")
+        return "" if name == "CLIENT_JVMFLAGS" else f"{name}={value}"
+
+    for name in _SCRIPTS:
+        with suppress(OSError):
+            script = (folder / name).read_text(errors="replace")
+            texts.append(_ASSIGNMENT.sub(assigned, re.sub(r"(?m)(^|\s)#.*", "", script)))
+    return "\n".join(texts)
+
+
+class ZooCfg:
+    """A translated zoo.cfg. Each key that is translated is taken out of `unused`."""
+
+    def __init__(self, text: str, flags: str = "") -> None:
+        """Read a zoo.cfg and the files that it names; raises OSError or ValueError.
+
+        `flags` comes from `java_flags`. As in ZooKeeper, a later flag overrides an earlier one, and
+        the file overrides all flags.
+        """
+        found = _FLAG.findall(os.path.expandvars(flags))
+        given = [(name.removeprefix("zookeeper."), value) for name, value in found]
+        self._buffer_flags = [value for key, value in given if key == _MAX_BUFFER]
+        self.unused = {key: value for key, value in given if key in _FROM_FLAGS}
+        self.unused.update(properties(text))
+        self.ignored_flags = sorted({key for key, _ in given} - {_MAX_BUFFER, *self.unused})
+        """The keys that only Java's flags set. Their values may be passwords."""
+        self.warnings: list[str] = []
+        """What coord does differently than a setting says."""
+        self.faults: list[str] = []
+        # a shell variable that is not in our environment
+        if "$" in self.unused.get(_DIGEST_ALG, ""):
+            unknown = f"{_DIGEST_ALG}={self._take(_DIGEST_ALG)}"
+            self.unused[f"{unknown} (write its value into this file)"] = ""
+        if "dynamicConfigFile" in self.unused:
+            self.unused.update(properties(read_text(located(self._take("dynamicConfigFile")))))
+            self._take("version")
+        self.settings = self._settings()
+        """The settings as coord's TOML file would hold them."""
+        self._refuse_weaker_security()
+        admin_tls = [key for key in _ADMIN_TLS if self._take(key).lower() not in _OFF]
+        admin, metrics = self._http_addresses(wants_tls=bool(admin_tls))
+        places = {"admin_address": "" if admin_tls else admin, "metrics_address": metrics}
+        self.settings |= {key: place for key, place in places.items() if place}
+        self.admin_closed_by = admin_tls if admin or metrics else []
+        """The keys that demand TLS for the admin address, which therefore stays closed."""
+
+    def _refuse_weaker_security(self) -> None:
+        switched_on = (key for key, value in self.unused.items() if value.lower() not in _OFF)
+        if closing := ", ".join(filter(_SECURITY_KEY.fullmatch, switched_on)):
+            self.faults.append(
+                f"{closing}: coord has its own settings for TLS and SASL, and without"
+                " them would let in clients that this file keeps out. Write a TOML file, with"
+                " tls_client_address, tls_certificate, tls_key and tls_authority, or sasl_users and"
+                " require_auth"
+            )
+        if self._take(_DIGEST_LOGINS, "true").lower() != "true":
+            self.faults.append(
+                f"{_DIGEST_LOGINS}: coord always accepts digest logins, and would let in clients"
+                " that this file keeps out. Remove the digest entries of your ACLs, then this key"
+            )
+
+    def _take(self, key: str, default: str = "") -> str:
+        return self.unused.pop(key, default) or default
+
+    def _settings(self) -> dict[str, Any]:
+        data_dir = self._take("dataDir")
+        if not data_dir:
+            self.faults.append("dataDir: is missing")
+        members = {kind: self._numbered(kind) for kind in ("server", "group", "weight")}
+        self._refuse_numbers(members["server"])
+        own = self._own_id(data_dir, members["server"])
+        found: dict[str, Any] = {
+            "id": own,
+            "data_dir": data_dir,
+            "tick_ms": self._take("tickTime", "3000"),
+            "session_min_ms": self._number("minSessionTimeout"),
+            "session_max_ms": self._number("maxSessionTimeout"),
+            "outstanding_max": self._number("globalOutstandingLimit"),
+            "request_bytes_max": self._request_bytes_max(),
+            "connections_per_host": self._number("maxClientCnxns"),
+            "connects_max": self._number("connection_throttle_tokens"),
+            "connects_per_s": self._connects_per_s(),
+            "local_sessions": self._local_sessions(),
+            "read_only_mode": self._take("readonlymode.enabled", "true").lower() == "true",
+            "four_letter_words": self._words(),
+            "audit": self._is_true("audit.enable"),
+            "ttl": self._is_true("extendedTypesEnabled"),
+            "super_digest": self._take("DigestAuthenticationProvider.superDigest"),
+            "digest_algorithm": self._take(_DIGEST_ALG),
+            # Not a ZooKeeper key. An operator adds it to regain access after a lost password.
+            "super_users": self._take("super_users").split(),
+            "console_hosts": self._take("console_hosts").replace(",", " ").split(),  # nor is this
+        }
+        replicas = [self._replica(number, text) for number, text in members["server"].items()]
+        # A single replica listens for no peers, so this address is only a name.
+        found["replicas"] = replicas or [{"id": own, "peer": "localhost:2888", "client": None}]
+        voters = [each["id"] for each in replicas if each["role"] == "voter"]
+        found["quorums"] = _quorums(members["group"], members["weight"], voters)
+        self._set_listening(found, members["server"].get(own, ""))
+        if self.unused.get("enforceQuota", "").lower() == "true":
+            self._take("enforceQuota")  # coord always enforces quotas
+        return found
+
+    def _is_true(self, key: str) -> bool:
+        return self._take(key).lower() == "true"
+
+    def _number(self, key: str, default: str = "0") -> int:
+        text = self._take(key, default)
+        if text == "-1":  # ZooKeeper's value for "not set"
+            text = default
+        try:
+            return int(text, 16 if text.startswith("0x") else 10)  # as Java reads it
+        except ValueError:
+            self.faults.append(f"{key} = {text!r} is no number")
+            return 0
+
+    def _words(self) -> list[str]:
+        """Return the allowed four-letter words. `srvr` always is, as `zkServer.sh` needs it."""
+        named = {word.strip() for word in self.unused.pop("4lw.commands.whitelist", "*").split(",")}
+        named.add("srvr")
+        return [word for word in ("*", *_WORDS) if word in named]
+
+    def _request_bytes_max(self) -> int:
+        """Take the last flag, as Java does, or the key if that is greater."""
+        key = self._number(_MAX_BUFFER)
+        flags = [_java_number(text) for text in self._buffer_flags]
+        if flags and not flags[-1]:
+            self.warnings.append(
+                f"-D{_MAX_BUFFER}={self._buffer_flags[-1]} is ignored: it is no number of bytes,"
+                f" or only running a script would tell it. Write {_MAX_BUFFER}=BYTES into this file"
+            )
+        wanted = max([key, *flags[-1:]]) or FRAME_BYTES_MAX
+        taken = min(max(wanted, FRAME_BYTES_MAX), REQUEST_BYTES_MAX)
+        if taken != wanted:
+            self.warnings.append(
+                f"{_MAX_BUFFER}={wanted} is {'lowered' if taken < wanted else 'raised'} to {taken}:"
+                f" coord's limit on a request is between {FRAME_BYTES_MAX} and {REQUEST_BYTES_MAX}"
+            )
+        elif max(flags, default=0) > taken:
+            self.warnings.append(
+                f"-D{_MAX_BUFFER}={max(flags)} is overridden by a later flag: the limit is {taken}"
+            )
+        return taken
+
+    def _connects_per_s(self) -> int:
+        count, each_ms = (
+            self._number(f"connection_throttle_fill_{what}", "1") for what in ("count", "time")
+        )
+        return max(1, 1000 * count // max(1, each_ms))
+
+    def _local_sessions(self) -> str:
+        is_on = self._is_true("localSessionsEnabled")
+        is_upgrading = self._is_true("localSessionsUpgradingEnabled")
+        return ("upgrade" if is_upgrading else "keep") if is_on else "off"
+
+    def _numbered(self, kind: str) -> dict[int, str]:
+        found = {}
+        for key in [key for key in self.unused if re.fullmatch(rf"{kind}\.\d+", key)]:
+            value = self._take(key)
+            if kind == "server" or re.fullmatch(r"\d+(\s*:\s*\d+)*", value):
+                found[int(key.partition(".")[2])] = value
+            else:
+                self.faults.append(f"{key} = {value!r}: numbers are expected, as in 1:2:3")
+        return found
+
+    def _refuse_numbers(self, servers: dict[int, str]) -> None:
+        """Refuse ids outside coord's range. Changing one here would contradict the other files."""
+        for number in servers:
+            if not 1 <= number <= REPLICA_MAX:
+                self.faults.append(
+                    f"server.{number}: coord numbers replicas from 1 to {REPLICA_MAX}; give this"
+                    " server such a number, in the files of all servers and in its myid"
+                )
+
+    def _own_id(self, data_dir: str, servers: dict[int, str]) -> int:
+        file = located(data_dir or ".") / "myid"
+        if file.is_file():
+            written = read_text(file).strip()
+            if written.isdecimal():
+                return int(written) if servers else max(1, int(written))
+            self.faults.append(f"{file}: {written[:40]!r} is no number of a server")
+        elif len(servers) > 1:
+            self.faults.append(f"{file} is missing: write the number of this server into it")
+        return min(servers, default=1)
+
+    def _replica(self, number: int, text: str) -> dict[str, Any]:
+        """Read host:port:port[:role][|…][;[host:]port[;secure port]]."""
+        places, _, ports = text.partition(";")
+        client, _, secure = ports.partition(";")
+        if secure.strip():
+            self.unused[f"the secure port of server.{number}"] = secure
+        first, *others = places.split("|")
+        found = _SERVER.fullmatch(first.strip())
+        last = _SERVER.fullmatch((others or [first])[-1].strip())
+        role = "" if last is None else _ROLES.get((last[3] or "participant").lower(), "")
+        if found is None or not role:
+            self.faults.append(f"server.{number} = {text!r}: write host:port:port:role;port")
+            return {"id": number, "peer": "", "client": None, "role": ""}
+        if others:
+            self.unused[f"server.{number} after the first address"] = ""
+        client_host, _, port = client.strip().rpartition(":")
+        host = found[1] if client_host.strip("[]") in ("", "0.0.0.0", "::") else client_host
+        return {
+            "id": number,
+            "peer": f"{found[1]}:{found[2]}",
+            "client": f"{host}:{port}" if port else None,
+            "role": role,
+        }
+
+    def _set_listening(self, found: dict[str, Any], own: str) -> None:
+        """Set the listening addresses: all of the host's, unless the file names one."""
+        host, _, port = own.partition(";")[2].strip().rpartition(":")
+        elsewhere = (self._take("clientPortAddress", ANYWHERE), self._take("clientPort"))
+        host, port = host or elsewhere[0], port or elsewhere[1]
+        if not port:
+            self.faults.append("clientPort: is missing")
+        found["client_address"] = f"{_bracketed(host)}:{port}"
+        if self._is_true("quorumListenOnAllIPs") and own:
+            peer = next(each["peer"] for each in found["replicas"] if each["id"] == found["id"])
+            found["peer_address"] = f"{ANYWHERE}:{peer.rpartition(':')[2]}"
+
+    def _http_addresses(self, *, wants_tls: bool) -> tuple[str, str]:
+        """Return the admin address and the metrics address; "" for none."""
+        host, port = self._metrics_place()
+        metrics = f"{_bracketed(host or ANYWHERE)}:{port}" if port else ""
+        is_on = self._take("admin.enableServer").lower()
+        admin_host, admin_port = self._take("admin.serverAddress"), self._take("admin.serverPort")
+        if not (is_on or admin_host or admin_port or wants_tls):
+            return metrics, ""  # the admin address serves /metrics too, on the port that is scraped
+        if is_on == "false" or not (is_on or admin_host or admin_port):
+            return "", metrics
+        admin_port = admin_port or ADMIN_PORT
+        admin = f"{_bracketed(admin_host or ANYWHERE)}:{admin_port}"
+        return admin, "" if port == admin_port else metrics
+
+    def _metrics_place(self) -> tuple[str, str]:
+        is_prometheus = "Prometheus" in self.unused.get("metricsProvider.className", "")
+        if is_prometheus:
+            self._take("metricsProvider.className")
+        is_clear = is_prometheus and "metricsProvider.httpsPort" not in self.unused
+        port = self._take("metricsProvider.httpPort", METRICS_PORT if is_clear else "")
+        return self._take("metricsProvider.httpHost"), port
+
+
+def _java_number(text: str) -> int:
+    """Read a positive number as Java's Integer.getInteger does; 0 if it is none."""
+    for pattern, base in (("(?:0[xX]|#)([0-9a-fA-F]+)", 16), ("0([0-7]+)", 8), ("([0-9]+)", 10)):
+        if found := re.fullmatch(rf"\+?{pattern}", text):
+            return int(found[1], base)
+    return 0
+
+
+def _quorums(groups: dict[int, str], weights: dict[int, str], voters: list[int]) -> str:
+    if groups:
+        named = [re.split(r"\s*:\s*", groups[number].strip()) for number in sorted(groups)]
+        texts = [[f"{each}={weights.get(int(each), 1)}" for each in group] for group in named]
+        return "hierarchical " + " ".join(f"[{','.join(group)}]" for group in texts)
+    if not weights:
+        return "majority"
+    of_voters = {voter: int(weights.get(voter, 1)) for voter in voters}
+    total = sum(of_voters.values())
+    listed = " ".join(f"{voter}={weight}" for voter, weight in of_voters.items())
+    return f"weighted {listed} L={total // 2 + 1} R={total // 2 + 1}"
+
+
+def properties(text: str) -> Iterator[tuple[str, str]]:
+    """Yield the keys and values of a file in Java's format."""
+    for line in _whole_lines(text):
+        found = _PROPERTY.fullmatch(line.strip())
+        if found is not None:
+            key, value = (re.sub(r"\\(.)", r"\1", part) for part in found.groups())
+            yield key.removeprefix("zookeeper."), value
+
+
+def _whole_lines(text: str) -> Iterator[str]:
+    begun = ""
+    for line in f"{text}\n".split("\n"):
+        if begun or not line.lstrip().startswith(("#", "!")):
+            begun += line.lstrip()
+            if begun.endswith("\\"):
+                begun = begun[:-1]
+            else:
+                yield begun
+                begun = ""
+
+
+def _bracketed(host: str) -> str:
+    return f"[{host}]" if ":" in host and not host.startswith("[") else host

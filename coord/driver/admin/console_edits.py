@@ -1,0 +1,273 @@
+"""Answers the web console's POST requests: previews, saves, deletes and a znode's history.
+
+A write goes through a short client session at this replica, over a pair of sockets. So it passes
+the same checks and the same audit log as any client's write. `coord.console.editing` has the rules.
+"""
+
+import json
+import os
+import socket
+import sys
+from base64 import b64decode, b64encode
+from collections import deque
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from subprocess import CalledProcessError
+from typing import Any, Final
+
+import attrs
+import trio
+
+from coord import jute
+from coord.console.answers import NotShownError
+from coord.console.editing import CHANGED, revision_of_all, subtree, unchanged
+from coord.console.pages import ROOT, Console
+from coord.console.tree import VisibleTree, text_of
+from coord.state import record as znode
+from coord.state.paths import is_path
+from coord.state.permissions import AclList
+from coord.status.admin_pages import AdminRequest, Page
+from coord.wire import errors
+from coord.wire.connection import PASSWORD_BYTES, ClientConnection, ClientEvent, Reply
+from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
+from coord.wire.numbers import OpCode, Xid
+from coord.wire.records import ConnectRequest, StatRecord
+from coord.wire.requests import (
+    AuthRequest,
+    CreateRequest,
+    DeleteRequest,
+    ErrorReply,
+    SetDataRequest,
+    SyncRequest,
+)
+
+SESSION_TIMEOUT_MS: Final = 10_000
+CLOSE_WITHIN_S: Final = 1.0
+WRITE_WITHIN_S: Final = 10.0
+JOB_WITHIN_S: Final = 50.0
+"""The limit for a subprocess. With a write, it fits into the 60 s that an HTTP request may take."""
+REFUSALS: Final[dict[int, tuple[int, str]]] = {
+    errors.BadVersion.code: (409, CHANGED),
+    errors.NodeExists.code: (409, CHANGED),
+    errors.NotEmpty.code: (409, CHANGED),
+    errors.NoNode.code: (409, "{} or its parent is gone; nothing was written"),
+    errors.NoAuth.code: (403, "an ACL does not let this user change {}; nothing was written"),
+    errors.QuotaExceeded.code: (507, "a quota or a full disk leaves no room for {}"),
+}
+
+Admit = Callable[[socket.socket, str], object]
+"""Gives the replica a client's socket, with the client's address."""
+
+
+@attrs.frozen
+class PostedEdit:
+    """The body of a post."""
+
+    path: str
+    seen: str
+    """The znode's revision (its zxids) when the user saw it; "": it did not exist."""
+    data: bytes | None
+    zxid: int | None
+    """Instead of `data`: a version from the history."""
+
+    @classmethod
+    def of(cls, body: bytes) -> "PostedEdit":
+        """Parse a JSON object, with `data` in base64 and `zxid` in hexadecimal."""
+        try:
+            fields = json.loads(body)
+            path, data, zxid = fields["path"], fields.get("data"), fields.get("zxid")
+            if is_path(path.encode()):
+                data = None if data is None else b64decode(data, validate=True)
+                return cls(path, fields.get("seen", ""), data, int(zxid, 16) if zxid else None)
+        except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+            pass
+        raise NotShownError(400, 'write the body as {"path": "/a", "seen": "…", "data": "base64"}')
+
+
+class ConsoleSession:
+    """A minimal ZooKeeper client, which sends one request at a time."""
+
+    def __init__(self, admit: Admit, browser: str) -> None:
+        """Connect for a user at the address `browser`; close `stream` afterwards.
+
+        The replica sees the address `console@HOST:PORT`, which names the browser in the audit log.
+        It matches no `ip` ACL, because behind a proxy or a tunnel HOST is not the user's host.
+        """
+        ours, theirs = socket.socketpair()
+        theirs.settimeout(0)
+        admit(theirs, f"console@{browser}")
+        self.stream = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
+        self._protocol = ClientConnection()
+        self._events: deque[ClientEvent] = deque()
+
+    async def begin(self, credential: bytes) -> None:
+        """Log in, and wait until the replica has applied all that was committed before."""
+        greeting = ConnectRequest(0, 0, SESSION_TIMEOUT_MS, 0, bytes(PASSWORD_BYTES))
+        await self._exchange(self._protocol.connect_frame(greeting))
+        await self.call(OpCode.AUTH, AuthRequest(0, "digest", credential), Xid.AUTH)
+        await self.call(OpCode.SYNC, SyncRequest("/"))
+
+    async def end(self) -> None:
+        """Close the session. If that fails, it expires."""
+        with trio.move_on_after(CLOSE_WITHIN_S), suppress(trio.BrokenResourceError):
+            await self.call(OpCode.CLOSE_SESSION)
+
+    async def call(self, opcode: OpCode, request: object = None, xid: int = 1) -> bytes:
+        """Return the reply's body; raises ZooKeeperError, EncodeError, BrokenResourceError."""
+        reply = await self._exchange(self._protocol.encode_request(int(xid), int(opcode), request))
+        assert isinstance(reply, Reply), "the session sets no watch"
+        if reply.error:
+            raise errors.error_for(reply.error)
+        return reply.body
+
+    async def _exchange(self, frame: bytes) -> ClientEvent:
+        await self.stream.send_all(frame)
+        while not self._events:
+            data = await self.stream.receive_some()
+            if not data:
+                raise trio.BrokenResourceError
+            self._events += self._protocol.receive(bytes(data))
+        return self._events.popleft()
+
+
+class ConsoleEdits:
+    """Answers the posts to one replica's console."""
+
+    def __init__(self, console: Console, admit: Admit, history: Path | None) -> None:
+        self._console, self._admit, self._folder = console, admit, history
+        self._one_history, self._one_difference = trio.Lock(), trio.Lock()
+        self._actions = {
+            f"{ROOT}/preview-save": self._preview_save,
+            f"{ROOT}/save": self._save,
+            f"{ROOT}/preview-delete": self._preview_delete,
+            f"{ROOT}/delete": self._delete,
+            f"{ROOT}/history": self._history,
+        }
+
+    async def post(self, request: AdminRequest) -> Page:
+        """Answer a post."""
+        if request.path not in self._actions:
+            return self._console.json_page(request, 405, {"error": "this page takes no POST"})
+        try:
+            self._console.rules.admit(request)
+            edit = PostedEdit.of(request.body or b"")
+            status, answer = 200, await self._actions[request.path](request, edit)
+        except NotShownError as refused:
+            status, answer = refused.status, {"error": str(refused)}
+        return self._console.json_page(request, status, answer)
+
+    def _tree(self, request: AdminRequest) -> VisibleTree:
+        return self._console.tree(request.authorization)
+
+    async def _preview_save(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
+        data, _past = await self._new_data(request, edit)
+        record = unchanged(self._tree(request), edit.path.encode(), edit.seen)
+        sides = (None if record is None else znode.data_of(record), data)
+        job = {"sides": [None if each is None else b64encode(each).decode() for each in sides]}
+        return await _run(job, self._one_difference)
+
+    async def _save(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
+        data, past = await self._new_data(request, edit)
+        async with self._session(request, edit.path) as session:
+            record = unchanged(self._tree(request), edit.path.encode(), edit.seen)
+            if record is None:
+                if not past or past["was_ephemeral"]:
+                    raise NotShownError(400, "the console only brings back persistent znodes")
+                acl = jute.decode_all(AclList, b64decode(past["acl"])).acls
+                await session.call(OpCode.CREATE, CreateRequest(edit.path, data, acl, 0))
+                return {"version": 0}
+            before = znode.stat_of(record)
+            write = SetDataRequest(edit.path, data, before.version)
+            after = jute.decode_all(StatRecord, await session.call(OpCode.SET_DATA, write))
+        if after.czxid != before.czxid:  # setData can check the version, but not the czxid
+            raise NotShownError(
+                409, f"{edit.path} was created again during this write, which has replaced its data"
+            )
+        return {"version": after.version}
+
+    async def _preview_delete(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
+        znodes = subtree(self._tree(request), edit.path.encode())
+        return {"paths": [text_of(path) for path in znodes], "seen": revision_of_all(znodes)}
+
+    async def _delete(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
+        async with self._session(request, edit.path) as session:
+            znodes = subtree(self._tree(request), edit.path.encode())
+            if revision_of_all(znodes) != edit.seen:
+                raise NotShownError(409, CHANGED.format(f"{edit.path} or a znode below it"))
+            deletes = tuple(
+                MultiOperation(OpCode.DELETE, DeleteRequest(path.decode(), stat.version))
+                for path, stat in reversed(znodes.items())
+            )
+            body = await session.call(OpCode.MULTI, MultiRequest(deletes))
+            for result in MultiReply.from_jute(body, 0)[0].results:
+                if isinstance(result.reply, ErrorReply) and result.reply.code:
+                    raise errors.error_for(result.reply.code)
+        return {"deleted": len(znodes)}
+
+    async def _history(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
+        return await _run(self._history_job(request, edit.path, None), self._one_history)
+
+    async def _new_data(
+        self, request: AdminRequest, edit: PostedEdit
+    ) -> tuple[bytes, dict[str, Any]]:
+        """Return the data to write, and the version from the history if the edit names one."""
+        if edit.data is not None:
+            return edit.data, {}
+        if edit.zxid is None:
+            raise NotShownError(400, "the body has neither `data` nor `zxid`")
+        version = await _run(self._history_job(request, edit.path, edit.zxid), self._one_history)
+        return b64decode(version["data"]), version
+
+    def _history_job(self, request: AdminRequest, path: str, zxid: int | None) -> dict[str, Any]:
+        if self._folder is None:
+            raise NotShownError(404, "this replica's file names no console_history")
+        tree = self._tree(request)
+        if tree.store.get(path.encode()) is not None:
+            tree.record(path.encode())  # raises unless the present ACL lets the user read
+        identities = [[each.scheme, each.id] for each in tree.identities]
+        return {"folder": str(self._folder), "path": path, "identities": identities, "zxid": zxid}
+
+    @asynccontextmanager
+    async def _session(self, request: AdminRequest, path: str) -> AsyncIterator[ConsoleSession]:
+        self._tree(request)  # raises if `require_auth` excludes this user
+        credential, has_begun = request.authorization.partition(b" ")[2], False
+        session = ConsoleSession(self._admit, request.peer)
+        try:
+            with trio.fail_after(WRITE_WITHIN_S):
+                async with session.stream, AsyncExitStack() as stack:
+                    await session.begin(credential)
+                    stack.push_async_callback(session.end)
+                    has_begun = True
+                    yield session
+        except errors.ZooKeeperError as error:
+            other = 400, f"{{}} was not written: {type(error).__name__}"
+            status, text = REFUSALS.get(error.code, other)
+            raise NotShownError(status, text.format(path)) from None
+        except jute.EncodeError:
+            raise NotShownError(413, "a write holds a little less than 1 MiB") from None
+        except (trio.TooSlowError, trio.BrokenResourceError):
+            outcome = "the write may still happen" if has_begun else "nothing was written"
+            raise NotShownError(503, f"this replica reaches no leader; {outcome}") from None
+
+
+async def _run(job: dict[str, Any], turn: trio.Lock) -> dict[str, Any]:
+    """Run a job in a `console_job` subprocess while holding `turn`, and return its result."""
+    command = [sys.executable, "-P", "-m", "coord.driver.admin.console_job"]
+    given = json.dumps(job).encode()
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
+    try:
+        with trio.fail_after(JOB_WITHIN_S):
+            async with turn:
+                done = await trio.run_process(
+                    command, stdin=given, capture_stdout=True, capture_stderr=True, env=environment
+                )
+    except trio.TooSlowError:
+        raise NotShownError(504, f"that takes over {JOB_WITHIN_S:g} s: use the commands") from None
+    except (OSError, CalledProcessError) as error:
+        why = text_of(getattr(error, "stderr", b"")).strip().rpartition("\n")[2] or error
+        raise NotShownError(500, f"the process for this job has failed: {why}") from None
+    result: dict[str, Any] = json.loads(done.stdout)
+    if "error" in result:
+        raise NotShownError(result["status"], result["error"])
+    return result

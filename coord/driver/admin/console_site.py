@@ -1,0 +1,99 @@
+"""Builds the site at the admin address: the console, and the pages for monitoring."""
+
+import os
+import random
+import socket
+from contextlib import suppress
+from functools import cache, partial
+from pathlib import Path
+
+from coord.config import Config
+from coord.console.editing import EditingRules
+from coord.console.pages import FILES, ROOT, Console
+from coord.driver.admin.console_edits import ConsoleEdits
+from coord.driver.admin.http_server import Admin, in_turns
+from coord.driver.admin.neighbours import Neighbours
+from coord.driver.chores import Chore
+from coord.driver.monitoring import Monitoring
+from coord.driver.net.client_connections import ClientSocket
+from coord.driver.net.listeners import Listeners
+from coord.driver.net.poller import Poller
+from coord.driver.net.sockets import listen
+from coord.replica.driver_interface import Driver
+from coord.status.admin_pages import AdminRequest, Page, page
+
+
+def editing_rules(config: Config) -> EditingRules:
+    """Return who may edit, and under which host names: the configured ones and this host's."""
+    own = (*config.places.values(), config.own.peer, config.own.client)
+    hosts = (socket.gethostname(), *(each.host for each in own if each))
+    return EditingRules(
+        config.console_editors,
+        frozenset(host.lower() for host in hosts),
+        frozenset(host.lower() for host in config.console_hosts),
+        has_history=config.console_history is not None,
+    )
+
+
+class AdminSite:
+    """Routes each request to the console's edits, the console's pages, or those for monitoring."""
+
+    def __init__(
+        self,
+        config: Config,
+        monitoring: Monitoring,
+        poller: Poller,
+        listeners: Listeners,
+        driver: Driver,
+    ) -> None:
+        """Listen at the admin address; raises ListenError."""
+        assert config.admin_address is not None
+        sockets, replica = listen("admin_address", config.admin_address), monitoring.replica
+        takes_posts = bool(config.console_editors)
+        self.admin = Admin(sockets, self._answer, driver.complain, takes_posts=takes_posts)
+        self._monitoring = monitoring
+        self._is_unasked = takes_posts and os.environ.get("COORD_DEV") == "1"
+        """`coord dev` opens this site beside a browser, so rule 2 of editing covers /commands."""
+        self._neighbours = Neighbours(replica, listeners.client_context)
+        self._console = Console(
+            replica,
+            monitoring.status,
+            self._neighbours.answers,
+            _console_file,
+            lambda seed: random.Random(seed).randint,
+            clocks=driver,
+            rules=editing_rules(config),
+            events=monitoring.reporter.events,
+        )
+        admit = partial(ClientSocket, poller, replica.clients)
+        self._edits = ConsoleEdits(self._console, admit, config.console_history)
+        self.chores: list[Chore] = [partial(self._contained, each) for each in self._console.chores]
+        with suppress(OSError):  # read now, because an upgrade may replace the files
+            for name, _type in FILES.values():
+                _console_file(name)
+
+    async def _answer(self, request: AdminRequest) -> Page:
+        if request.body is not None:
+            return await self._edits.post(request)
+        if request.path == f"{ROOT}/ensemble":
+            await self._neighbours.ask_for_rows()
+        elif request.path in (f"{ROOT}/locks", f"{ROOT}/sessions"):
+            await self._neighbours.ask_for_clients()
+        if found := self._console.page(request):
+            return found if isinstance(found, Page) else await in_turns(found)
+        is_guarded = self._is_unasked and request.path.startswith("/commands")
+        if is_guarded and not self._console.rules.is_own(request.host):
+            return Page(403, "text/plain", b"open this page under localhost or an IP address\n")
+        if not request.is_probe:
+            self._monitoring.replica.reset_counts(request.path.removeprefix("/commands/"))
+        return page(request.path, self._monitoring.status())
+
+    def _contained(self, chore: Chore) -> float:
+        with self._monitoring.containment:
+            return chore()
+        return 1.0
+
+
+@cache
+def _console_file(name: str) -> bytes:
+    return (Path(__file__).parents[2] / "console" / name).read_bytes()

@@ -1,0 +1,147 @@
+"""Asks the other replicas for their figures and their clients, when the web console needs them.
+
+It sends four-letter words to their client addresses, over TLS if this replica takes clients only
+over TLS. A row is one replica's figures, from `tell`: coord's extended `mntr`.
+"""
+
+import math
+import re
+import ssl
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final, TypeVar
+
+import trio
+
+from coord.consensus.configuration import EnsembleMember
+from coord.console.ensemble import FIGURES, OtherReplicas, row_of
+from coord.console.sessions import NAMES_AT_ONCE, Whereabouts
+from coord.driver.net.sockets import UnknownNameError, connect
+from coord.replica.replica import Replica
+from coord.wire.address import Address, certified_name
+
+ROWS_FRESH_S: Final = 0.8
+CLIENTS_FRESH_S: Final = 1.8
+"""All open pages share an answer for this long. They fetch rows every 1 s, clients every 2 s."""
+ANSWER_WITHIN_S: Final = 2.0
+ANSWER_BYTES_MAX: Final = 4 << 20
+"""Enough for the list of 40,000 clients."""
+TELL_AGAIN_S: Final = 60.0
+"""An older release does not know `tell`. It is asked with `mntr` for this long, then tried
+again."""
+_CONNECTION: Final = re.compile(rb" /(\S+)\[\d+\]\(queued=\d+,recved=(\d+),.*sid=0x([0-9a-f]+),")
+_NUMBERS: Final = {*FIGURES.values(), "coord_epoch", "coord_leader", "coord_applied_index"}
+
+T = TypeVar("T")
+
+
+class Neighbours:
+    """Keeps `answers` fresh. Nobody is asked while nobody looks at the console."""
+
+    def __init__(
+        self, replica: Replica, context: Callable[[], ssl.SSLContext | None] = lambda: None
+    ) -> None:
+        """`context` gives the TLS context for the next connections; None: no TLS."""
+        self._replica = replica
+        self._context = context
+        self.answers = OtherReplicas()
+        self._rows_lock, self._clients_lock = trio.Lock(), trio.Lock()
+        self._rows_until = self._clients_until = -math.inf
+        self._older_until: dict[int, float] = {}
+
+    async def ask_for_rows(self) -> None:
+        """Get the figures of each replica, unless they are fresh."""
+        async with self._rows_lock:
+            if trio.current_time() >= self._rows_until:
+                committed = self._replica.node.commit_index
+                self.answers.rows = await self._ask_all(self._row)
+                self.answers.committed = committed
+                self._rows_until = trio.current_time() + ROWS_FRESH_S
+
+    async def ask_for_clients(self) -> None:
+        """Get the connections of each replica, unless they are fresh."""
+        async with self._clients_lock:
+            if trio.current_time() >= self._clients_until:
+                lists = await self._ask_all(self._clients)
+                clients: dict[int, Whereabouts] = {}
+                for each in lists.values():
+                    clients |= each or {}
+                others = self._replica.node.membership.others
+                self.answers.clients = clients
+                self.answers.unlisted = [each for each in others if lists.get(each) is None]
+                self._clients_until = trio.current_time() + CLIENTS_FRESH_S
+
+    async def _ask_all(self, ask: Callable[[EnsembleMember], Awaitable[T]]) -> dict[int, T]:
+        answers: dict[int, T] = {}
+
+        async def note(member: EnsembleMember) -> None:
+            answers[member.id] = await ask(member)
+
+        configuration = self._replica.node.configuration
+        async with trio.open_nursery() as nursery:
+            for member in () if configuration is None else configuration.members:
+                if member.id != self._replica.id and member.client_address:
+                    nursery.start_soon(note, member)
+        return answers
+
+    async def _row(self, member: EnsembleMember) -> dict[str, str]:
+        now = trio.current_time()
+        is_older = now < self._older_until.get(member.id, now)
+        try:
+            row = {} if is_older else row_of(await self._ask(member, b"tell"))
+            if not row:
+                row = row_of(await self._ask(member, b"mntr"))
+                if row and not is_older:
+                    self._older_until[member.id] = now + TELL_AGAIN_S
+        except ConnectionError as error:
+            row = {"fault": str(error)}
+        else:
+            has_numbers = all(row[key].isdecimal() for key in _NUMBERS & row.keys())
+            if row.get("coord_replica") != str(member.id) or not has_numbers:
+                row = {"fault": "the answer there is not this replica's"}
+            elif count := row.get(FIGURES["clients"]):
+                row[FIGURES["clients"]] = str(int(count) - 1)  # leave out our own connection
+        return row | {"address": member.client_address}
+
+    async def _clients(self, member: EnsembleMember) -> dict[int, Whereabouts] | None:
+        try:
+            answer = await self._ask(member, b"cons")
+        except ConnectionError:
+            return None
+        if answer != b"\n" and not answer.endswith(b")\n\n"):
+            return None  # the replica does not serve, does not allow `cons`, or cut the list off
+        clients = {}
+        for place, found in enumerate(_CONNECTION.finditer(answer), 1):
+            address = found[1].decode(errors="replace")
+            clients[int(found[3], 16)] = Whereabouts(member.id, address, int(found[2]))
+            if place % NAMES_AT_ONCE == 0:
+                await trio.lowlevel.checkpoint()
+        return clients
+
+    async def _ask(self, member: EnsembleMember, word: bytes) -> bytes:
+        """Return the answer to a word, b"" after a reset; raises ConnectionError."""
+        answer = bytearray()
+        with trio.move_on_after(ANSWER_WITHIN_S):
+            try:
+                stream = await _connected(member, self._context())
+            except (OSError, ValueError, UnknownNameError) as error:
+                raise ConnectionError(str(error)) from None
+            async with stream:
+                with suppress(trio.BrokenResourceError):
+                    await stream.send_all(word + b"\n")
+                    while len(answer) < ANSWER_BYTES_MAX and (piece := await stream.receive_some()):
+                        answer += piece
+            return bytes(answer)
+        raise ConnectionError(f"no answer within {ANSWER_WITHIN_S:g} s")
+
+
+async def _connected(member: EnsembleMember, context: ssl.SSLContext | None) -> trio.abc.Stream:
+    """Connect as a client does. A replica's certificate names the host of its peer address."""
+    sock = await connect(Address.parse(member.client_address))
+    if sock is None:
+        raise ConnectionError("connection refused, or no route")
+    stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
+    if context is None:
+        return stream
+    host = certified_name(Address.parse(member.peer_address).host)
+    return trio.SSLStream(stream, context, server_hostname=host, https_compatible=True)

@@ -1,0 +1,1 @@
+"""A replica's work on disk: log flushes, checkpoints, snapshots, backups and its own history."""

@@ -1,0 +1,164 @@
+"""The steps of a replica's start and shutdown. A signal interrupts any wait in them."""
+
+import gc
+import os
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
+from importlib import import_module
+from types import FunctionType
+from typing import Final, TypeVar
+
+import attrs
+import trio
+
+from coord import frozen, jute
+from coord.config import Config
+from coord.driver.disk.folder_chores import stored_addresses
+from coord.driver.monitoring import NOT_COMPILED
+from coord.driver.net.sockets import await_places
+from coord.driver.net.tls import await_certificate
+from coord.driver.service_manager import ServiceManager
+from coord.host import dns as names
+from coord.replica.replica import Replica
+from coord.status.event_log import Level, Line
+from coord.storage.file_systems import doubts
+
+T = TypeVar("T")
+HAND_OVER_S: Final = 2.0
+POLL_S: Final = 0.01
+WARM_UP_AFTER_S: Final = 0.05
+"""`warm_up` waits this long, so that the first clients are served first."""
+GARBAGE_OBJECTS: Final = 50_000
+"""The garbage collector's first threshold. It is high because little here is cyclic."""
+LATE_IMPORTS = ("encodings.idna", "encodings.latin_1", "encodings.unicode_escape", "_strptime")
+"""Python imports these at their first use, when an upgrade may have replaced their files."""
+
+
+def log_start(
+    config: Config, tell: Callable[[Line], None], warn: Callable[[str], None], *, began_empty: bool
+) -> None:
+    """Log where the replica serves, and what is doubtful about its build or its file system."""
+    clients = " and ".join(str(each) for each in (config.listen, config.tls_client_address) if each)
+    where = f"clients at {clients}, data in {config.data_dir}"
+    if began_empty:  # this reveals a wrong path or a missing volume
+        where += ", an empty folder"
+    build = "not compiled" if isinstance(Replica.__init__, FunctionType) else "compiled"
+    tell(Line(Level.INFO, f"started, {where} ({build})"))
+    if NOT_COMPILED:
+        warn(
+            f"this installation could not be compiled: {NOT_COMPILED}. A write takes up to twice"
+            " the processor time: install a C compiler and Python's headers (on Debian: gcc"
+            " libc6-dev python3-dev), then run `pip install --force-reinstall --no-cache-dir"
+            " --no-deps SOURCE` with the source of coord"
+        )
+    for doubt in doubts(config.data_dir, os.environ):
+        warn(doubt)
+
+
+def finish_loading() -> None:
+    """Import LATE_IMPORTS, then hide all objects from the collector: they live until the end."""
+    with suppress(ImportError, OSError):  # a request that needs the module will report the error
+        for name in LATE_IMPORTS:
+            import_module(name)
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(GARBAGE_OBJECTS, 20, 20)
+
+
+async def warm_up() -> None:
+    """Build the lazy classes that an election needs; else the first fail-over spends 5 ms on it."""
+    await trio.sleep(WARM_UP_AFTER_S)
+    for cls in frozen.incomplete():
+        if cls.__module__.startswith(("coord.consensus.", "coord.replica.messages")):
+            attrs.fields(cls)
+            if hasattr(cls, "TAG"):  # a message
+                jute.compile_codec(cls)
+            await trio.lowlevel.checkpoint()
+
+
+async def can_begin(
+    config: Config,
+    warn: Callable[[str], None],
+    service_manager: ServiceManager,
+    signals: AsyncIterator[int],
+) -> bool:
+    """Wait until this host has its addresses and its certificate is valid; False on a signal."""
+
+    async def wait() -> bool:
+        names.recall(stored_addresses(config.data_dir))
+        for place in (*config.places.values(), *(each.peer for each in config.replicas)):
+            names.learn(place.host)  # in parallel, because each may take seconds
+        await await_places(config.places, warn)
+        if config.tls is not None:
+            await await_certificate(config.tls, warn)
+        return True
+
+    status = "waiting until this host has its addresses, or for its certificate"
+    return await before_a_signal(wait, status, service_manager, signals) or False
+
+
+async def before_a_signal(
+    wait: Callable[[], Awaitable[T]],
+    status: str,
+    service_manager: ServiceManager,
+    signals: AsyncIterator[int],
+) -> T | None:
+    """Return the result of `wait`, or None on a signal. Meanwhile, extend systemd's timeout."""
+
+    async def extend_timeout() -> None:
+        while True:
+            # Sleep first, or a start that fails at once would keep showing this status.
+            await trio.sleep(1)
+            service_manager.look(serves=False, status=status, now=time.monotonic())
+
+    return await _until_signal(signals, wait, extend_timeout)
+
+
+async def hand_over(
+    replica: Replica,
+    hurry: Callable[[], None],
+    tell: Callable[[Line], None],
+    signals: AsyncIterator[int],
+) -> None:
+    """Have a leader resign and wait for a successor, if another voter is connected."""
+    node = replica.node
+
+    def leads() -> bool:
+        return node.established and node.leader == replica.id
+
+    async def has_successor() -> bool:
+        with trio.move_on_after(HAND_OVER_S):
+            while leads():  # noqa: ASYNC110 - the node has no event to wait for
+                await trio.sleep(POLL_S)
+        return not leads()
+
+    if not leads() or replica.links.ready.keys().isdisjoint(node.membership.other_voters):
+        return
+    node.resign()
+    hurry()
+    found = await _until_signal(signals, has_successor)
+    if found is None:
+        tell(Line(Level.INFO, "ending without a successor: a second signal came"))
+    elif not found:
+        tell(Line(Level.WARNING, "no successor took over; leaving without a leader"))
+
+
+async def _until_signal(
+    signals: AsyncIterator[int],
+    wait: Callable[[], Awaitable[T]],
+    *meanwhile: Callable[[], Awaitable[None]],
+) -> T | None:
+    found: T | None = None
+
+    async def find() -> None:
+        nonlocal found
+        found = await wait()
+        nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        for task in (find, *meanwhile):
+            nursery.start_soon(task)
+        await anext(signals)
+        nursery.cancel_scope.cancel()
+    return found

@@ -1,0 +1,1 @@
+"""A replica's sockets: listening, TLS, client connections, and links to other replicas."""

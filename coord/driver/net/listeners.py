@@ -1,0 +1,219 @@
+"""Accepts clients and peers, and runs their TLS handshakes.
+
+A peer port can accept both plain and TLS connections, because their first bytes differ.
+"""
+
+import contextlib
+import errno
+import os
+import socket
+import ssl
+import sys
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
+
+import trio
+
+from coord.config import Config
+from coord.config.credentials import contexts
+from coord.driver.containment import OWN_FAULTS, Complaints, described
+from coord.driver.net.client_connections import ClientSocket
+from coord.driver.net.mesh import Mesh
+from coord.driver.net.poller import Poller
+from coord.driver.net.sockets import ListenError, caller_text, host_of, is_hidden, listen
+from coord.driver.net.tls import HandshakeError, Handshakes, Stream, speaks_tls
+from coord.driver.resources import client_descriptors
+from coord.host.pem import Renewed
+from coord.replica.replica import Replica
+from coord.wire.records import Id
+
+ACCEPT_AT_ONCE: Final = 100
+"""The most connections accepted in a row, so that a storm of them does not starve other work."""
+NO_DESCRIPTORS: Final = frozenset({errno.EMFILE, errno.ENFILE})
+SCARCE: Final = NO_DESCRIPTORS | {errno.ENOSPC, errno.ENOMEM, errno.ENOBUFS}
+"""The errors of an exhausted resource. Any other error means that the caller has gone."""
+LOOK_AGAIN_S: Final = 0.2
+SUBJECT_LENGTH_MAX: Final = 1024
+"""A longer certificate subject is not used as an identity: each write would have to carry it."""
+
+Handshake = Callable[[socket.socket, str], Awaitable[None]]
+
+
+class Listener:
+    """A listening socket. It hands each accepted socket to `admit`."""
+
+    def __init__(
+        self,
+        poller: Poller,
+        sock: socket.socket,
+        admit: Callable[[socket.socket, str], None],
+        complain: Callable[[str], None],
+        descriptors_max: int = sys.maxsize,
+    ) -> None:
+        """Callers are refused while this process has `descriptors_max` descriptors open."""
+        self._poller = poller
+        self._socket = sock
+        self._admit = admit
+        self._complain = complain
+        self._descriptors_max = descriptors_max
+        self._spare = os.open(os.devnull, os.O_RDONLY)
+        poller.add(sock.fileno(), self)
+
+    def ready(self, _events: int) -> None:
+        """Accept the waiting callers."""
+        for _ in range(ACCEPT_AT_ONCE):
+            try:
+                accepted, address = self._socket.accept()
+            except OSError as error:
+                self._note(error)
+                if error.errno not in NO_DESCRIPTORS:
+                    return  # nobody else is waiting
+                self._turn_away()
+                continue
+            if not address:  # macOS, if an IPv6 caller has reset the connection meanwhile
+                accepted.close()
+                continue
+            try:
+                self._let_in(accepted, caller_text(address))
+            except OSError as error:
+                self._note(error)
+                accepted.close()  # the caller has gone, or the kernel can watch no more sockets
+
+    def _let_in(self, accepted: socket.socket, address: str) -> None:
+        if accepted.fileno() >= self._descriptors_max:  # the kernel assigns the lowest free number
+            raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+        accepted.settimeout(0)
+        accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._admit(accepted, address)
+
+    def _note(self, error: OSError) -> None:
+        if error.errno in SCARCE:
+            self._complain(
+                f"connections are refused because of a limit of this host: {error.strerror}"
+            )
+
+    def _turn_away(self) -> None:
+        """Free the spare descriptor to accept and close a caller, or epoll reports it for ever."""
+        os.close(self._spare)
+        with contextlib.suppress(OSError):
+            self._socket.accept()[0].close()
+        self._spare = os.open(os.devnull, os.O_RDONLY)
+
+    def flush(self) -> None:
+        """Do nothing: a listener has no output."""
+
+    def close(self) -> None:
+        """Stop listening."""
+        self._poller.remove(self._socket.fileno())
+        self._socket.close()
+        os.close(self._spare)
+
+
+class Listeners:
+    """A replica's client and peer ports. A client gets a `ClientSocket`; a peer goes to `Mesh`."""
+
+    def __init__(
+        self,
+        config: Config,
+        poller: Poller,
+        replica: Replica,
+        warn: Callable[[str], None],
+        nursery: trio.Nursery,
+    ) -> None:
+        """Begin to listen and to dial; raises CredentialError or ListenError."""
+        self._config = config
+        self._poller = poller
+        self._replica = replica
+        self._complain = Complaints(warn).say
+        tls = config.tls
+        # `Reporter` logs it if renewed certificates are unusable, so that is ignored here.
+        self._contexts = Renewed(tls.paths, partial(contexts, tls), lambda _: None) if tls else None
+        self._client_handshakes = Handshakes()
+        self._nursery = nursery
+        self._mesh = Mesh(config, poller, replica, warn, nursery, self._contexts)
+        self._hears_peers = False
+        with_tls = partial(self._start_handshake, self._shake_hands_with_client)
+        for key, place in config.places.items():
+            if key in ("client", "client_address", "tls_client_address"):
+                admit = with_tls if key.startswith("tls") else self._admit_client
+                for sock in listen(key, place):
+                    Listener(poller, sock, admit, self._complain, client_descriptors())
+        if not config.is_alone:
+            self._listen_to_peers()
+        self.follow_members()
+        nursery.start_soon(self._check_own_name, warn)
+
+    def _listen_to_peers(self) -> None:
+        with_tls = partial(self._start_handshake, self._shake_hands_with_peer)
+        admit = with_tls if self._config.has_tls_peers else self._mesh.admit
+        for sock in listen(*self._config.peer_place):
+            Listener(self._poller, sock, admit, self._complain)
+        self._hears_peers = True
+
+    def follow_members(self) -> float:
+        """Open the peer port once there are other members, and dial them. Runs periodically."""
+        if self._replica.node.others and not self._hears_peers:
+            try:
+                self._listen_to_peers()
+            except ListenError as error:
+                self._complain(str(error))
+        self._mesh.follow_members()
+        return LOOK_AGAIN_S
+
+    async def _check_own_name(self, warn: Callable[[str], None]) -> None:
+        name = self._config.places.get("peer")
+        others = [other.peer for other in self._config.replicas if other.id != self._config.id]
+        if name is not None and name.ip is None and await is_hidden(name, others):
+            warn(
+                f"peer: on this host, {name.host} resolves only to loopback, which no other replica"
+                f' can reach: fix the hosts file, or set peer_address = "0.0.0.0:{name.port}"'
+            )
+
+    def _start_handshake(self, shake_hands: Handshake, sock: socket.socket, address: str) -> None:
+        self._nursery.start_soon(self._contained, shake_hands, sock, address)
+
+    async def _contained(self, shake_hands: Handshake, sock: socket.socket, address: str) -> None:
+        """Run one handshake. An error in it closes only this connection."""
+        try:
+            await shake_hands(sock, address)
+        except (OSError, *OWN_FAULTS) as error:
+            sock.close()
+            self._complain(f"could not accept {host_of(address)}: {described(error)}")
+
+    def _admit_client(self, sock: Stream, address: str, shown: tuple[Id, ...] = ()) -> None:
+        ClientSocket(self._poller, self._replica.clients, sock, address, shown)
+
+    async def _shake_hands_with_client(self, sock: socket.socket, address: str) -> None:
+        assert self._contexts is not None
+        context = self._contexts.newest.client_listener
+        try:
+            tls = await self._client_handshakes.accept(sock, context)
+        except HandshakeError as error:
+            self._replica.clients.refusal_log.count += 1
+            self._complain(f"refused a client at {host_of(address)}: {error}")
+            return
+        named = [subject for subject in tls.subjects if len(subject) <= SUBJECT_LENGTH_MAX]
+        self._admit_client(tls, address, tuple(Id("x509", subject) for subject in named))
+
+    async def _shake_hands_with_peer(self, sock: socket.socket, address: str) -> None:
+        assert self._contexts is not None
+        context = self._contexts.newest.peer_listener
+        stream: Stream = sock
+        try:
+            if not self._config.takes_plain_peers or await speaks_tls(sock):
+                stream = await self._mesh.handshakes.accept(sock, context)
+        except HandshakeError as error:
+            self._complain(f"refused a link from {host_of(address)}: {error}")
+        else:
+            self._mesh.admit(stream, address)
+
+    def client_context(self) -> ssl.SSLContext | None:
+        """Return the TLS context for the client ports of other replicas; None: they are plain.
+
+        This assumes that they are configured like this replica.
+        """
+        config = self._config
+        if config.listen is not None or not config.has_tls_peers or self._contexts is None:
+            return None
+        return self._contexts.newest.peer_dialer

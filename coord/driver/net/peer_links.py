@@ -1,0 +1,153 @@
+"""Sends and receives frames between replicas. A frame is a 4-byte length and a message."""
+
+from collections.abc import Callable
+from struct import Struct
+from typing import Final
+
+import trio
+from librt.strings import BytesWriter, write_i32_be
+
+from coord.driver.net.buffers import SEND_BYTES, receive, send_buffer_of
+from coord.driver.net.poller import Poller
+from coord.driver.net.readiness import BROKEN, READ, WRITE
+from coord.driver.net.tls import Stream
+from coord.replica.messages import PeerMessageError
+from coord.replica.peers.links import Link
+from coord.wire.frames import FrameBuffer, FrameError
+
+LENGTH: Final = Struct(">I")
+FRAME_BYTES_MAX: Final = 64 << 20
+"""Several times the largest batch or snapshot chunk."""
+HELLO_BYTES_MAX: Final = 64 << 10
+"""The limit on a frame until the peer has sent its Hello: the first message, and far shorter."""
+NO_FRAME: Final = LENGTH.pack(0x7FFFFFFF)
+"""A replica of any release closes the connection without a reply when it reads this."""
+
+
+class PeerSocket:
+    """The socket of a `Link`, the connection to one other replica."""
+
+    __deletable__ = ("link",)
+
+    def __init__(
+        self,
+        poller: Poller,
+        sock: Stream,
+        address: str,
+        received: Callable[[Link, bytes], None],
+        refused: Callable[[Link, PeerMessageError], None],
+        lost: Callable[[Link], None],
+    ) -> None:
+        """`received` takes each frame, and `refused` its errors. `lost` is called at the end."""
+        self.address = address
+        self.link: Link
+        self.closed = trio.Event()
+        self.vouches_for: Callable[[int], bool] = lambda _peer: True
+        """Whether the link's certificate, if one is required, fits a replica id."""
+        self._poller = poller
+        self._socket = sock
+        self._received = received
+        self._refused = refused
+        self._lost = lost
+        self._frames = FrameBuffer(FRAME_BYTES_MAX)
+        self._send_buffer = send_buffer_of(sock)
+        self._marked = False
+        self._closing = False
+        self._is_closed = False
+        """Mirrors `closed`, which is slower to read."""
+        self._events = READ
+
+    def start(self, link: Link) -> None:
+        """Begin to receive for this link."""
+        self.link = link
+        self._poller.add(self._socket.fileno(), self, READ)
+
+    @property
+    def unsent_bytes(self) -> int:
+        """The bytes that the socket has not taken yet."""
+        return self._send_buffer.unsent_bytes
+
+    def send(self, frame: bytes) -> None:
+        """Queue one frame."""
+        if self._closing or self._is_closed:
+            return
+        head = BytesWriter()
+        write_i32_be(head, len(frame))
+        if len(frame) < SEND_BYTES:
+            head.write(frame)
+        self._send_buffer.put(head.getvalue())
+        if len(frame) >= SEND_BYTES:  # not copied: the links of all members share it
+            self._send_buffer.put(frame)
+        self._mark()
+
+    def close(self) -> None:
+        """Close at the next flush, after sending as much as the socket takes at once."""
+        self._closing = True
+        self._mark()
+
+    def ready(self, events: int) -> None:
+        """Handle the socket's events."""
+        if events & (READ | BROKEN):
+            data = receive(self._socket)
+            if data is None:
+                return
+            if not data:
+                self._shut()
+                return
+            try:
+                frames = self._frames.feed(data)
+            except FrameError:
+                self._shut()
+                return
+            for frame in frames:
+                if self._closing:
+                    return
+                try:
+                    self._received(self.link, frame)
+                except PeerMessageError as error:
+                    self._refused(self.link, error)
+            if self._frames.held_bytes:
+                self._note_unfinished()
+        if events & WRITE and not self._is_closed:
+            self._mark()
+
+    def _note_unfinished(self) -> None:
+        if self._frames.held_bytes > HELLO_BYTES_MAX and not self.link.ready:
+            self._shut()
+        else:
+            self.link.arriving_bytes = self._frames.wanted_bytes
+
+    def flush(self) -> None:
+        """Send the queued frames, and close if that was requested."""
+        self._marked = False
+        if self._is_closed:
+            return
+        try:
+            empty = self._send_buffer.send()
+        except OSError:
+            self._shut()
+            return
+        if self._closing:
+            self._shut()
+            return
+        wanted = READ if empty else READ | WRITE
+        if wanted != self._events:
+            self._events = wanted
+            self._poller.change(self._socket.fileno(), wanted)
+
+    def _mark(self) -> None:
+        if not self._marked:
+            self._marked = True
+            self._poller.mark(self)
+
+    def _shut(self) -> None:
+        if not self._is_closed:
+            self._is_closed = True
+            self._poller.remove(self._socket.fileno())
+            self._socket.close()
+            self.closed.set()
+            self._lost(self.link)
+            # Free the memory now, not when the garbage collector finds the cycle.
+            self._frames.drop()
+            self._send_buffer.drop()
+            del self.link

@@ -1,0 +1,225 @@
+"""Reports a running replica's condition to its log and its service manager."""
+
+import time
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import Final
+
+import trio
+
+from coord.config import Config, credentials
+from coord.config.credentials import CredentialError, CredentialFiles
+from coord.config.drift import drift
+from coord.consensus.configuration import Configuration
+from coord.driver.chores import IDLE_TIMES
+from coord.driver.containment import OWN_FAULTS, Complaints, described
+from coord.driver.service_manager import ServiceManager
+from coord.host.pem import stamps
+from coord.replica.replica import Replica
+from coord.status.event_log import EventLog, Level, Line
+from coord.wire.address import certified_name
+
+LOOK_EVERY_S: Final = 0.25
+"""The interval between checks for changes. One check costs about 0.1 ms."""
+DIFFERS: Final = "the configuration file differs from the ensemble's configuration"
+CERTIFICATES_EVERY_S: Final = 60.0
+"""One check of the certificates takes about 30 ms in a thread."""
+CHANGES_EVERY_S: Final = 1.0
+KEPT: Final = "the previous certificates stay in use: "
+DRIFT_MS: Final = 5000
+"""The configuration file is compared with the ensemble's configuration after this long of serving.
+By then, replicas that have moved have announced their new addresses."""
+EVENTS_KEPT: Final = 100
+LASTING_S: Final = 10.0
+CLOCKS_APART_MS: Final = 5000
+"""Hosts normally keep their clocks within a second of each other."""
+
+
+class LastingTrouble:
+    """A condition that is logged once it has lasted LASTING_S, and again when it ends."""
+
+    def __init__(self, text: str, relief: str) -> None:
+        self.text = text
+        self._relief = relief
+        self._looked = self._lasted_s = 0.0
+        self.is_there = False
+
+    def look(self, *, is_seen: bool, now: float) -> Iterator[Line]:
+        """Yield a line if the trouble has begun or ended. `now` excludes pauses of this process."""
+        self._lasted_s += now - (self._looked or now)
+        self._lasted_s *= is_seen
+        self._looked = now
+        was_there, self.is_there = self.is_there, self._lasted_s > LASTING_S
+        if self.is_there and not was_there:
+            yield Line(Level.WARNING, self.text)
+        elif was_there and not self.is_there:
+            yield Line(Level.INFO, self._relief)
+
+
+class FileComparison:
+    """The differences between the configuration file and the ensemble's configuration.
+
+    They are found once, when this replica begins to serve, because later changes of the ensemble
+    are deliberate. A replica that joined is not checked: it took its members from the ensemble. A
+    difference can still disappear, when a replica that has moved announces its new address.
+    """
+
+    def __init__(self, config: Config, replica: Replica) -> None:
+        self._config = config
+        self._replica = replica
+        self._serves_since_ms = 0
+        self._compared: Configuration | None = None
+        self._differences: tuple[str, ...] = ()
+
+    @property
+    def warning(self) -> str:
+        """The remaining differences; "" if there are none."""
+        return f"{DIFFERS}: {'; '.join(self._differences)}" if self._differences else ""
+
+    def look(self) -> Iterator[Line]:
+        """Compare the two when that is due, and yield a warning the first time."""
+        in_force, now_ms = self._replica.node.configuration, self._replica.now_ms
+        if not self._serves_since_ms or not self._replica.serves:
+            self._serves_since_ms = now_ms
+        is_due = now_ms - self._serves_since_ms >= DRIFT_MS and in_force is not self._compared
+        if self._config.join or in_force is None or not is_due:
+            return
+        found, is_first = tuple(drift(self._config, in_force)), self._compared is None
+        self._compared = in_force
+        self._differences = tuple(each for each in found if is_first or each in self._differences)
+        if is_first and found:
+            yield Line(Level.WARNING, self.warning)
+
+
+class Reporter:
+    """Logs changes in the ensemble, the file, the certificates, the disk and the clock."""
+
+    def __init__(
+        self,
+        replica: Replica,
+        config: Config,
+        service_manager: ServiceManager,
+        tell: Callable[[Line], None],
+        is_writing: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._replica = replica
+        self._is_writing = is_writing
+        self._log_syncs = 0
+        self._disk = LastingTrouble(
+            "the disk hangs: a log write does not finish. This replica stores nothing, so it"
+            " cannot stand in when another one fails",
+            "the disk writes again",
+        )
+        self._clock = LastingTrouble(
+            "this host's clock and the leader's differ by more than 5 s: set the wrong one",
+            "this host's clock and the leader's agree again",
+        )
+        self._config = config
+        self._service_manager = service_manager
+        self._log = tell
+        self.events: deque[tuple[int, Line]] = deque(maxlen=EVENTS_KEPT)
+        """The newest lines and their Unix times in ms, for the console."""
+        self._event_log = EventLog(replica)
+        self._is_over = False
+        self._complaints = Complaints(lambda text: self._tell(Line(Level.WARNING, text)))
+        self._file = FileComparison(config, replica)
+        self._certificate_warning = ""
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """The present troubles with the file, the certificates, the disk and the clock."""
+        lasting = (each.text for each in (self._disk, self._clock) if each.is_there)
+        return tuple(filter(None, (self._file.warning, self._certificate_warning, *lasting)))
+
+    @property
+    def disk_hangs(self) -> bool:
+        """Whether a log write has hung for LASTING_S."""
+        return self._disk.is_there
+
+    def remember(self, line: Line) -> None:
+        """Add a line to `events`."""
+        self.events.append((time.time_ns() // 1_000_000, line))
+
+    def _tell(self, line: Line) -> None:
+        self.remember(line)
+        self._log(line)
+
+    def look(self) -> None:
+        """Log what has changed since the last look."""
+        for line in (*self._event_log.look(), *self._file.look(), *self._host()):
+            self._tell(line)
+
+    def _host(self) -> Iterator[Line]:
+        """Check the disk and the clock. Other replicas cannot notice trouble with them."""
+        now, before = time.monotonic() - self._replica.paused_ms / 1000, self._log_syncs
+        self._log_syncs = self._replica.measurements.log_syncs.count
+        is_stuck = self._is_writing() and self._log_syncs == before
+        yield from self._disk.look(is_seen=is_stuck, now=now)
+        leaders_ms = self._replica.sessions.leaders_time_ms(self._replica.now_ms)
+        apart_ms = time.time_ns() // 1_000_000 - leaders_ms
+        is_wrong = self._replica.serves and abs(apart_ms) > CLOCKS_APART_MS
+        yield from self._clock.look(is_seen=is_wrong, now=now)
+
+    def end(self, text: str) -> None:
+        """Log that the replica is ending, and log no changes from now on."""
+        self._is_over = True
+        self._service_manager.ending()
+        self._tell(Line(Level.INFO, text))
+
+    def report(self) -> float:
+        """Log changes, and notify the service manager. Return the seconds until the next call."""
+        if not self._is_over:
+            try:
+                self.look()
+            except OWN_FAULTS as error:  # a bug in logging must not end the replica
+                self._complaints.say(f"the log is not complete: {described(error)}")
+            self._service_manager.look(  # even after an error, or its watchdog ends the replica
+                serves=self._replica.serves,
+                status=self._event_log.summary,
+                now=time.monotonic(),
+            )
+        return min(LOOK_EVERY_S, self._service_manager.beat_s / IDLE_TIMES or LOOK_EVERY_S)
+
+    async def watch_certificates(self) -> None:
+        """Warn of present or coming trouble with the certificates, and log their changes."""
+        files = self._config.tls
+        if files is None:
+            return
+        in_use = seen = stamps(files.paths)
+        while True:
+            known, before = self._certificate_warning, in_use
+            try:
+                self._certificate_warning, in_use = await self._certificate_trouble(files), seen
+            except CredentialError as error:
+                kept = KEPT if seen != in_use else ""
+                self._certificate_warning = f"{kept}{error}"
+            warning = self._certificate_warning
+            if warning not in (known, ""):
+                self._tell(Line(Level.WARNING, warning))
+            elif in_use != before or (known.startswith(KEPT) and not warning):
+                text = "the certificates have changed: new connections are made with them"
+                self._tell(Line(Level.INFO, text))
+            seen = await _changed(files, seen)
+
+    async def _certificate_trouble(self, files: CredentialFiles) -> str:
+        peer, has_links = self._config.own.peer, not self._config.is_alone
+        is_shown = has_links and self._config.has_tls_peers and not peer.is_wildcard
+        host = certified_name(peer.host) if is_shown else ""
+        return await trio.to_thread.run_sync(
+            credentials.trouble, files, time.time(), host, abandon_on_cancel=True
+        )
+
+
+async def _changed(files: CredentialFiles, known: list[tuple[int, ...]]) -> list[tuple[int, ...]]:
+    """Return the files' stamps (from `stat`) once they have changed, or after CERTIFICATES_EVERY_S.
+
+    Two checks in a row must agree, because the files are replaced one after the other.
+    """
+    seen = known
+    with trio.move_on_after(CERTIFICATES_EVERY_S):
+        while True:
+            await trio.sleep(CHANGES_EVERY_S)
+            before, seen = seen, stamps(files.paths)
+            if before == seen != known:
+                return seen
+    return stamps(files.paths)

@@ -1,0 +1,1 @@
+"""A replica's side of its clients: admission, requests, replies, watch events and limits."""

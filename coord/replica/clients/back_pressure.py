@@ -1,0 +1,271 @@
+"""Decides when a client must wait: its requests are *parked* unprocessed, or it is not read from.
+
+A *portion* is how many bytes of replies a client may have unsent. Once in each round of the
+replica's loop, the waiting clients get a *turn*. A *long reply* is built over several turns. Rules:
+
+1. A client is answered only as fast as it reads. While it has a portion unsent, a long reply being
+   built or a sync unanswered, its further requests are parked; pings, auth and events overtake
+   them. So replies take memory only as the client reads them.
+2. Parked requests are handled in order, one portion for each client in a turn. No client waits for
+   more than a few milliseconds of other clients' replies.
+3. When too much is unsent over all clients, the portion becomes small. No client stalls because
+   others do not read.
+4. The replica stops reading from a client whose requests, or unsent events, are over its budget.
+   But some clients finish sending a request before they read again, which would deadlock. So,
+   memory permitting, the replica reads a little more from a client that reads nothing.
+5. While too many writes are pending, a client with a pending write may not begin another. Each
+   client may always have one, so none stalls because of the others.
+6. A client that has read nothing for its session timeout, and for at least 10 s, is cut off.
+"""
+
+from typing import Final
+
+from coord.operations.machine import StateMachine
+from coord.operations.slices import Slices
+from coord.replica.clients.connections import (
+    OUTBOX_PAUSE_BYTES,
+    PARKED_BYTES,
+    Connection,
+    InFlightRequest,
+)
+from coord.replica.clients.origin import PENDING_BYTES_MAX, Origin
+from coord.replica.clients.outbox import FINISH_MS, SlicedReplies
+from coord.replica.clients.refusal_log import RefusalLog
+from coord.replica.clients.watch_fan_out import FanOut
+from coord.replica.driver_interface import ClientLimits
+from coord.state.watches import WatchTable
+from coord.wire.errors import ZooKeeperError
+from coord.wire.numbers import OpCode
+
+PARKED_BYTES_MAX: Final = 64 << 20
+"""Parked requests of all clients; beyond it, clients with parked requests are not read from."""
+UNSENT_BYTES_MAX: Final = 24 << 20
+"""Unsent replies of all clients; beyond it, the portion is small (rule 3)."""
+SLICED_BYTES_MAX: Final = 128 << 20
+"""With this much unsent, no long reply is begun: a single one can add half as much again."""
+PORTION_BYTES: Final = 16 << 10
+"""The small portion: a hundred small replies, or one large one."""
+TURN_BYTES: Final = 4 << 20
+"""Reply bytes in one turn, a few ms of work. Each request counts as PARKED_BYTES more."""
+OWED_BYTES_MAX: Final = 1 << 20
+"""Limit on the estimated replies to one client's reads that are queued between its writes."""
+TOUCHED_BYTES_MAX: Final = 16 << 20
+"""Size of the znodes that one client's pending deletes and setACLs name: 5 ms to read them."""
+STEP_MS: Final = 1000
+"""A tick counts as this long at most: a stall of this process must not cut clients off."""
+READS_NOTHING: Final = "it has not read its replies for its whole session timeout"
+DELETE: Final = int(OpCode.DELETE)
+SET_ACL: Final = int(OpCode.SET_ACL)
+
+
+class BackPressure:
+    """The waiting connections of one replica, and the long replies and events that they await.
+
+    It handles no request itself: `Clients` asks the `may_` methods, and acts on the answers.
+    """
+
+    def __init__(
+        self, limits: ClientLimits, origin: Origin, watches: WatchTable, refusals: RefusalLog
+    ) -> None:
+        self._outstanding_max = limits.outstanding_max
+        self._busy_ms = limits.busy_ms
+        self._origin = origin
+        self._watches = watches
+        self._refusals = refusals
+        self.sliced = SlicedReplies()
+        self.fan_out = FanOut()
+        self.waiting: dict[Connection, None] = {}
+        """The connections that are parked or paused, least recently served first."""
+        self.await_sweep: set[Connection] = set()
+        """Those among them whose next request waits for the end of a session: see `endings`."""
+        self.portion = OUTBOX_PAUSE_BYTES
+        """With more than this unsent, a connection's next requests are parked."""
+        self._pending_bytes_max = PENDING_BYTES_MAX
+        self._is_urgent = False
+        self._answered_bytes = 0
+        self._unsent_bytes = self._parked_bytes = 0
+        """Of all waiting connections, when they were last added up."""
+        self._costly_ms = self._costly_round_ms = 0
+        self._ticked_ms = 0
+
+    def may_write(self, request: InFlightRequest, frame: bytes, machine: StateMachine) -> bool:
+        """Whether a write may queue behind unanswered requests; sets `request.reads_bytes`."""
+        if self._has_many_writes:
+            return False
+        connection = request.connection
+        if type(connection.queue[-1]) is bytes:
+            # The reads before this write must not see it. So once it is sent, they can no longer be
+            # parked, and their replies will need memory.
+            for item in reversed(connection.queue):
+                if not isinstance(item, bytes):
+                    break
+                request.reads_bytes += machine.foresee(item, connection.longest_write)
+        elif request.opcode not in (DELETE, SET_ACL):
+            return True
+        if request.opcode in (DELETE, SET_ACL):
+            # These requests are short, but applying them reads the znode: 1,000 can read 1 GiB.
+            size = _target_bytes(frame, machine)
+            request.reads_bytes += size * OWED_BYTES_MAX // TOUCHED_BYTES_MAX
+        return connection.owed_bytes + request.reads_bytes <= OWED_BYTES_MAX
+
+    def may_read(self, connection: Connection, now_ms: int) -> bool:
+        """Whether a read that has waited behind a write may be answered in this round."""
+        is_late = self._costly_ms >= self._busy_ms and self._costly_round_ms == now_ms
+        return not (is_late or connection.is_full(self.portion))
+
+    def may_begin(self, connection: Connection) -> bool:
+        """Whether a connection's next parked request may be handled."""
+        return (
+            not connection.is_full(self.portion)
+            and connection.sync is None
+            and connection not in self.await_sweep
+            and not (connection.queue and self._has_many_writes)
+        )
+
+    @property
+    def _has_many_writes(self) -> bool:
+        is_at_limit = 0 < self._outstanding_max <= len(self._origin.pending)
+        return is_at_limit or self._origin.pending_bytes > self._pending_bytes_max  # rule 5
+
+    def _must_pause(self, connection: Connection) -> bool:
+        """Whether a client is over its own limits, or adds to a total that is over its limit."""
+        if connection.over_budget or (connection.queue and self._has_many_writes):
+            return True
+        return connection.parking and self._parked_bytes > PARKED_BYTES_MAX
+
+    def check(self, connection: Connection) -> None:
+        """Stop reading from a connection that has sent too much."""
+        if self._must_pause(connection):
+            connection.pause()
+        elif not connection.parking:
+            return
+        self.waiting[connection] = None
+
+    def park(self, connection: Connection, frame: bytes | None = None) -> None:
+        """Park a connection's next requests, and before them `frame`, which could not begin."""
+        if frame is not None:
+            connection.park_first(frame)
+        connection.park_next()
+        self.waiting[connection] = None
+
+    def park_for_sweep(self, connection: Connection, frame: bytes) -> None:
+        """Park a request, and those behind it, until `swept`."""
+        self.park(connection, frame)
+        self.await_sweep.add(connection)
+
+    def swept(self) -> None:
+        """Let the requests try again that wait for the end of a session."""
+        if self.await_sweep:
+            self.await_sweep.clear()
+            self.hurry()
+
+    def answered(self, size: int) -> None:
+        """Count replies that were made outside a turn; after too many, make the portion small."""
+        self._answered_bytes += size
+        if self._answered_bytes > TURN_BYTES:
+            self.portion = PORTION_BYTES
+
+    def spent(self, connection: Connection, took_ms: int, now_ms: int) -> None:
+        """Count a costly read. After `busy_ms` of them in a round, each client has one per turn."""
+        if self._costly_round_ms != now_ms:
+            self._costly_ms, self._costly_round_ms = 0, now_ms
+        self._costly_ms += took_ms
+        if self._costly_ms >= self._busy_ms:
+            self.park(connection)
+
+    def answer_in_slices(self, connection: Connection, frame: bytes, reply: Slices) -> None:
+        """Begin a long reply, or park its request if there are too many long replies.
+
+        A request with a write behind it cannot be parked: that write may be applied at any moment,
+        and its reply needs a place behind this one.
+        """
+        self.waiting[connection] = None
+        are_many = self.sliced.are_many or self._unsent_bytes > SLICED_BYTES_MAX
+        if are_many and connection.park_reads():
+            connection.park_first(frame)
+        else:
+            self.sliced.begin(connection, reply)
+            self._answered_bytes += TURN_BYTES // 4  # for its first slice
+
+    @property
+    def are_due(self) -> bool:
+        """Whether a turn has anything to do."""
+        return bool(self.waiting) or self.can_go_on
+
+    @property
+    def can_go_on(self) -> bool:
+        """Whether the next turn should come at once, without waiting for a socket."""
+        return (
+            self._is_urgent or self.fan_out.is_due or bool(self.sliced) or self._watches.needs_sweep
+        )
+
+    def hurry(self) -> None:
+        """Ask for the next turn at once."""
+        self._is_urgent = True
+
+    def begin_turn(self) -> list[Connection]:
+        """Do one slice of each long job; return the waiting connections in their order."""
+        self._is_urgent = False
+        if self.fan_out.is_due:
+            self.fan_out.go_on()
+        if self.sliced:
+            self.sliced.make_slice()
+        self._watches.sweep()
+        waiting = list(self.waiting)
+        self._unsent_bytes = sum([connection.outbox_bytes for connection in waiting])
+        is_much = self._unsent_bytes > UNSENT_BYTES_MAX
+        self.portion = PORTION_BYTES if is_much else OUTBOX_PAUSE_BYTES
+        self._answered_bytes = 0
+        return waiting
+
+    @property
+    def is_turn_spent(self) -> bool:
+        """Whether the remaining connections must wait for the next turn (rule 2)."""
+        return self._answered_bytes > TURN_BYTES
+
+    def served(self, connection: Connection, requests: int, reply_bytes: int) -> None:
+        """Count the parked requests that were handled, and decide whether parking goes on."""
+        connection.park_next(is_needed=bool(connection.parked) or not self.may_begin(connection))
+        if requests > 0:
+            self._is_urgent = True  # there may be writes to send on
+            self._answered_bytes += reply_bytes + requests * PARKED_BYTES
+            self.waiting.pop(connection, None)  # other clients come first in the next turn
+        if connection.parking:
+            self.waiting[connection] = None
+
+    def release(self, connection: Connection) -> None:
+        """Read from a connection again if it may send; forget it if it waits for nothing."""
+        if connection.paused and not self._must_pause(connection):
+            connection.read_on()
+        if not (connection.parking or connection.paused):
+            self.waiting.pop(connection, None)
+
+    def tick(self, now_ms: int, pending_bytes_max: int) -> list[int]:
+        """Apply rules 4 and 6; return the sessions whose waiting clients show signs of life.
+
+        Their pings may be stuck in the socket, and waiting for this replica must not cost a client
+        its session. `pending_bytes_max` is what the disks have room for (rule 5).
+        """
+        self._pending_bytes_max = pending_bytes_max
+        passed_ms = min(now_ms - self._ticked_ms, STEP_MS)
+        self._ticked_ms = now_ms
+        self._parked_bytes = sum([connection.queue_bytes for connection in self.waiting])
+        has_room = self._parked_bytes < PARKED_BYTES_MAX
+        heard = []
+        for connection in list(self.waiting):
+            is_kept_waiting = connection.paused and connection in self.await_sweep
+            if connection.session_id and (connection.is_heard() or is_kept_waiting):
+                heard.append(connection.session_id)
+            stuck_ms = connection.stuck_for(passed_ms)
+            if stuck_ms > max(connection.timeout_ms, FINISH_MS):
+                self._refusals.cut_off(connection, READS_NOTHING)
+            elif stuck_ms and connection.paused and not connection.stops and has_room:
+                connection.read_on()  # rule 4
+        return heard
+
+
+def _target_bytes(frame: bytes, machine: StateMachine) -> int:
+    try:
+        return machine.size_of_target(frame)
+    except ZooKeeperError:
+        return 0  # the request is malformed, and is refused next

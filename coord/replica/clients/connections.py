@@ -1,0 +1,421 @@
+"""One client's connection: its session, and the queue of its unanswered requests.
+
+Replies leave in the order of the requests. A write or a sync is queued as an `InFlightRequest`. A
+read that follows such a request is queued as raw bytes (its *frame*), and is answered right after
+that request, before the next write is applied. Pings are not queued. A request that cannot begin
+yet is *parked* in a second queue: see `back_pressure`.
+
+Only a connection's own methods change its fields.
+"""
+
+from collections import deque
+from typing import Final, cast
+
+from librt.strings import read_i32_be
+
+from coord.operations.batch import operation_head
+from coord.operations.context import Caller
+from coord.replica.clients.outbox import FINISH_MS, NOWHERE, Outbox, SlicedReply, Transport
+from coord.wire.connection import ServerConnection, ServerEvent
+from coord.wire.frames import FRAME_BYTES_MAX, encode_reply
+from coord.wire.numbers import OpCode
+from coord.wire.records import Id
+
+QUEUE_LENGTH_MAX: Final = 4000
+"""With more unanswered requests, a connection is not read from. Pipelining clients keep a few
+hundred in flight; ZooKeeper's limit for a whole server is 1000."""
+QUEUE_BYTES_MAX: Final = 4 << 20
+"""The same in bytes: four frames of the default maximum."""
+PARKED_BYTES: Final = 1 << 10
+"""What a parked request counts for beside its own bytes, so that about 4000 can be parked."""
+OUTBOX_PAUSE_BYTES: Final = 256 << 10
+"""With this much unsent, further requests are parked: the kernel has enough to send."""
+OUTBOX_STOP_BYTES: Final = 4 << 20
+"""With this much unsent, the connection is not read from: pings would still add to it."""
+KEPT_PAUSE_BYTES: Final = 64 << 10
+"""With this much received before there is a session, the connection is not read from."""
+
+GREETING_MS: Final = 10_000
+"""A connection that has not asked for a session by then is cut, as in ZooKeeper."""
+CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
+_SET_WATCHES: Final = frozenset((int(OpCode.SET_WATCHES), int(OpCode.SET_WATCHES2)))
+
+
+class InFlightRequest:
+    """A request whose reply is not known yet."""
+
+    def __init__(
+        self, connection: "Connection", xid: int, opcode: int, since_ms: int, size: int
+    ) -> None:
+        self.connection = connection
+        self.xid = xid
+        self.opcode = opcode
+        self.since_ms = since_ms
+        self.size = size
+        self.audited: bytes | None = None
+        """The request's frame, if its outcome goes to the audit log."""
+        self.reply: bytes | None = None
+        self.reads_bytes = 0
+        """The estimated size of the replies to the queued reads right before it."""
+        self.answer: tuple[int, bytes] | None = None
+        """Error and body of a reply that gets its zxid only when it leaves."""
+
+
+class Connection(Outbox):
+    """A client's session and its queued and parked requests; the base class holds its output."""
+
+    def __init__(
+        self,
+        transport: Transport,
+        address: str,
+        identities: tuple[Id, ...],
+        now_ms: int,
+        request_bytes_max: int = FRAME_BYTES_MAX,
+    ) -> None:
+        super().__init__(transport, identities)
+        self.address = address
+        self.protocol = ServerConnection(request_bytes_max)
+        self.received_count = self.last_operation = 0
+        self.opened_ms = self.heard_ms = now_ms
+        self._have_no_session(identities)
+
+        self.queue: deque[InFlightRequest | bytes] = deque()
+        self.queue_bytes = 0
+        self.owed_bytes = 0
+        self.longest_write = 0
+        """The longest queued write: a read behind it may find that much data."""
+        self.sync: InFlightRequest | None = None
+        """The unanswered sync in the queue; all requests behind it are parked."""
+        self.parking = False
+        self.parked: deque[bytes] = deque()
+        """The parked requests; they count in `queue_bytes`."""
+        self.paused = False
+        """Whether the driver must not read from the socket."""
+        self.long_bytes = 0
+        """The length of the request for which `LongRequests` has reserved room."""
+        self.stops = 0
+        """How many reasons to pause this connection there are, beside its own limits."""
+        self.unread_bytes = 0
+        """The socket's backlog at the last tick while it was paused."""
+        # A connection ends in steps: `ending`, `close_when_sent`, `cut`, `closed`. Each implies the
+        # earlier ones.
+        self.ending = False
+        """Further requests are ignored: the client has sent closeSession, or is cut off."""
+        self.closed = False
+        self.finishing_ms = -1
+        """Since when a closing connection has waited for its client to read; -1: it has not."""
+
+    def _have_no_session(self, identities: tuple[Id, ...]) -> None:
+        self.caller = Caller(0, identities, watcher=self, deliver=self.deliver)
+        self.session_id = self.attachment = self.timeout_ms = 0
+        self.resumed_id = self.resumed_zxid = 0
+        """The session that the client resumes, and the newest zxid that it has seen in it."""
+        self.is_local = self.is_read_only = self.accepts_read_only = False
+        """Local: only this replica knows the session. For read-only service see `admission`."""
+        self.releases_on_crash = False
+        """Whether an orderly close by the client ends the session: see `crashes`."""
+        self.head = b""
+        """The bytes that begin each of its writes in the log: session, attachment, identities."""
+        self.lease_lost_ms = -1
+        """Since when the leader has not confirmed this replica (no lease); -1: it has a lease."""
+
+    def ask_for_session(self, timeout_ms: int, resumed_zxid: int, *, read_only: bool) -> None:
+        """Note the client's ConnectRequest and the timeout that it is granted."""
+        self.timeout_ms = timeout_ms
+        self.resumed_zxid = resumed_zxid
+        self.accepts_read_only = read_only
+
+    def resume(self, session_id: int) -> None:
+        """Note which session the client asks for; 0: a new one."""
+        self.resumed_id = session_id
+
+    def attach(self, session_id: int, attachment: int, now_ms: int) -> None:
+        """Give the connection its session. `attachment` numbers its connections; 0: it is local."""
+        self.is_local = not attachment
+        if attachment:
+            self.queue.popleft()  # the request for the session
+        self.session_id = self.caller.session_id = session_id
+        self.attachment = attachment
+        self.heard_ms = now_ms
+        self.identify()
+
+    def release_on_crash(self) -> None:
+        """Let an orderly close by the client end the session."""
+        self.releases_on_crash = True
+
+    def upgrade(self) -> None:
+        """Make a local session one of the ensemble, from the next operation on."""
+        self.is_local = False
+        self.attachment = 1
+        self.identify()
+
+    def identify(self) -> None:
+        """Use the client's present identities for its operations and events from now on."""
+        self.catch_up()
+        self.identities = self.caller.identities
+        self.head = operation_head(self.session_id, self.attachment, self.identities)
+
+    def admit_to_read(self, now_ms: int) -> None:
+        """Serve the client read-only."""
+        self.is_read_only = True
+        self.heard_ms = now_ms
+
+    def keep_alive(self, now_ms: int) -> None:
+        """Count the client as heard, though nothing was read from it."""
+        self.heard_ms = now_ms
+
+    def receive(self, data: bytes, now_ms: int) -> list[ServerEvent]:
+        """Return the requests that these bytes complete; raises FrameError."""
+        if self.ending:
+            return []
+        if self.session_id and now_ms - self.heard_ms >= self.timeout_ms:
+            self.abort()  # its session may be about to expire (rule 5 of `clients`)
+            return []
+        self.heard_ms = now_ms
+        events = cast("list[ServerEvent]", self.protocol.receive(data))  # compiles to faster code
+        if events and type(last := events[-1]) is bytes:
+            self.received_count += len(events)
+            self.last_operation = read_i32_be(last, 4)
+        return events
+
+    def reset_counts(self) -> tuple[int, int]:
+        """Count requests and replies from 0; return the counts so far."""
+        counted = self.received_count, self.sent_count
+        self.received_count = self.sent_count = self.last_operation = 0
+        return counted
+
+    def add(self, request: InFlightRequest) -> None:
+        """Put a request at the end of the queue."""
+        size = request.size
+        if size > self.longest_write or not self.queue:
+            self.longest_write = size
+        self.queue.append(request)
+        self.queue_bytes += size
+        self.owed_bytes += request.reads_bytes
+        if request.opcode == CLOSE_SESSION:
+            self.ending = True
+
+    def add_read(self, frame: bytes) -> None:
+        """Queue a read behind an unanswered request."""
+        self.queue.append(frame)
+        self.queue_bytes += len(frame)
+
+    def add_sync(self, request: InFlightRequest) -> None:
+        """Queue a request that all later ones must wait for."""
+        self.add(request)
+        self.sync = request
+        self.parking = True
+
+    def answer_sync(self, request: InFlightRequest, error: int, body: bytes) -> None:
+        """Set the reply of that request; the later ones need wait no longer."""
+        request.answer = error, body
+        self.sync = None
+
+    def send_replies(self, zxid: int) -> bool:
+        """Send the known replies at the head of the queue; return whether a read is next.
+
+        `zxid` is that of the present state.
+        """
+        queue = self.queue
+        while queue:
+            item = queue[0]
+            if isinstance(item, bytes):
+                return True
+            if item.answer is not None:
+                error, body = item.answer
+                item.reply = encode_reply(item.xid, zxid, error, body)
+            if item.reply is None:
+                break
+            queue.popleft()
+            self.queue_bytes -= item.size
+            self.owed_bytes -= item.reads_bytes
+            self.write(item.reply, 1)
+            if item.opcode == CLOSE_SESSION:
+                self.finish()
+        return False
+
+    def take_read(self) -> bytes:
+        """Remove and return the read that is first in the queue."""
+        frame = cast("bytes", self.queue.popleft())
+        self.queue_bytes -= len(frame)
+        return frame
+
+    def pause(self) -> None:
+        """Stop reading from the socket."""
+        self.paused = True
+        self.unread_bytes = 0
+
+    def have_room(self, size: int) -> None:
+        """Note the room that is reserved for a long request; 0: none."""
+        self.long_bytes = size
+
+    def stop(self) -> None:
+        """Add a reason to pause; it takes effect at the next `BackPressure.check`."""
+        self.stops += 1
+
+    def lift_stop(self) -> None:
+        """Remove one reason to pause."""
+        self.stops -= 1
+
+    def read_on(self) -> None:
+        """Read from the socket again."""
+        self.paused = False
+        self.wake()
+
+    def park_next(self, *, is_needed: bool = True) -> None:
+        """Begin, or end, parking new requests."""
+        self.parking = is_needed
+
+    def park(self, frame: bytes) -> None:
+        """Keep a request for later."""
+        self.parked.append(frame)
+        self.queue_bytes += len(frame) + PARKED_BYTES
+
+    def park_first(self, frame: bytes) -> None:
+        """Park a request ahead of the others."""
+        self.parking = True
+        self.parked.appendleft(frame)
+        self.queue_bytes += len(frame) + PARKED_BYTES
+
+    def park_reads(self) -> bool:
+        """Park the reads at the end of the queue; return whether the queue is empty then.
+
+        A read before a write cannot be parked: it must not see that write, which may be applied at
+        any moment.
+        """
+        queue = self.queue
+        while queue and isinstance(frame := queue[-1], bytes):
+            queue.pop()
+            self.queue_bytes -= len(frame)
+            self.park_first(frame)
+        return not queue
+
+    def unpark(self) -> bytes:
+        """Remove and return the first parked request."""
+        frame = self.parked.popleft()
+        self.queue_bytes -= len(frame) + PARKED_BYTES
+        self.parking = False
+        return frame
+
+    def drop_parked(self) -> None:
+        """Forget the parked requests."""
+        while self.parked:
+            self.unpark()
+        self.parking = False
+
+    def answer_ping(self, xid: int, zxid: int) -> None:
+        """Answer a ping. It tells no newer zxid while it overtakes a parked setWatches.
+
+        The client would resume from that zxid after another reconnect, and miss earlier events.
+        """
+        if self.parked and any(read_i32_be(frame, 4) in _SET_WATCHES for frame in self.parked):
+            zxid = min(zxid, self.resumed_zxid)
+        super().answer_ping(xid, zxid)
+
+    def hold(self, reply: SlicedReply) -> None:
+        """Hold later output behind a long reply that is being built, and park new requests."""
+        super().hold(reply)
+        self.parking = True
+
+    def finish(self, fault: str = "") -> None:
+        """Ignore further requests, and close once everything is sent."""
+        self.ending = True
+        super().finish(fault)
+
+    def abort(self, fault: str = "") -> None:
+        """Forget all requests, and close without sending what is left."""
+        self.queue.clear()
+        self.drop_parked()
+        super().abort(fault)
+
+    def is_overdue(self, now_ms: int, *, has_lease: bool) -> bool:
+        """Whether the client has taken too long to connect or read, or the lease is long lost."""
+        if self.close_when_sent:
+            if self.finishing_ms < 0:
+                self.finishing_ms = now_ms
+            return now_ms - self.finishing_ms > FINISH_MS
+        if not self.timeout_ms:
+            return now_ms - self.opened_ms > GREETING_MS
+        if has_lease:
+            self.lease_lost_ms = -1
+            return False
+        if self.is_read_only:
+            return False
+        if self.lease_lost_ms < 0:
+            self.lease_lost_ms = now_ms
+        return now_ms - self.lease_lost_ms > self.timeout_ms * 2 // 3
+
+    def is_heard(self) -> bool:
+        """Whether the client shows signs of life though nothing is read from it.
+
+        A client that reads its replies is alive: some send nothing meanwhile. So is a paused client
+        that keeps sending, or that waits for this replica.
+        """
+        if self.has_taken:
+            return True
+        if not self.paused:
+            return False
+        before, self.unread_bytes = self.unread_bytes, self.transport.unread_bytes()
+        return bool(self.queue) or self.stops > 0 or self.unread_bytes > before
+
+    @property
+    def over_budget(self) -> bool:
+        """Whether the connection must be paused."""
+        return (
+            len(self.queue) > QUEUE_LENGTH_MAX
+            or self.queue_bytes > QUEUE_BYTES_MAX
+            or self.outbox_bytes > OUTBOX_STOP_BYTES
+            or self.protocol.kept_bytes > KEPT_PAUSE_BYTES
+            or self.stops > 0
+        )
+
+    def let_go(self) -> None:
+        """Drop all buffers and circular references, so that the memory is freed at once."""
+        self.closed = self.cut = self.close_when_sent = self.ending = True
+        self.queue.clear()
+        self.sync = None
+        self.drop_parked()
+        self.drop_output()
+        self.protocol.let_go()
+        self.transport, self._woken = NOWHERE, NOWHERE.woken
+        self.caller.watcher = None
+        self.caller.deliver = _unheard
+
+
+class SessionActivity:
+    """The sessions that are connected to one replica, and the news for its `SessionTracker`."""
+
+    def __init__(self) -> None:
+        self.connections: dict[int, Connection] = {}
+        self.heard: set[int] = set()
+        self.attached: set[int] = set()
+        self.ended: set[int] = set()
+        """The sessions heard, attached and ended since the tracker last emptied these sets."""
+
+    def attach(self, session_id: int, attachment: int) -> None:
+        """Note a session's new attachment, and cut its older connection."""
+        self.attached.add(session_id)
+        self.heard.discard(session_id)
+        connection = self.connections.get(session_id)
+        if connection is None:
+            return
+        if connection.attachment == attachment:  # a local session was upgraded
+            self.heard.add(session_id)
+        else:
+            del self.connections[session_id]
+            connection.abort()
+
+    def keep_alive(self, session_id: int, now_ms: int) -> None:
+        """Count a session as heard, though nothing was read from its client."""
+        self.heard.add(session_id)
+        if (connection := self.connections.get(session_id)) is not None:
+            connection.keep_alive(now_ms)
+
+
+def host_of(address: str) -> str:
+    """Return the host of a `host:port`."""
+    return address.rpartition(":")[0].strip("[]")
+
+
+def _unheard(_event: int, _path: bytes, _zxid: int) -> None:
+    """Drop an event."""

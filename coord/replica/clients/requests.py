@@ -1,0 +1,551 @@
+"""Takes the requests of one replica's clients: answers the reads, and passes the writes on.
+
+`replies` answers a write once it is applied, and sends the watch events.
+
+Rules (the code refers to their numbers):
+
+1. A connection's replies leave in the order of its requests. Each bears the zxid of its write, or
+   of the state when it leaves, so zxids never decrease. A write that follows an unanswered sync is
+   not sent yet: a read between the two is answered after the sync, and must not see that write.
+   Pings, events and auth replies may overtake.
+2. Applying an operation sends its watch events, then its reply, then the replies to the reads that
+   are queued behind it. Only then is the next operation applied.
+3. Connecting is a logged write (ATTACH), and the connection's requests wait until this replica has
+   applied it. So a client never sees an older state than it saw at another replica.
+4. Every queue is bounded: see `connections`, `back_pressure` and `memory`.
+5. A client that was silent for its whole timeout is cut off, not answered: its session may be about
+   to expire, and a reply would claim that it lives. The session survives if the client resumes it
+   before the expiry is applied, because an expiry names the *attachment*, the number of the
+   session's connection, and resuming raises that number.
+6. No client sees a part of an ended session's ephemeral znodes: see `endings`.
+"""
+
+from collections.abc import Callable
+from struct import Struct
+from typing import Final
+
+from librt.strings import read_i32_be
+
+from coord import jute
+from coord.operations.batch import encode_operation
+from coord.operations.machine import StateMachine
+from coord.operations.slices import Slices
+from coord.operations.table import ANSWERS, LAYOUTS, takes_room, wants_owner
+from coord.replica.audit import Audit, entries
+from coord.replica.clients.admission import Admission
+from coord.replica.clients.back_pressure import PORTION_BYTES, BackPressure
+from coord.replica.clients.connections import Connection, InFlightRequest, SessionActivity, host_of
+from coord.replica.clients.leases import ReadBarriers, ReplicaLease
+from coord.replica.clients.memory_budget import (
+    GROWTH,
+    SHORT_BYTES_MAX,
+    LongRequests,
+    MemoryBudget,
+    base_bytes,
+)
+from coord.replica.clients.origin import Origin
+from coord.replica.clients.outbox import CommandQueue, Transport, reply_of
+from coord.replica.clients.pending_reconfigs import PendingChanges
+from coord.replica.clients.refusal_log import RefusalLog
+from coord.replica.clients.session_endings import CAUGHT, Endings
+from coord.replica.disk_reserve import DiskReserve
+from coord.replica.driver_interface import ClientLimits
+from coord.replica.measurements import Latency, RequestCounts
+from coord.state.genesis import CONFIG_PATH
+from coord.wire.connection import Command, ServerEvent
+from coord.wire.errors import DISK_FULL_ZXID, BadArguments, QuotaExceeded, ZooKeeperError
+from coord.wire.frames import FrameError, encode_reply
+from coord.wire.opcodes import OpCode
+from coord.wire.records import ConnectRequest, Id
+from coord.wire.requests import GetDataRequest, SaslReply
+
+# Plain numbers: compiled code compares them without a look-up.
+MARSHALLING_ERROR: Final = -5
+UNIMPLEMENTED: Final = -6
+AUTH_REQUIRED: Final = -124
+PING: Final = int(OpCode.PING)
+SYNC: Final = int(OpCode.SYNC)
+RECONFIG: Final = int(OpCode.RECONFIG)
+ALTER: Final = int(OpCode.ALTER)
+GET_DATA: Final = int(OpCode.GET_DATA)
+EXISTS: Final = int(OpCode.EXISTS)
+AUTH: Final = int(OpCode.AUTH)
+SASL: Final = int(OpCode.SASL)
+CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
+SET_WATCHES: Final = frozenset((OpCode.SET_WATCHES, OpCode.SET_WATCHES2))
+WRITES: Final = frozenset(LAYOUTS)
+
+OPCODE_AT: Final = 4
+BODY_AT: Final = 8
+RELATIVE_ZXID: Final = Struct(">q")
+PART_BYTES_MIN: Final = 64 << 10
+"""A client with many watches restores them in several setWatches, all but the last of 128 KiB."""
+NO_TOKEN: Final = jute.encode(SaslReply(None))
+"""The body of a failed SASL reply: ZooKeeper's own client reads a token there, too."""
+READ_CONFIGURATION: Final = bytes(BODY_AT) + jute.encode(
+    GetDataRequest(CONFIG_PATH.decode(), watch=False)
+)
+UNAUTHENTICATED: Final = "it has not authenticated, which require_auth demands"
+CHECKS_PER_MS: Final = 20
+"""Connections checked for timeouts per ms: with very many of them, not every tick checks."""
+
+
+class Clients:
+    """The client connections of one replica, and their requests.
+
+    `admission` gives a connection its session, `back_pressure` decides when a request must wait,
+    and `memory` and `long_requests` bound what all connections hold together.
+    """
+
+    def __init__(  # noqa: PLR0913 - each is a part of the replica that others use, too
+        self,
+        machine: StateMachine,
+        limits: ClientLimits,
+        *,
+        tick_ms: int,
+        origin: Origin,
+        lease: ReplicaLease,
+        barriers: ReadBarriers,
+        disk_reserve: DiskReserve,
+        clock: Callable[[], int],
+        warn: Callable[[str], None],
+        audit: Audit | None = None,
+    ) -> None:
+        """`clock` reads the time afresh: the process may have paused since the round began."""
+        self.machine = machine
+        self.watches = watches = machine.watches
+        self.origin = origin
+        self.lease = lease
+        self.barriers = barriers
+        self.disk_reserve = disk_reserve
+        self._clock = clock
+        self._audit = audit
+        self._request_bytes_max = limits.request_bytes_max
+        self.require_auth = limits.require_auth
+
+        self.connections: set[Connection] = set()
+        self.activity = SessionActivity()
+        self.refusal_log = refusals = RefusalLog(warn, clock)
+        self.admission = Admission(limits, tick_ms, lease, origin, self.activity, refusals)
+        self._crashed = self.admission.crashes.waiting
+        self.back_pressure = BackPressure(limits, origin, watches, refusals)
+        self.memory = MemoryBudget(limits.memory_bytes_max, self.connections, watches, refusals)
+        self.long_requests = LongRequests(origin, refusals)
+        self.commands = CommandQueue(self.back_pressure.sliced)
+        self.pending_changes = PendingChanges()
+        self.endings = Endings()
+
+        self.now_ms = self._next_check_ms = 0
+        self._asked_ms = 0
+        self.latency = Latency()
+        self._received_count = self._sent_count = 0
+        """Requests and replies of closed connections, and from before a reset of the counts."""
+
+    def opened(self, transport: Transport, address: str, shown: tuple[Id, ...] = ()) -> Connection:
+        """Accept a client at `address` (host:port); `shown` is what its certificate names."""
+        identities = (Id("ip", host_of(address)), *self.machine.known(shown))
+        connection = Connection(
+            transport, address, identities, self.now_ms, self._request_bytes_max
+        )
+        self.connections.add(connection)
+        self.admission.opened(connection)
+        self.memory.grown(base_bytes(connection))
+        return connection
+
+    def closed(self, connection: Connection) -> None:
+        """Forget a connection whose socket is closed; its session lives until it expires."""
+        self._received_count += connection.received_count
+        self._sent_count += connection.sent_count
+        self.connections.discard(connection)
+        if connection.fault:
+            self.refusal_log.say(connection.address, connection.fault)
+        connection.let_go()
+        self.endings.closed(connection)
+        self.admission.closed(connection, self.machine)
+        self.back_pressure.waiting.pop(connection, None)
+        self.back_pressure.await_sweep.discard(connection)
+        self.watches.drop(connection)
+        self.long_requests.release(connection)
+        self.barriers.forget(connection)
+        self.commands.closed(connection)
+
+    def closed_in_order(self, connection: Connection) -> None:
+        """Note that the client's side has closed in order (FIN); the driver then closes its own."""
+        self.admission.crashes.closed_in_order(connection, self._clock())
+
+    def close_all(self) -> None:
+        """Cut every client off."""
+        for connection in list(self.connections):
+            connection.abort()
+
+    def received(self, connection: Connection, data: bytes) -> None:
+        """Handle bytes from a client. With b"", handle what it sent before it had its session."""
+        unsent_bytes = connection.outbox_bytes
+        try:
+            events = connection.receive(data, self.now_ms)
+        except FrameError as error:
+            self.refusal_log.cut_off(connection, str(error))
+            return
+        if connection.ending:
+            return
+        if connection.long_bytes or connection.protocol.wanted_bytes > SHORT_BYTES_MAX:
+            self.long_requests.received(connection, self.now_ms, has_finished=bool(events))
+        if connection.attachment:
+            self.activity.heard.add(connection.session_id)
+        for event in events:
+            if connection.ending:
+                break
+            if type(event) is bytes:
+                self._request(connection, event)
+            else:
+                self._greet(connection, event)
+        if connection.outbox_bytes - unsent_bytes > PORTION_BYTES:
+            self.back_pressure.answered(connection.outbox_bytes - unsent_bytes)
+        if connection.queue or connection.parking or connection.over_budget:
+            self.back_pressure.check(connection)
+        self.memory.grown(GROWTH * len(data))
+
+    def _greet(self, connection: Connection, event: ServerEvent) -> None:
+        if isinstance(event, Command):
+            self.commands.waiting.append((connection, event.word))
+        elif isinstance(event, ConnectRequest) and self.admission.connect(
+            connection, event, self.machine, self.now_ms
+        ):
+            self.received(connection, b"")
+
+    def _request(self, connection: Connection, frame: bytes) -> None:
+        xid: int = read_i32_be(frame, 0)
+        opcode: int = read_i32_be(frame, OPCODE_AT)
+        if connection.parking and opcode != PING and opcode != AUTH:
+            connection.park(frame)
+            return
+        if connection.is_read_only and self.admission.answer_reader(
+            connection, xid, opcode, self.machine.zxid
+        ):
+            return
+        if opcode == PING:
+            self._ping(connection, xid)
+            return
+        self._asked_ms = self.now_ms
+        if opcode in (AUTH, SASL):
+            self._authenticate(connection, xid, opcode, frame)
+        elif self.require_auth and not self._has_authenticated(connection):
+            self.refusal_log.say(connection.address, UNAUTHENTICATED)
+            connection.write(encode_reply(xid, 0, AUTH_REQUIRED), 1)
+            connection.finish()
+        elif self.machine.large_ending and self.endings.must_wait(connection, frame, self.machine):
+            self.back_pressure.park_for_sweep(connection, frame)
+        elif opcode in WRITES:
+            self._write(connection, xid, opcode, frame)
+        elif opcode in (SYNC, RECONFIG, ALTER):
+            self._ask_leader(connection, xid, opcode, frame)
+        elif connection.queue:
+            connection.add_read(frame)
+        else:
+            self._read(connection, xid, opcode, frame, self.machine.zxid)
+
+    def _ping(self, connection: Connection, xid: int) -> None:
+        now_ms = self._clock()
+        if self.lease.holds(now_ms):
+            connection.answer_ping(xid, self.machine.zxid)
+        else:
+            self.barriers.add_ping(InFlightRequest(connection, xid, PING, now_ms, 0))
+
+    def _read(self, connection: Connection, xid: int, opcode: int, frame: bytes, zxid: int) -> None:
+        """Answer a read from the present state, whose zxid is `zxid`."""
+        if len(frame) >= PART_BYTES_MIN and opcode in SET_WATCHES:
+            # A long setWatches may be one of several. If the connection breaks before the others,
+            # the client resumes from the newest zxid that it saw, and would miss earlier changes
+            # under the remaining watches. So this reply bears no newer zxid than the request.
+            zxid = min(zxid, RELATIVE_ZXID.unpack_from(frame, BODY_AT)[0])
+        try:
+            if opcode in (GET_DATA, EXISTS):
+                body = self.machine.answer(connection.caller, opcode, frame)
+            else:
+                body = self._read_timed(connection, opcode, frame)
+        except ZooKeeperError as error:
+            self._log_misuse(connection, opcode, frame, error)
+            self._reply_error(connection, xid, opcode, error.code)
+            if opcode in SET_WATCHES and error.code == QuotaExceeded.code:
+                _close_without_watches(connection)
+            return
+        if not isinstance(body, bytes):
+            if opcode in SET_WATCHES:
+                body = _closing_if_refused(connection, body)
+            self.back_pressure.answer_in_slices(connection, frame, reply_of(body, xid, zxid))
+            return
+        connection.write(encode_reply(xid, zxid, 0, body), 1)
+        if connection.outbox_bytes > self.back_pressure.portion:
+            self.back_pressure.park(connection)
+            self.memory.grown(len(body))
+
+    def _read_timed(self, connection: Connection, opcode: int, frame: bytes) -> bytes | Slices:
+        """Answer a read that may cost much more than the length of its reply suggests."""
+        begun_ms = self._clock()
+        try:
+            return self.machine.answer(connection.caller, opcode, frame)
+        finally:
+            self.back_pressure.spent(connection, self._clock() - begun_ms, self.now_ms)
+
+    def _write(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
+        request = InFlightRequest(connection, xid, opcode, self.now_ms, len(frame))
+        queue = connection.queue
+        if queue and not self.back_pressure.may_write(request, frame, self.machine):
+            self.back_pressure.park(connection, frame)
+            return
+        try:
+            self.machine.check(opcode, frame)
+            if self.disk_reserve.is_refused and takes_room(opcode, frame):
+                self.refusal_log.count += 1
+                request.reply = encode_reply(xid, DISK_FULL_ZXID, QuotaExceeded.code)
+                connection.add(request)
+                if len(queue) == 1:
+                    self.drain(connection, self.machine.zxid)
+                return
+            if connection.is_local and wants_owner(opcode, frame):
+                self.admission.local.upgrade(connection)
+        except ZooKeeperError as error:
+            self._log_misuse(connection, opcode, frame, error)
+            if not queue:
+                self._reply_error(connection, xid, opcode, error.code)
+                return
+            request.answer = error.code, b""
+            connection.add(request)
+            return
+        connection.add(request)
+        if connection.is_local and opcode == CLOSE_SESSION:
+            self.admission.local.end(connection.session_id)
+            self.answer(request, 0)
+            return
+        if self._audit is not None:
+            request.audited = frame
+        self.origin.add(encode_operation(connection.head, frame[4:]), request)
+
+    def _ask_leader(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
+        """Begin a sync or a change of the ensemble; the connection's later requests wait for it."""
+        request = InFlightRequest(connection, xid, opcode, self.now_ms, len(frame))
+        try:
+            body = self._whole_answer(connection, opcode, frame)
+        except ZooKeeperError as error:
+            connection.add(request)
+            self.answer(request, error.code)
+            return
+        connection.add_sync(request)
+        if opcode == SYNC:
+            self.barriers.add(request, body)
+        else:
+            request.audited = frame
+            self.pending_changes.add(request, body)
+
+    def _authenticate(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
+        try:
+            body = self._whole_answer(connection, opcode, frame)
+        except ZooKeeperError as error:
+            self.refusal_log.say(connection.address, str(error))
+            connection.write(encode_reply(xid, 0, error.code, NO_TOKEN if opcode == SASL else b""))
+            if error.code != MARSHALLING_ERROR:
+                connection.finish()
+            return
+        connection.identify()
+        connection.write(encode_reply(xid, 0, 0, body))
+
+    def _has_authenticated(self, connection: Connection) -> bool:
+        return any(each.scheme in self.require_auth for each in connection.caller.identities)
+
+    def _whole_answer(self, connection: Connection, opcode: int, frame: bytes) -> bytes:
+        body = self.machine.answer(connection.caller, opcode, frame)
+        assert isinstance(body, bytes), "this reply is never built in slices"
+        return body
+
+    def _log_misuse(
+        self, connection: Connection, opcode: int, frame: bytes, error: ZooKeeperError
+    ) -> None:
+        """Log a request that is malformed, unknown or over a limit; other errors are ordinary."""
+        is_over_limit = error.code == QuotaExceeded.code or (
+            error.code == BadArguments.code and opcode in WRITES
+        )
+        if error.code == MARSHALLING_ERROR or (is_over_limit and str(error)):
+            reason = str(error)
+        elif _is_unknown(opcode, error.code):
+            reason = "there is no such operation"
+        else:
+            return
+        text = f"a request of {len(frame)} bytes with code {opcode}: {reason}"
+        self.refusal_log.say(connection.address, text)
+
+    def _reply_error(self, connection: Connection, xid: int, opcode: int, code: int) -> None:
+        if _is_unknown(opcode, code):
+            connection.write(encode_reply(xid, -1, code), 1)
+            connection.finish()
+        else:
+            connection.write(encode_reply(xid, self.machine.zxid, code), 1)
+
+    def answer(self, request: InFlightRequest, error: int) -> None:
+        """Answer a queued request with an empty body, as soon as it is first in its queue."""
+        request.answer = error, b""
+        self.drain(request.connection, self.machine.zxid)
+
+    def drain(self, connection: Connection, zxid: int) -> None:
+        """Send the replies at the head of the queue, and answer the reads behind them."""
+        while connection.send_replies(zxid):
+            read = connection.take_read()
+            if not self.back_pressure.may_read(connection, self.now_ms) and connection.park_reads():
+                self.back_pressure.park(connection, read)
+                return
+            if self.machine.partly_deleted and self._holds_back(connection, read):
+                return
+            self._read(connection, read_i32_be(read, 0), read_i32_be(read, OPCODE_AT), read, zxid)
+
+    def _holds_back(self, connection: Connection, read: bytes) -> bool:
+        """Park a queued read for the end of a session, or cut its client off: see `endings`."""
+        touches = self.endings.touches(read, self.machine)
+        if not touches and not self.endings.is_watching(connection, self.machine):
+            return False
+        if connection.park_reads():
+            self.back_pressure.park_for_sweep(connection, read)
+            return True
+        if touches:
+            self.refusal_log.turn_away(connection, CAUGHT)
+            return True
+        self.back_pressure.check(connection)  # its last reads may be parked now
+        return False
+
+    def go_on(self) -> None:
+        """Give the waiting connections their turns; call it when `back_pressure.are_due`."""
+        pressure = self.back_pressure
+        for connection in pressure.begin_turn():
+            if pressure.is_turn_spent:
+                pressure.hurry()
+                break
+            if connection.parking:
+                self._begin_parked(connection)
+            pressure.release(connection)
+
+    def _begin_parked(self, connection: Connection) -> None:
+        unsent_bytes, parked = connection.outbox_bytes, len(connection.parked)
+        while connection.parked and self.back_pressure.may_begin(connection):
+            self._request(connection, connection.unpark())
+            if connection.ending:
+                connection.drop_parked()
+            if connection.parking:
+                break
+        begun = parked - len(connection.parked)
+        self.back_pressure.served(connection, begun, connection.outbox_bytes - unsent_bytes)
+
+    def barrier_passed(self, request: InFlightRequest, body: bytes) -> None:
+        """Answer a sync, or a ping that came without a lease: all earlier commits are applied."""
+        if request.opcode == PING:
+            request.connection.answer_ping(request.xid, self.machine.zxid)
+        else:
+            self._answer_sync(request, 0, body)
+
+    def change_answered(self, request: InFlightRequest, error: int, body: bytes) -> None:
+        """Answer a change of the ensemble, whose configuration this replica has applied."""
+        connection = request.connection
+        if connection.close_when_sent:
+            return
+        is_reconfigured = not error and request.opcode == RECONFIG
+        if is_reconfigured:
+            body = self._whole_answer(connection, GET_DATA, READ_CONFIGURATION)
+        self.log_audit(request, self.machine.zxid, error, body)
+        # Curator expects the event of a reconfig well before the reply, so the reply is delayed.
+        # A replica that was removed answers at once: it is about to end.
+        if is_reconfigured and b"server.%d=" % self.origin.replica in body:
+            self.pending_changes.delay(request, body, self.now_ms)
+        else:
+            self._answer_sync(request, error, body)
+
+    def _answer_sync(self, request: InFlightRequest, error: int, body: bytes) -> None:
+        connection = request.connection
+        if not connection.close_when_sent:
+            connection.answer_sync(request, error, body)
+            self.drain(connection, self.machine.zxid)
+            self._begin_parked(connection)
+
+    def answer_commands(self, answer: Callable[[str], bytes | Slices]) -> None:
+        """Answer as many of the waiting four-letter words as one round has time for."""
+        self.commands.answer_some(answer, len(self.connections))
+        if self.commands.waiting:
+            self.back_pressure.hurry()
+
+    @property
+    def are_waiting(self) -> bool:
+        """Whether a client waits for its session or for its turn, or a dead one for its expiry."""
+        return bool(self.back_pressure.waiting or self.admission.waiting or self._crashed)
+
+    @property
+    def have_work(self) -> bool:
+        """Whether this round had a request other than a ping, or an earlier one is unanswered."""
+        return self._asked_ms == self.now_ms or bool(self.origin.pending) or self.are_waiting
+
+    def tick(self) -> None:
+        """Admit waiting clients, send delayed replies, and close overdue connections."""
+        now_ms = self.now_ms
+        for connection, greeting in self.admission.tick(self.machine, self.connections, now_ms):
+            if self.admission.admit(connection, greeting, self.machine, now_ms):
+                self.received(connection, b"")
+        for request, body in self.pending_changes.due(now_ms):
+            self._answer_sync(request, 0, body)
+            if not request.connection.ending:
+                self.pending_changes.pause(request.connection, now_ms)
+                self.back_pressure.check(request.connection)
+        self.long_requests.tick(now_ms)
+        self.memory.grown(0)  # check the memory budget: parked requests may have set watches
+        for session_id in self.back_pressure.tick(now_ms, self.disk_reserve.under_way_bytes_max):
+            self.activity.keep_alive(session_id, now_ms)
+        self.barriers.tick(self.lease, now_ms)
+        self._close_overdue(now_ms)
+
+    def _close_overdue(self, now_ms: int) -> None:
+        has_lease = self.lease.holds(now_ms)
+        if has_lease and now_ms < self._next_check_ms:
+            return
+        # A connection counts its time without a lease from the first check, so skip none then.
+        self._next_check_ms = now_ms + len(self.connections) // CHECKS_PER_MS if has_lease else 0
+        for connection in list(self.connections):
+            if not connection.is_overdue(now_ms, has_lease=has_lease):
+                continue
+            if has_lease or connection.lease_lost_ms < 0:
+                connection.abort()
+            else:
+                self.refusal_log.turn_away(connection)
+
+    def request_counts(self) -> RequestCounts:
+        """Return the counts since the replica started."""
+        return RequestCounts(
+            received=self._received_count + sum([each.received_count for each in self.connections]),
+            sent=self._sent_count + sum([each.sent_count for each in self.connections]),
+            refused=self.refusal_log.count,
+        )
+
+    def reset_connection_counts(self) -> None:
+        """Let each connection count from 0; `request_counts` stays as it is."""
+        for connection in self.connections:
+            received, sent = connection.reset_counts()
+            self._received_count += received
+            self._sent_count += sent
+
+    def log_audit(self, request: InFlightRequest, zxid: int, error: int, body: bytes) -> None:
+        """Write the outcome of a request to the audit log, if it belongs there."""
+        if request.audited is not None and self._audit is not None:
+            connection = request.connection
+            outcome = zxid, error, body
+            for entry in entries(connection.caller, connection.address, request.audited, outcome):
+                self._audit(entry)
+
+
+def _is_unknown(opcode: int, error: int) -> bool:
+    return error == UNIMPLEMENTED and opcode not in WRITES and opcode not in ANSWERS
+
+
+def _closing_if_refused(connection: Connection, slices: Slices) -> Slices:
+    try:
+        return (yield from slices)
+    except QuotaExceeded:
+        _close_without_watches(connection)
+        raise
+
+
+def _close_without_watches(connection: Connection) -> None:
+    """Close the connection: clients ignore a setWatches error, and would await events in vain."""
+    connection.finish("it restores more watches than one connection may have")

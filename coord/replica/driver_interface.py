@@ -1,0 +1,133 @@
+"""A replica's settings, and what it needs from its *driver*: the code that does its I/O."""
+
+from collections.abc import Callable
+from typing import Protocol
+
+import attrs
+
+from coord.consensus.log import HardState, LogPosition, LogReader
+from coord.consensus.settings import NodeSettings
+from coord.frozen import frozen
+from coord.operations.context import Backups, Login
+from coord.operations.slices import BUDGET, Budget, Slices
+from coord.replica.audit import Audit
+from coord.replica.messages import MemberAddresses
+from coord.state.recent import CHANGES_BYTES_MAX
+from coord.state.store import Store
+from coord.wire.frames import FRAME_BYTES_MAX
+from coord.wire.records import Id
+
+
+@frozen(kw_only=True)
+class ClientLimits:
+    """What a replica allows its clients. Where a limit is 0 by default, 0 means no limit."""
+
+    session_timeouts_ms: tuple[int, int] | None = None
+    """The shortest and the longest; None: 2 and 20 ticks, as in ZooKeeper."""
+    require_auth: frozenset[str] = frozenset()
+    """A client must authenticate by one of these schemes, if there are any."""
+    local_sessions: str = "off"
+    """One of `coord.replica.clients.local_sessions.MODES`."""
+    read_only_mode: bool = True
+    """Whether a replica without a lease serves the clients that accept read-only service."""
+    outstanding_max: int = 0
+    """Pending writes of all clients."""
+    request_bytes_max: int = FRAME_BYTES_MAX
+    """A client that sends a longer request is cut off."""
+    connects_max: int = 0
+    """Session requests in one burst."""
+    connects_per_s: int = 1000
+    """Session requests per second after such a burst."""
+    connections_per_host: int = 0
+    abandoned_max: int = 100_000
+    """Sessions that clients have left behind. Each takes about 800 bytes at the leader."""
+    memory_bytes_max: int = 1 << 30
+    """For all connections together: half of the 2 GiB advised for a replica, or 5 million
+    watches."""
+    busy_ms: int = 10
+    """A round of the loop that has taken this long applies no further entry, and gives no client a
+    second costly read."""
+    changes_bytes_max: int = CHANGES_BYTES_MAX
+    """For the recent changes that `zk.changes` reads."""
+    deletions_kept: int = 0
+    """Recent deletes that are remembered for the console; 0: none."""
+
+
+@frozen(kw_only=True)
+class ReplicaSettings:
+    """A replica's settings, from its configuration file."""
+
+    node: NodeSettings
+    tick_ms: int
+    """The unit of session timeouts; a lease lasts for half of it."""
+    limits: ClientLimits = attrs.Factory(ClientLimits)
+    addresses: MemberAddresses | None = None
+    """Where others reach this replica; None: as the ensemble's configuration says."""
+    joins: bool = False
+    """The list of members came from a running ensemble."""
+    readmits: bool = True
+    """Whether this replica, as leader, lets members that lost their disks vote again."""
+    super_digest: str | None = None
+    """The super user at this replica, as long as the ensemble has none."""
+    super_users: frozenset[Id] = frozenset()
+    """Further super users, by certificate or login."""
+    begin_login: Callable[[bytes], Login] | None = None
+    """Begins a SASL login from its first token; None: SASL is off."""
+    audit: Audit | None = None
+    """Takes the audit log's entries; None: there is no audit log."""
+    budget: Budget = BUDGET
+    """How many znodes one entry may touch. All replicas must agree; a simulation lowers it."""
+
+
+@frozen(kw_only=True)
+class RecoveredState:
+    """What a replica finds on its disk."""
+
+    start: int
+    """The number of this process; each later process of the replica has a greater one."""
+    log: LogReader
+    hard: HardState
+    """The epochs and the commit index, which covers all that is applied."""
+    store: Store
+    """The state at the last checkpoint."""
+    applied: LogPosition
+    """The last entry that the state includes."""
+    configuration: bytes
+    """The configuration in force there, encoded; b"" for none."""
+    lacks_state: bool = False
+    """The store is empty, and the state must come from the leader."""
+
+
+class Driver(Protocol):
+    """Runs a replica: owns the clocks, the sockets and the disk."""
+
+    @property
+    def backups(self) -> Backups | None:
+        """The source of backups for clients, if there is one."""
+
+    def now_ms(self) -> int:
+        """Read the monotonic clock that `Replica.take_time` goes by."""
+
+    def wall_ms(self) -> int:
+        """Milliseconds since 1970."""
+
+    def send(self) -> None:
+        """Send all output now, in the middle of a round."""
+
+    def applied(self, index: int, size: int) -> None:
+        """Note that an entry of `size` bytes was applied."""
+
+    def install(self) -> Store:
+        """Switch to a received snapshot's tree, which the log's files now refer to."""
+
+    def name_tree(self, name: str) -> None:
+        """Record durably in the log's files that a received tree replaces the untrusted one."""
+
+    def answer_command(self, word: str) -> bytes | Slices:
+        """Return the answer to a four-letter word."""
+
+    def warn(self, line: str) -> None:
+        """Log a warning."""
+
+    def complain(self, line: str) -> None:
+        """Log a warning that repeats, with the same text, as long as a fault lasts."""

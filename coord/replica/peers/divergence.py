@@ -1,0 +1,134 @@
+"""Detects a replica whose state differs from the others', and reloads its state.
+
+Each replica regularly reports a checksum of its state, the *digest*. The leader compares it with
+its own digest after the same entry. A wrong state stays wrong, so the newest comparison counts.
+
+D1. The leader reloads its own state when more replicas differ from it than agree, itself included.
+    So one replica alone cannot outvote the leader.
+D2. Otherwise the leader tells the replicas that differ, and they reload.
+D3. The leader judges only when it has compared all replicas in contact at or after the first
+    differing entry, or after WAIT_MS. Else a wrong leader would send its state to the first replica
+    that differs, which would then confirm it.
+
+A replica also reloads when its tree is damaged. Its log is intact, so it still votes, stores and
+acknowledges. But it serves no client, applies nothing, writes no checkpoint and is no candidate. It
+asks the leader for a snapshot until it has one:
+
+D4. The replica trusts a complete snapshot if its log holds the snapshot's last entry, committed and
+    flushed, and all entries after that. The replica then durably switches to the new tree, and
+    applies the later entries to it. The entries and the promises are not touched.
+D5. If the log ends before the snapshot, the replica is simply far behind, and
+    `Node.snapshot_received` decides.
+"""
+
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from coord.consensus.effects import InstalledSnapshot
+from coord.consensus.node import Node
+from coord.replica.messages import TreeRequest, encode
+from coord.replica.peers.links import Links
+from coord.replica.peers.snapshot_transfers import SnapshotStore
+
+WAIT_MS: Final = 2000
+"""The longest wait of rule D3; reports arrive every 100 ms."""
+ASK_EVERY_MS: Final = 500
+"""How often to ask for a snapshot; the leader may have to write a checkpoint first."""
+
+
+class StateDiffersError(Exception):
+    """This replica's state differs from the ensemble's, and must not be served."""
+
+
+class DivergenceCheck:
+    """The comparisons that a leader has made in its epoch."""
+
+    def __init__(self) -> None:
+        self._agreed: dict[int, int] = {}
+        """By replica: the newest entry after which its state equalled the leader's."""
+        self._differs: dict[int, int] = {}
+        """By replica: the entry after which its state was first seen to differ."""
+        self._since_ms = -1
+        """Since when some replica has differed; -1: none does."""
+        self.wrong: dict[int, int] = {}
+        """The part of `_differs` that was judged wrong (D2)."""
+
+    def compared(self, replica: int, index: int, *, agrees: bool) -> None:
+        """Take the result of comparing a replica's digest after entry `index`."""
+        if agrees:
+            self._agreed[replica] = index
+            self._differs.pop(replica, None)
+        else:
+            self._differs.setdefault(replica, index)
+
+    def forget(self, replica: int) -> None:
+        """Forget a replica that has another state now, or none."""
+        for known in (self._agreed, self._differs, self.wrong):
+            known.pop(replica, None)
+
+    def judge(self, in_contact: AbstractSet[int], now_ms: int) -> int:
+        """Update `wrong`; if the leader is outvoted, return the first differing entry, else 0.
+
+        `in_contact` are the other replicas that have reported a state recently.
+        """
+        differ = {replica: at for replica, at in self._differs.items() if replica in in_contact}
+        if not differ:
+            self._since_ms = -1
+            self.wrong.clear()
+            return 0
+        if self._since_ms < 0:
+            self._since_ms = now_ms
+        first = min(differ.values())
+        others = in_contact - differ.keys()
+        agree = {replica for replica in others if self._agreed.get(replica, 0) >= first}
+        if others - agree and now_ms - self._since_ms < WAIT_MS:
+            return 0
+        if len(differ) > len(agree) + 1:
+            return first
+        self.wrong = differ
+        return 0
+
+
+class Reload:
+    """Fetches a snapshot for a replica without a trusted state."""
+
+    def __init__(self, node: Node, links: Links, trees: SnapshotStore, *, is_needed: bool) -> None:
+        self._node = node
+        self._links = links
+        self._trees = trees
+        self.is_needed = is_needed
+        self._received: InstalledSnapshot | None = None
+        self._asked_ms = -ASK_EVERY_MS
+        if is_needed:
+            node.abstain(abstains=True)
+
+    def end(self) -> None:
+        """Note that a trusted state is in place."""
+        self.is_needed = False
+        self._received = None
+        self._node.abstain(abstains=False)
+
+    def tick(self, now_ms: int, leader: int, *, is_receiving: bool) -> InstalledSnapshot | None:
+        """Ask the leader, if there is one; return a snapshot once it can be trusted (D4)."""
+        received = self._received
+        if received is not None:
+            if self._node.has_stored(received):
+                return received
+            if not self._node.holds(received):
+                self._received = None  # the log has changed
+                self._trees.discard(received.name)
+            return None
+        is_due = now_ms - self._asked_ms >= ASK_EVERY_MS
+        if leader and is_due and not is_receiving:
+            self._asked_ms = now_ms
+            self._links.send(leader, encode(TreeRequest(self._node.base_index)))
+        return None
+
+    def snapshot_received(self, snapshot: InstalledSnapshot) -> None:
+        """Keep a complete snapshot for the reload (D4), or leave it to consensus (D5)."""
+        if not (self.is_needed and self._node.holds(snapshot)):
+            self._node.snapshot_received(snapshot)
+            return
+        if self._received is not None:
+            self._trees.discard(self._received.name)
+        self._received = snapshot

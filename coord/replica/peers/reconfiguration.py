@@ -1,0 +1,417 @@
+"""The leader's side of changing the ensemble: clients' requests, and its own changes.
+
+One change at a time, the leader:
+
+1. promotes a learner that has caught up;
+2. readmits a voter that lost its disk, if the intact disks can commit that. The new disk must have
+   caught up, and be the only one to answer under its id for STEADY_MS: else two processes with one
+   id would keep replacing each other. If it appeared while the old disk was connected, it may be a
+   second host with a copied configuration file. The leader then waits RIVAL_STEADY_MS, so that the
+   old disk can return from a restart;
+3. records the addresses of a replica that has moved. Each replica sends its own whenever it begins
+   to follow. If its configuration file has only an address to listen on, such as 0.0.0.0, the other
+   replicas send the address that their files have for it.
+
+These changes are safe at any time. They wait while a member runs, or is away and may run, coord's
+first release, which cannot apply them. A member that is away can be removed.
+"""
+
+import contextlib
+import re
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Final
+
+import attrs
+
+from coord import jute
+from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
+from coord.consensus.leader import BEHIND_MAX, ChangeRefusedError
+from coord.consensus.node import Backlogged, Node, NotLeading
+from coord.consensus.role import Flow
+from coord.operations.ensemble import is_for_listening, server_line
+from coord.operations.machine import StateMachine
+from coord.operations.reconfiguration import (
+    WrongChangeError,
+    moved,
+    next_configuration,
+    promoted,
+    readmitted,
+)
+from coord.quorums import parse
+from coord.replica.driver_interface import ReplicaSettings
+from coord.replica.messages import ChangeReply, ChangeRequest, MemberAddresses
+from coord.replica.peers.links import Links
+from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES, Settings
+from coord.wire.errors import (
+    BadArguments,
+    BadVersion,
+    ConnectionLoss,
+    NewConfigNoQuorum,
+    ReconfigDisabled,
+    ReconfigInProgress,
+    ZooKeeperError,
+)
+from coord.wire.opcodes import OpCode
+from coord.wire.requests import (
+    AlterReply,
+    AlterRequest,
+    EnsembleTold,
+    MemberTold,
+    ReconfigRequest,
+)
+
+LOOK_EVERY_MS: Final = 100
+STEADY_MS: Final = 2000
+"""A new disk is readmitted when it has answered for this long without interruption."""
+RIVAL_STEADY_MS: Final = 20_000
+"""The same for a disk that appeared while another one with its id was connected."""
+_HEIR: Final = re.compile(r"leader=(\d{1,3})")
+"""A request to hand the lead over to a replica. It comes in the `joining` field of an ALTER."""
+_ROLES: Final = {
+    MemberRole.VOTER: "votes",
+    MemberRole.OBSERVER: "observes",
+    MemberRole.LEARNER: "is to vote when it has caught up",
+}
+_NOTHING: Final = ReconfigRequest(None, None, None, -1)
+
+
+class _RefusedError(Exception):
+    """A change cannot be made now; carries ZooKeeper's error and one sentence."""
+
+    def __init__(self, error: type[ZooKeeperError], reason: str) -> None:
+        super().__init__(reason)
+        self.error = error
+
+
+class Changes:
+    """Judges and proposes changes of the configuration while this replica leads."""
+
+    def __init__(
+        self, node: Node, links: Links, settings: ReplicaSettings, tell: Callable[[str], None]
+    ) -> None:
+        self._node = node
+        self._own_id = node.disk[0]
+        self._links = links
+        self._settings = settings
+        self._silence_ms = settings.node.election_ms
+        self._tell = tell
+        self._heard: dict[int, tuple[int, int]] = {}
+        """By member: the disk that answers, and since when."""
+        self._looked_ms = 0
+        self._placed: dict[int, MemberAddresses] = {}
+        self._asked: deque[tuple[int, ChangeRequest, int]] = deque()
+
+    def ask(self, replica: int, request: ChangeRequest, now_ms: int) -> None:
+        """Queue the request of a client at `replica`."""
+        self._asked.append((replica, request, now_ms))
+
+    def answers(
+        self, machine: StateMachine, applied_index: int, now_ms: int
+    ) -> Iterator[tuple[int, ChangeReply]]:
+        """Answer the queued requests in order; return each reply with the replica that it goes to.
+
+        A reconfig waits up to an election timeout for the previous change to end: a refusal would
+        surprise a client that saw that change answered, or knows nothing of it. If that change has
+        removed this leader, the request goes back to be sent to the next one.
+        """
+        if applied_index < self._newest.index <= self._node.commit_index:
+            return  # apply the newest configuration first: requests are checked against its version
+        version, levels = machine.configuration_version, {}
+        if machine.settings.format_level < SEVENTH_RULES:
+            levels = {n: level for n, level in self._levels().items() if level < SEVENTH_RULES}
+        while self._asked:
+            replica, request, since_ms = self._asked[0]
+            is_removed = self._node.has_stable_members and not self._node.membership.is_voter
+            if is_removed and request.opcode == OpCode.RECONFIG:
+                self._asked.popleft()
+                yield replica, ChangeReply(request.token, 0, ConnectionLoss.code, b"")
+                continue
+            is_patient = request.opcode == OpCode.RECONFIG and now_ms - since_ms < self._silence_ms
+            if is_patient and not self._node.may_change:
+                return
+            if _is_change(request) and not self._node.want_log():
+                return
+            self._asked.popleft()
+            yield replica, self._answer(request, now_ms, version, levels)
+
+    @property
+    def _newest(self) -> Configuration:
+        """The newest configuration in the log, even if it is uncommitted."""
+        assert self._node.configuration is not None, "a leader has a configuration"
+        return self._node.configuration
+
+    def _answer(
+        self, request: ChangeRequest, now_ms: int, version: int, levels: Mapping[int, int]
+    ) -> ChangeReply:
+        """Carry out a request.
+
+        `version` is that of the configuration's znode. `levels` lists the members that may run the
+        first release: the format level of each, or 0 if it is away.
+        """
+        self._note_disks(now_ms)
+        if request.opcode == OpCode.ALTER:
+            return self._alter(request, version, levels)
+        wanted, _ = jute.decode(ReconfigRequest, request.request)
+        try:
+            index = self._propose(self._judge(wanted, version, levels, forgives=True))
+        except _RefusedError as refused:
+            self._tell(f"refused a change of the ensemble: {refused}")
+            return ChangeReply(request.token, 0, refused.error.code, b"")
+        return ChangeReply(request.token, index, 0, b"")
+
+    def _alter(
+        self, request: ChangeRequest, version: int, levels: Mapping[int, int]
+    ) -> ChangeReply:
+        """Carry out an ALTER, coord's own reconfig: it has dry runs, and explains a refusal."""
+        asked, _ = jute.decode(AlterRequest, request.request)
+        before = after = self._newest
+        index, refusal, is_busy = 0, "", False
+        try:
+            if heir := _HEIR.fullmatch(asked.wanted.joining or ""):
+                self._hand_over(int(heir[1]), is_trial=asked.is_trial)
+            elif asked.wanted != _NOTHING:
+                after = self._judge(asked.wanted, version, levels, forgives=False)
+                index = 0 if asked.is_trial else self._propose(after)
+        except _RefusedError as refused:
+            refusal, is_busy = str(refused), refused.error is ReconfigInProgress
+            after = before
+        algorithm = ",".join(jute.decode_all(Settings, after.settings).digest_algorithms).encode()
+        told = AlterReply(
+            refusal, is_busy, self._own_id, self._told(before), self._told(after), algorithm
+        )
+        return ChangeReply(request.token, index, 0, jute.encode(told))
+
+    def _judge(
+        self, wanted: ReconfigRequest, version: int, levels: Mapping[int, int], *, forgives: bool
+    ) -> Configuration:
+        if any(levels.values()):
+            raise _RefusedError(ReconfigDisabled, "a member still runs the first release")
+        if wanted.config_id not in (-1, version):
+            raise _RefusedError(BadVersion, f"the configuration has version {version:x} by now")
+        if not self._node.may_change:
+            raise _RefusedError(ReconfigInProgress, "another change is not over yet")
+        try:
+            changed = next_configuration(self._newest, wanted, self._disks(), forgives=forgives)
+        except WrongChangeError as error:
+            raise _RefusedError(BadArguments, str(error)) from None
+        if away := [m.id for m in changed.members if m.id in levels]:
+            reason = f"replica {away[0]} is away, and may still run the first release"
+            raise _RefusedError(ReconfigDisabled, f"{reason}: start it, or remove it")
+        reason = self._node.why_not(changed)
+        if not reason and self._own_id not in changed.voters():
+            reason = self._why_no_election(changed)  # writes would stop without a successor
+        if reason:
+            raise _RefusedError(NewConfigNoQuorum, reason)
+        return changed
+
+    def _why_no_election(self, configuration: Configuration) -> str:
+        disks = self._disks() | dict([self._node.disk])
+        level = {m.id for m in configuration.members if disks.get(m.id) == m.disk_id}
+        system = parse(configuration.quorums, configuration.voters())
+        missing = system.missing_for_election(level)
+        return f"nobody else could be elected: {missing} is missing or behind" if missing else ""
+
+    def _hand_over(self, heir: int, *, is_trial: bool) -> None:
+        if heir == self._own_id:
+            return
+        membership = self._node.membership
+        if heir not in membership.voters:
+            raise _RefusedError(BadArguments, f"replica {heir} is no voter")
+        disk_id = self._disks().get(heir, 0)
+        if not membership.counts(heir, disk_id):
+            raise _RefusedError(NewConfigNoQuorum, f"replica {heir} does not follow, or is behind")
+        if reason := self._why_no_election(self._newest):
+            raise _RefusedError(NewConfigNoQuorum, reason)
+        if not is_trial:
+            self._tell(f"replica {heir} will take over as leader: a client asked for it")
+            self._node.resign(heir)
+
+    def _told(self, configuration: Configuration) -> EnsembleTold:
+        """Describe a configuration, and which of its members are present."""
+        level, heard = self._disks(), {n: disk_id for n, (disk_id, _since) in self._heard.items()}
+        level[self._own_id] = heard[self._own_id] = self._node.disk[1]
+        settings = jute.decode_all(Settings, configuration.settings)
+        # Until a change is over, a new leader may need the disks of the old configuration.
+        is_other = configuration is not self._node.configuration
+        members = tuple(
+            MemberTold(
+                member.id,
+                MemberRole(member.role).name.lower(),
+                member.peer_address,
+                member.client_address,
+                member.role == MemberRole.VOTER
+                and heard.get(member.id) == member.disk_id
+                and (is_other or self._node.counts_before(member.id, member.disk_id)),
+                member.id in level,
+            )
+            for member in configuration.members
+        )
+        has_super_user = bool(settings.super_digest)
+        return EnsembleTold(members, configuration.quorums, settings.ttl_nodes, has_super_user)
+
+    def _propose(self, configuration: Configuration) -> int:
+        now = self._newest
+        if configuration == now.alone:
+            return now.index
+        index = self._node.change(configuration)
+        voters = ", ".join(map(str, configuration.voters()))
+        news = "; ".join(news_in(configuration, now))
+        quorums = configuration.quorums
+        self._tell(f"the ensemble changes: {news}. Voters: {voters}; quorums: {quorums}")
+        return index
+
+    def forget(self) -> None:
+        """Forget all requests and observations, because the leader has changed."""
+        self._heard.clear()
+        self._placed.clear()
+        self._asked.clear()
+
+    def placed(self, replica: int, where: MemberAddresses) -> None:
+        """Take the addresses that a replica has sent."""
+        self._placed[replica] = where
+
+    def tick(self, now_ms: int, level: int) -> None:
+        """Propose the leader's own changes (rules 1 to 3)."""
+        if now_ms - self._looked_ms < LOOK_EVERY_MS:
+            return
+        self._looked_ms = now_ms
+        self._note_disks(now_ms)
+        if level < SEVENTH_RULES or not self._node.may_change:
+            return
+        steady = {
+            replica: disk_id
+            for replica, disk_id in self._disks().items()
+            if now_ms - self._heard[replica][1]
+            >= (RIVAL_STEADY_MS if self._links.rivals.get(replica) == disk_id else STEADY_MS)
+        }
+        wanted = promoted(self._newest, self._disks())
+        if wanted is None and self._settings.readmits:
+            wanted = readmitted(self._newest, steady)
+        if wanted is not None:
+            self._attempt(wanted)
+        elif self._placed:
+            places = {n: (w.peer_address, w.client_address) for n, w in self._placed.items()}
+            wanted = moved(self._newest, places)
+            if wanted is not None and self._attempt(wanted):
+                self._placed.clear()
+
+    def raise_level(self) -> None:
+        """Propose a newer format level (the rules for applying entries), if all members know it.
+
+        Each member names its level when it connects. The new level applies from its entry on, at
+        every replica. There is no way back: a release that does not know the level exits with an
+        error.
+        """
+        node, configuration = self._node, self._newest
+        if not node.may_change:
+            return
+        settings = jute.decode_all(Settings, configuration.settings)
+        level = min([FORMAT_LEVEL, *self._levels().values()])
+        if level >= SEVENTH_RULES and level > settings.format_level and node.want_log():
+            newer = jute.encode(attrs.evolve(settings, format_level=level))
+            with contextlib.suppress(ChangeRefusedError):  # a member is behind: retry later
+                node.change(attrs.evolve(configuration.alone, settings=newer))
+
+    def _levels(self) -> dict[int, int]:
+        """Return the newest format level that each other member knows; 0 if it has no link."""
+        return {
+            member: link.level if (link := self._links.ready.get(member)) is not None else 0
+            for member in self._node.membership.others
+        }
+
+    def address_messages(self, leader: int, level: int, *, own: bool) -> list[object]:
+        """Return messages that tell the leader the addresses in this replica's file (rule 3).
+
+        `own` includes this replica's address. A leader of the first release would understand none.
+        """
+        link = self._links.ready.get(leader)
+        if not leader or level < SEVENTH_RULES or (link is not None and link.level < SEVENTH_RULES):
+            return []
+        current = self._node.configuration
+        others = current and _missing_addresses(current, self._settings.node.members)
+        return [each for each in (self._settings.addresses if own else None, others) if each]
+
+    def _attempt(self, configuration: Configuration) -> bool:
+        try:
+            self._propose(configuration)
+        except (ChangeRefusedError, NotLeading, Backlogged):
+            return False
+        return True
+
+    def _note_disks(self, now_ms: int) -> None:
+        for peer in self._node.peers:
+            if peer.contact_ms < now_ms - self._silence_ms or peer.flow is Flow.UNKNOWN:
+                self._heard.pop(peer.peer, None)
+            elif peer.disk_id and self._heard.get(peer.peer, (0, 0))[0] != peer.disk_id:
+                self._heard[peer.peer] = peer.disk_id, now_ms
+
+    def _disks(self) -> dict[int, int]:
+        """Return the disks of the members that have caught up, and know that they are members.
+
+        A member must have stored the newest configuration. Otherwise it may have been removed and
+        added again, know only of the removal, and be about to exit.
+        """
+        now = self._newest
+        least = max(now.index, self._node.last_index - BEHIND_MAX)
+        return {
+            peer.peer: peer.disk_id
+            for peer in self._node.peers
+            if peer.disk_id and peer.stored >= least and peer.peer in self._heard
+            if now.member(peer.peer) is not None
+        }
+
+
+def _missing_addresses(
+    ruling: Configuration, known: Iterable[EnsembleMember]
+) -> ChangeRequest | None:
+    """Return a request that gives the leader addresses from this replica's file, if it lacks any.
+
+    A founder may know only where it listens, as with the files for ZooKeeper's container image.
+    """
+    ours = {member.id: member for member in known}
+    ports = jute.decode_all(Settings, ruling.settings).election_port_of
+    lines = []
+    for member in ruling.members:
+        own = ours.get(member.id, member)
+        better = attrs.evolve(
+            member,
+            peer_address=_dialable(member.peer_address, own.peer_address),
+            client_address=_dialable(member.client_address, own.client_address),
+        )
+        if better != member:
+            lines.append(f"server.{member.id}={server_line(better, ports.get(member.id, 0))}")
+    if not lines:
+        return None
+    request = ReconfigRequest(",".join(lines), None, None, -1)
+    return ChangeRequest(0, OpCode.RECONFIG, jute.encode(request))  # nobody waits for the answer
+
+
+def news_in(configuration: Configuration, before: Configuration | None) -> Iterator[str]:
+    """Describe a change for the log: what happens to each member, or else to the settings."""
+    known = {member.id: member for member in before.members} if before else {}
+    for member in configuration.members:
+        old, name = known.pop(member.id, None), f"replica {member.id}"
+        if old is None or old.role != member.role:
+            yield f"{name} {_ROLES[MemberRole(member.role)]}"
+        elif old.disk_id != member.disk_id:
+            yield f"{name} votes with its new data folder"
+        elif old != member:
+            yield f"{name} is at {member.peer_address}, for clients at {member.client_address}"
+    yield from (f"replica {gone} leaves" for gone in known)
+    if before is not None and before.members == configuration.members:
+        yield "other quorums" if before.quorums != configuration.quorums else "other settings"
+
+
+def _dialable(ruling: str, own: str) -> str:
+    """Return the configuration's address, or `own` if the former is only for listening on."""
+    is_better = own and is_for_listening(ruling) and not is_for_listening(own)
+    return own if is_better else ruling
+
+
+def _is_change(request: ChangeRequest) -> bool:
+    """Whether a request appends an entry; a query and a dry run do not."""
+    if request.opcode == OpCode.RECONFIG:
+        return True
+    asked, _ = jute.decode(AlterRequest, request.request)
+    return asked.wanted != _NOTHING and not asked.is_trial

@@ -1,0 +1,324 @@
+"""Reports and echoes: how the leader learns which sessions live, and renews the replicas' leases.
+
+Every replica, the leader included, *reports* the sessions that it has heard, a checksum of its
+state (the *digest*) and whether its disk is nearly full. The leader answers with an *echo*, which
+renews the replica's *lease* to answer pings (`leases`). The leader also expires overdue sessions
+(`expiry`), and deletes (*reaps*) containers and TTL nodes.
+"""
+
+from collections.abc import Callable
+from itertools import islice
+from typing import Final
+
+from coord.consensus import checks
+from coord.consensus.node import Node
+from coord.operations.machine import StateMachine
+from coord.operations.sessions import ExpireRequest, Internal, ReapRequest
+from coord.replica.clients.connections import SessionActivity
+from coord.replica.clients.leases import ReplicaLease
+from coord.replica.clients.origin import Origin
+from coord.replica.disk_reserve import DiskReserve
+from coord.replica.messages import Echo, Report
+from coord.replica.peers.divergence import DivergenceCheck, StateDiffersError
+from coord.replica.session_expiry import SessionExpiry, WriteAges
+
+REAP_EVERY_MS: Final = 1000
+REAPED_AT_ONCE: Final = 1000
+CONTAINERS_EVERY_MS: Final = 60_000
+"""Empty containers are reaped this rarely, as in ZooKeeper: many, such as a lock's, are used again
+soon, and not every program creates them anew."""
+EXPIRED_AT_ONCE: Final = 500
+"""At most this many expiries are pending: when a whole rack fails, other clients can still
+write."""
+EXPIRED_AT_LEAST: Final = 50
+"""Expiries in one tick, however many other writes are pending."""
+DIGESTS_KEPT: Final = 4096
+"""The leader can compare a report that is up to this many entries behind."""
+
+
+class Leadership:
+    """What a leader has learnt from the reports of its epoch."""
+
+    def __init__(self, lease_ms: int) -> None:
+        self.expiry = SessionExpiry(lease_ms)
+        self.divergence = DivergenceCheck()
+        self.reports: dict[int, tuple[int, Report]] = {}
+        """The newest report of each replica, and when it arrived."""
+        self.early: dict[int, Report] = {}
+        """By replica: a report of entries that the leader has not applied yet. Its echo waits."""
+
+
+class SessionTracker:
+    """Makes one replica's reports and takes the echoes; while it leads, answers all reports."""
+
+    def __init__(
+        self,
+        node: Node,
+        origin: Origin,
+        lease: ReplicaLease,
+        disk_reserve: DiskReserve,
+        activity: SessionActivity,
+        wall_ms: Callable[[], int],
+    ) -> None:
+        self._node = node
+        self._origin = origin
+        self._lease = lease
+        self._disk_reserve = disk_reserve
+        self._activity = activity
+        self._wall_ms = wall_ms
+        self._reaper = Reaper(origin)
+        self._leadership: Leadership | None = None
+        self._led_since_ms = 0
+        self._leader_ahead_ms = 0
+        """The leader's time of day minus this replica's monotonic time."""
+        self._applied_index = 0
+        self._digests: dict[int, int] = {}
+        self._unechoed: dict[int, int] = {}
+        """By session: when the first report that lists it was sent, until that report is echoed."""
+
+    def applied(self, index: int, machine: StateMachine, now_ms: int) -> None:
+        """Keep the digest after an entry, and restart the timeouts of the sessions it attached."""
+        self._applied_index = index
+        self._digests[index] = machine.digest
+        self._digests.pop(index - DIGESTS_KEPT, None)
+        self._reaper.applied(machine.time_ms)
+        if not self._activity.attached:
+            return
+        for session in self._activity.attached:
+            self._unechoed.pop(session, None)
+            known = machine.session(session)
+            if self._leadership is not None and known is not None:
+                self._leadership.expiry.attached(session, known.timeout_ms, now_ms, index)
+        self._activity.attached.clear()
+
+    def installed(self, index: int) -> None:
+        """Forget what belonged to the state that a snapshot has replaced."""
+        self._reaper.forget_ages()
+        self._applied_index = index
+        self._digests.clear()
+
+    def led_by(self, leader: int, machine: StateMachine, now_ms: int) -> None:
+        """Take a new leader, or 0. The next report lists all sessions that are connected here."""
+        self._leadership = None
+        if leader == self._origin.replica:
+            self._leadership = Leadership(self._lease.duration_ms)
+            self._watch_all(self._leadership.expiry, machine, now_ms)
+        self._activity.heard.update(self._activity.connections)
+        self._led_since_ms = now_ms
+
+    def link_renewed(self, peer: int) -> None:
+        """Forget a peer's clock and state: it may have restarted."""
+        if self._leadership is not None:
+            self._leadership.divergence.forget(peer)
+            self._leadership.early.pop(peer, None)
+            self._leadership.expiry.restarted(peer)
+
+    def tick(self, machine: StateMachine, now_ms: int) -> None:
+        """Note the ages of recent writes; a leader also reaps znodes and expires sessions."""
+        leadership, has_lease = self._leadership, self._lease.holds(now_ms)
+        if self._reaper.is_due(now_ms, has_lease=has_lease):
+            wall_ms = self.leaders_time_ms(now_ms)
+            self._reaper.tick(machine, wall_ms, now_ms, leads=leadership is not None)
+        if leadership is None:
+            self._activity.ended.clear()
+            return
+        self._watch_all(leadership.expiry, machine, now_ms)
+        if has_lease:  # else the leader may be back from a pause that it has not noticed yet
+            self._expire(leadership.expiry, machine, now_ms)
+
+    # --------------------------------------------------------------------------- every replica
+
+    def take_report(self, machine: StateMachine, now_ms: int, idle_ms: int) -> Report:
+        """Return the next report.
+
+        It lists the sessions heard since the last one, and again those of reports without an echo:
+        such a report may be lost, and its sessions would expire too early.
+        """
+        for session in self._activity.heard:
+            self._unechoed.setdefault(session, now_ms)
+        self._activity.heard.clear()
+        return Report(
+            now_ms,
+            tuple(self._unechoed),
+            index=self._applied_index,
+            digest=machine.digest,
+            is_short=self._disk_reserve.is_short,
+            idle_ms=idle_ms,
+        )
+
+    def echoed(self, echo: Echo, now_ms: int) -> None:
+        """Renew the lease by the leader's echo; raises StateDiffersError."""
+        away_ms = echo.sent_ms - self._lease.echoed_ms
+        if self._leadership is not None and away_ms > self._lease.duration_ms:
+            self._leadership.expiry.was_away(now_ms, away_ms)
+        self._lease.echo(echo.sent_ms)
+        # The leader of an older release sends no time.
+        self._leader_ahead_ms = (echo.time_ms or self._wall_ms()) - now_ms
+        self._disk_reserve.told(is_ensemble_short=echo.is_short)
+        listed = self._unechoed.items()
+        self._unechoed = {each: first_ms for each, first_ms in listed if first_ms > echo.sent_ms}
+        if echo.differs_at:
+            raise StateDiffersError(
+                f"the state of replica {self._origin.replica} differs from the leader's "
+                f"after entry {echo.differs_at}"
+            )
+
+    def has_lease(self, now_ms: int) -> bool:
+        """Whether the lease is valid and from the present leader, whose time came with it."""
+        return self._lease.echoed_ms >= self._led_since_ms and self._lease.holds(now_ms)
+
+    def leaders_time_ms(self, now_ms: int) -> int:
+        """Return the leader's time of day, or slightly less.
+
+        On the fast path, followers make entries too, and stamp them with this time. Clients that
+        compare the times of two znodes must not see two clocks.
+        """
+        return now_ms + self._leader_ahead_ms if self._leadership is None else self._wall_ms()
+
+    # ------------------------------------------------------------------------------ the leader
+
+    def reported(self, peer: int, report: Report, now_ms: int) -> Echo | None:
+        """Take a report and return its echo, if any; raises StateDiffersError."""
+        leadership = self._leadership
+        if leadership is None:
+            return None
+        sessions = report.sessions or ()
+        leadership.expiry.reported(peer, report.sent_ms, sessions, now_ms, report.index)
+        leadership.reports[peer] = now_ms, report
+        if report.index > self._applied_index:
+            # The report may list sessions that the leader does not know yet. It is echoed later,
+            # not dropped: on the fast path, followers can be ahead all the time and still need
+            # leases.
+            leadership.early.setdefault(peer, report)
+            return None
+        return self._echo(leadership, peer, report, now_ms)
+
+    def caught_up(self, now_ms: int) -> list[tuple[int, Echo]]:
+        """Return the echoes of the early reports that the leader has caught up with."""
+        leadership = self._leadership
+        echoes: list[tuple[int, Echo]] = []
+        if leadership is None or not leadership.early:
+            return echoes
+        for peer, report in list(leadership.early.items()):
+            if report.index > self._applied_index:
+                continue
+            del leadership.early[peer]
+            sessions = report.sessions or ()
+            leadership.expiry.caught_up(peer, report.sent_ms, sessions, now_ms, report.index)
+            if (echo := self._echo(leadership, peer, report, now_ms)) is not None:
+                echoes.append((peer, echo))
+        return echoes
+
+    def _echo(self, leadership: Leadership, peer: int, report: Report, now_ms: int) -> Echo | None:
+        if peer != self._origin.replica:
+            self._compare(leadership, peer, report, now_ms)
+        since_ms = now_ms - self._lease.duration_ms
+        if self._node.contact_ms < since_ms:
+            return None
+        return Echo(
+            report.sent_ms,
+            differs_at=leadership.divergence.wrong.get(peer, 0),
+            is_short=self._is_ensemble_short(leadership, since_ms),
+            time_ms=self._wall_ms(),
+        )
+
+    def _compare(self, leadership: Leadership, peer: int, report: Report, now_ms: int) -> None:
+        """Compare a peer's digest with the leader's; raises StateDiffersError if outvoted."""
+        divergence, own = leadership.divergence, self._digests.get(report.index)
+        if not report.index:
+            divergence.forget(peer)
+        elif own is not None:
+            divergence.compared(peer, report.index, agrees=own == report.digest)
+        in_contact = {
+            other
+            for other, (at_ms, last) in leadership.reports.items()
+            if at_ms >= now_ms - self._lease.duration_ms and last.index
+        }
+        in_contact.discard(self._origin.replica)
+        if index := divergence.judge(in_contact, now_ms):
+            raise StateDiffersError(
+                f"the state of replica {self._origin.replica}, the leader, differs from "
+                f"those of most others after entry {index}"
+            )
+
+    def _is_ensemble_short(self, leadership: Leadership, since_ms: int) -> bool:
+        """Whether full disks leave no replication quorum among the voters heard since `since_ms`.
+
+        A new leader counts all voters as heard. If no disk is full, the answer is False.
+        """
+        is_any_short = False
+        with_room: set[int] = set()
+        for voter in self._node.membership.voters:
+            at_ms, report = leadership.reports.get(voter, (self._led_since_ms, None))
+            if at_ms < since_ms:
+                continue
+            if report is not None and report.is_short:
+                is_any_short = True
+            else:
+                with_room.add(voter)
+        return is_any_short and not checks.has_room(self._node.membership, with_room)
+
+    def _expire(self, expiry: SessionExpiry, machine: StateMachine, now_ms: int) -> None:
+        room = max(EXPIRED_AT_LEAST, EXPIRED_AT_ONCE - len(self._origin.pending))
+        for session in islice(expiry.overdue(now_ms), room):
+            known = machine.session(session)
+            if known is None:
+                expiry.ended(session)
+            else:
+                self._origin.submit(Internal.EXPIRE, ExpireRequest(session, known.attachment))
+
+    def _watch_all(self, expiry: SessionExpiry, machine: StateMachine, now_ms: int) -> None:
+        """Let `expiry` watch exactly the sessions of the state."""
+        for session in self._activity.ended:
+            expiry.ended(session)
+        self._activity.ended.clear()
+        if len(expiry) != len(machine.expirable):
+            for session in machine.expirable:
+                known = machine.session(session)
+                if session not in expiry and known is not None:
+                    expiry.attached(session, known.timeout_ms, now_ms)
+
+
+class Reaper:
+    """Tracks the ages of writes; at the leader, deletes due containers and TTL nodes."""
+
+    def __init__(self, origin: Origin) -> None:
+        self._origin = origin
+        self._ages: WriteAges | None = None
+        self._latest_ms = 0
+        """The latest time of day among the entries since the last tick."""
+        self._ticked_ms = self._containers_due_ms = 0
+
+    def applied(self, time_ms: int) -> None:
+        """Note the time of day that an entry bears."""
+        self._latest_ms = max(self._latest_ms, time_ms)
+
+    def forget_ages(self) -> None:
+        """Begin anew with another state."""
+        self._ages = None
+
+    def is_due(self, now_ms: int, *, has_lease: bool) -> bool:
+        """Whether to call `tick`. The first waits for a lease: old entries may be replaying."""
+        return has_lease if self._ages is None else now_ms - self._ticked_ms >= REAP_EVERY_MS
+
+    def tick(self, machine: StateMachine, wall_ms: int, now_ms: int, *, leads: bool) -> None:
+        """Note what is applied by now, and reap if this replica leads."""
+        if self._ages is None:
+            self._ages = WriteAges(machine.zxid, wall_ms, now_ms)
+            return
+        self._ticked_ms = now_ms
+        self._ages.note(machine.zxid, max(wall_ms, self._latest_ms), now_ms)
+        self._latest_ms = machine.time_ms
+        if leads:
+            self._reap(self._ages, machine, now_ms)
+
+    def _reap(self, ages: WriteAges, machine: StateMachine, now_ms: int) -> None:
+        def age_of(zxid: int, time_ms: int) -> int:
+            return ages.age_ms(zxid, time_ms, now_ms)
+
+        emptied = now_ms >= self._containers_due_ms
+        found = machine.reapable(ages.latest_ms(now_ms), REAPED_AT_ONCE, age_of, emptied=emptied)
+        for path, mzxid, pzxid in found:
+            self._origin.submit(Internal.REAP, ReapRequest(path, mzxid, pzxid))
+        if emptied and len(found) < REAPED_AT_ONCE:
+            self._containers_due_ms = now_ms + CONTAINERS_EVERY_MS

@@ -1,0 +1,119 @@
+"""The guardian's rules, one by one, without processes and without a clock."""
+
+import os
+import signal
+from types import SimpleNamespace
+
+import pytest
+
+from coord.cli.child.guardian import Guardian, clock
+from coord.cli.child.guarding import GuardianProcess
+
+
+@pytest.fixture
+def sent():
+    """Which signals would be sent, and to which groups."""
+    return []
+
+
+@pytest.fixture
+def guardian(sent):
+    made = Guardian(1.0, lambda *signal: sent.append(signal))
+    made.read(b"77")
+    return made
+
+
+def test_a_later_deadline_replaces_the_one_before_and_the_end_of_the_command_any(guardian, sent):
+    guardian.read(b"100.0")
+    guardian.read(b"110.0")
+    assert guardian.act(99.9) == pytest.approx(9.1)
+    guardian.read(b"done")
+    assert guardian.is_over
+    assert sent == []
+
+
+def test_once_it_has_signalled_nothing_takes_it_back(guardian, sent):
+    guardian.read(b"100.0")
+    guardian.act(99.5)
+    guardian.read(b"200.0")
+    guardian.act(99.9)
+    assert sent[-1] == (77, signal.SIGKILL)
+    assert not guardian.was_requested
+
+
+def test_a_group_that_the_holder_wants_ended_is_no_loss(guardian, sent):
+    guardian.read(b"100.0")
+    guardian.read(b"end 50.5")
+    guardian.act(50.0)
+    assert (77, signal.SIGTERM) in sent
+    assert guardian.was_requested
+
+
+def test_before_it_knows_a_group_it_sends_nothing(sent):
+    Guardian(1.0, lambda *signal: sent.append(signal)).kill()
+    assert sent == []
+
+
+TERM, CONT, KILL = signal.SIGTERM, signal.SIGCONT, signal.SIGKILL
+
+
+@pytest.mark.parametrize(
+    ("inputs", "signals", "status"),
+    [
+        ({0: b"15\n"}, [(10, TERM), (10, CONT), (14, KILL)], 1),
+        ({0: b"14.5\n"}, [(9.5, TERM), (9.5, CONT), (13.5, KILL)], 1),
+        ({0: b"99\n", 1: b"15\n", 11: b"13\n"}, [(10, TERM), (10, CONT), (12, KILL)], 1),
+        ({0: b"15\n", 11: b""}, [(10, TERM), (10, CONT), (11, KILL)], 1),
+        ({0: b"end 15\n", 11: b"15\n"}, [(10, TERM), (10, CONT), (14, KILL)], 0),
+        ({0: b"15\n", 9: b"done\n"}, [], 0),
+    ],
+)
+def test_each_signal_is_sent_once_and_in_time(monkeypatch, inputs, signals, status):
+    """The grace period is 5 s. The group belongs to another user, as under sudo."""
+
+    def take(seconds):
+        assert 0 < seconds <= 1, "a machine that wakes from sleep must be noticed"
+        times.append(min([times[-1] + seconds, *left]))
+        return left.pop(times[-1], None)
+
+    def send(_group, number):
+        sent.append((times[-1], number))
+        raise PermissionError
+
+    times, left, sent = [0], dict(inputs), []
+    monkeypatch.setattr("coord.cli.child.guardian.clock", lambda: times[-1])
+    guardian = Guardian(5, send)
+    guardian.read(b"77")
+    assert (guardian.watch(take), sent) == (status, signals)
+
+
+def test_its_clock_runs_on_while_the_machine_sleeps(monkeypatch):
+    clocks = SimpleNamespace(CLOCK_MONOTONIC=1, CLOCK_BOOTTIME=7, clock_gettime=float)
+    monkeypatch.setattr("coord.cli.child.guardian.time", clocks)
+    assert clock() == clocks.CLOCK_BOOTTIME
+
+
+def test_the_guardian_reads_lines_that_arrive_in_pieces():
+    sent, pieces = [], iter([b"7", b"7\n", b""])
+    guardian = Guardian(1.0, lambda *what: sent.append(what))
+    assert guardian.watch(lambda _seconds: next(pieces)) == 1
+    assert sent == [(77, signal.SIGKILL)]
+
+
+def test_a_late_request_does_not_hide_that_the_guardian_had_to_act():
+    guardian = Guardian(1.0, lambda *_: None)
+    guardian.read(b"77")
+    guardian.read(b"100.0")
+    guardian.act(99.5)
+    guardian.read(b"end 100.0")
+    assert guardian.watch(lambda _seconds: b"done\n") == 1
+
+
+def test_only_a_guardian_that_is_dismissed_reports_no_loss():
+    with GuardianProcess() as guard:
+        assert os.getsid(guard._process.pid) == guard._process.pid, "Ctrl-C must not reach it"
+        assert guard.finish() is None
+    with GuardianProcess() as guard:
+        guard._process.kill()
+        guard._process.wait()
+        assert (guard.tell(77), guard.finish()) == (False, "its guardian ended")

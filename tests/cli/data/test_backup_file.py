@@ -1,0 +1,83 @@
+"""A backup replaces its file only when it is whole and flushed."""
+
+import io
+import os
+from contextlib import redirect_stdout, suppress
+
+import pytest
+
+from coord.cli.data import backup_file
+from coord.cli.data.backup_file import opened
+from coord.wire.errors import BadArguments
+
+
+def test_a_pipe_a_device_and_a_link_stay_what_they_are(tmp_path):
+    pipe, link, far = tmp_path / "pipe", tmp_path / "link", tmp_path / "far"
+    os.mkfifo(pipe)
+    reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
+    link.symlink_to(far)
+    for path in (pipe, link):
+        with opened(str(path)) as file:
+            file.write(b"all of it")
+    assert os.read(reader, 100) == far.read_bytes() == b"all of it"
+    assert pipe.is_fifo()
+    assert link.is_symlink()
+    os.close(reader)
+
+
+def test_of_two_backups_that_write_one_file_at_once_the_later_one_stays_whole(tmp_path):
+    path = tmp_path / "backup"
+    with opened(str(path)) as slow:
+        slow.write(b"begun first, ")
+        with opened(str(path)) as quick:
+            quick.write(b"ended first")
+        assert path.read_bytes() == b"ended first"
+        slow.write(b"ended last")
+    assert path.read_bytes() == b"begun first, ended last"
+    assert list(tmp_path.iterdir()) == [path]
+
+
+@pytest.mark.parametrize(("is_seekable", "attempts"), [(True, 5), (False, 1)])
+async def test_a_download_is_tried_again_only_into_a_file(monkeypatch, is_seekable, attempts):
+    tried = []
+
+    async def lose_the_server(*_):
+        tried.append(1)
+        raise BadArguments
+
+    monkeypatch.setattr(backup_file, "_copy_once", lose_the_server)
+    target = io.BytesIO()
+    target.seekable = lambda: is_seekable
+    with pytest.raises(BadArguments):
+        await backup_file.copy(None, target, print)
+    assert len(tried) == attempts
+
+
+def test_a_failed_backup_leaves_the_one_before(tmp_path):
+    (path := tmp_path / "backup").write_bytes(b"yesterday")
+    with suppress(BadArguments), opened(str(path)) as file:
+        file.write(b"half")
+        raise BadArguments
+    assert path.read_bytes() == b"yesterday"
+
+
+def test_a_backup_to_standard_output_is_flushed_before_it_counts_as_written():
+    with io.TextIOWrapper(io.BufferedWriter(pipe := io.BytesIO())) as out, redirect_stdout(out):
+        with opened("-") as file:
+            file.write(b"all")
+        assert pipe.getvalue() == b"all"
+
+
+async def test_a_download_that_starts_again_replaces_the_first_attempt(monkeypatch):
+    attempts = [b"a long first attempt", b"second"]
+
+    async def download(_zk, target, _advance):
+        target.write(attempts.pop(0))
+        if attempts:
+            raise BadArguments
+
+    monkeypatch.setattr(backup_file, "_copy_once", download)
+    target = io.BytesIO()
+    target.write(b"appended to: ")
+    await backup_file.copy(None, target, print)
+    assert target.getvalue() == b"appended to: second"

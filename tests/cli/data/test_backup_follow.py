@@ -1,0 +1,161 @@
+"""When `coord backup --follow` takes a backup, fetches entries, scrubs, and runs its hook."""
+
+from types import SimpleNamespace
+
+import attrs
+import pytest
+import trio
+
+from coord.backups.followed_backup import Stretch, backups_in
+from coord.backups.followed_files import Damage, path_of
+from coord.cli.data import backup_follow as following
+from coord.cli.data.backup_follow import Following
+from coord.consensus.log import LogPosition
+from coord.wire.errors import BadArguments
+from tests.driver.disk.test_live_backups import FlushingClient, archive, entries, guarded
+
+__all__ = ["archive", "guarded"]
+
+
+class ScriptedFollowing(Following):
+    """Notes when it would take a backup, and for which damage."""
+
+    def __init__(self, archive):
+        super().__init__(None, archive, 1e9, 7, None)
+        self.backups = []
+
+    async def _back_up(self, instead_of=0, damaged=()):
+        self.backups.append([*damaged])
+
+
+@pytest.mark.parametrize(
+    ("older_by", "exists", "is_replaced"), [(0, False, True), (1, True, True), (1, False, False)]
+)
+async def test_a_damaged_backup_is_replaced_unless_it_is_old_and_gone(
+    guarded, archive, older_by, exists, is_replaced
+):
+    await Following(FlushingClient(guarded), archive, 1e9, 7, None)._bridge_gap()
+    path = path_of(archive.folder, archive.newest.number - older_by, "backup")
+    path.touch() if exists else path.unlink(missing_ok=True)
+    follower, found = ScriptedFollowing(archive), [Damage(path, "is damaged")]
+    await follower._repair(found)
+    assert follower.backups == [found] * is_replaced
+
+
+@pytest.mark.parametrize(
+    ("ends", "backups", "resumes_at"),
+    [([4], 0, None), ([5], 1, None), ([4, 6], 1, None), ([4, 7, 8], 0, 7)],
+)
+async def test_damage_is_fetched_again_or_else_passed_by_a_backup(
+    tmp_path, ends, backups, resumes_at
+):
+    """The newest backup is at entry 5. The ensemble has the entries after 7."""
+
+    async def entries_after(stretch):
+        return [b"entry"] if stretch.end.index >= 7 else None
+
+    resumed = [None]
+    newest = SimpleNamespace(position=LogPosition(5, 1, 1), summary=SimpleNamespace(taken_ms=0))
+    follower = ScriptedFollowing(
+        SimpleNamespace(
+            folder=tmp_path, newest=newest, go_on_at=lambda at: resumed.append(at.index)
+        )
+    )
+    follower._entries_after = entries_after
+    follower._cut = [Stretch(None, LogPosition(end, 1, 1), 0, "damaged") for end in ends]
+    await follower._fetch_again()
+    assert (len(follower.backups), resumed[-1]) == (backups, resumes_at)
+
+
+async def test_a_scrub_repairs_at_the_start_ignores_torn_ends_and_pauses_at_most_a_minute(
+    archive, monkeypatch, autojump_clock
+):
+    async def look_for_10_s(*_, **_options):
+        await trio.sleep(10)
+        looks.append(trio.current_time())
+        return [Damage(archive.folder / "1.log", "ends early", is_torn_end=True)]
+
+    async def repair(found):
+        repairs.append(found)
+
+    looks, repairs, follower = [], [], ScriptedFollowing(archive)
+    follower._repair = repair
+    monkeypatch.setattr(trio.to_thread, "run_sync", look_for_10_s)
+    with trio.move_on_after(100):
+        await follower._scrub()
+    assert (looks, repairs) == ([10, 80], [[]])
+
+
+async def test_a_large_log_forces_a_backup_and_each_backup_restarts_the_period(
+    guarded, archive, monkeypatch, autojump_clock
+):
+    follower = Following(FlushingClient(guarded), archive, 60, 7, None)
+    await follower._bridge_gap()
+    archive.log_bytes = following.LOG_BYTES_MAX + 1
+    for seconds, count in ((50, 2), (20, 3)):
+        with trio.move_on_after(seconds):
+            await follower._keep_backups()
+        assert len(backups_in(archive.folder)) == count
+
+
+async def test_backups_are_copied_in_turn_and_only_a_whole_one_pushes_out_another(
+    guarded, archive, monkeypatch, autojump_clock
+):
+    async def fail_slowly(*_):
+        await trio.sleep(1)
+        raise BadArguments
+
+    async def back_up():
+        with pytest.raises(BadArguments):
+            await follower._back_up()
+
+    follower = Following(FlushingClient(guarded), archive, 1e9, 2, None)
+    for _ in range(2):
+        await follower._back_up()
+    monkeypatch.setattr(following, "copy", fail_slowly)
+    begun_s = trio.current_time()
+    async with trio.open_nursery() as nursery:
+        for _ in range(2):
+            nursery.start_soon(back_up)
+    assert (trio.current_time() - begun_s, len(backups_in(archive.folder))) == (pytest.approx(2), 2)
+
+
+async def test_a_bridge_stays_if_the_next_gap_is_a_log_that_was_removed(guarded, archive):
+    follower = Following(FlushingClient(guarded), archive, 1e9, 7, None)
+    for _ in range(2):
+        await follower._bridge_gap()
+    guarded.run("set /secret later")
+    told = entries(guarded, archive.position.index)
+    archive.append(told.ensemble, told.entries)
+    max(archive.folder.glob("*.log")).unlink()
+    await follower._bridge_gap()
+    assert len(backups_in(archive.folder)) == 3
+
+
+async def test_a_follower_that_is_behind_does_not_pause(guarded, archive, autojump_clock):
+    class OneByOneClient(FlushingClient):
+        async def read(self, kind, request):
+            reply = await super().read(kind, request)
+            return attrs.evolve(reply, entries=reply.entries[:1])
+
+    await Following(FlushingClient(guarded), archive, 1e9, 7, None)._bridge_gap()
+    guarded.run("set /secret 1; set /secret 2")
+    with trio.move_on_after(following.POLL_S / 2):
+        await Following(OneByOneClient(guarded), archive, 1e9, 7, None)._follow()
+    assert archive.position.index == guarded.storage.log.last_index
+
+
+async def test_the_hook_waits_for_the_first_backup_and_runs_at_most_once_a_minute(
+    guarded, archive, monkeypatch, autojump_clock
+):
+    async def fail(command, **_options):
+        runs.append(command)
+        return SimpleNamespace(returncode=1)
+
+    runs, follower = [], Following(FlushingClient(guarded), archive, 1e9, 7, "upload")
+    monkeypatch.setattr(trio, "run_process", fail)
+    for count in (0, 2):
+        with trio.move_on_after(100):
+            await follower._run_hook()
+        assert len(runs) == count
+        await follower._back_up()

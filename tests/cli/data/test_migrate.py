@@ -1,0 +1,205 @@
+"""`coord migrate`: what it refuses, and what it tells its operator on the way."""
+
+import os
+from contextlib import nullcontext
+from signal import SIGTERM, SIGUSR1
+from types import SimpleNamespace
+
+import pytest
+import trio
+from click.testing import CliRunner
+
+from coord.cli.data import migrate as module
+from coord.cli.data.migrate import Migration, migrate
+from coord.client import (
+    Acl,
+    ClientConfig,
+    Id,
+    NoAuth,
+    Permission,
+    QuotaExceeded,
+    Unimplemented,
+    testing,
+)
+from coord.driver.net.sockets import ListenError
+from coord.migration.bypass import Census
+from coord.state.passwords import digest_id
+from tests.cli.in_memory import SUPER
+from tests.migration.test_hashing import with_super_user
+
+__all__ = ["with_super_user"]
+
+
+@pytest.mark.parametrize("wrong", ["zks://a", "a/app", "_zookeeper._tcp.a"])
+@pytest.mark.parametrize("sides", [("--from", "--hosts"), ("--hosts", "--from")])
+def test_ensembles_to_which_no_program_can_be_passed_on_are_refused(wrong, sides):
+    """The switch would leave all of them without servers, or without their znodes."""
+    done = CliRunner().invoke(migrate, [sides[0], wrong, sides[1], "b"])
+    assert done.exit_code == 2
+    assert ("without TLS" if "zks" in wrong else "their own chroots") in done.output
+
+
+def test_one_ensemble_does_not_take_the_place_of_itself():
+    """Whoever is told to empty the new one would lose all."""
+    done = CliRunner().invoke(migrate, ["--from", "a,b", "--hosts", "b:2181"])
+    assert done.exit_code == 2
+    assert "are one ensemble: b:2181" in done.output
+
+
+@pytest.mark.parametrize(
+    ("error", "status", "words"),
+    [
+        (trio.TooSlowError(), 69, "no server of a, or of b, answers"),
+        (NoAuth("/x"), 1, "refused (/x): be the super user of both ensembles"),
+        (Unimplemented(), 1, "b is not coord, or an older release"),
+        (QuotaExceeded("/x"), 1, "the migration failed: QuotaExceeded /x"),
+        (ListenError("in use"), 2, "in use"),
+    ],
+)
+def test_an_error_is_one_line(monkeypatch, error, status, words):
+    async def fail(_self, _listen):
+        raise error
+
+    monkeypatch.setattr(Migration, "run", fail)
+    done = CliRunner().invoke(migrate, ["--from", "a", "--hosts", "b"])
+    assert (done.exit_code, done.stderr) == (status, f"coord: {words}\n")
+
+
+@pytest.mark.parametrize("theirs", [None, "digest:super:old"])
+def test_the_password_of_the_new_ensemble_never_goes_to_the_old_one(monkeypatch, theirs):
+    monkeypatch.setenv("COORD_AUTH", "digest:super:new")
+    monkeypatch.setenv("COORD_FROM_AUTH", theirs or "")
+    found = module._environment_for("a")
+    assert (found["COORD_HOSTS"], found.get("COORD_AUTH")) == ("a", theirs)
+    assert "COORD_FROM_AUTH" not in found
+
+
+class KitMigration:
+    """A migration between two ensembles in memory. The test is the operator."""
+
+    def __init__(self, monkeypatch, old, new):
+        self.probed, self.lines = None, []
+        source, target = ClientConfig("old:1"), ClientConfig("new:1")
+        self.migration = Migration(source, target, lambda *_: None)
+        self._send, signals = trio.open_memory_channel(1)
+
+        async def probed_algorithms(_source):
+            return self.probed
+
+        async def take_census(_servers):
+            return Census((), ())
+
+        def connected(config):
+            return (old if config is source else new).connect(auth=SUPER)
+
+        monkeypatch.setattr(module, "connected", connected)
+        monkeypatch.setattr(module, "probed_algorithms", probed_algorithms)
+        monkeypatch.setattr(module, "_say", self.lines.append)
+        monkeypatch.setattr("coord.migration.bypass.take_census", take_census)
+        monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(signals))
+
+    async def after(self, seconds, number=None):
+        """Send a signal, and return what the command prints within this time."""
+        if number:
+            self._send.send_nowait(number)
+        await trio.sleep(seconds)
+        said, self.lines[:] = "\n".join(self.lines), []
+        return said
+
+
+@pytest.fixture
+async def moving(monkeypatch, with_super_user, autojump_clock):
+    async with (
+        testing.ensemble(1) as old,
+        testing.ensemble(1, seed=1) as new,
+        old.connect(auth=SUPER) as source,
+        new.connect(auth=SUPER) as target,
+    ):
+        made = KitMigration(monkeypatch, old, new)
+        made.source, made.target = source, target
+        await source.create("/app", b"1")
+        yield made
+
+
+async def test_the_switch_comes_on_request_after_the_first_copy_and_once(moving):
+    migration, source, target = moving.migration, moving.source, moving.target
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(migration._handle_signals)
+        nursery.start_soon(migration._report)
+        assert await moving.after(6, SIGUSR1) == "not switched: the first copy is not complete"
+        nursery.start_soon(migration._move)
+        said = await moving.after(6)
+        assert f"znodes are there. To switch: kill -USR1 {os.getpid()}" in said
+        assert said.endswith("0 operations behind; 0 clients use the relay")
+        await source.set("/app", b"2")
+        assert await moving.after(10) == ""  # a report is not repeated
+        assert (await target.get("/app")).data == b"2"
+
+        await source.create("/lock", ephemeral=True)
+        said = await moving.after(10, SIGUSR1)
+        assert said.count("not switched: ") == 1
+        assert "owns /lock, and is not connected through the relay" in said
+        await source.delete("/lock")
+        hashed = Id("digest", digest_id(b"ann:secret", "SHA3-256"))
+        await source.create("/late", acl=[Acl(Permission.ALL, hashed)])
+        assert "switched" not in await moving.after(10)
+
+        said = await moving.after(10, SIGUSR1)
+        assert said.index("now hashes passwords with SHA-1 and ") < said.index("switched in ")
+        assert said.endswith("addresses of coord.\n0 clients are still connected here")
+        assert await moving.after(1, SIGUSR1) == "switched already"
+        await source.set("/app", b"3")
+        assert "still writes to the old ensemble: it changed /app" in await moving.after(5)
+        assert (await target.get("/app")).data == b"2"
+        nursery.cancel_scope.cancel()
+
+
+async def test_the_new_ensemble_must_be_empty(moving):
+    await moving.target.create("/left")
+    with pytest.raises(ValueError, match="not empty: it has /left"):
+        await moving.migration._move()
+    assert await moving.target.exists("/app") is None
+
+
+async def test_the_probed_algorithm_is_set_before_the_switch_is_offered(moving):
+    moving.probed = ("SHA3-256",)
+    with trio.move_on_after(3):
+        await moving.migration._move()
+    assert moving.lines[0].endswith("hashes passwords with SHA3-256, as the old one does")
+    assert "To switch" in moving.lines[1]
+
+
+@pytest.mark.parametrize(("has_copied", "has_switched"), [(False, False), (True, True)])
+async def test_a_failure_before_the_first_copy_or_after_the_switch_ends_the_command(
+    has_copied, has_switched
+):
+    class BrokenMigration(Migration):
+        async def _move(self):
+            self._copy, self._has_switched = has_copied or None, has_switched
+            raise QuotaExceeded
+
+    with pytest.raises(QuotaExceeded):
+        await BrokenMigration(ClientConfig("a:1"), ClientConfig("b:1"), print)._move_apart()
+
+
+async def test_a_znode_that_cannot_be_read_stops_the_migration(moving, monkeypatch):
+    monkeypatch.setattr(module.Copy, "hidden", lambda _self: ["/secret"])
+    with pytest.raises(NoAuth, match="/secret cannot be read in full"):
+        await moving.migration._move()
+
+
+async def test_a_report_names_a_fault_of_the_copy_and_dropped_clients(moving, monkeypatch):
+    moving.migration._copy = SimpleNamespace(behind=3, fault="/a is too long")
+    dropped = iter([True, False])
+    monkeypatch.setattr(module.ClientRelay, "take_found_nobody", lambda _self: next(dropped))
+    with trio.move_on_after(11):
+        await moving.migration._report()
+    line = "3 operations behind; 0 clients use the relay; /a is too long"
+    assert moving.lines == [f"{line}; others were dropped because no server accepts them", line]
+
+
+async def test_sigterm_ends_the_command(moving):
+    await moving.after(0, SIGTERM)
+    with trio.fail_after(1):
+        await moving.migration._handle_signals()
+    assert moving.lines == []

@@ -1,0 +1,111 @@
+"""`coord restore`: what it asks of the other replicas, and what it prints."""
+
+from contextlib import closing
+from datetime import datetime, timedelta
+from types import SimpleNamespace
+
+import attrs
+import pytest
+
+from coord.cli.data.backup import backup
+from coord.cli.data.restore import refuse_beside, restore
+from coord.state.genesis import settings_of
+from coord.state.passwords import digest_id
+from coord.state.tree import DataTree
+from coord.storage.storage import Storage
+from tests.backups.test_backup_file import config
+from tests.backups.test_followed_damage import kept
+from tests.cli.others import others_say, run
+from tests.operations.server import SETTINGS
+from tests.storage.survivors import StoredReplica
+
+__all__ = ["kept"]
+
+SECOND = '[[replicas]]\nid = 2\npeer = "127.0.0.1:2889"\nclient = "127.0.0.1:2182"\n'
+OTHERS = "then the others ({}), each with an empty data folder"
+
+
+@pytest.mark.parametrize(
+    ("told", "status", "warning"),
+    [
+        (None, 0, ""),
+        ({"coord_serving": "0"}, 0, ""),
+        ({}, 0, "cannot tell whether replica 2 serves: 127.0.0.1:2182 accepts"),
+        ({"coord_serving": "1"}, 1, "coord: replica 2 at 127.0.0.1:2182 serves: "),
+    ],
+)
+def test_a_restore_is_refused_beside_a_replica_that_serves(
+    kept, monkeypatch, told, status, warning
+):
+    kept.config.write_text(kept.config.read_text() + SECOND)
+    asked = others_say(monkeypatch, restore, told)
+    done = run(restore, kept.folder, kept.config)
+    assert (done.exit_code, kept.data.exists(), asked) == (status, not status, ["127.0.0.1:2182"])
+    assert done.stderr.startswith(warning)
+    assert bool(done.stderr) == bool(warning)
+    assert done.stdout.endswith(OTHERS.format(2) + "\n") == (not status)
+
+
+def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_file(kept):
+    digest = digest_id(b"super:new")
+    keys = f'super_digest = "{digest}"\nttl = true\ndigest_algorithm = "SHA3-256,SHA-1"\n'
+    kept.config.write_text(keys + kept.config.read_text())
+    old = kept.data.with_name("old")
+    replica = StoredReplica(old, attrs.evolve(SETTINGS, ttl_nodes=False))
+    replica.run("create /a x; create /b x")
+    replica.flush()
+    replica.storage.close()
+    done = run(restore, "-", kept.config, typed=run(backup, "-", "--data", old).stdout_bytes)
+    restored, start = done.output.splitlines()
+    assert restored.startswith(f"restored into {kept.data}: zxid 0x")
+    assert start == f"start replica 1 now: coord serve {kept.config}"
+    with closing(Storage.open(kept.data, 1)) as storage:
+        settings = settings_of(DataTree(storage.tree))
+    assert (settings.super_digest, settings.ttl_nodes) == (digest, True)
+    assert tuple(settings.digest_algorithms) == ("SHA3-256", "SHA-1")
+    assert run(restore, kept.backups[0], kept.config).exit_code == 2  # the folder has data now
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        (("--zxid", "0"), "need a folder"),
+        (("--at", "2020-01-01T00:00"), "need a folder"),
+        (("--zxid", "1f"), "1f is not a zxid"),
+        (("--at", "noon"), "noon is not a time"),
+    ],
+)
+def test_a_moment_must_be_well_formed_and_needs_a_folder(kept, options, words):
+    done = run(restore, kept.backups[0], kept.config, *options)
+    assert (done.exit_code, words in done.stderr, kept.data.exists()) == (2, True, False)
+
+
+def test_only_a_time_after_the_last_write_is_warned_of(kept):
+    late = "2024-01-01T00:00"
+    for options in ((), ("--at", kept.time), ("--zxid", hex(kept.zxid)), ("--at", late)):
+        value, said = kept.restore(*options)
+        assert (value, "later writes are not restored" in said) == (9, late in options)
+    between = datetime.fromisoformat(kept.time) - timedelta(seconds=0.5)
+    value, said = kept.restore("--at", between.isoformat())
+    assert (value, "later writes are not restored" in said) == (8, False)
+
+
+@pytest.mark.parametrize(("is_backup", "status"), [(True, 1), (False, 2)])
+def test_damaged_backups_and_a_damaged_log_differ_in_the_exit_status(kept, is_backup, status):
+    for path in kept.backups if is_backup else kept.logs[-1:]:
+        path.write_bytes(b"")
+    done = run(restore, kept.folder, kept.config)
+    assert (done.exit_code, done.stderr.count("\n")) == (status, 1), done.stderr
+
+
+@pytest.mark.parametrize(("ca", "wanted"), [("ca.pem", "own"), (None, "environment")])
+def test_a_restore_asks_all_others_with_tls(tmp_path, monkeypatch, ca, wanted):
+    def said_by(address, tls):
+        return {"coord_serving": "1"} if (address.host, tls) == ("host3", wanted) else None
+
+    files = SimpleNamespace(ca=ca, context=lambda: "own")
+    monkeypatch.setattr("coord.cli.data.restore.tls_of_file", lambda _config: files)
+    monkeypatch.setattr("coord.cli.data.restore.tls_of_environment", lambda: "environment")
+    monkeypatch.setattr("coord.cli.data.restore.said_by", said_by)
+    with pytest.raises(SystemExit, match="1"):
+        refuse_beside(config(tmp_path))

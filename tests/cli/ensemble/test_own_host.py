@@ -1,0 +1,58 @@
+"""`coord status` without hosts finds the replicas of this host."""
+
+import logging
+from types import SimpleNamespace
+
+import pytest
+
+from coord.cli.connecting import DEFAULT_HOSTS
+from coord.cli.ensemble import own_host
+from coord.cli.ensemble.own_host import _behind_serve, _configurations
+from coord.wire.address import Address
+
+
+def test_only_coord_serve_counts_as_a_replica():
+    assert _behind_serve(["python", "/bin/coord", "serve", "a.toml"]) == ["a.toml"]
+    assert _behind_serve(["mkdocs", "serve", "a.toml"]) == []
+
+
+def test_reading_this_hosts_files_leaves_logging_on(monkeypatch, tmp_path):
+    monkeypatch.setattr(
+        "coord.cli.ensemble.own_host._files_of_processes", lambda: [tmp_path / "none"]
+    )
+    assert _configurations()[0] == []
+    assert logging.root.manager.disable == logging.NOTSET
+
+
+@pytest.mark.parametrize(
+    ("plain", "tls", "told", "reached"),
+    [
+        ("10.0.0.1:1", "0.0.0.0:2", "a:3", "10.0.0.1:1"),
+        ("0.0.0.0:1", None, "a:3", "127.0.0.1:1"),
+        (None, "0.0.0.0:2", "a:3", "a:3"),
+        (None, "0.0.0.0:2", "0.0.0.0:3", "127.0.0.1:2"),
+    ],
+)
+def test_where_this_hosts_replica_is_reached(plain, tls, told, reached):
+    plain, tls, told = (each and Address.parse(each) for each in (plain, tls, told))
+    config = SimpleNamespace(listen=plain, tls_client_address=tls, own=SimpleNamespace(client=told))
+    assert str(own_host._local_address(config)) == reached
+
+
+@pytest.mark.parametrize("is_dev_running", [True, False])
+def test_dev_comes_first_and_an_unreadable_file_is_named(
+    tmp_path, monkeypatch, capsys, is_dev_running
+):
+    (tmp_path / "bad.toml").write_text("id = ")
+    monkeypatch.setattr(own_host, "_files_of_processes", lambda: [tmp_path / "bad.toml"])
+    monkeypatch.setattr(own_host, "said_by", lambda *_: is_dev_running and {"coord_replica": "1"})
+    assert own_host.hosts_here(None) == (DEFAULT_HOSTS, None)
+    assert (f"{tmp_path}/bad.toml: " in capsys.readouterr().err) == (not is_dev_running)
+
+
+def test_without_proc_ps_finds_the_replicas(tmp_path, monkeypatch):
+    file = tmp_path / "a.toml"
+    file.touch()
+    listing = f"vim {file}\n/bin/coord serve --log-level info {file}\n".encode()
+    monkeypatch.setattr("subprocess.run", lambda *_, **__: SimpleNamespace(stdout=listing))
+    assert list(own_host._files_by_ps()) == [file]

@@ -1,0 +1,249 @@
+"""The commands about quorum systems: what they print, their JSON and their exit status."""
+
+import json
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from coord.cli.ensemble.quorum import quorum, read_delays
+from coord.cli.ensemble.quorum_figures import examples
+from coord.cli.main import main
+from coord.quorums import parse
+from tests.support.pages import page
+
+DELAYS = """\
+# one-way, in ms; on the diagonal a replica's disk
+0.5, 1,   40
+1    0.5  40
+
+40   40   0.5
+"""
+
+
+def run(*arguments, exit_code=0):
+    """What a command prints."""
+    done = CliRunner().invoke(quorum, arguments)
+    assert done.exit_code == exit_code, done.output
+    return done.output
+
+
+def told(*arguments, exit_code=0):
+    """What it tells a program."""
+    return json.loads(run(*arguments, "--json", exit_code=exit_code))
+
+
+def test_an_unsafe_system_is_refused_with_the_witness():
+    unsafe = ("check", "simple L=7 R=3", "--replicas", "10")
+    witness = "election quorum {1, 2, 3, 4, 5, 6, 7} and replication quorum {8, 9, 10}"
+    assert witness in run(*unsafe, exit_code=1)
+    assert "miss each other" in told(*unsafe, exit_code=1)["reason"]
+
+
+def test_a_legal_system_is_accepted_with_its_figures():
+    legal = ("check", "simple L=8 R=3", "--replicas", "10")
+    for line in ("accepted: simple L=8 R=3 over 10", "copies at commit: 3", "slack: 0", "any 7"):
+        assert line in run(*legal)
+    found = told(*legal)
+    assert (found["accepted"], found["copies"], found["fast"]) == (True, 3, 7)
+    assert found["replication"]["resilience"] == 7
+    assert found["replication"]["quorums"] == 120
+
+
+@pytest.mark.parametrize(
+    ("text", "count"),
+    [
+        ("majority", 3),
+        ("grid [[1,2],[3,4]]", 4),
+        ("weighted 1=9 2=1 R=9", 2),
+        ("hierarchical [1=7,2] [3,4] [5]", 5),
+        ("replication=(1+2)*(3+4)", 4),
+        ("replication=choose(2, 1=9, 3)", 3),
+        ("election=5 ", 5),
+    ],
+)
+def test_the_number_of_voters_is_read_off_a_text_that_names_them(text, count):
+    assert f"over {count} replicas" in run("check", text)
+
+
+def test_figures_of_too_many_different_replicas_are_left_out():
+    weights = " ".join(f"{replica}={replica}" for replica in range(1, 40))
+    assert "too many for figures" in run("check", f"weighted {weights} R=400")
+
+
+def test_a_plan_is_a_table_or_json_sorted_by_the_objective():
+    assert run("plan", "--replicas", "4").splitlines()[2].split()[:2] == ["majority", "even"]
+    found = told("plan", "--replicas", "4", "--objective", "load")
+    loads = [analysis["replication"]["load"] for analysis in found]
+    assert loads == sorted(loads)
+
+
+def test_a_check_says_when_it_would_pay_to_commit_without_the_leader(tmp_path):
+    five, three = tmp_path / "five.txt", tmp_path / "three.txt"
+    for path, sites in ((five, 5), (three, 3)):
+        rows = [[0 if a == b else 25 for a in range(sites)] for b in range(sites)]
+        path.write_text("\n".join(" ".join(map(str, row)) for row in rows))
+    said = run("check", "simple L=3 R=3 F=4", "--replicas", "5", "--delays", str(five))
+    said = " ".join(said.split())
+    assert "waits 90 ms through the leader, and would wait 50 ms" in said
+    assert "such as {2,3,4,5}, committed without it: that pays" in said
+    # With three, a follower's disk and the leader's are a quorum, and the follower sees it.
+    assert "does not pay" in run("check", "majority", "--delays", str(three))
+    assert "give the ensemble" not in run("check", "majority", "--delays", str(three))
+    found = told("check", "majority", "--delays", str(three))
+    assert (found["fast"], found["client_wait"], found["fast_wait"]) == (3, 50, 50)
+    assert "its wait with a fast quorum" in run("plan", "--replicas", "3", "--delays", str(three))
+    advice = run("check", "majority", "--replicas", "5", "--delays", str(five))
+    assert 'give the ensemble "simple L=3 R=3 F=4"' in advice
+
+
+def test_a_check_names_the_fast_quorums_and_what_they_risk():
+    aboard = run("check", "replication=(1+2)*(3+4) fast=1*2*3*4")
+    assert "(All Aboard)\nfast quorums here: {1,2,3,4}; writes go" in aboard
+    assert "until it is back" not in aboard
+    assert "until it is back" in run("check", "simple L=5 R=1 F=3", "--replicas", "5")
+
+
+def test_delays_are_a_matrix_in_a_file(tmp_path):
+    path = tmp_path / "delays.txt"
+    path.write_text(DELAYS)
+    plan = ("plan", "--replicas", "3", "--delays", str(path))
+    found = {analysis["text"]: analysis for analysis in told(*plan, "--objective", "latency")}
+    assert found["majority"]["commit_wait"] == pytest.approx((2.5 + 2.5 + 80.5) / 3)
+    assert "write" in run(*plan)
+    assert "fast" in run(*plan).splitlines()[0]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "complaint"),
+    [
+        (("plan", "--replicas", "13"), "13"),
+        (("plan", "--replicas", "3", "--mttf", "soon"), "'soon' is no time: write"),
+        (("plan", "--replicas", "3", "--p", "1"), "1"),
+        (("plan", "--replicas", "3", "--mttr", "0"), "0 is not a usable duration"),
+        (("whatif", "majority", "--down", "two"), "write ids"),
+        (("check", "majority", "--replicas", "0"), "0"),
+        (("whatif", "majority", "--down", "9"), "not among the voters"),
+    ],
+)
+def test_a_bad_option_is_named(arguments, complaint):
+    assert complaint in run(*arguments, exit_code=2)
+
+
+def test_what_if_says_what_goes_on_and_what_the_next_failure_stops():
+    said = run("whatif", "grid [[1,2],[3,4]]", "--down", "4")
+    assert "if 1 fails too, this stops: commits, reads" in said
+    assert "if 2 fails too, this stops: elections" in said
+    said = run("whatif", "grid [[1,2],[3,4]]", "--down", "3,4", exit_code=1)
+    assert "no, it needs 3 or 4" in said
+    assert said.splitlines()[0].endswith(", down: 3, 4")
+    assert "one more failure stops nothing else" not in said
+    said = run("whatif", "majority", "--replicas", "5", "--down", "1")
+    assert "one more failure stops nothing else" in said
+    found = told("whatif", "majority", "--down", "1")
+    assert found["now"] == {"commits": True, "reads": True, "elects": True}
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        "\ufeff0.5;0.2;20\r\n0.2;0.5;20\r\n20;20;0.5\r\n",
+        '"0.5","0.2","20"\n"0.2","0.5","20"\n"20","20","0.5"\n',
+        "0.5\t0.2\t20\t\n0.2\t0.5\t20\t\n20\t20\t0.5\t\n",
+    ],
+)
+def test_a_matrix_may_come_from_a_spreadsheet(tmp_path, content):
+    path = tmp_path / "delays.csv"
+    path.write_bytes(content.encode())
+    assert read_delays(path).ms == ((0.5, 0.2, 20), (0.2, 0.5, 20), (20, 20, 0.5))
+
+
+@pytest.mark.parametrize(
+    ("content", "complaint"),
+    [
+        ("1 2\n", "as long as"),
+        ("a b\nc d\n", "line 1: 'a' is no"),
+        ("0,5;0,2\n0,2;0,5\n", "line 1: '0,5' is not a number of ms"),
+        ("-1", "0 or"),
+    ],
+)
+def test_a_file_that_is_no_matrix_is_refused(tmp_path, content, complaint):
+    path = tmp_path / "delays.txt"
+    path.write_text(content)
+    with pytest.raises(click.UsageError, match=complaint):
+        read_delays(path)
+
+
+@pytest.mark.parametrize("written", ["30d", "720", "720h", "29d24h", "43200m"])
+def test_a_time_alone_is_one_in_hours(written):
+    assert told("check", "majority", "--mttf", written) == told("check", "majority")
+
+
+def test_the_pages_delays_give_the_figures_that_stand_below_them(tmp_path):
+    path = tmp_path / "delays.txt"
+    path.write_text(
+        page("operating/quorums").partition("# two sites, 20 ms apart\n")[2].partition("```")[0]
+    )
+    _, _, sentence = " ".join(page("operating/quorums").split()).partition(
+        "With the delays above, "
+    )
+    for text in ("majority", "simple L=4 R=2"):
+        assert f"`{text}`" in sentence
+        found = told("check", text, "--replicas", "5", "--delays", str(path))
+        assert f"in {found['commit_wait']:.3g} ms" in sentence
+        assert f"for {found['failover_wait']:.3g} ms" in sentence
+
+
+@pytest.mark.parametrize(
+    ("command", "exit_code"),
+    [
+        ("quorum check {}", 0),
+        ("quorum whatif {} --down 1", 0),
+        ("quorum migrate {} majority", 0),
+        ("quorum migrate majority {}", 0),
+        ("quorum set {} --hosts :", 2),
+        ("member remove 3 --quorums {} --hosts :", 2),
+    ],
+)
+def test_a_command_warns_of_a_size_that_has_no_effect(command, exit_code):
+    for size, is_warned in (("RF", True), ("R", False)):
+        done = CliRunner().invoke(main, command.format(f"'simple L=2 {size}=2'"))
+        assert done.exit_code == exit_code, done.output
+        assert ("warning: RF= has no effect" in done.output) is is_warned
+
+
+def test_the_steps_of_a_migration_as_json_and_when_there_are_none():
+    [step] = told("migrate", "majority", "majority", "--replicas", "4", "--new-replicas", "3")
+    assert (step["command"], step["quorums"]) == ("coord member remove 4", "majority")
+    assert not step["obstacle"]
+    assert run("migrate", "majority", "majority").endswith("nothing is to be changed\n")
+
+
+@pytest.mark.parametrize("command", [("plan",), ("check", "majority")])
+def test_delays_must_have_a_row_for_each_replica(tmp_path, command):
+    (tmp_path / "delays").write_text(DELAYS)
+    run(*command, "--replicas", "4", "--delays", str(tmp_path / "delays"), exit_code=2)
+
+
+def test_a_plan_says_how_many_rows_it_leaves_out(monkeypatch):
+    monkeypatch.setattr("coord.cli.ensemble.quorum.ROWS", 1)
+    more = len(told("plan", "--replicas", "4")) - 1
+    assert f"\n{more} more with --all\n" in run("plan", "--replicas", "4")
+    assert "more with --all" not in run("plan", "--replicas", "4", "--all")
+
+
+def test_a_check_shows_election_and_replication_side_by_side():
+    said = " ".join(run("check", "simple L=4 R=2", "--replicas", "5").split())
+    assert "election replication minimal quorums 5 10 " in said
+    assert "smallest 4 2 failures tolerated 1 3 " in said
+
+
+def test_a_list_of_quorums_says_when_there_are_more():
+    four, five = (parse("majority", range(1, count + 1)).replicates for count in (4, 5))
+    assert [examples(each).count("{") for each in (four, five)] == [4, 4]
+    assert [examples(each).endswith("…") for each in (four, five)] == [False, True]
+
+
+@pytest.mark.parametrize(("down", "status"), [("1", 0), ("1,2", 1), ("1-2", 2), ("1,x", 2)])
+def test_replicas_that_are_down_are_listed_with_commas(down, status):
+    assert CliRunner().invoke(quorum, ["whatif", "majority", "--down", down]).exit_code == status

@@ -1,0 +1,74 @@
+"""`coord quorum explain` reads a table of registers and prints what it decides."""
+
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from coord.cli.ensemble.quorum import quorum
+from tests.support.pages import blocks, page
+
+MAJORITIES = "choose(2, 0, 1, 2)"
+
+
+def explain(tmp_path, content, *options):
+    path = tmp_path / "registers.toml"
+    path.write_text(content)
+    return CliRunner().invoke(quorum, ["explain", str(path), *options])
+
+
+def written(rows, quorums):
+    registers = "".join(f'R{number} = "{row}"\n' for number, row in enumerate(rows))
+    starts = "".join(f'{name} = "{text}"\n' for name, text in quorums.items())
+    return f"[registers]\n{registers}[quorums]\n{starts}"
+
+
+def test_a_state_table_and_a_quorum_table_are_explained(tmp_path):
+    [content] = blocks(page("operating/quorums"), "toml")
+    assert "{1,2} Yes A" in explain(tmp_path, content).output
+    broken = explain(tmp_path, written(("C A A", "B B A"), {"R0": MAJORITIES}))
+    assert "A and B are decided: a rule was broken" in broken.output
+    assert broken.exit_code == 1
+
+
+def test_what_a_reader_may_conclude_is_shown_where_registers_have_owners(tmp_path):
+    content = 'owned = ["R0"]\n' + written(("A ? ?",), {"R0": MAJORITIES})
+    done = explain(tmp_path, content)
+    assert "{0,1} Maybe A   {0,2} Maybe A   {1,2} Any" in done.output
+    assert "only A can be decided: it may be written next" in done.output
+    found = json.loads(explain(tmp_path, content, "--json").output)
+    assert found["contents"]["outcome"].startswith("more than one value")
+    assert [item["decision"] for item in found["conclusions"]["quorums"][0]] == ["Maybe A"] * 3
+
+
+@pytest.mark.parametrize(
+    ("content", "complaint"),
+    [
+        ("", "[registers] and [quorums] are needed"),
+        ("[registers", "Expected"),
+        (written(("A A", "A"), {"R0": "0"}), "one word per server"),
+        (written(("A A",), {"R0": "0*2"}), "names a server after S1"),
+        (written(("A A",), {"R0": "0*"}), "is expected, not the end"),
+        (written(("A A",), {"R0": "0)"}), "unexpected ')'"),
+        (written(("A A",), {"R1": "0"}), "must begin with R0"),
+        (written(("A A",), {"0": "0"}), "'0' is not a register set"),
+        (written(("A A",), {"Rx": "0"}), "'Rx' is not a register set"),
+        ('[registers]\n[quorums]\nR0 = "0"', "[registers] and [quorums] are needed"),
+        ('[registers]\nR0 = "A A"\n[quorums]', "must begin with R0"),
+        (written(("A A",), {"R0": "0"}).replace('R0 = "A', 'X0 = "A'), "R0 = "),
+        ("colour = 1\n" + written(("A A",), {"R0": "0"}), "'colour': the keys are"),
+        ("owned = 1\n" + written(("A A",), {"R0": "0"}), "a list is expected"),
+        (written(("A " * 99,), {"R0": "0"}), "up to 64 servers"),
+        (written(("A " * 40,), {"R0": f"choose(20,{','.join(map(str, range(40)))})"}), "too many"),
+    ],
+)
+def test_a_file_that_is_no_table_is_refused(tmp_path, content, complaint):
+    done = explain(tmp_path, content)
+    assert done.exit_code == 2
+    assert complaint in " ".join(done.output.split()), done.output
+
+
+def test_many_quorums_are_only_counted_and_nil_frees_the_next_write(tmp_path):
+    said = explain(tmp_path, written(["- " * 6], {"R0": "choose(3, 0, 1, 2, 3, 4, 5)"})).output
+    assert "20 x No" in said
+    assert said.endswith("any value may be written next\n")

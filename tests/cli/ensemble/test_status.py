@@ -1,0 +1,70 @@
+"""`coord status` finds the replicas wherever a client would."""
+
+import json
+import socket
+from contextlib import ExitStack
+
+import pytest
+from click.testing import CliRunner
+
+from coord.cli.ensemble.status import _share_by_votes, status
+from tests.status import test_diagnosis
+from tests.support.processes import has_ipv6, reserve_ports
+
+
+@pytest.fixture
+def port():
+    """A port of this test's own, where connections are refused."""
+    (port,) = reserve_ports(1)
+    with ExitStack() as stack:
+        for host in ("127.0.0.1", "127.0.0.2", *(["::1"] if has_ipv6() else [])):
+            family = socket.AF_INET6 if ":" in host else socket.AF_INET
+            stack.enter_context(socket.socket(family)).bind((host, port))
+        yield port
+
+
+@pytest.mark.parametrize(
+    ("hosts", "asked"),
+    [
+        ("127.0.0.1:PORT", ["127.0.0.1:PORT"]),
+        ("127.0.0.1:PORT,127.0.0.2:PORT/app", ["127.0.0.1:PORT", "127.0.0.2:PORT"]),
+        ("[::1]:PORT", ["[::1]:PORT"]),
+        ("zk://127.0.0.1:PORT/app?timeout=6s", ["127.0.0.1:PORT"]),
+    ],
+)
+def test_the_replicas_of_a_connection_string_are_asked(port, hosts, asked):
+    done = CliRunner().invoke(status, ["--json", "--hosts", hosts.replace("PORT", str(port))])
+    addresses = [row["address"] for row in json.loads(done.stdout)]
+    assert addresses == [address.replace("PORT", str(port)) for address in asked]
+
+
+def test_an_address_is_shown_as_it_is(port):
+    """In brackets it looks like markup; with an interface that is not there, nobody is asked."""
+    address = f"[fd00::1%nowhere]:{port}"
+    assert address in CliRunner().invoke(status, ["--hosts", address]).stdout
+
+
+def test_the_table_has_each_replicas_role_and_lag(monkeypatch):
+    members = {"client_1": "c1:2181", "ensemble": "1f", "voters": "1 2", "counting": "1 2"}
+    rows = [
+        test_diagnosis.replica(1, "leader", commit_index="9", applied_index="9", **members),
+        test_diagnosis.replica(2, "looking", applied_index="5", **members),
+        test_diagnosis.replica(3, "looking", applied_index="1", **members),
+    ]
+
+    async def ask_all(*_):
+        return rows
+
+    monkeypatch.setattr("coord.cli.ensemble.status.ask_all", ask_all)
+    lines = CliRunner().invoke(status, ["--hosts", "c1,c2,c3"]).stdout.splitlines()
+    assert [" ".join(line.split()) for line in lines[1:4]] == [
+        "1 c1:2181 leader 0 of 0 0x0 9 0 ?",
+        "2 c2:2181 looking, no leader 0 of 0 0x0 5 4 ?",
+        "3 c3:2181 former member 0 of 0 0x0 1 8 ?",
+    ]
+
+
+def test_the_share_of_the_fast_path_covers_all_replicas():
+    rows = [{"coord_entries_total": "10", "coord_entries_by_votes_total": n} for n in "28"]
+    assert ": 50 % of" in _share_by_votes([*rows, {"fault": "refused"}])
+    assert _share_by_votes([{"coord_entries_total": "10"}]) == ""

@@ -1,0 +1,89 @@
+"""One name may stand for one replica with several addresses, or for several replicas."""
+
+import ssl
+
+import pytest
+
+from coord.cli import connecting as servers
+from coord.cli.ensemble import status_queries as asking
+from coord.cli.ensemble.status_queries import one_per_replica
+from coord.host.dns import served_family
+from coord.wire.address import Address
+
+MEMBERS = {1: "zk-1:2181", 2: "zk-2:2181", 3: "zk-3:2181"}
+OWNERS = {"a": 1, "b": 2, "c": 3, "also a": 1}
+
+
+@pytest.mark.parametrize(
+    ("answers", "shown"),
+    [
+        ({"a": 1, "b": 2, "c": 3}, ["a", "b", "c"]),
+        ({"a": 1, "b": 0, "c": 0}, ["a", "zk-2:2181", "zk-3:2181"]),
+        ({"a": 1, "nobody's": 0, "c": 3}, ["a", "c", "nobody's"]),
+        ({"x": 0, "y": 0}, ["x", "y"]),
+        ({"a": 1}, ["zk:2181"]),
+        ({"a": 0}, ["zk:2181"]),
+        ({"a": 1, "also a": 1}, ["zk:2181"]),
+        ({"also a": 0, "a": 1, "its loopback": 0}, ["zk:2181"]),
+    ],
+)
+def test_each_replica_behind_a_name_has_one_row(answers, shown):
+    rows = [
+        {"address": ip, **({"coord_replica": str(replica)} if replica else {"fault": "refused"})}
+        for ip, replica in answers.items()
+    ]
+    found = one_per_replica(Address("zk", 2181), rows, MEMBERS, OWNERS)
+    assert [row["address"] for row in found] == shown
+
+
+def test_a_family_of_addresses_at_which_nobody_listens_is_left_out():
+    assert served_family({"::1": False, "10.0.0.1": True, "10.0.0.2": False}) == [
+        "10.0.0.1",
+        "10.0.0.2",
+    ]
+    assert served_family({"10.0.0.1": False, "::1": True}) == ["::1"]
+    assert served_family({"::1": False}) == ["::1"]
+
+
+def replying(*answers):
+    """A stand-in for `monitor` that returns or raises each answer in turn."""
+    left = list(answers)
+
+    def monitor(*_):
+        if isinstance(answer := left.pop(0), Exception):
+            raise answer
+        return answer
+
+    return monitor
+
+
+@pytest.mark.parametrize(
+    ("answer", "fault"),
+    [
+        (TimeoutError("OpenSSL's words"), "no answer within 2 s"),
+        (ConnectionResetError(), "it reports no status; if it uses TLS, set COORD_TLS_CA"),
+        (ConnectionRefusedError(111, "Connection refused"), "Connection refused"),
+        ({"server_state": "leader"}, None),
+    ],
+)
+def test_a_fault_is_told_in_the_users_words(monkeypatch, answer, fault):
+    monkeypatch.setattr(asking, "monitor", replying(answer))
+    assert asking._answer(Address("a", 1), "", None).get("fault") == fault
+
+
+@pytest.mark.parametrize(
+    ("answers", "said"),
+    [
+        ([ConnectionResetError(), {"a": "1"}], {"a": "1"}),
+        ([{}, ssl.SSLError()], {}),
+        ([ConnectionRefusedError()], None),
+    ],
+)
+def test_a_replica_is_asked_without_tls_and_then_with_it(monkeypatch, answers, said):
+    monkeypatch.setattr(servers, "monitor", replying(*answers))
+    assert servers.said_by(Address("a", 1), tls=object()) == said
+
+
+def test_an_older_replica_is_asked_with_mntr_and_control_characters_are_dropped(monkeypatch):
+    monkeypatch.setattr(servers, "_ask", replying(ConnectionResetError(), "zk_a\tb\x1bc\n"))
+    assert servers.monitor("a", 1) == {"a": "b c"}

@@ -1,0 +1,45 @@
+"""The options of `coord lock` and `coord elect`."""
+
+import pytest
+from click.testing import CliRunner
+
+from coord.cli.run.hold import Holding
+from coord.cli.run.lock import elect, lock
+
+
+@pytest.mark.parametrize(("command", "what"), [(lock, "lock"), (elect, "lead")])
+def test_lock_and_elect_hold_what_their_names_say(monkeypatch, command, what):
+    held = []
+    monkeypatch.setattr("coord.cli.run.lock._hold", lambda *given: held.append(given))
+    assert CliRunner().invoke(command, "/a true").exit_code == 0
+    assert [(kind, options["path"]) for kind, options in held] == [(what, "/a")]
+
+
+@pytest.mark.parametrize(("command", "what"), [(lock, "lock"), (elect, "lead")])
+def test_lock_and_elect_hold_what_their_options_say(monkeypatch, command, what):
+    made = []
+    monkeypatch.setattr(Holding, "main", lambda self: made.append(self))
+    options = "--hosts a:1 --no-wait --session-timeout 4s --data me --layout kazoo"
+    CliRunner().invoke(command, f"{options} /l -- job --data its", catch_exceptions=False)
+    (run,) = made
+    assert (run.what, run.path, run.command) == (what, "/l", ("job", "--data", "its"))
+    assert (run.wait, run.data, run.layout) == (False, "me", "kazoo")
+    assert run._settings().session_timeout == 4
+
+
+@pytest.mark.parametrize(
+    ("options", "limits"),
+    [
+        ("", [None]),
+        ("--timeout 1m", [60]),
+        ("--timeout 0", [0]),
+        ("--timeout -3", [0]),
+        ("--timeout soon", []),
+        ("--timeout 5 --no-wait", []),
+    ],
+)
+def test_a_timeout_is_a_time_and_may_be_zero_or_less(monkeypatch, options, limits):
+    made = []
+    monkeypatch.setattr(Holding, "main", lambda self: made.append(self.timeout))
+    done = CliRunner().invoke(lock, f"{options} /l -- job")
+    assert (made, done.exit_code) == (limits, 0 if limits else 2)

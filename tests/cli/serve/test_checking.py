@@ -1,0 +1,60 @@
+"""`coord serve --check`."""
+
+import socket
+
+import pytest
+
+from coord.storage.folder import DataFolder
+from tests.support.commands import coord_here
+
+TOML = 'id = 1\ndata_dir = "data"\nreplicas = [{id = 1, peer = "a:2888", client = "a:2181"}]\n'
+
+
+@pytest.fixture
+def check(tmp_path, monkeypatch):
+    """Check a text, and see that no file changes and no name is resolved."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delattr(socket, "getaddrinfo")
+
+    def check(text, *options):
+        (tmp_path / "file").write_text(text)
+        before = {each: each.stat().st_mtime_ns for each in tmp_path.rglob("*")}
+        done = coord_here("serve", "--check", *options, "file")
+        assert {each: each.stat().st_mtime_ns for each in tmp_path.rglob("*")} == before
+        return done.returncode, done.stdout + done.stderr
+
+    return check
+
+
+def test_a_valid_file_is_summed_up_also_while_its_replica_runs(check, tmp_path):
+    summary = f"file is valid: replica 1 of 1, clients at a:2181, data in {tmp_path}/data\n"
+    assert check(TOML) == (0, summary)
+    folder = DataFolder(tmp_path / "data", 1)
+    status, said = check(TOML)
+    folder.close()
+    assert status == 0
+    assert summary in said
+
+
+@pytest.mark.parametrize(
+    ("text", "status", "words"),
+    [
+        (f"colour = 1\ntick_ms = 1\n{TOML}", 2, ["colour", "tick_ms"]),
+        (f'join = "a:1?tls_cafile=x"\n{TOML}', 2, ["join: tls_cafile"]),
+        (f'super_digest = "secret"\n{TOML}', 0, ["WARNING super_digest", "is valid"]),
+        (TOML.replace('"data"', '"."'), 2, ["is not empty"]),
+        (TOML.replace('"data"', '"file/data"'), 2, ["Not a directory"]),
+        ("dataDir=data\nclientPort=2181\ninitLimit=5\n", 0, ["is valid"]),
+        ("dataDir=data\nclientPort=2181\nserver.1=a:1:2\nserver.2=b:1:2\n", 2, ["myid"]),
+    ],
+)
+def test_faults_give_status_2_and_warnings_do_not(check, text, status, words):
+    found, said = check(text)
+    assert (found, [each for each in words if each not in said]) == (status, []), said
+
+
+def test_the_folder_of_another_replica_is_a_fault(check, tmp_path):
+    DataFolder(tmp_path / "data", 2).close()
+    status, said = check(TOML)
+    assert status == 2
+    assert "belongs to replica 2" in said

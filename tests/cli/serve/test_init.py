@@ -1,0 +1,114 @@
+"""The files that `coord init` writes, and what it refuses."""
+
+import shutil
+import stat
+from pathlib import Path
+
+import pytest
+
+from coord.config import load
+from coord.state.passwords import digest_id
+from tests.support.commands import coord_here, run
+from tests.support.pages import DEPLOYMENT
+
+OUTPUT = Path("coord-ensemble")
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def written():
+    return {str(each): each.read_text() for each in Path().rglob("*") if each.is_file()}
+
+
+def test_each_host_gets_its_configuration_and_the_unit_and_only_the_user_gets_the_password():
+    done = coord_here("init", "A.example,192.0.2.2:3000", "2001:db8::3")
+    assert (done.returncode, done.stderr) == (0, "")
+    hosts, login = (OUTPUT / "super.env").read_text().splitlines()
+    assert hosts == "COORD_HOSTS=A.example:2181,192.0.2.2:3000,[2001:db8::3]:2181"
+    credential = login.removeprefix("COORD_AUTH=digest:")
+    for number, host in enumerate(("a.example", "192.0.2.2", "2001_db8__3"), 1):
+        config = load(OUTPUT / host / "coord.toml")
+        assert (config.id, config.history, config.doubts) == (number, True, [])
+        assert config.super_digest == digest_id(credential.encode())
+        assert [each.peer.port for each in config.replicas] == [2888, 3707, 2888]
+        unit = (OUTPUT / host / "coord.service").read_text()
+        assert unit == (DEPLOYMENT / "coord.service").read_text()
+    secrets = [OUTPUT / "super.env", *OUTPUT.rglob("*.toml")]
+    assert {stat.S_IMODE(each.stat().st_mode) for each in secrets} == {0o600}
+    assert "".join([done.stdout, *written().values()]).count(credential.partition(":")[2]) == 1
+
+
+@pytest.mark.parametrize(
+    ("arguments", "ports"),
+    [
+        ("a a a", [(2181, 2888, 8181), (2182, 2889, 8182), (2183, 2890, 8183)]),
+        ("a A.:2181 b", [(2182, 2889, 8182), (2181, 2888, 8181), (2181, 2888, 8181)]),
+        ("::1 [0::1] --peer-port=5000 --admin-port=6000", [(2181, 5000, 6000), (2182, 5001, 6001)]),
+        ("localhost 127.0.0.1", [(2181, 2888, 8181), (2182, 2889, 8182)]),
+    ],
+)
+def test_replicas_on_one_host_have_their_own_ports_data_and_units(arguments, ports):
+    assert "share a host" in coord_here("init", *arguments.split()).stderr
+    for number, expected in enumerate(ports, 1):
+        [file] = OUTPUT.glob(f"*/coord-{number}.toml")
+        config = load(file)
+        found = [config.places[key].port for key in ("client", "peer", "admin_address")]
+        assert tuple(found) == expected
+        assert config.data_dir == Path(f"/var/lib/coord/replica-{number}")
+        assert f" serve /etc/{file.name}\n" in file.with_suffix(".service").read_text()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [
+        (",", "no host is given"),
+        ("a 0.0.0.0 b", "nobody can connect to 0.0.0.0"),
+        ("a localhost b", "cannot reach localhost"),
+        ("a:2181 a:2181", "the client port of replica 1 and the client port of replica 2"),
+        ("a:2181 a:2888", "the peer port of replica 1 and the client port of replica 2"),
+        ("a:60000", "set --admin-port"),
+        ("a:80", "must be 1024 to 65535"),
+        ("a:2888:3888", "with one port"),
+        ("10.0.1", "not an IPv4 address"),
+        ("../a", "not allowed in a host name"),
+        ("a b c --quorums=nonsense", "quorums = "),
+        ("a --data-dir=data", "must begin with /"),
+        ("a --program=/$HOME/coord", "must not contain"),
+    ],
+)
+def test_an_unusable_argument_is_named_and_nothing_is_written(arguments, words):
+    done = coord_here("init", *arguments.split())
+    assert (done.returncode, [*Path().iterdir()]) == (2, [])
+    assert words in done.stderr
+
+
+@pytest.mark.parametrize("kept", ["super.env", "c/coord.service"])
+def test_an_existing_file_stays_and_no_other_is_written(kept):
+    (OUTPUT / "c").mkdir(parents=True)
+    (OUTPUT / kept).write_text("mine")
+    done = coord_here("init", "a", "b", "c")
+    assert (done.returncode, written()) == (1, {str(OUTPUT / kept): "mine"})
+    assert f"{OUTPUT / kept} already exists" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [("a", "fewer than three"), ("a b c d", "odd"), ("a b c --data-dir=/home/a", "hides /home")],
+)
+def test_a_doubtful_ensemble_is_written_with_a_warning(arguments, words):
+    done = coord_here("init", *arguments.split())
+    assert done.returncode == 0
+    assert words in done.stderr
+
+
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed")
+def test_systemd_understands_a_unit_with_other_paths(tmp_path):
+    (program := tmp_path / "100% coord").symlink_to("/bin/true")
+    coord_here("init", "a", "a", f"--program={program}", "--data-dir=/srv/50% more")
+    unit = tmp_path / OUTPUT / "a" / "coord-2.service"
+    assert 'ReadWritePaths="/srv/50%% more"' in unit.read_text()
+    done = run("systemd-analyze", "verify", "--man=no", str(unit))
+    assert (done.returncode, done.stdout + done.stderr) == (0, "")

@@ -1,0 +1,29 @@
+"""How `coord serve` reports why a replica stopped."""
+
+import pytest
+
+from coord.cli.serve.serving import STOPPED, UNUSABLE, reasons
+from coord.server import StartError, StopError
+
+
+@pytest.mark.parametrize(
+    ("error", "status", "lines"),
+    [
+        (StartError("no folder"), UNUSABLE, ["no folder"]),
+        (ExceptionGroup("", [ExceptionGroup("", [StopError("bad disk")])]), STOPPED, ["bad disk"]),
+        (ExceptionGroup("", [StopError("twice"), StopError("twice")]), STOPPED, ["twice"]),
+    ],
+)
+def test_what_was_foreseen_is_one_sentence(error, status, lines):
+    assert reasons(error) == (status, lines)
+
+
+def test_a_fault_of_coord_is_one_line_that_shows_where_it_is():
+    def fail():
+        raise KeyError("gone")
+
+    with pytest.raises(KeyError) as raised:
+        fail()
+    status, [line] = reasons(ExceptionGroup("", [raised.value]))
+    assert status == STOPPED
+    assert "KeyError: 'gone' (serve/test_serving.py:" in line

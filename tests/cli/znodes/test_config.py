@@ -1,0 +1,374 @@
+"""`coord config` writes only what the user has seen and approved."""
+
+import io
+from contextlib import suppress
+from functools import partial
+
+import pytest
+import trio
+
+from coord.cli.connecting import client_config
+from coord.cli.shell.nodes import parse_acl
+from coord.cli.znodes import config as module
+from coord.cli.znodes.config import _show, config
+from coord.cli.znodes.reviewing import confirm
+from coord.client import ConnectionLoss, NoAuth, NoNode, testing
+from coord.publishing.applying import plan_apply
+from coord.publishing.edits import ChangedMeanwhile, PublishError
+from coord.publishing.folder import read_folder
+from coord.publishing.subtree import read_subtree
+from tests.cli.in_memory import KitCommands
+from tests.publishing.test_folders import data_below, write
+
+BEFORE = {"kept": b"k", "port": b"1"}
+AFTER = {"kept": b"k", "new": b"n", "port": b"2"}
+
+
+async def prepare(zk):
+    await zk.create("/app")
+    for name, data in BEFORE.items():
+        await zk.create(f"/app/{name}", data)
+
+
+async def change_meanwhile(zk):
+    await prepare(zk)
+    await zk.set("/app/port", b"9")
+
+
+@pytest.fixture
+def kit(monkeypatch, tmp_path):
+    """The folder `app` changes one znode of /app, adds one, and lacks one."""
+
+    async def znodes(zk):
+        return {name: (await zk.get(f"/app/{name}")).data for name in await zk.get_children("/app")}
+
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app/port").write_bytes(b"2")
+    (tmp_path / "app/new").write_bytes(b"n")
+    made = KitCommands(monkeypatch)
+    made.preparations, made.inspect = [prepare], znodes
+    return made
+
+
+@pytest.mark.parametrize(
+    ("words", "typed", "status", "last_line", "znodes"),
+    [
+        ("diff", "", 1, "plan ", BEFORE),
+        ("apply --dry-run --yes", "", 0, "plan ", BEFORE),
+        ("apply", "", 1, "a script needs --yes", BEFORE),
+        ("apply", "n\n", 1, "nothing was written", BEFORE),
+        ("apply", "y\n", 0, "applied", AFTER),
+        ("apply --yes", "", 0, "applied", AFTER),
+        ("apply --yes --delete", "", 0, "applied", {"new": b"n", "port": b"2"}),
+        ("apply --yes --plan 0123", "", 1, "have changed since plan 0123", BEFORE),
+        ("apply --yes --acl anyone", "", 2, "an ACL is written", None),
+    ],
+)
+def test_apply_writes_only_after_approval(kit, words, typed, status, last_line, znodes):
+    ended, lines = kit.run(config, f"{words} app /app", typed)
+    assert (ended, last_line in lines[-1], kit.found) == (status, True, znodes), lines
+
+
+def test_the_plan_of_diff_approves_apply(kit):
+    *_, kept, summary, plan = kit.run(config, "diff app /app")[1]
+    assert (kept.endswith("lacks it: /app/kept"), summary) == (True, "1 to create, 1 to change")
+    assert (kit.run(config, f"apply app /app --{plan}")[0], kit.found) == (0, AFTER)
+
+
+def test_a_znode_that_changes_while_the_user_decides_stops_all_writes(kit):
+    kit.preparations = [prepare, change_meanwhile]
+    status, lines = kit.run(config, "apply app /app --yes")
+    assert (status, kit.found) == (1, BEFORE | {"port": b"9"})
+    assert lines[-1].endswith("; nothing was written")
+
+
+@pytest.mark.parametrize(("option", "status"), [("", 2), ("--no-check", 0)])
+def test_broken_json_needs_no_check(kit, tmp_path, option, status):
+    (tmp_path / "app/a.json").write_text("{")
+    assert kit.run(config, f"apply app /app --yes {option}")[0] == status
+
+
+@pytest.mark.parametrize(
+    ("options", "typed", "status", "files"),
+    [
+        ("--dry-run --yes", "", 0, {"new": b"n", "port": b"2"}),
+        ("--force", "n\n", 1, {"new": b"n", "port": b"2"}),
+        ("--force", "y\n", 0, BEFORE | {"new": b"n"}),
+        ("--force --yes --delete", "", 0, BEFORE),
+    ],
+)
+def test_fetch_writes_only_after_approval(kit, tmp_path, options, typed, status, files):
+    assert kit.run(config, f"fetch app /app {options}", typed)[0] == status
+    assert {each.name: each.read_bytes() for each in (tmp_path / "app").iterdir()} == files
+
+
+def test_a_fetched_folder_has_no_difference(kit):
+    assert kit.run(config, "fetch fresh /app --yes")[1][-1] == "fetched"
+    for words in ("diff", "apply", "fetch"):
+        assert kit.run(config, f"{words} fresh /app") == (0, ["nothing to change"])
+
+
+@pytest.mark.parametrize(
+    ("error", "of_diff", "of_apply", "words"),
+    [
+        (trio.TooSlowError(), 69, 69, "no server of a:1 answers"),
+        (ConnectionLoss("/a"), 69, 69, "ConnectionLoss: /a"),
+        (NoAuth("/\x1b"), 2, 1, r"NoAuth: /\x1b"),
+        (ChangedMeanwhile("changed"), 2, 1, "changed"),
+        (PublishError("unusable"), 2, 2, "unusable"),
+        (PermissionError(13, "denied", "a\nb"), 2, 2, r"a\nb: denied"),
+    ],
+)
+def test_an_error_is_one_line_and_never_looks_like_a_difference(
+    kit, monkeypatch, error, of_diff, of_apply, words
+):
+    def fail(_config, _work):
+        raise error
+
+    monkeypatch.setattr("coord.cli.znodes.reviewing.run_connected", fail)
+    for command, status in (("diff", of_diff), ("apply", of_apply)):
+        assert kit.run(config, f"{command} app /app --hosts a:1") == (status, [f"coord: {words}"])
+
+
+@pytest.fixture
+def one_by_one(monkeypatch):
+    """Each change takes a transaction of its own."""
+    monkeypatch.setattr(module, "transactions_of", lambda edits, *_: ([each] for each in edits))
+
+
+@pytest.mark.usefixtures("one_by_one")
+def test_several_transactions_begin_only_if_no_znode_has_changed(kit):
+    kit.preparations = [prepare, change_meanwhile]
+    status, lines = kit.run(config, "apply app /app --yes")
+    assert "this takes 2 transactions: clients may see the states between them" in lines
+    assert any(line.startswith("the release is not whole") for line in lines)
+    assert (status, kit.found) == (1, BEFORE | {"port": b"9"})
+
+
+@pytest.mark.usefixtures("one_by_one")
+@pytest.mark.parametrize(
+    ("error", "note"),
+    [
+        (NoAuth, "the first 1 of 2 changes were written"),
+        (ChangedMeanwhile, "the first 1 of 2 changes were written"),
+        (ConnectionLoss, "`coord config diff` shows what is left to write"),
+    ],
+)
+def test_a_failure_halfway_says_what_was_written(kit, monkeypatch, error, note):
+    async def commit(_zk, edits):
+        if edits[0].path == "/app/port":
+            raise error
+
+    monkeypatch.setattr(module, "commit", commit)
+    assert kit.run(config, "apply app /app --yes")[1][-1].endswith(note)
+
+
+@pytest.mark.parametrize(("option", "status", "port"), [("", 1, b"2"), ("--force", 0, b"1")])
+def test_only_force_overwrites_uncommitted_files(kit, tmp_path, monkeypatch, option, status, port):
+    monkeypatch.setattr(module, "uncommitted", lambda _folder, files: files)
+    assert kit.run(config, f"fetch app /app --yes {option}")[0] == status
+    assert (tmp_path / "app/port").read_bytes() == port
+
+
+@pytest.mark.parametrize("command", ["diff", "apply --yes", "fetch --yes"])
+@pytest.mark.parametrize("path", ["app", "/app/", "/app//port"])
+def test_an_odd_path_is_refused_before_a_session_opens(kit, command, path):
+    assert (kit.run(config, f"{command} app {path}")[0], kit.found) == (2, None)
+
+
+def test_a_transaction_leaves_room_for_the_chroot_in_each_path(kit, tmp_path, monkeypatch):
+    async def commit(_zk, edits):
+        sizes.append(sum(edit.path != "/app" for edit in edits))
+
+    sizes = []
+    monkeypatch.setattr(module, "commit", commit)
+    monkeypatch.setattr(module, "require_applied", lambda *_: None)
+    for name in ("new", "port"):
+        (tmp_path / "app" / name).write_bytes(bytes(520_000))
+    for chroot, expected in (("", [2]), ("/" + "c" * 5000, [1, 1])):
+        sizes.clear()
+        status, lines = kit.run(config, f"apply app /app --yes --hosts a:1{chroot}")
+        assert (status, sizes) == (0, expected)
+        assert any("takes 2 transactions" in line for line in lines) == bool(chroot)
+
+
+@pytest.mark.parametrize("is_named", [True, False])
+def test_the_announced_transactions_count_the_acls_of_new_znodes(kit, tmp_path, is_named):
+    long_acl = ",".join(["world:anyone:cdrwa", *(f"ip:10.0.1.{n}:r" for n in range(100))])
+
+    async def protect(zk):
+        await prepare(zk)
+        await zk.set_acls("/app", parse_acl(long_acl))
+
+    kit.preparations = [prepare if is_named else protect]
+    for name in ("new", "port"):
+        (tmp_path / "app" / name).write_bytes(bytes(523_500))
+    for words in [f"apply --yes --acl {long_acl}"] if is_named else ["diff", "apply --yes"]:
+        lines = kit.run(config, f"{words} app /app")[1]
+        assert any("takes 2 transactions" in line for line in lines), words
+    assert len(kit.found["new"]) == 523_500
+
+
+def test_the_plan_names_what_git_ignores_and_shows_no_control_character(kit, monkeypatch):
+    monkeypatch.setattr(module, "ignored", lambda _folder, files: [f"{files[0]}\x1b"])
+    assert (
+        r"to be written, although git ignores it: app/new\x1b"
+        in kit.run(config, "diff app /app")[1]
+    )
+
+
+@pytest.mark.parametrize(("chroot", "has_chroot"), [("", False), ("/c", True)])
+def test_only_without_a_chroot_is_zookeeper_left_alone(kit, chroot, has_chroot):
+    lines = kit.run(config, f"diff app / --hosts a:1{chroot}")[1]
+    assert any(line.startswith("left alone") for line in lines) != has_chroot
+
+
+async def at_once(tmp_path, commits, root_acl="world:anyone:cdrwa"):
+    """Two pipelines compare, then write at the same moment: the commits that succeed, and /app."""
+
+    async def plan(number, zk):
+        local = read_folder(tmp_path / str(number), "/app")
+        return plan_apply(local, await read_subtree(zk, "/app"), deletes=False)
+
+    async def apply(number):
+        with suppress(ChangedMeanwhile):
+            await module._write(zk, plans[number], OPEN, settings, partial(plan, number))
+            applied.append({"": b""} | {f"/{k}": v for k, v in commits[number].items()})
+
+    applied, settings = [], client_config("a:1")
+    for number, files in enumerate(commits):
+        write(tmp_path / str(number), files)
+    async with testing.ensemble(1) as servers, servers.connect() as zk:
+        await zk.put_many({"/app/a": b"0", "/app/b": b"0"})
+        await zk.set_acls("/app", parse_acl(root_acl))
+        plans = [await plan(number, zk) for number in (0, 1)]
+        async with trio.open_nursery() as nursery:
+            for number in (0, 1):
+                nursery.start_soon(apply, number)
+        return applied, await data_below(zk, "/app")
+
+
+OPEN = parse_acl("world:anyone:cdrwa")
+OLD = {"a": b"0", "b": b"0"}
+RIVALS = [
+    (OLD | {"a": b"1"}, OLD | {"b": b"1"}),
+    (OLD | {"x": b"1"}, OLD | {"y": b"1"}),
+    (OLD | {"x": b"1"}, OLD | {"b": b"1"}),
+    (OLD | {"a": b"1"}, OLD | {"y": b"1"}),
+]
+
+
+@pytest.mark.usefixtures("autojump_clock")
+@pytest.mark.parametrize("commits", RIVALS)
+async def test_of_two_pipelines_at_once_one_writes_nothing(tmp_path, commits):
+    applied, znodes = await at_once(tmp_path, commits)
+    assert applied == [znodes]
+
+
+@pytest.mark.usefixtures("autojump_clock")
+@pytest.mark.parametrize("commits", RIVALS)
+async def test_a_pipeline_fails_after_a_mixture_if_its_guards_do_not_fit(
+    tmp_path, monkeypatch, commits
+):
+    monkeypatch.setattr(module, "fitting", lambda *_: [])
+    assert len((await at_once(tmp_path, commits))[0]) < 2
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_pipeline_may_create_znodes_without_the_right_to_write_their_parent(tmp_path):
+    applied, znodes = await at_once(tmp_path, [OLD | {"x": b"1"}] * 2, "world:anyone:cr")
+    assert applied == [znodes]
+    assert len((await at_once(tmp_path / "rivals", RIVALS[1], "world:anyone:cr"))[0]) < 2
+
+
+def test_a_plan_does_not_approve_a_subtree_to_which_somebody_has_added_a_file(kit):
+    async def add(zk):
+        await prepare(zk)
+        await zk.create("/app/theirs")
+
+    plan = kit.run(config, "diff app /app")[1][-1]
+    kit.preparations = [add]
+    assert kit.run(config, f"apply app /app --{plan}")[0] == 1
+
+
+def test_a_kept_znode_may_change_while_the_user_decides(kit):
+    async def count(zk):
+        await prepare(zk)
+        await zk.set("/app/kept", b"9")
+
+    kit.preparations = [prepare, count]
+    assert kit.run(config, "apply app /app --yes")[0] == 0
+
+
+@pytest.mark.parametrize("left", [".git/HEAD", "db/.gitkeep"])
+def test_an_empty_checkout_erases_the_znodes_only_if_allowed(kit, tmp_path, left):
+    write(tmp_path / "empty", {left: b""})
+    status, lines = kit.run(config, "apply empty /app --delete --yes")
+    assert (status, "--allow-empty" in lines[-1], kit.found) == (1, True, BEFORE)
+    assert kit.run(config, "apply empty /app --delete --yes --allow-empty")[0] == 0
+    assert not kit.found.keys() & BEFORE.keys()
+
+
+def test_an_empty_subtree_erases_the_files_only_if_allowed(kit, tmp_path):
+    kit.preparations = [lambda zk: zk.create("/app")]
+    for option, status, count in (("", 1, 2), ("--allow-empty", 0, 0)):
+        assert kit.run(config, f"fetch app /app --delete --yes --force {option}")[0] == status
+        assert len([*(tmp_path / "app").iterdir()]) == count
+
+
+@pytest.mark.parametrize("command", ["diff", "apply --yes", "fetch --dry-run"])
+@pytest.mark.parametrize(
+    ("option", "shown"),
+    [("", {"open"}), ("--hide-values", set()), ("--show-values", {"open", "secret"})],
+)
+def test_values_that_an_acl_closes_are_shown_only_if_asked(kit, tmp_path, command, option, shown):
+    async def close(zk):
+        await zk.put("/app/a", b"open")
+        await zk.create("/app/db", b"secret", closed := parse_acl("auth::cdrwa"))
+        for name in ("changed", "deleted"):
+            await zk.create(f"/app/db/{name}", b"secret", closed)
+
+    kit.preparations, kit.auth = [close], [("digest", "ann:word")]
+    write(tmp_path / "app", {"a": b"1", "db/changed": b"secret 2", "db/created": b"secret 3"})
+    said = "\n".join(kit.run(config, f"{command} app /app --delete {option}")[1])
+    assert {word for word in ("open", "secret") if word in said} == shown
+
+
+def test_new_znodes_get_the_default_acl_and_their_values_are_hidden(kit, monkeypatch):
+    monkeypatch.setenv("COORD_DEFAULT_ACL", "auth::cdrwa")
+    kit.auth = [("digest", "ann:word")]
+    assert kit.run(config, "diff app /app")[1][:2] == ["create /app/new", "    @ values hidden"]
+
+    async def schemes(zk):
+        with suppress(NoNode):
+            return [each.id.scheme for each in (await zk.get_acls("/app/new"))[0]]
+
+    kit.inspect = schemes
+    assert (kit.run(config, "apply app /app --yes")[0], kit.found) == (0, ["digest"])
+
+
+@pytest.mark.parametrize(
+    ("options", "status", "last_line"),
+    [
+        ("--wait", 0, "no reader reports"),
+        ("--wait --readers 1", 3, "fewer than 1 readers report"),
+        ("--timeout 5s", 2, "--timeout needs --wait"),
+    ],
+)
+def test_a_wait_without_readers_says_so(kit, options, status, last_line):
+    ended, lines = kit.run(config, f"apply app /app --yes {options}")
+    assert (ended, lines[-1].endswith(last_line)) == (status, True), lines
+
+
+@pytest.mark.parametrize("answer", ["", "\n", "n\n", "yikes\n"])
+def test_only_yes_confirms(monkeypatch, answer):
+    monkeypatch.setattr("sys.stdin", io.StringIO(f" Yes\r\n{answer}"))
+    confirm("Write?")
+    with pytest.raises(SystemExit, match="1"):
+        confirm("Write?")
+
+
+def test_an_empty_file_is_changed_and_neither_created_nor_deleted(capsys):
+    _show([("/a", b"", b"x", False), ("/b", b"x", b"", False), ("/c", None, b"", False)], [], {})
+    assert capsys.readouterr().out.endswith("1 to create, 2 to change\n")

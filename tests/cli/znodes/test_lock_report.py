@@ -1,0 +1,70 @@
+"""What `coord locks` prints, once and with --watch."""
+
+import json
+
+import pytest
+import trio
+
+from coord.cli.shell.output import Output
+from coord.cli.znodes.lock_report import LockReport
+
+
+def report(path, *, as_json):
+    return LockReport(path, Output(as_json=as_json, colours=False))
+
+
+async def test_the_table_has_a_row_for_each_holder(servers, capfd):
+    async with servers.connect() as zk, zk.lead("/web", b"web-1") as term:
+        await report("/", as_json=False).show(zk)
+    heading, row = (line.split() for line in capfd.readouterr().out.splitlines())
+    assert heading == ["PATH", "KIND", "STATE", "TOKEN", "SINCE", "WHO"]
+    assert row[:4] + row[-2:] == ["/web", "election", "leads", str(term.token), "UTC", "web-1"]
+
+
+async def test_a_path_without_holders_is_no_error(servers, capfd):
+    async with servers.connect() as zk:
+        await report("/gone", as_json=True).show(zk)
+        await report("/gone", as_json=False).show(zk)
+    assert capfd.readouterr() == (
+        "[]\n",
+        "coord: no lock or election at or below /gone has a holder\n",
+    )
+
+
+@pytest.mark.parametrize(
+    "take",
+    [
+        lambda zk, name: zk.lead("/web", name),
+        lambda zk, name: zk.semaphore("/web", 1, name),
+        lambda zk, name: zk.semaphore("/web", 1, name, layout="kazoo"),
+    ],
+)
+async def test_watch_shows_each_holder_of_a_new_path(servers, autojump_clock, capfd, take):
+    async def hold(name):
+        async with servers.connect() as zk, take(zk, name):
+            await trio.sleep(5)
+
+    async with servers.connect() as zk, trio.open_nursery() as nursery:
+        nursery.start_soon(report("/web", as_json=True).follow, zk)
+        for name in (b"a", b"b"):
+            await trio.sleep(1)
+            nursery.start_soon(hold, name)
+        await trio.sleep(15)
+        nursery.cancel_scope.cancel()
+    states = [json.loads(line) for line in capfd.readouterr().out.splitlines()]
+    names = [[[e["data"] for e in each[key]] for key in ("holders", "waiting")] for each in states]
+    assert names == [[[], []], [["a"], []], [["a"], ["b"]], [["b"], []], [[], []]]
+
+
+async def test_watch_shows_what_changed_while_it_was_cut_off(servers, autojump_clock, capfd):
+    async with servers.connect() as zk, servers.connect() as other, trio.open_nursery() as nursery:
+        async with other.lead("/web", b"a"):
+            nursery.start_soon(report("/", as_json=False).follow, zk)
+            await trio.sleep(1)
+            servers.partition(zk)
+        await trio.sleep(3)
+        servers.heal(zk)
+        await trio.sleep(10)
+        nursery.cancel_scope.cancel()
+    last = capfd.readouterr().out.splitlines()[-1]
+    assert last.split()[:4] == ["/web", "election", "no", "leader"]

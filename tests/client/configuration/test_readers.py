@@ -1,0 +1,117 @@
+"""A release has one name at all readers, and named readers report what they did with it."""
+
+import pytest
+import trio
+
+from coord import client
+from coord.client._configuration.readers import ReaderReport, read_reports, reporting, watch_reports
+from coord.client.releases import Release, files_of, watch_releases
+from coord.client.znodes import new_marker
+from coord.wire.numbers import OpCode
+from tests.client.conftest import at_real_servers
+from tests.client.waiting import says_nothing
+
+ANN = [("digest", "ann:secret")]
+MINE = [client.Acl(client.Permission.ALL, client.Id("auth", ""))]
+
+
+async def state_of(zk, path="/app"):
+    await zk.sync()
+    async with watch_releases(zk, path) as releases:
+        return await anext(releases)
+
+
+async def reported(zk, is_so):
+    async for reports in watch_reports(zk, "/app"):
+        if is_so(reports):
+            return reports
+    raise AssertionError("the iteration has ended")
+
+
+async def test_a_deleted_file_makes_another_release_and_a_revert_the_earlier_one(zk):
+    await zk.put_many({"/app/a": b"1", "/app/b": b"2"})
+    first = Release.of(await state_of(zk))
+    await zk.delete("/app/b")
+    second = Release.of(await state_of(zk))
+    await zk.create("/app/b", b"2")
+    third = Release.of(await state_of(zk))
+    assert first.digest == third.digest != second.digest
+    assert first.zxid < second.zxid < third.zxid
+
+
+async def test_marks_ephemeral_znodes_and_reports_belong_to_no_release(zk):
+    await zk.put("/app/db", b"1")
+    async with watch_releases(zk, "/app") as releases, reporting(zk, "/app/db", "web"):
+        await anext(releases)
+        await zk.create("/app/alive", ephemeral=True)
+        await zk.create(f"/app/db/op-{new_marker()}", b"1")  # as older clients leave them
+        await zk.value("/app/db").set(b"1")
+        assert await says_nothing(releases)
+        assert list(files_of(await state_of(zk))) == ["/", "/db"]
+
+
+@at_real_servers
+async def test_a_reader_reports_what_it_uses_and_what_it_refuses_until_it_ends(zk, other):
+    await other.put("/app/a", b"good")
+    good = await state_of(other)
+    async with reporting(zk, "/app", "web/1") as reporter, reporting(zk, "/app", "web/1"):
+        reporter.uses(Release.of(good))
+        reports = await reported(other, lambda now: len(now) == 2 and any(r.using for r in now))
+        assert sorted(each.standing(good) for each in reports) == ["behind", "uses"]
+        await other.put("/app/a", b"bad")
+        bad = await state_of(other)
+        assert [each.standing(bad) for each in reports] == ["behind", "behind"]
+        reporter.refuses(Release.of(bad), ["bad is bad"], bad)
+        reports = await reported(other, lambda now: any(each.refused for each in now))
+        (report,) = (each for each in reports if each.refused)
+        assert (report.name, report.using) == ("web/1", Release.of(good))
+        assert (report.standing(bad), report.problems) == ("refuses", ("bad is bad",))
+    await reported(other, lambda now: not now)
+
+
+@pytest.mark.parametrize("lost", [OpCode.CREATE2, OpCode.SET_DATA])
+async def test_a_report_comes_back_after_a_lost_reply_and_a_lost_session(fake, zk, other, lost):
+    fake.drop_reply(lost)
+    async with reporting(zk, "/app", "web") as reporter:
+        await trio.sleep(5)
+        reporter.uses(Release("a", 1))
+        await trio.sleep(5)
+        fake.expire(zk.session.id)
+        await trio.sleep(5)
+        assert [each.using for each in await read_reports(other, "/app")] == [Release("a", 1)]
+
+
+async def test_a_reader_that_may_not_report_logs_that_once_and_reports_later(fake, zk, caplog):
+    async with fake.connect(auth=ANN) as ann:
+        await ann.create("/app.coord-readers", acl=MINE)
+        async with reporting(zk, "/app", "web"):
+            await trio.sleep(35)
+            assert caplog.text.count("cannot report") == 1
+            await ann.set_acls("/app.coord-readers", client.OPEN_ACL)
+            await reported(ann, bool)
+
+
+async def test_a_reason_does_not_quote_what_an_acl_closes(fake, other):
+    async with fake.connect(auth=ANN) as ann, reporting(ann, "/app", "web") as reporter:
+        await ann.put("/app/open", b"plain")
+        await ann.create("/app/db", b'{"key": "hunter2"}', acl=MINE)
+        tree = await state_of(ann)
+        reporter.refuses(Release.of(tree), ["'hunter2' is not plain @ $.db.key"], tree)
+        (report,) = await reported(other, lambda now: now and now[0].refused)
+        assert report.problems == ("'…' is not plain @ $.db.key",)
+
+
+@pytest.mark.parametrize("quoted", ["'hunter2hun", "ter2hunter3", r"'\nhunter2hunter3'"])
+async def test_a_reason_does_not_quote_a_secret_that_was_cut_or_escaped(fake, other, quoted):
+    async with fake.connect(auth=ANN) as ann, reporting(ann, "/app", "web") as reporter:
+        await ann.create("/app", b"\nhunter2hunter3", acl=MINE)
+        tree = await state_of(ann)
+        reporter.refuses(Release.of(tree), [f"{quoted} is no hue"], tree)
+        (report,) = await reported(other, lambda now: now and now[0].refused)
+        assert "ter2" not in report.problems[0]
+        assert report.problems[0].endswith(" is no hue")
+
+
+@pytest.mark.parametrize("data", [b"", b"[]", b'{"name": 1}', b"\xff", b'{"using": 1}'])
+def test_other_data_are_no_report(data):
+    assert ReaderReport.read(client.Znode(data, client.Stat(*[0] * 11))) is None

@@ -1,0 +1,66 @@
+"""Proxies of the client's objects, as threads and asyncio tasks use them."""
+
+import asyncio
+import pickle
+import threading
+
+import pytest
+
+from coord import client
+from coord.client import blocking, testing, threads
+from coord.client._flavours import asyncio_tasks
+
+
+@pytest.fixture
+def servers():
+    with blocking.entered(testing.ensemble(replicas=1)) as ensemble:
+        yield ensemble
+
+
+@pytest.fixture
+def zk(servers):
+    """It has no instrument, so its reads need no task."""
+    reach = servers._target.open_stream
+    with blocking.connect(servers.hosts, open_stream=reach, session_timeout=40) as connected:
+        yield connected
+
+
+def test_a_proxy_shows_its_object_but_not_its_private_names_and_stays_in_its_process(zk):
+    assert (repr(zk), hasattr(zk, "_calls")) == (repr(zk._target), False)
+    with pytest.raises(TypeError, match="a Client stays in its process"):
+        pickle.dumps(zk)
+
+
+def test_a_closed_iteration_ends_a_loop(zk):
+    (states := zk.watch("/a")).close()
+    assert list(states) == []
+
+
+def test_an_error_in_a_synchronous_block_reaches_it_and_the_caller(zk):
+    with zk.member("/web", client.Instance("a:1").encode(), name="a"):
+        with zk.discover("/web", eject_after=1) as web:
+            with pytest.raises(OSError, match="down"), web.using() as instance:
+                raise OSError("down")
+            assert web.is_ejected(instance)
+
+
+@pytest.mark.parametrize("flavour", [threads.THREADS, asyncio_tasks.ASYNCIO])
+def test_a_plain_callback_beside_a_block_returns_its_result(flavour):
+    async def main():
+        return flavour.beside(abs)(-7)
+
+    assert asyncio.run(main()) == 7
+
+
+def test_a_callback_that_is_given_by_keyword_runs_in_the_calling_thread(zk):
+    ran_in = []
+    zk.put_many({"/a": b""}, progress=lambda *_: ran_in.append(threading.current_thread()))
+    assert ran_in == [threading.current_thread()]
+
+
+def test_a_read_of_a_hold_that_has_ended_is_refused(zk):
+    with zk.lock("/lock") as held:
+        pinned = held.client
+    for read in (pinned.get, pinned.exists):
+        with pytest.raises(client.LockLost):
+            read("/")

@@ -1,0 +1,121 @@
+"""`connect()` without servers: COORD_HOSTS, else `coord dev`, and never another server."""
+
+import asyncio  # noqa: TID251
+import os
+import pickle
+from functools import partial
+
+import pytest
+import trio
+
+from coord import client
+from coord.client import testing
+from coord.client._network import dev_addresses as development
+
+DEV = b"zk_version\t3.9\nzk_coord_dev\t1\n"
+PRODUCTION = b"zk_version\t3.9\n"
+ZOOKEEPER = b""
+
+
+@pytest.fixture(autouse=True)
+def plain_environment(monkeypatch):
+    for name in [name for name in os.environ if name.startswith("COORD_")]:
+        monkeypatch.delenv(name)
+
+
+@pytest.fixture
+def guessed(monkeypatch, nursery):
+    """Put servers with these answers to `tell` at the guessed addresses; None is a free port."""
+
+    async def answer(text, stream):
+        await stream.receive_some()
+        await stream.send_all(text)
+
+    async def start(*answers):
+        ports = []
+        for text in answers:
+            (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+            ports.append(listener.socket.getsockname()[1])
+            if text is None:
+                await listener.aclose()
+            else:
+                await nursery.start(trio.serve_listeners, partial(answer, text), [listener])
+        monkeypatch.setattr(development, "DEV_ADDRESSES", tuple(("127.0.0.1", p) for p in ports))
+        return ports
+
+    return start
+
+
+async def test_connect_takes_servers_and_settings_from_the_environment(monkeypatch, autojump_clock):
+    async with testing.ensemble(replicas=1) as servers, servers.connect() as root:
+        await root.put("/app/a", b"1")
+        monkeypatch.setenv("COORD_HOSTS", f"{servers.hosts}/app")
+        monkeypatch.setenv("COORD_SESSION_TIMEOUT", "6s")
+        here = {"open_stream": servers.open_stream, "clock": trio.current_time}
+        async with client.connect(**here) as zk:
+            assert ((await zk.get("/a")).data, zk.session.timeout) == (b"1", 6)
+        async with client.connect(session_timeout=8, **here) as zk:
+            assert zk.session.timeout == 8
+        async with client.connect(servers.hosts, **here) as zk:
+            assert (await zk.exists("/a"), zk.session.timeout) == (None, 10)
+
+
+@pytest.mark.parametrize("variable", [None, "", " "])
+async def test_without_coord_hosts_it_connects_to_coord_dev(guessed, monkeypatch, variable):
+    if variable is not None:
+        monkeypatch.setenv("COORD_HOSTS", variable)
+    ports, dialled = await guessed(DEV, None), []
+    async with testing.ensemble(replicas=1) as servers:
+
+        async def open_stream(_host, port):
+            dialled.append(port)
+            return await servers.open_stream("replica", 1)
+
+        async with client.connect(open_stream=open_stream) as zk:
+            await zk.sync()
+    assert dialled[0] in ports
+
+
+@pytest.mark.parametrize("answers", [[ZOOKEEPER], [PRODUCTION], [DEV, ZOOKEEPER]])
+async def test_it_refuses_another_server_at_those_addresses(guessed, answers):
+    *_, port = await guessed(*answers)
+    with pytest.raises(client.Away, match=f"the server at 127.0.0.1:{port} is not `coord dev`"):
+        async with client.connect(wait=False):
+            pass
+
+
+def in_threads():
+    with client.blocking.connect():
+        pass
+
+
+async def in_asyncio():
+    async with client.asyncio.connect():
+        pass
+
+
+async def shared_in_asyncio():
+    await client.asyncio.shared().sync()
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        in_threads,
+        lambda: client.blocking.shared().sync(),
+        lambda: client.blocking.shared(wait=False).sync(),
+        lambda: pickle.loads(pickle.dumps(client.blocking.shared())).sync(),
+        lambda: asyncio.run(in_asyncio()),
+        lambda: asyncio.run(shared_in_asyncio()),
+    ],
+)
+async def test_each_flavour_raises_at_once_if_nothing_answers(guessed, use):
+    await guessed(None)
+    with pytest.raises(client.Away, match="start `coord dev`, set COORD_HOSTS, or name the"):
+        await trio.to_thread.run_sync(use)
+
+
+async def test_an_unknown_setting_names_the_right_one():
+    with pytest.raises(TypeError, match="no setting 'timeout': write session_timeout or connect_"):
+        async with client.connect("host:1", timeout=3):
+            pass

@@ -1,0 +1,116 @@
+"""The znodes of holds are deleted: after outages, and by the client that resumes their session."""
+
+import attrs
+import pytest
+import trio
+import trio.testing
+
+from coord import client
+from coord.client.recipes._locking.leftovers import Place
+from coord.wire.numbers import OpCode
+from tests.client.waiting import contenders, is_waited_for, leave, until_quiet
+
+
+async def test_an_inherited_lock_stays_for_the_timeout_of_its_earlier_client(fake):
+    async with fake.connect(close_timeout=0.1) as killed:
+        exported = attrs.evolve(killed.export_session(), timeout=30)
+        with pytest.raises(ZeroDivisionError):
+            async with killed.lock("/x"):
+                leave(fake)
+                raise ZeroDivisionError
+    fake.down = set()
+    async with fake.connect(session=exported) as heir:
+        await trio.sleep(29)
+        assert await heir.get_ephemerals() != []
+        await trio.sleep(2)
+        assert await heir.get_ephemerals() == []
+
+
+async def test_an_heir_waits_anew_after_a_lost_connection(fake):
+    async with fake.connect(close_timeout=0.1) as killed:
+        exported = attrs.evolve(killed.export_session(), timeout=30)
+        with pytest.raises(ZeroDivisionError):
+            async with killed.lock("/x"):
+                leave(fake)
+                raise ZeroDivisionError
+    fake.down = set()
+    async with fake.connect(session=exported) as heir:
+        await trio.sleep(20)
+        fake.cut()
+        await trio.sleep(29)
+        assert await heir.get_ephemerals() != []
+        await trio.sleep(5)
+        assert await heir.get_ephemerals() == []
+
+
+async def test_an_heir_deletes_a_lock_that_was_under_way_and_none_of_its_own(fake):
+    async with fake.connect(close_timeout=0.1) as killed:
+        exported = killed.export_session()
+        await killed.create("/x")
+        fake.defer_request(OpCode.MULTI)
+        fake.down = {-1}
+        assert await is_waited_for(killed.lock("/x"))
+    fake.down = set()
+    async with fake.connect(session=exported) as heir, heir.lock("/y"):
+        fake.drop_reply(OpCode.DELETE)
+        await trio.sleep(100)
+        await heir.sync()
+        assert fake.tree.names("/x") == []
+
+
+async def test_holds_that_an_heir_may_not_delete_are_logged_and_block_no_new_hold(fake, caplog):
+    async with fake.connect() as earlier:
+        exported = earlier.export_session()
+    fake.refuse_next(OpCode.GET_EPHEMERALS, client.NoAuth.code)
+    async with fake.connect(session=exported) as heir:
+        assert not await is_waited_for(heir.lock("/x"))
+    assert "the holds of an earlier client stay behind: NoAuth" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("error", "is_owned", "is_logged"),
+    [
+        (client.AuthFailed, True, False),
+        (client.AuthFailed, False, True),
+        (client.NoAuth, True, True),
+    ],
+)
+async def test_a_refused_delete_is_logged_unless_the_znode_goes_with_the_session(
+    zk, caplog, error, is_owned, is_logged
+):
+    class Undeletable(Place):
+        async def take_away(self, calls):
+            raise error
+
+    assert await zk._janitor.remove(Undeletable(zk.session, "/x", "a", is_owned=is_owned))
+    assert ("/x/a stays behind" in caplog.text) is is_logged
+
+
+async def test_a_release_that_is_repeated_spares_the_next_hold_of_the_same_session(fake, zk):
+    async with zk.lock("/x"):
+        fake.drop_reply(OpCode.MULTI)
+    async with zk.lock("/x") as held:
+        await trio.sleep(5)
+        held.check()
+        assert len(contenders(fake, "/x")) == 1
+        fake.refuse_next(OpCode.MULTI, client.ThrottledOp.code)
+    assert fake.tree.names("/x") == []  # who is too busy to delete it is asked again
+
+
+async def test_a_release_is_waited_for_again_after_an_outage(fake, zk):
+    async with zk.lock("/x"):
+        leave(fake, 2)
+    await trio.sleep(4)
+    async with zk.lock("/x"):
+        pass
+    assert fake.tree.names("/x") == []
+
+
+async def test_a_lock_goes_on_as_soon_as_its_session_is_no_longer_inherited(zk, nursery):
+    zk.session.is_inherited = True
+    nursery.start_soon(is_waited_for, zk.lock("/x"), 60)
+    await until_quiet()
+    assert await zk.exists("/x") is None
+    zk._calls.loop.own(zk.session)
+    await until_quiet()
+    assert await zk.exists("/x") is not None

@@ -1,0 +1,100 @@
+"""The contenders of one client share listings of a queue, and never enter by a stale one."""
+
+from functools import partial
+
+import pytest
+import trio
+
+from coord.client import LockLost
+from coord.client.recipes._locking import queue_view as view
+from coord.wire.numbers import OpCode
+from tests.client.fake import FakeConnection
+from tests.client.waiting import is_taken, is_waited_for, until_quiet
+
+
+async def read_for(seconds, zk, **options):
+    async with zk.read_lock("/x", **options):
+        await trio.sleep(seconds)
+
+
+@pytest.mark.parametrize("mishap", ["cancelled", "cut off"])
+async def test_readers_that_miss_the_replies_to_their_creates_share_listings(fake, zk, mishap):
+    await zk.create("/x")
+    async with trio.open_nursery() as nursery:
+        if mishap == "cancelled":
+            fake.before(OpCode.MULTI, nursery.cancel_scope.cancel)
+        else:
+            fake.drop_reply(OpCode.MULTI)
+        for _ in range(120):
+            nursery.start_soon(read_for, 1, zk)
+    assert fake.requests[OpCode.GET_CHILDREN2] < 30
+    assert fake.tree.names("/x") == []
+
+
+async def test_a_long_queue_is_listed_less_often_than_readers_come(fake, zk, nursery):
+    for _ in range(120):
+        nursery.start_soon(read_for, 60, zk)
+        await trio.sleep(0.2)
+    assert fake.requests[OpCode.GET_CHILDREN2] < 70
+
+
+async def test_one_of_many_readers_is_not_refused_for_a_writer_that_has_left(zk, other, nursery):
+    async with other.write_lock("/x", layout="kazoo"):
+        for _ in range(view.FEW + 2):
+            nursery.start_soon(partial(read_for, 60, zk, layout="kazoo"))
+            await until_quiet()
+    await until_quiet()
+    assert not await is_taken(zk.read_lock("/x", layout="kazoo", timeout=0))
+
+
+async def test_one_of_many_readers_does_not_enter_by_a_listing_that_lacks_it(
+    fake, zk, nursery, monkeypatch
+):
+    for _ in range(view.FEW + 2):
+        nursery.start_soon(read_for, 5, zk)
+        await until_quiet()
+    before, delayed = set(fake.tree.names("/x")), []
+    async with trio.open_nursery() as both:
+        with monkeypatch.context() as patch:
+            patch.setattr(FakeConnection, "send", lambda _self, frame: delayed.append(frame))
+            both.start_soon(read_for, 1, zk)  # raises LockLost if it enters without a znode
+            await until_quiet()
+            for name in set(fake.tree.names("/x")) - before:
+                fake.tree.delete(f"/x/{name}")
+            assert await is_waited_for(zk.write_lock("/x"), 0.1)  # brings a listing
+        fake.connections[0].send(b"".join(delayed))
+
+
+async def test_one_of_many_readers_waits_for_a_writer_that_has_come_in_between(zk, other, nursery):
+    async def hold(lock):
+        async with lock:
+            await trio.sleep(60)
+
+    for _ in range(view.FEW + 2):
+        nursery.start_soon(hold, zk.read_lock("/x"))
+        await until_quiet()
+    nursery.start_soon(hold, other.write_lock("/x"))
+    await until_quiet()
+    assert await is_waited_for(zk.read_lock("/x"))
+
+
+async def test_one_of_many_readers_waits_for_a_writer_at_a_path_that_was_made_again(
+    fake, zk, other, nursery
+):
+    async def hold(lock):
+        with pytest.raises(LockLost):
+            async with lock:
+                with trio.CancelScope(shield=True):
+                    await trio.sleep(60)
+
+    count = view.FEW + 2
+    for _ in range(count):
+        nursery.start_soon(hold, zk.read_lock("/x"))
+        await until_quiet()
+    await trio.sleep(0.5)
+    await other.delete("/x", recursive=True)
+    for _ in range(count - 1):  # until the numbers go on where the readers' have ended
+        async with other.write_lock("/x"):
+            pass
+    async with other.write_lock("/x"):
+        assert await is_waited_for(zk.read_lock("/x"))

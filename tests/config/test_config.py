@@ -1,0 +1,275 @@
+"""The configuration file: what is right is loaded, what is wrong is named, all of it at once."""
+
+import attrs
+import pytest
+
+from coord.config import ConfigError, load
+from coord.config.config import Address
+from tests.support.certificates import LATER, Authority
+
+GOOD = """
+id = 2
+data_dir = "/tmp/coord-2"
+quorums = "majority"
+
+[[replicas]]
+id = 1
+peer = "127.0.0.1:2888"
+client = "127.0.0.1:2181"
+
+[[replicas]]
+id = 2
+peer = "127.0.0.1:2889"
+client = "127.0.0.1:2182"
+
+[[replicas]]
+id = 3
+peer = "[::1]:2890"
+client = "localhost:2183"
+role = "observer"
+"""
+
+
+def loaded(folder, text=GOOD):
+    path = folder / "replica.toml"
+    path.write_text(text)
+    return load(path)
+
+
+def faults_of(folder, text):
+    with pytest.raises(ConfigError) as caught:
+        loaded(folder, text)
+    return caught.value.faults
+
+
+def test_a_complete_file_is_loaded_with_the_documented_defaults(tmp_path):
+    config = loaded(tmp_path)
+    assert (config.tick_ms, config.heartbeat_ms, config.election_ms) == (2000, 100, 1000)
+    assert config.places == {"client": Address("127.0.0.1", 2182), "peer": config.own.peer}
+    assert config.voters == (1, 2)
+    assert str(config.replicas[2].peer) == "[::1]:2890"
+
+
+def test_quorums_are_written_out_over_the_voters(tmp_path):
+    text = GOOD.replace('"majority"', '"weighted 1=2  2=1 L=2"')
+    assert loaded(tmp_path, text).quorums == "weighted 1=2 2=1 L=2 R=2"
+
+
+@pytest.mark.parametrize(
+    ("good", "bad", "expected"),
+    [
+        ("id = 2\n", "id = 9\n", "id = 9 is not among the replicas"),
+        ("id = 2\n", 'id = "two"\n', "id: 'two' is not a whole number"),
+        ("id = 2\n", "", "id: is missing"),
+        ("id = 1\n", "id = 3\n", "id 3 appears 2 times"),
+        ("id = 1\n", "id = 256\n", "replicas.[0]: id = 256 is not between 1 and 255"),
+        ('"127.0.0.1:2181"', '"127.0.0.1"', "replicas.[0].client: '127.0.0.1' is not an add"),
+        ("[::1]:2890", "::1", "replicas.[2].peer: '::1' is not an address: an IPv6"),
+        ("2182", "2181", "127.0.0.1:2181 appears more than once"),
+        ('"majority"', '"simple L=1 R=1"', "quorums = 'simple L=1 R=1': "),
+        ('"majority"', '"grid [[1,2],[3,4]]"', "replica 3 is not among the voters"),
+        ('"majority"', f'"{"x" * 9999}"', f"quorums = '{'x' * 37}..."),
+        ('"observer"', '"witness"', "role = 'witness' is neither"),
+    ],
+)
+def test_a_fault_is_named_with_its_key(tmp_path, good, bad, expected):
+    """An unsafe quorum system is refused at load."""
+    faults = faults_of(tmp_path, GOOD.replace(good, bad, 1))
+    assert any(expected in fault for fault in faults), faults
+
+
+@pytest.mark.parametrize(
+    "members", ["[replicas]\nid = 1", "[replicas.1]\nid = 1", "replicas = ['a']"]
+)
+def test_who_writes_the_replicas_otherwise_is_told_how(tmp_path, members):
+    (fault,) = faults_of(tmp_path, f"id = 1\ndata_dir = 'd'\n{members}")
+    assert fault.startswith("replicas: each one is a table of its own")
+
+
+@pytest.mark.parametrize(
+    ("lines", "expected"),
+    [
+        ('admin_address = "127.0.0.1:2182"', "127.0.0.1:2182 is the address of something else"),
+        ('admin_address = "8181"', "admin_address: '8181' is not"),
+        ('peer_address = "127.0.0.1:2182"', "127.0.0.1:2182 is the address of something else"),
+        ("tick = 5", "tick: unknown key; known are id, data_dir"),
+        ('tick_ms = "soon"', "tick_ms: 'soon' is no time: write"),
+        ("election_ms = 150", "election_ms = 150 is less than twice heartbeat_ms"),
+        ('session_max_ms = "1m"\nsession_min_ms = "2m"', "less than session_min_ms = 120000"),
+        ('four_letter_words = "ruok"', "four_letter_words: 'ruok' is not a list of strings"),
+        ('super_users = ["bob"]', '\'bob\' begins with neither "x509:" nor "sasl:"'),
+        ('super_users = ["digest:super:secret"]', "the base64 of a hash"),
+        ('digest_algorithm = "MD2"', "digest_algorithm: 'MD2' is none of SHA-1, SHA3-256, "),
+        ('require_auth = ["ip"]', '\'ip\' is none of "sasl", "digest", "x509"'),
+        ('metrics_address = "127.0.0.1:2888"', "127.0.0.1:2888 is the address of something else"),
+        ('metrics_address = "a:1"\nadmin_address = "a:1"', "a:1 is the address of something else"),
+        ('four_letter_words = ["*", "ruok", "rock"]', "there is no 'rock'"),
+        ('sasl_users = "bob"', "sasl_users: is not a table"),
+        ('sasl_users = {bob = 1, eve = "x"}', "sasl_users.[bob]: 1 is not a string"),
+        ('sasl_keytab = "/nowhere"', "sasl_keytab: "),
+        ('sasl_names = "bob"', "= 'bob' is none of \"name/host@REALM\", "),
+    ],
+)
+def test_a_key_that_is_wrong_is_named_first(tmp_path, lines, expected):
+    (fault,) = faults_of(tmp_path, f"{lines}\n{GOOD}")
+    assert fault.startswith(lines.split()[0])
+    assert expected in fault
+
+
+def test_where_to_listen_may_differ_from_where_others_dial(tmp_path):
+    own = 'peer_address = "[::]:2888"\nclient_address = "0.0.0.0:2181"\n'
+    config = loaded(tmp_path, own + GOOD)
+    anywhere = {"client_address": Address("0.0.0.0", 2181), "peer_address": Address("::", 2888)}
+    assert config.places == anywhere
+    assert config.doubts == []
+
+
+def test_an_address_that_nobody_can_dial_is_told_in_a_sentence_and_does_no_harm(tmp_path):
+    wildcards = GOOD.replace("127.0.0.1:2182", "0.0.0.0:2182").replace("[::1]", "[::]")
+    second, third = (loaded(tmp_path, wildcards.replace("id = 2", f"id = {n}", 1)) for n in (2, 3))
+    (client,), (peer,) = third.doubts, second.doubts
+    assert client.startswith('client = "0.0.0.0:2182" of replica 2 is published')
+    assert 'client_address = "0.0.0.0:2182"' in client
+    assert peer.startswith('peer = "[::]:2890" of replica 3 is')
+    assert (second.reached, third.reached) == ((str(second.own.peer), ""), None)
+
+
+@pytest.mark.parametrize(
+    ("written", "doubts"),
+    [("super:+VRQYgAkK0r1OnhNQgRKmMsP9QU=", 0), ("super:secret", 1), ("super:a->super:b", 1)],
+)
+def test_a_super_user_whom_no_password_fits_is_told_without_the_text(tmp_path, written, doubts):
+    told = loaded(tmp_path, f'super_digest = "{written}"\n{GOOD}').doubts
+    assert len(told) == doubts
+    assert "secret" not in "".join(told)
+
+
+@pytest.mark.parametrize("written", ['"3s"', '"3000ms"', '"3000"', "3000"])
+def test_a_time_may_have_its_unit(tmp_path, written):
+    assert loaded(tmp_path, f"tick_ms = {written}\n{GOOD}").tick_ms == 3000
+
+
+def test_all_faults_are_told_at_once(tmp_path):
+    broken = GOOD.replace("id = 2\n", "id = 0\ncolour = 1\nheartbeat_ms = true\n", 1)
+    faults = faults_of(tmp_path, broken.replace('"observer"', "7"))
+    keys = {fault.split(":")[0].split(" ")[0] for fault in faults}
+    assert keys == {"id", "heartbeat_ms", "replicas.[2].role", "colour"}
+    numbers = GOOD.replace("id = 2\n", "id = 2\ntick_ms = 1\nconnects_max = -1\n", 1)
+    assert len(faults_of(tmp_path, numbers)) == 2
+
+
+def test_a_file_with_tls_may_leave_out_the_plain_entrance(tmp_path):
+    certificate, key = Authority(tmp_path).sign("replica", not_before=LATER)  # it is waited for
+    tls = f"""tls_client_address = "0.0.0.0:2182"
+tls_certificate = "{certificate}"
+tls_key = "{key}"
+"""
+    config = loaded(tmp_path, tls + GOOD)
+    assert config.listen is None
+    assert not config.has_tls_peers
+    assert ("secureClientPort", "2182") in config.shown
+    config = loaded(tmp_path, 'client_address = "127.0.0.1:2199"\n' + tls + GOOD)
+    assert config.listen == Address("127.0.0.1", 2199)
+    authority = f'tls_authority = "{tmp_path / "authority.pem"}"\n'
+    assert loaded(tmp_path, authority + tls + GOOD).has_tls_peers
+    wanted = f'tls_peers = "want"\n{tls}{GOOD}'
+    assert faults_of(tmp_path, wanted) == ['tls_authority: missing, with tls_peers = "want"']
+
+
+TAKEN = "127.0.0.1:2281 is the address of something else"
+PAIR = "tls_certificate, tls_key: missing"
+
+
+@pytest.mark.parametrize(
+    ("keys", "expected"),
+    [
+        ("tls_client_address", [f"{PAIR}, with tls_client_address"]),
+        ("tls_certificate tls_authority", ["tls_key: missing, with tls_certificate, tls_auth"]),
+        (
+            "tls_certificate tls_key",
+            [
+                "tls_certificate is used for nothing: it needs tls_client_address",
+                "tls_certificate = /no: cannot be read: No such file or directory",
+                "tls_key = /no: cannot be read: No such file or directory",
+            ],
+        ),
+        ("tls_client_auth", ["tls_client_auth = '/no' is none of"]),
+        ("tls_peers", ["tls_peers = '/no' is none of"]),
+        ("client_address tls_client_address", [f"tls_client_address = {TAKEN}", PAIR]),
+        ("admin_address tls_client_address", [f"admin_address = {TAKEN}", PAIR]),
+    ],
+)
+def test_faults_of_tls_are_named_with_their_keys_all_at_once(tmp_path, keys, expected):
+    values = {key: "127.0.0.1:2281" if "address" in key else "/no" for key in keys.split()}
+    lines = "".join(f'{key} = "{value}"\n' for key, value in values.items())
+    faults = faults_of(tmp_path, lines + GOOD)
+    assert len(faults) == len(expected)
+    for fault, text in zip(faults, expected, strict=True):
+        assert fault.startswith(text)
+
+
+def test_users_are_named_by_what_they_have(tmp_path):
+    config = loaded(tmp_path, f'super_users = ["sasl:bob"]\n{GOOD}\n[sasl_users]\nbob = "secret"\n')
+    assert (config.super_users, config.sasl_users) == (("sasl:bob",), {"bob": "secret"})
+    assert "secret" not in repr(config)
+
+
+def test_what_is_no_toml_and_what_is_not_there_is_said_in_one_line(tmp_path):
+    assert "not TOML" in faults_of(tmp_path, "id = ")[0]
+    with pytest.raises(ConfigError, match="No such file"):
+        load(tmp_path / "missing.toml")
+
+
+@pytest.mark.parametrize(
+    ("line", "timeouts_ms"),
+    [('session_min_ms = "1m"', (60_000, 60_000)), ("session_max_ms = 1000", (4000, 4000))],
+)
+def test_the_longest_session_timeout_is_never_below_the_shortest(tmp_path, line, timeouts_ms):
+    assert loaded(tmp_path, f"{line}\n{GOOD}").session_timeouts_ms == timeouts_ms
+
+
+@pytest.mark.parametrize(
+    "line", ['tick_ms = "1,5s"', 'tick_ms = "-2s"', 'tick_ms = "1m30"', "connects_max = true"]
+)
+def test_a_value_that_is_only_nearly_right_is_refused(tmp_path, line):
+    (fault,) = faults_of(tmp_path, f"{line}\n{GOOD}")
+    assert fault.startswith(f"{line.split()[0]}: ")
+
+
+@pytest.mark.parametrize(
+    ("written", "meant", "warned"),
+    [
+        ("simple L=2 RF=2", "simple L=2 R=1", "RF="),
+        ("simple LR = 1 R=2", "simple L=1 R=2", "LR="),
+        ("weighted 1=1 2=1 L=2 LRF=2", "weighted 1=1 2=1 L=2 R=1", "LRF="),
+        ("simple L=2 R=2 F=2", "simple L=2 R=2 F=2", ""),
+    ],
+)
+def test_a_size_that_releases_ignored_is_still_ignored_with_a_warning(
+    tmp_path, caplog, written, meant, warned
+):
+    assert loaded(tmp_path, GOOD.replace("majority", written)).quorums == meant
+    why = f"{warned} has no effect: the sizes are L=, R= and F="
+    expected = [f"quorums = {written!r} is read as {meant!r}: {why}"] if warned else []
+    assert caplog.messages == expected
+
+
+def test_an_ensemble_needs_a_voter(tmp_path):
+    observers = GOOD.replace('client = "127', 'role = "observer"\nclient = "127')
+    assert faults_of(tmp_path, observers) == ['replicas: none is a "voter"; at least one must be']
+
+
+@pytest.mark.parametrize(
+    ("ids", "join", "is_alone", "has_other_voters"),
+    [
+        ([2], "", True, False),
+        ([2], "seed:2181", False, True),
+        ([3, 2], "", False, False),  # 3 is an observer
+        ([2, 1], "", False, True),
+    ],
+)
+def test_what_a_file_says_of_the_others(tmp_path, ids, join, is_alone, has_other_voters):
+    full = loaded(tmp_path)
+    config = attrs.evolve(full, join=join, replicas=tuple(full.replicas[n - 1] for n in ids))
+    assert (config.is_alone, config.has_other_voters) == (is_alone, has_other_voters)
+    assert [member.id for member in config.members] == sorted(ids)

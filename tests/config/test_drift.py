@@ -1,0 +1,55 @@
+"""What is said of a file that differs from the configuration in the log."""
+
+import attrs
+
+from coord import jute
+from coord.config import structure
+from coord.config.drift import drift as differences
+from coord.consensus.configuration import Configuration, MemberRole
+from coord.state.genesis import Settings
+
+REPLICAS = [{"id": i, "peer": f"h{i}:2888", "client": f"h{i}:2181"} for i in (1, 2, 3)]
+FILE = structure({"id": 1, "data_dir": "/d", "replicas": REPLICAS})
+SETTINGS = jute.encode(Settings(1, b"k" * 32, b"p" * 16, None, False))
+RULING = Configuration(1, SETTINGS, FILE.quorums, FILE.members)
+
+
+def drift(config, in_force):
+    return tuple(differences(config, in_force))
+
+
+def test_each_difference_names_the_key_and_both_values():
+    moved = [{**REPLICAS[0], "role": "observer"}, {**REPLICAS[1], "peer": "new:2888"}]
+    added = {"id": 4, "peer": "h4:2888", "client": "h4:2181"}
+    raw = {"id": 1, "data_dir": "/d", "replicas": [*moved, added], "ttl": True}
+    assert drift(structure({**raw, "quorums": "simple L=2 R=1"}), RULING) == (
+        'quorums = "simple L=2 R=1" here, "majority" in the ensemble',
+        'replica 1: role = "observer" here, "voter" in the ensemble',
+        'replica 2: peer = "new:2888" here, "h2:2888" in the ensemble',
+        "replica 3 is a member, but is not listed here",
+        "replica 4 is listed here, but is not a member",
+        "ttl = true here, false in the ensemble",
+    )
+
+
+def test_hashes_of_passwords_are_not_told_and_what_another_replica_has_said_is_quoted():
+    config = attrs.evolve(FILE, super_digest="super:c2VjcmV0")
+    assert drift(config, RULING) == ("super_digest: the ensemble has none",)
+    (line,) = drift(FILE, attrs.evolve(RULING, quorums='majority"\n2026 INFO forged'))
+    assert line == 'quorums = "majority" here, "majority\\"\\n2026 INFO forged" in the ensemble'
+
+
+def test_a_file_need_not_hold_the_super_user_nor_know_who_votes_later():
+    settings = jute.encode(Settings(1, b"k" * 32, b"p" * 16, "super:c2VjcmV0", False))
+    assert drift(FILE, RULING) == ()
+    first, *others = FILE.members
+    learner = attrs.evolve(first, role=MemberRole.LEARNER)
+    assert drift(FILE, attrs.evolve(RULING, settings=settings, members=(learner, *others))) == ()
+
+
+def test_a_file_with_another_algorithm_or_super_password_is_told_what_rules():
+    settings = Settings(8, b"", b"", super_digest="super:b2xk", ttl_nodes=FILE.ttl)
+    config = attrs.evolve(FILE, super_digest="super:bmV3", digest_algorithm="sha3-256")
+    algorithm, password = drift(config, attrs.evolve(RULING, settings=jute.encode(settings)))
+    assert algorithm == 'digest_algorithm = "SHA3-256" here, "SHA-1" in the ensemble'
+    assert "A forgotten super password" in password

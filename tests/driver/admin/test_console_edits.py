@@ -1,0 +1,392 @@
+"""What an editor's posts do to a replica in memory, and how they are refused."""
+
+import io
+import json
+import math
+import socket
+import sys
+from base64 import b64encode
+from contextlib import ExitStack, closing
+from functools import partial
+from itertools import pairwise
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from coord import jute
+from coord.console.answers import NotShownError
+from coord.console.editing import EditingRules
+from coord.console.tree import revision_of
+from coord.driver.admin import console_edits, console_job
+from coord.driver.admin.console_edits import ConsoleEdits, ConsoleSession, PostedEdit
+from coord.driver.admin.console_job import history
+from coord.driver.admin.console_site import editing_rules
+from coord.driver.net.client_connections import ClientSocket
+from coord.driver.net.poller import Poller
+from coord.state import record as znode
+from coord.state.permissions import AclList, digest_id
+from coord.status.admin_pages import JSON, AdminRequest
+from coord.wire.numbers import OpCode
+from coord.wire.records import Acl, Id
+from coord.wire.requests import CreateRequest, DeleteRequest
+from tests.backups.test_backup_file import config
+from tests.console.test_pages import console
+from tests.history.folders import FollowedNight
+from tests.replica.ensemble import ServedEnsemble
+
+
+def posted(**fields):
+    return PostedEdit.of(json.dumps({"path": "/a", **fields}).encode())
+
+
+def test_empty_data_differ_from_none_and_a_zxid_is_hexadecimal():
+    assert posted(data="", seen="1") == PostedEdit("/a", "1", b"", None)
+    assert posted(zxid="10") == posted(zxid="0x10") == PostedEdit("/a", "", None, 16)
+
+
+@pytest.mark.parametrize("fields", [{"data": "YQ==!"}, {"path": "a"}, {"path": 1}, {"zxid": 1}])
+def test_a_malformed_post_is_refused(fields):
+    with pytest.raises(NotShownError) as refused:
+        posted(**fields)
+    assert refused.value.status == 400
+
+
+def test_a_post_that_is_nested_too_deeply_is_refused():
+    with pytest.raises(NotShownError, match="write the body as"):
+        PostedEdit.of(b"[" * 1_000_000)
+
+
+def test_the_case_of_a_listed_host_name_does_not_matter(tmp_path):
+    mixed, lower = (config(tmp_path, console_hosts=[name]) for name in ("Ops.Test", "ops.test"))
+    assert editing_rules(mixed) == editing_rules(lower)
+
+
+def test_the_names_in_a_replicas_own_addresses_need_not_be_listed(tmp_path):
+    hosts = editing_rules(config(tmp_path, admin_address="Admin.test:8181")).hosts
+    assert hosts == {"admin.test", "host1", socket.gethostname().lower()}
+
+
+BOB = Id("digest", digest_id(b"bob:secret"))
+READABLE = (Acl(1, Id("world", "anyone")),)
+
+
+class PostingEditor:
+    """Posts as bob to the console of a follower, while the ensemble and Trio's clock advance."""
+
+    def __init__(self, clock, history):
+        self.ensemble = ServedEnsemble.led(3)
+        self.life = self.ensemble[self.ensemble.followers[0]]
+        self.client = self.ensemble.client(self.ensemble.leader)
+        self.poller, self._clock = Poller(), clock
+        self.console = console(self.ensemble, self.life.replica.id)
+        self.console.rules = EditingRules(("*",))
+        self.admit = partial(ClientSocket, self.poller, self.life.clients)
+        self.edits = ConsoleEdits(self.console, self.admit, history)
+
+    def create(self, path, data=b"old", acl=None):
+        if acl is None:
+            self.client.create(path, data)
+        else:
+            self.client.send(OpCode.CREATE, CreateRequest(path, data, acl, 0))
+        self.ensemble.run(100)
+        return revision_of(self.record(path))
+
+    def record(self, path):
+        return self.life.replica.machine.store.get(path.encode())
+
+    async def _serve(self):
+        while True:
+            self.life.input(self.poller.serve, self.poller.wait(0))
+            self.life.host.wake_after(0)
+            self.ensemble.run(20)
+            self.poller.flush_all()
+            self._clock.jump(0.02)
+            await trio.lowlevel.checkpoint()
+
+    async def post(self, action, path="/a", data=None, **fields):
+        encoded = None if data is None else b64encode(data).decode()
+        body = json.dumps({"path": path, "data": encoded, **fields}).encode()
+        headers = {"content_type": JSON, "host": "localhost", "peer": "10.0.0.9:1"}
+        request = AdminRequest(f"/console/{action}", "", b"digest bob:secret", body=body, **headers)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._serve)
+            page = await self.edits.post(request)
+            nursery.cancel_scope.cancel()
+        return page.status, json.loads(page.body)
+
+    async def refusal(self, *arguments, **fields):
+        status, answer = await self.post(*arguments, **fields)
+        return f"{status} {answer.get('error')}"
+
+
+@pytest.fixture
+def editor(mock_clock, tmp_path):
+    made = PostingEditor(mock_clock, tmp_path)
+    yield made
+    made.poller.close_sockets(kept=())
+    made.poller.close()
+
+
+@pytest.fixture
+def jobs(monkeypatch):
+    """The jobs that were asked for. Each returns `jobs.result`, and starts no process."""
+
+    async def run(job, _turn):
+        asked.all.append(job)
+        return asked.result
+
+    asked = SimpleNamespace(all=[], result={})
+    monkeypatch.setattr(console_edits, "_run", run)
+    return asked
+
+
+async def test_a_save_writes_once_and_closes_its_session(editor):
+    seen, sessions = editor.create("/a"), editor.life.replica.machine.session_count
+    status, answer = await editor.post("save", data=b"new", seen=seen)
+    assert (status, answer["version"], znode.data_of(editor.record("/a"))) == (200, 1, b"new")
+    assert editor.life.replica.machine.session_count == sessions
+    assert (await editor.refusal("save", data=b"newer", seen=seen)).startswith("409 somebody")
+
+
+async def test_a_save_is_made_with_the_editors_identity(editor):
+    own = editor.create("/own", acl=(Acl(31, BOB),))
+    assert (await editor.post("save", "/own", b"", seen=own))[0] == 200
+    refusal = await editor.refusal("save", data=b"", seen=editor.create("/a", acl=READABLE))
+    assert refusal == "403 an ACL does not let this user change /a; nothing was written"
+
+
+@pytest.mark.parametrize(
+    ("action", "fields", "refusal"),
+    [
+        ("nothing", {}, "405 this page takes no POST"),
+        ("save", {}, "400 the body has neither `data` nor `zxid`"),
+        ("save", {"path": "/b", "data": b"", "seen": ""}, "400 the console only brings back"),
+        ("save", {"data": bytes(1 << 20)}, "413 a write holds a little less than 1 MiB"),
+        ("preview-save", {"data": b"", "seen": "1"}, "409 somebody has changed /a"),
+        ("delete", {"seen": "1"}, "409 somebody has changed /a or a znode below it"),
+    ],
+)
+async def test_a_post_that_cannot_be_done_changes_nothing(editor, action, fields, refusal):
+    seen = editor.create("/a")
+    assert (await editor.refusal(action, **{"seen": seen, **fields})).startswith(refusal)
+    assert (revision_of(editor.record("/a")), editor.record("/b")) == (seen, None)
+
+
+async def test_a_delete_removes_the_subtree_that_its_preview_has_listed(editor):
+    for path in ("/a", "/a/b", "/a/b/c", "/ab"):
+        editor.create(path)
+    _, preview = await editor.post("preview-delete")
+    assert preview["paths"] == ["/a", "/a/b", "/a/b/c"]
+    status, answer = await editor.post("delete", seen=preview["seen"])
+    assert (status, answer["deleted"], editor.record("/a")) == (200, 3, None)
+    assert editor.record("/ab")
+
+
+def just_before(monkeypatch, wanted, action):
+    """Have something happen between the console's checks and one of its requests."""
+    call = ConsoleSession.call
+
+    def late_call(session, opcode, *arguments):
+        if opcode == wanted:
+            action()
+        return call(session, opcode, *arguments)
+
+    monkeypatch.setattr(ConsoleSession, "call", late_call)
+
+
+@pytest.mark.parametrize("action", ["save", "delete"])
+async def test_a_change_after_the_last_check_is_not_overwritten(editor, monkeypatch, action):
+    def change():
+        editor.client.set("/a", b"theirs")
+        editor.ensemble.run(100)
+
+    seen = editor.create("/a")
+    if action == "delete":
+        seen = (await editor.post("preview-delete"))[1]["seen"]
+    just_before(monkeypatch, OpCode.SET_DATA if action == "save" else OpCode.MULTI, change)
+    assert (await editor.refusal(action, data=b"", seen=seen)).startswith("409 somebody")
+    assert znode.data_of(editor.record("/a")) == b"theirs"
+
+
+async def test_a_save_that_hit_a_znode_of_the_same_name_says_so(editor, monkeypatch):
+    def create_again():
+        editor.client.send(OpCode.DELETE, DeleteRequest("/a", -1))
+        editor.create("/a")
+
+    just_before(monkeypatch, OpCode.SET_DATA, create_again)
+    refusal = await editor.refusal("save", data=b"", seen=editor.create("/a"))
+    assert refusal.startswith("409 /a was created again during this write")
+
+
+@pytest.mark.parametrize(
+    ("opcode", "outcome"),
+    [(OpCode.SYNC, "nothing was written"), (OpCode.SET_DATA, "the write may still happen")],
+)
+async def test_a_save_without_a_leader_says_whether_it_was_sent(
+    editor, monkeypatch, opcode, outcome
+):
+    others = set(editor.ensemble.hosts) - {editor.life.replica.id}
+    just_before(monkeypatch, opcode, lambda: editor.ensemble.stop(*others))
+    refusal = await editor.refusal("save", data=b"", seen=editor.create("/a"))
+    assert refusal == f"503 this replica reaches no leader; {outcome}"
+
+
+@pytest.mark.parametrize("was_ephemeral", [False, True])
+async def test_a_deleted_znode_comes_back_with_its_acl_if_it_was_persistent(
+    editor, jobs, was_ephemeral
+):
+    acl = b64encode(jute.encode(AclList(READABLE))).decode()
+    jobs.result = {"data": "b2xk", "acl": acl, "was_ephemeral": was_ephemeral}
+    status, _ = await editor.post("save", zxid="1f")
+    record = editor.record("/a")
+    assert (jobs.all[0]["zxid"], status) == (31, 400 if was_ephemeral else 200)
+    assert (record is None) if was_ephemeral else (znode.data_of(record) == b"old")
+    if record:
+        assert (await editor.post("save", data=b"", seen=revision_of(record)))[0] == 403
+
+
+async def test_a_preview_compares_the_present_data_with_the_new(editor, jobs):
+    await editor.post("preview-save", data=b"")
+    await editor.post("preview-save", data=b"new", seen=editor.create("/a"))
+    assert jobs.all == [{"sides": [None, ""]}, {"sides": ["b2xk", "bmV3"]}]
+
+
+@pytest.mark.parametrize("action", ["preview-save", "preview-delete"])
+async def test_a_preview_shows_nothing_that_the_editor_may_not_read(editor, jobs, action):
+    editor.create("/a")
+    seen = editor.create("/a/b", acl=(Acl(30, BOB),))
+    path = "/a/b" if action == "preview-save" else "/a"
+    refusal = await editor.refusal(action, path, b"", seen=seen)
+    assert (refusal, jobs.all) == ("403 sign in as a user who may read /a/b", [])
+
+
+async def test_a_history_needs_a_folder_and_the_present_acl(editor, jobs):
+    editor.create("/a")
+    editor.create("/secret", acl=(Acl(31, Id("digest", digest_id(b"eve:other"))),))
+    assert [(await editor.post("history", path))[0] for path in ("/a", "/secret")] == [200, 403]
+    (job,) = jobs.all
+    assert [BOB.scheme, BOB.id] in job["identities"]
+    editor.edits = ConsoleEdits(editor.console, editor.admit, None)
+    assert await editor.refusal("history") == "404 this replica's file names no console_history"
+
+
+async def test_a_session_that_the_replica_closes_writes_nothing(editor):
+    def hang_up(sock, _address):
+        stack.enter_context(sock).shutdown(socket.SHUT_WR)
+
+    editor.edits = ConsoleEdits(editor.console, hang_up, None)
+    with ExitStack() as stack:
+        assert (await editor.refusal("delete")).endswith("no leader; nothing was written")
+
+
+async def test_a_job_that_cannot_start_or_gets_no_turn_is_refused(autojump_clock, monkeypatch):
+    monkeypatch.setattr(sys, "executable", "/nowhere/python")
+    autojump_clock.autojump_threshold, turn = math.inf, trio.Semaphore(1)
+    with pytest.raises(NotShownError, match=r"the process for this job has failed: .*nowhere"):
+        await console_edits._run({}, turn)
+    autojump_clock.autojump_threshold = 0
+    async with turn:
+        with pytest.raises(NotShownError, match="that takes over 50 s"):
+            await console_edits._run({}, turn)
+
+
+def test_a_history_shows_a_changed_acl_and_the_newest_change_first(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    with closing(FollowedNight(tmp_path)) as night:
+        night.run("set /app a; setacl /app :1")
+        events = history(str(night.folder), "/app", [["world", "anyone"]], None)["events"]
+    assert [each["difference"] for each in events[:2]] == [
+        ["- ACL world:anyone:cdrwa", "+ ACL world:anyone:r"],
+        ["- 0", "+ a"],
+    ]
+
+
+def test_a_history_hides_both_changes_that_touch_a_closed_version(tmp_path, monkeypatch):
+    def version(is_open):
+        acl = READABLE if is_open else (Acl(31, BOB),)
+        fields = {"data": b"", "version": 0, "mzxid": 1, "shown_acl": (), "kind": None}
+        return SimpleNamespace(encoded_acl=jute.encode(AclList(acl)), **fields)
+
+    class Change(SimpleNamespace):
+        action, time_ms, author = "set", 0, None
+
+    versions = [version(is_open) for is_open in (True, True, False, True, True)]
+    events = [Change(before=before, after=after) for before, after in pairwise(versions)]
+    monkeypatch.setattr("coord.history.changes.ZnodeChange", Change)
+    past = SimpleNamespace(events=events)
+    monkeypatch.setattr("coord.history.reading.read_history", lambda *_: past)
+    monkeypatch.setattr("coord.driver.admin.console_job.CHANGES_MAX", 3)
+    found = history(str(tmp_path), "/a", [["world", "anyone"]], None)
+    assert (found["older"], [each["zxid"] for each in found["events"]]) == (1, ["0x1", None, None])
+    past.version = lambda zxid: versions[zxid]
+    opened, closed = (history(str(tmp_path), "/a", [["world", "anyone"]], n) for n in (1, 2))
+    assert ("data" in opened, "data" in closed, closed.get("status")) == (True, False, 403)
+
+
+@pytest.mark.parametrize("change", ["set", "create", "create again"])
+async def test_a_delete_is_refused_after_any_change_below_its_znode(editor, change):
+    for path in ("/a", "/a/b"):
+        editor.create(path)
+    _, preview = await editor.post("preview-delete")
+    if change == "create again":
+        editor.client.send(OpCode.DELETE, DeleteRequest("/a/b", -1))
+    if change == "set":
+        editor.client.set("/a/b", b"theirs")
+    else:
+        editor.create("/a/c" if change == "create" else "/a/b")
+    editor.ensemble.run(100)
+    assert (await editor.refusal("delete", seen=preview["seen"])).startswith("409 somebody")
+    assert editor.record("/a/b")
+
+
+@pytest.mark.parametrize("action", ["save", "delete"])
+async def test_the_revision_is_checked_after_the_replica_has_caught_up(editor, monkeypatch, action):
+    def create_again():
+        editor.client.send(OpCode.DELETE, DeleteRequest("/a", -1))
+        editor.create("/a", b"theirs")
+
+    seen = editor.create("/a")
+    if action == "delete":
+        seen = (await editor.post("preview-delete"))[1]["seen"]
+    just_before(monkeypatch, OpCode.SYNC, create_again)
+    assert (await editor.refusal(action, data=b"", seen=seen)).startswith("409 somebody")
+    assert znode.data_of(editor.record("/a")) == b"theirs"
+
+
+@pytest.mark.parametrize("breaks", [False, True])
+async def test_a_write_counts_although_its_session_cannot_be_closed(editor, monkeypatch, breaks):
+    async def fail(_session, _frame):
+        if breaks:
+            raise trio.BrokenResourceError
+        await trio.sleep_forever()
+
+    lose_connection = partial(monkeypatch.setattr, ConsoleSession, "_exchange", fail)
+    just_before(monkeypatch, OpCode.CLOSE_SESSION, lose_connection)
+    assert (await editor.post("save", data=b"", seen=editor.create("/a")))[0] == 200
+
+
+def test_an_old_version_is_given_out_by_the_last_acl_and_with_it(tmp_path, monkeypatch):
+    def first_of(path):
+        zxid = night.changes(path)[0].zxid
+        return history(str(night.folder), path, [["world", "anyone"]], zxid)
+
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    with closing(FollowedNight(tmp_path)) as night:
+        night.run("create /a old; set /a new; setacl /a :1; delete /a; create:1 /e")
+        night.run("create /closed; set /closed new; setacl /closed :2; delete /closed")
+        acl = b64encode(jute.encode(AclList(READABLE))).decode()
+        assert first_of("/a") == {"data": "b2xk", "acl": acl, "was_ephemeral": False}
+        assert (first_of("/e")["was_ephemeral"], first_of("/closed")["status"]) == (True, 403)
+
+
+def test_a_job_answers_for_an_empty_znode_and_an_empty_folder(tmp_path, monkeypatch, capsys):
+    def done(**job):
+        monkeypatch.setattr("sys.stdin", io.StringIO(json.dumps(job)))
+        console_job.main()
+        return json.loads(capsys.readouterr().out)
+
+    monkeypatch.setattr(console_job, "NICENESS", 0)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    assert done(sides=["", "AA=="])["difference"][0].startswith("- (0 bytes")
+    assert done(folder=str(tmp_path), path="/a", identities=[], zxid=None)["status"] == 503

@@ -1,0 +1,130 @@
+"""What a replica hears of the others for the console. Real sockets on loopback."""
+
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from coord.config.credentials import Contexts, contexts
+from coord.consensus.configuration import EnsembleMember, MemberRole
+from coord.driver.admin import neighbours as module
+from coord.driver.admin.neighbours import Neighbours
+from tests.support.certificates import Authority
+
+ROW = b"zk_coord_replica\t2\nzk_coord_applied_index\t7\nzk_server_state\tfollower\n"
+CLIENTS = (
+    b" /[::1]:40[1](queued=0,recved=0,sent=0)\n"
+    b" /[::1]:41[1](queued=0,recved=5,sent=5,sid=0x2f,lop=11,to=4000)\n\n"
+)
+
+
+class Answering:
+    """The client address of replica 2; it closes the connection at a word that it does not know."""
+
+    def __init__(self, **answers: bytes) -> None:
+        self.answers = answers
+        self.asked: list[str] = []
+
+    async def __call__(self, stream: trio.SocketStream) -> None:
+        self.asked.append(word := (await stream.receive_some()).decode().strip())
+        await stream.send_all(self.answers.get(word, b""))
+
+
+async def neighbours_of(
+    answering: Answering, nursery: trio.Nursery, tls: Contexts | None = None
+) -> Neighbours:
+    """What replica 1 has, to which entry 9 is known to be committed."""
+    serve = partial(trio.serve_tcp, answering, 0, host="127.0.0.1")
+    if tls is not None:
+        context = tls.client_listener
+        serve = partial(trio.serve_ssl_over_tcp, answering, 0, context, host="127.0.0.1")
+    (listener,) = await nursery.start(serve)
+    port = getattr(listener, "transport_listener", listener).socket.getsockname()[1]
+    places = "localhost:1", f"127.0.0.1:{port}"
+    members = [EnsembleMember(number, number, MemberRole.VOTER, *places) for number in (1, 2)]
+    node = SimpleNamespace(
+        configuration=SimpleNamespace(members=members),
+        commit_index=9,
+        membership=SimpleNamespace(others=(2,)),
+    )
+    return Neighbours(SimpleNamespace(id=1, node=node), lambda: tls and tls.peer_dialer)
+
+
+@pytest.fixture(autouse=True)
+def _patience(monkeypatch):
+    monkeypatch.setattr(module, "ANSWER_WITHIN_S", 60)
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+async def test_all_pages_share_one_answer(nursery, tmp_path, monkeypatch, is_encrypted):
+    monkeypatch.setattr(module, "ROWS_FRESH_S", 60)
+    tls = contexts(Authority(tmp_path).files("replica", "localhost")) if is_encrypted else None
+    neighbours = await neighbours_of(answering := Answering(tell=ROW), nursery, tls)
+    async with trio.open_nursery() as pages:
+        for _ in range(3):
+            pages.start_soon(neighbours.ask_for_rows)
+    assert (answering.asked, neighbours.answers.committed) == (["tell"], 9)
+    assert neighbours.answers.rows[2]["server_state"] == "follower"
+
+
+async def test_an_older_release_gets_mntr_and_is_not_pestered_with_tell(nursery, monkeypatch):
+    monkeypatch.setattr(module, "ROWS_FRESH_S", 0)
+    neighbours = await neighbours_of(answering := Answering(mntr=ROW), nursery)
+    for _ in range(2):
+        await neighbours.ask_for_rows()
+        assert neighbours.answers.rows[2]["coord_applied_index"] == "7"
+    assert answering.asked == ["tell", "mntr", "mntr"]
+
+
+@pytest.mark.parametrize(
+    "answer", [b"", b"\xff\n", ROW.replace(b"2", b"3"), ROW.replace(b"7", b"x")]
+)
+async def test_an_answer_that_is_not_the_replicas_replaces_its_figures(
+    nursery, monkeypatch, answer
+):
+    monkeypatch.setattr(module, "ROWS_FRESH_S", 0)
+    neighbours = await neighbours_of(answering := Answering(tell=ROW), nursery)
+    await neighbours.ask_for_rows()
+    answering.answers = {"tell": answer}
+    await neighbours.ask_for_rows()
+    assert neighbours.answers.rows[2].keys() == {"address", "fault"}
+
+
+async def test_clients_are_known_only_while_their_replica_lists_them(nursery, monkeypatch):
+    monkeypatch.setattr(module, "CLIENTS_FRESH_S", 0)
+    neighbours = await neighbours_of(answering := Answering(), nursery)
+    for answer, clients, unlisted in (
+        (CLIENTS, {0x2F: (2, "[::1]:41", 5)}, []),
+        (b"cons is not executed because it is not in the whitelist.\n", {}, [2]),
+        (b"\n", {}, []),
+    ):
+        answering.answers = {"cons": answer}
+        await neighbours.ask_for_clients()
+        assert (neighbours.answers.clients, neighbours.answers.unlisted) == (clients, unlisted)
+
+
+async def test_a_replica_gets_tell_again_after_its_upgrade(nursery, mock_clock):
+    neighbours = await neighbours_of(answering := Answering(mntr=ROW), nursery)
+    for _ in range(3):
+        await neighbours.ask_for_rows()
+        answering.answers["tell"] = ROW
+        mock_clock.jump(0.6 * module.TELL_AGAIN_S)
+    assert answering.asked == ["tell", "mntr", "mntr", "tell"]
+
+
+async def test_a_replica_that_does_not_answer_in_time_has_a_fault(nursery, monkeypatch, mock_clock):
+    async def too_late(_stream):
+        mock_clock.jump(module.ANSWER_WITHIN_S)
+        await trio.sleep_forever()
+
+    neighbours = await neighbours_of(too_late, nursery)
+    await neighbours.ask_for_rows()
+    assert neighbours.answers.rows[2]["fault"] == "no answer within 60 s"
+
+
+async def test_the_asking_connection_is_not_counted_as_a_client(nursery):
+    answering = Answering(tell=ROW + b"zk_num_alive_connections\t5\n")
+    neighbours = await neighbours_of(answering, nursery)
+    await neighbours.ask_for_rows()
+    assert neighbours.answers.rows[2]["num_alive_connections"] == "4"

@@ -1,0 +1,98 @@
+"""Of all the ways in which a client's socket ends, only FIN counts as the death of its process."""
+
+import os
+import select
+import socket
+import struct
+import sys
+
+import pytest
+
+from coord import jute
+from coord.config.credentials import contexts
+from coord.driver.net.buffers import send_buffer_of
+from coord.driver.net.client_connections import ClientSocket
+from coord.driver.net.poller import Poller
+from coord.driver.net.readiness import READ
+from coord.driver.net.tls import TlsSocket
+from coord.host.tcp import ends_of
+from coord.wire.crash import OFFER
+from coord.wire.frames import encode_frame
+from coord.wire.records import ConnectRequest
+from tests.replica.served import Served
+from tests.support.certificates import Authority
+from tests.support.systems.stubs import LIKE
+
+pytestmark = pytest.mark.skipif(
+    sys.platform != "linux" or LIKE in os.environ, reason="only Linux tells the TCP state"
+)
+
+
+def fin(far, _near, _stream):
+    far.close()
+
+
+def reset(far, near, _stream):
+    far.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    far.close()
+    select.select([near], [], [], 60)
+
+
+def reset_that_a_send_meets(far, near, stream):
+    reset(far, near, stream)
+    with pytest.raises(ConnectionResetError):
+        near.send(b"x")
+    assert near.recv(1) == b""
+
+
+def end_of_tls(_far, _near, stream):
+    with pytest.raises(OSError, match="did not complete"):
+        stream._tls.unwrap()
+    stream.push()
+
+
+def is_taken_for_a_crash(end, tls=None):
+    served, poller = Served(), Poller()
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()) as far,
+        listener.accept()[0] as near,
+    ):
+        far.settimeout(0)
+        near.settimeout(0)
+        theirs, ours = far, near
+        if tls is not None:
+            theirs = TlsSocket(far, tls.peer_dialer, "127.0.0.1")
+            ours = TlsSocket(near, tls.peer_listener)
+            while not all([theirs.shake_hands(), ours.shake_hands()]):
+                pass
+        transport = ClientSocket(poller, served.clients, ours, "127.0.0.1:1")
+        offer = OFFER + ends_of(far.getsockname(), far.getpeername())
+        frame = encode_frame(jute.encode(ConnectRequest(0, 0, 4000, 0, b"", False)) + offer)
+        send_buffer_of(theirs).send_all([frame], len(frame))
+        while not transport.connection.session_id:
+            transport.ready(READ)
+            served.commit()
+        while select.select([far], [], [], 0)[0]:  # TLS's tickets: unread bytes would make a reset
+            far.recv(1 << 16)
+        end(far, near, theirs)
+        while not transport.connection.closed:
+            transport.ready(READ)
+    poller.close()
+    return bool(served.clients.admission.crashes.waiting)
+
+
+@pytest.mark.parametrize("end", [fin, reset, reset_that_a_send_meets])
+def test_only_fin_counts(end):
+    assert is_taken_for_a_crash(end) == (end is fin)
+
+
+@pytest.mark.parametrize("end", [fin, reset, reset_that_a_send_meets, end_of_tls])
+def test_only_fin_counts_under_tls(end, tmp_path):
+    tls = contexts(Authority(tmp_path).files("replica"))
+    assert is_taken_for_a_crash(end, tls) == (end is fin)
+
+
+def test_a_system_without_tcp_info_takes_nothing_for_a_crash(monkeypatch):
+    monkeypatch.delattr(socket, "TCP_INFO")
+    assert not is_taken_for_a_crash(fin)

@@ -1,0 +1,240 @@
+"""TLS over a pair of sockets: what comes through, what is told, and what is left to be done."""
+
+import contextlib
+import math
+import socket
+import ssl
+from itertools import chain, repeat
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from coord.config.credentials import CredentialFiles, contexts
+from coord.driver.containment import REMEMBERED_MAX, SAID_AGAIN_S, Complaints
+from coord.driver.net import tls
+from coord.driver.net.buffers import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
+from coord.driver.net.tls import HANDSHAKE_S, HandshakeError, Handshakes, TlsSocket, speaks_tls
+from tests.support.certificates import LATER, LONG_AGO, Authority
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory):
+    return Authority(tmp_path_factory.mktemp("good"))
+
+
+@pytest.fixture(scope="module")
+def good(authority):
+    return contexts(authority.files("replica"))
+
+
+@pytest.fixture(scope="module")
+def foreign(authority, tmp_path_factory):
+    """Who believes the authority, and shows what another one has signed."""
+    return authority.context(*Authority(tmp_path_factory.mktemp("foreign")).sign("stranger"))
+
+
+@pytest.fixture
+def pair():
+    """The ends of a connection: of who has opened it, and of who has accepted it."""
+    ours, theirs = socket.socketpair()
+    for end in (ours, theirs):
+        end.setblocking(False)
+    yield ours, theirs
+    ours.close()
+    theirs.close()
+
+
+def linked(pair, good):
+    """Both ends, their handshake done."""
+    dialer = TlsSocket(pair[0], good.peer_dialer, "127.0.0.1")
+    acceptor = TlsSocket(pair[1], good.peer_listener)
+    while not all([dialer.shake_hands(), acceptor.shake_hands()]):
+        pass
+    return dialer, acceptor
+
+
+def test_what_follows_a_handshake_waits_in_the_kernel_where_it_wakes_the_hub(pair, good):
+    dialer = TlsSocket(pair[0], good.peer_dialer, "127.0.0.1")
+    acceptor = TlsSocket(pair[1], good.peer_listener)
+    while not dialer.shake_hands():
+        acceptor.shake_hands()
+    outgoing = send_buffer_of(dialer)
+    outgoing.put(b"at once")
+    assert outgoing.send()
+    assert acceptor.shake_hands()
+    assert pair[1].recv(1, socket.MSG_PEEK)
+    assert receive(acceptor) == b"at once"
+    assert receive(acceptor) is None
+
+
+def test_more_than_the_kernel_takes_is_counted_until_it_is_gone_and_the_end_comes_last(pair, good):
+    dialer, acceptor = linked(pair, good)
+    outgoing = send_buffer_of(dialer)
+    parts = [bytes([number % 251]) * 50_000 for number in range(40)] + [b"x" * 1_000_000]
+    size = sum(map(len, parts))
+    assert not outgoing.send_all(list(parts), sum(map(len, parts)))
+    assert size - (1 << 20) < outgoing.unsent_bytes <= size
+    received = bytearray()
+    is_empty = False
+    while len(received) < size:
+        received += receive(acceptor) or b""
+        is_empty = outgoing.send()
+    assert is_empty
+    assert outgoing.unsent_bytes == 0
+    assert received == b"".join(parts)
+    outgoing.put(b"farewell")
+    outgoing.send()
+    still_open = pair[0].dup()  # the connection itself does not end with the TLS over it
+    dialer.close()
+    assert receive(acceptor) == b"farewell"
+    assert receive(acceptor) == b""
+    assert acceptor.fault == ""
+    still_open.close()
+
+
+def test_who_reads_one_frame_and_waits_for_the_socket_misses_none_in_the_same_record(pair, good):
+    dialer = TlsSocket(pair[0], good.peer_dialer, "127.0.0.1")
+    options = {"server_side": True, "do_handshake_on_connect": False}
+    with good.peer_listener.wrap_socket(pair[1], **options) as reader:
+        while not dialer.shake_hands():
+            with contextlib.suppress(ssl.SSLWantReadError):
+                reader.do_handshake()
+        frames = [len(body).to_bytes(4) + body for body in (b"short", bytes(SEND_BYTES), b"", b"x")]
+        assert send_buffer_of(dialer).send_all([b"".join(frames)], sum(map(len, frames)))
+        for frame in frames:
+            received = b""
+            while len(received) < len(frame):
+                received += reader.recv(len(frame) - len(received))
+            assert (received, reader.pending()) == (frame, 0)
+
+
+@pytest.mark.parametrize("size", [SHORT_BYTES, SHORT_BYTES + 1])
+def test_what_is_more_than_a_short_request_comes_whole_without_tls_too(pair, size):
+    pair[0].send(bytes(size))
+    assert [receive(pair[1]), receive(pair[1])] == [bytes(size), None]
+    pair[0].send(bytes(size))
+    pair[0].close()
+    assert [receive(pair[1]), receive(pair[1])] == [bytes(size), b""]
+
+
+@pytest.mark.parametrize("said", [b"GET / HTTP", b"\0\0\0\x2d\0\0\0\0", b"\x16\x03\x01\xff\xff"])
+def test_what_is_no_tls_is_known_by_its_first_bytes(pair, good, said):
+    acceptor = TlsSocket(pair[1], good.peer_listener)
+    pair[0].send(said)
+    with pytest.raises(ConnectionError, match="does not speak TLS"):
+        acceptor.shake_hands()
+
+
+@pytest.mark.parametrize("accept", [Handshakes().accept, lambda sock, _context: speaks_tls(sock)])
+async def test_who_does_not_finish_in_time_is_cut(pair, good, autojump_clock, accept):
+    with pytest.raises(HandshakeError, match="no handshake"):
+        await accept(pair[1], good.client_listener)
+    assert trio.current_time() == pytest.approx(HANDSHAKE_S, abs=0.1)
+    assert pair[0].recv(1) == b""
+
+
+async def test_who_is_refused_is_told_why_though_more_of_it_was_unread(pair, good, foreign):
+    stranger = TlsSocket(pair[0], foreign, "127.0.0.1")
+
+    async def dial():
+        await Handshakes().shake_hands(stranger)
+        send_buffer_of(stranger).send_all([b"hello"], 5)
+        await trio.lowlevel.wait_readable(stranger.fileno())
+        assert receive(stranger) == b""
+        stranger.close()
+
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(dial)
+            with pytest.raises(HandshakeError, match="unable to get local issuer"):
+                await Handshakes().accept(pair[1], good.peer_listener)
+    assert "unknown ca" in stranger.fault
+
+
+async def test_a_certificate_is_waited_for_by_who_starts_before_its_time(tmp_path, autojump_clock):
+    """So does a host whose clock is behind until NTP sets it."""
+    authority, lines = Authority(tmp_path), []
+    files = authority.files("replica")
+    authority.sign("replica", not_before=LATER)
+    await tls.await_certificate(files, lambda line: lines.append(line) or authority.sign("replica"))
+    # Newer versions of OpenSSL say more between the two.
+    assert ["not yet valid" in line and "; waiting" in line for line in lines] == [True]
+    contexts(files)
+
+
+def test_a_fault_is_said_once_and_again_only_when_it_was_away_for_long():
+    lines: list[str] = []
+    times = (0.0, 1.0, SAID_AGAIN_S, 2 * SAID_AGAIN_S, 3 * SAID_AGAIN_S + 1)
+    complaints = Complaints(lines.append, chain(times, repeat(times[-1])).__next__)
+    for _ in times:
+        complaints.say("it has expired")
+    assert lines == ["it has expired"] * 2
+    for number in range(3 * REMEMBERED_MAX):
+        complaints.say(f"host {number}")
+    assert len(lines) == 2 + 3 * REMEMBERED_MAX
+    complaints.say(f"host {3 * REMEMBERED_MAX - 1}")
+    assert len(lines) == 2 + 3 * REMEMBERED_MAX
+
+
+async def test_a_handshake_that_has_ended_frees_its_place(good, autojump_clock):
+    handshakes = Handshakes(under_way_max=1)
+    for _ in range(2):
+        ours, theirs = socket.socketpair()
+        ours.settimeout(0)
+        with theirs, pytest.raises(HandshakeError, match="no handshake"):
+            await handshakes.accept(ours, good.client_listener)
+
+
+def test_an_end_in_the_middle_of_a_handshake_is_named(pair, good):
+    acceptor = TlsSocket(pair[1], good.peer_listener)
+    pair[0].send(b"\x16\x03")
+    assert not acceptor.shake_hands()
+    pair[0].shutdown(socket.SHUT_WR)
+    with pytest.raises(ConnectionError, match="ended the connection during the handshake"):
+        acceptor.shake_hands()
+
+
+async def test_a_handshake_waits_until_the_kernel_takes_its_bytes(pair):
+    """Else both sides would wait to read."""
+    done, pushed = iter([False, True]), iter([False, False, True])
+    slow = SimpleNamespace(shake_hands=done.__next__, push=pushed.__next__, fileno=pair[0].fileno)
+    assert await Handshakes().shake_hands(slow, math.inf) is slow
+    assert list(pushed) == []
+
+
+async def test_a_certificate_that_has_expired_is_not_waited_for(tmp_path):
+    authority = Authority(tmp_path)
+    files = authority.files("replica")
+    authority.sign("replica", not_after=LONG_AGO)
+    await tls.await_certificate(files, pytest.fail)
+
+
+def test_a_common_name_does_not_stand_for_a_host(pair, authority, good):
+    certificate, key = authority.sign("person", "someone@example.test", person="replica.test")
+    shown = contexts(CredentialFiles(certificate, key, authority.path, "need"))
+    dialer = TlsSocket(pair[0], good.peer_dialer, "replica.test")
+    acceptor = TlsSocket(pair[1], shown.peer_listener)
+    assert not dialer.shake_hands()
+    assert not acceptor.shake_hands()
+    with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
+        dialer.shake_hands()
+
+
+def test_no_listener_issues_session_tickets(good):
+    """A resumed session would skip the check of the certificate."""
+    assert (good.peer_listener.num_tickets, good.client_listener.num_tickets) == (0, 0)
+
+
+async def test_a_handshake_beyond_the_limit_is_refused(pair, good, autojump_clock):
+    with pytest.raises(HandshakeError, match="too many"):
+        await Handshakes(under_way_max=0).accept(pair[1], good.client_listener)
+
+
+async def test_a_failed_handshake_gives_its_place_back(good):
+    handshakes = Handshakes(under_way_max=1)
+    for _ in range(2):
+        ours, theirs = socket.socketpair()
+        theirs.close()
+        with pytest.raises(HandshakeError, match="ended the connection"):
+            await handshakes.accept(ours, good.client_listener)

@@ -1,0 +1,44 @@
+"""Every row of the benchmark of neighbours runs to its end."""
+
+from functools import partial
+
+import pytest
+
+from benchmarks import neighbours
+from benchmarks.trial import Trial
+from tests.support.servers import PATIENT_MS
+
+
+@pytest.fixture(scope="module", autouse=True)
+def lasting_leader():
+    """A row fails if the leader changes, which a busy machine must not bring about."""
+    with pytest.MonkeyPatch.context() as patch:
+        patient = partial(neighbours.CoordWithConsole, election_ms=PATIENT_MS)
+        patch.setattr(neighbours, "CoordWithConsole", patient)
+        yield
+
+
+@pytest.fixture(scope="module")
+def servers():
+    with neighbours.HostingServers("coord") as hosting:
+        yield hosting
+
+
+@pytest.mark.parametrize("name", neighbours.ROWS)
+def test_a_row_measures_all_that_is_wanted_of_it(name, servers):
+    row = neighbours.ROWS[name]
+    with Trial(servers.ensemble) as trial:
+        row.load(trial, max(1, row.size // 1000))
+    assert trial.figures["took_s"] > 0
+    assert trial.figures["megabytes"] > 0
+    assert set(row.wanted) <= set(trial.figures)
+
+
+def test_a_figure_that_is_missed_is_marked_and_gives_status_1(monkeypatch, capsys):
+    row = neighbours.ROWS["creates"]._replace(wanted={"took_s": 0})
+    monkeypatch.setitem(neighbours.ROWS, "creates", row)
+    assert neighbours.main(["--rows", "creates", "--scale", "0.001", "--servers", "coord"]) == 1
+    _, title, wanted, measured = capsys.readouterr().out.splitlines()
+    assert title == "creates: 1,000 creates below 3 levels"
+    assert wanted.split() == ["wanted", "0.00"]
+    assert measured.endswith("missed")

@@ -1,0 +1,91 @@
+"""`benchmarks uses` measures every peer, judges by the floor, and notices a second holder."""
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+from benchmarks import uses
+from benchmarks.uses.crew import Failed
+from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo
+from benchmarks.uses.rates import passed_share
+from benchmarks.uses.rows import FLOOR, ROWS, verdict
+from tests.ensemble.benchmarks.test_machine import needs_compiler
+from tests.support.processes import REPOSITORY, stretched
+
+PROGRAM = """
+import contextlib, sys, attrs
+from benchmarks import uses
+uses.ROWS["watchers"] = attrs.evolve(uses.ROWS["watchers"], count=3)
+{change}
+sys.exit(uses.main(sys.argv[1:]))
+"""
+
+
+def run(tmp_path, *options, change="", **environment):
+    """In a process of its own, for the benchmark forks. Returns the rows, and what was printed."""
+    output = tmp_path / "table.json"
+    short = ["--rounds=1", f"--seconds={stretched(0.5)}", "--samples=1", "--warm-up=0"]
+    command = [sys.executable, "-c", PROGRAM.format(change=change), *short, f"--json={output}"]
+    done = subprocess.run(
+        [*command, *options],
+        cwd=REPOSITORY,
+        env=os.environ | environment,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert output.exists(), done.stderr
+    rows = {row["row"]: row for row in json.loads(output.read_text())["table"]}
+    assert done.returncode == any(row["failures"] or not row["met"] for row in rows.values())
+    return rows, done.stdout
+
+
+@pytest.mark.parametrize("library", LIBRARIES[1:], ids=lambda library: library.server)
+def test_a_peer_is_measured_beside_coord(tmp_path, library):
+    if reason := uses.MISSING[library.server]():
+        pytest.skip(reason)
+    pytest.importorskip(library.module)
+    rows, _ = run(tmp_path, "--peers", library.server, "--rows", "two", "watchers")
+    assert list(rows["two"]["figures"]) == [FLOOR, "coord", library.label]
+    assert list(rows["watchers"]["figures"]) == ["coord", library.label]
+    assert all(each["value"] > 0 for row in rows.values() for each in row["figures"].values())
+
+
+@needs_compiler
+def test_tasks_and_round_trips_need_no_peer(tmp_path):
+    rows, _ = run(tmp_path, "--rows", "one", "tasks", "enter", "pass", "--peers")
+    assert [row["failures"] for row in rows.values()] == [{}] * 4
+    assert "times as fast as the floor" in rows["tasks"]["verdict"]
+    assert "wanted: at most 1" in rows["pass"]["verdict"]
+
+
+def test_a_lock_that_excludes_nobody_fails_its_row(tmp_path):
+    change = "uses.Coord.lock = lambda self, name: contextlib.nullcontext"
+    rows, printed = run(tmp_path, "--rows", "two", "--peers", change=change)
+    assert "two holders at once" in rows["two"]["failures"]["coord"]
+    assert "FAILED: two holders at once" in printed
+
+
+def test_a_peer_that_is_not_installed_is_skipped(tmp_path):
+    rows, printed = run(tmp_path, "--rows", "one", "--peers", "zookeeper", PATH=str(tmp_path))
+    assert "kazoo on ZooKeeper is skipped: no ZooKeeper to compare with: java" in printed
+    assert list(rows["one"]["figures"]) == [FLOOR, "coord"]
+
+
+def test_holds_may_touch_but_not_overlap():
+    assert passed_share([[(0, 1), (1, 2)], [(2, 3)]]) == 0.5
+    with pytest.raises(Failed, match="processes 0 and 1"):
+        passed_share([[(0, 1), (3, 6)], [(1, 2), (4, 5)]])
+
+
+@pytest.mark.parametrize(
+    ("floor", "ours", "wanted", "is_met"),
+    [(900, 169, 1.7, False), (900, 171, 1.7, True), (150, 119, 1.2, False), (150, 121, 1.2, True)],
+)
+def test_no_goal_asks_for_more_than_four_fifths_of_the_floor(floor, ours, wanted, is_met):
+    line, found = verdict(ROWS["one"], {FLOOR: floor, Coord.label: ours, Kazoo.label: 100})
+    assert f"wanted: {wanted:.2f}" in line
+    assert found == is_met

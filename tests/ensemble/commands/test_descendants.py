@@ -1,0 +1,248 @@
+"""`coord lock` as a whole process: what becomes of the command's descendants, and of its session.
+
+Every process of a job inherits a pipe, or the lock of a file. Its end proves that all are gone.
+"""
+
+import fcntl
+import os
+import resource
+import select
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from coord.cli.child import descendants
+from coord.client import blocking
+from tests.ensemble.security.test_sasl import CoordWithUsers
+from tests.support.certificates import Authority
+from tests.support.commands import COORD, ENVIRONMENT, Background, dev_port, run
+from tests.support.processes import PATIENCE_S, reserve_ports, wait_for
+from tests.support.servers import CoordEnsemble
+from tests.support.systems.stubs import LIKE, environment_like
+
+pytestmark = pytest.mark.skipif(LIKE in os.environ, reason="only Linux finds descendants")
+
+HOPPER = """
+import os, signal, time
+signal.signal(signal.SIGTERM, signal.SIG_IGN)
+print("ready", flush=True)
+end = time.monotonic() + 300
+while time.monotonic() < end and not os.fork():
+    os.setsid()
+    time.sleep(0.002)
+"""
+"""One process at a time, with another id and session every 2 ms."""
+FLEEING = f"""
+exec 9>"$0"; flock 9
+timeout 300 sh -c 'echo ready; exec sleep 300' &
+setsid sh -c 'trap "" TERM; echo ready; exec sleep 300' &
+(setsid sh -c 'echo ready; kill -STOP $$; sleep 300' &)
+({sys.executable} -I -S -c '{HOPPER}' &)
+echo $PPID $$
+wait
+"""
+"""The file `$0` stays locked while any of these processes lives."""
+SAVING = """
+import signal, sys, time
+ending = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT}
+signal.pthread_sigmask(signal.SIG_BLOCK, ending)
+print("ready", flush=True)
+signal.sigwait(ending)
+sys.stdin.readline()
+print("saved")
+"""
+LONG = "--session-timeout=600"
+"""A session that outlasts the test's patience, unless somebody closes it."""
+
+
+@contextmanager
+def started(*words, **environment):
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+    with Background([*COORD, *words], env=ENVIRONMENT | environment, **pipes) as process:
+        yield process
+
+
+@contextmanager
+def fleeing(file, *words, **environment):
+    """Run FLEEING. Yield the process of `coord`, and the ids of the guardian and the command."""
+    with started(*words, "--", "sh", "-c", FLEEING, str(file), **environment) as process:
+        lines = sorted(process.stdout.readline() for _ in range(5))
+        assert lines[1:] == [b"ready\n"] * 4
+        yield process, *map(int, lines[0].split())
+
+
+def is_free(file):
+    with open(file, "rb") as opened, suppress(BlockingIOError):
+        fcntl.flock(opened, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        return True
+    return False
+
+
+def rest_of(process):
+    assert select.select([process.stdout], [], [], PATIENCE_S)[0], "a descendant lives"
+    return process.stdout.read()
+
+
+@pytest.mark.parametrize(
+    ("victim", "number", "status"),
+    [
+        ("holder", signal.SIGTERM, 143),
+        ("holder", signal.SIGINT, 130),
+        ("holder", signal.SIGKILL, -9),
+        ("holder", signal.SIGSTOP, 69),
+        ("guardian", signal.SIGKILL, 69),
+        ("command", signal.SIGKILL, 137),
+        ("znode", None, 69),
+    ],
+)
+def test_no_descendant_runs_beside_the_next_holder(brisk, tmp_path, victim, number, status):
+    file, path = tmp_path / "held", f"/{tmp_path.name}"
+    words = "lock", f"--hosts={brisk.hosts}", "--session-timeout=8", "--layout=kazoo", path
+    with blocking.connect(brisk.hosts) as zk, fleeing(file, *words) as (holder, guardian, command):
+        if victim == "znode":
+            zk.delete(f"{path}/{zk.get_children(path)[0]}")
+            holder.wait(PATIENCE_S)  # such a loss gives no time ahead
+        else:
+            os.kill(
+                {"holder": holder.pid, "guardian": guardian, "command": command}[victim], number
+            )
+        try:
+            with zk.lock(path, layout="kazoo"):
+                assert is_free(file)
+        finally:
+            holder.send_signal(signal.SIGCONT)
+        assert holder.wait(PATIENCE_S) == status
+
+
+@pytest.fixture(scope="module")
+def brisk(tmp_path_factory):
+    """One replica that permits short sessions."""
+    folder = tmp_path_factory.mktemp("brisk")
+    with CoordEnsemble(folder, 1, tick_ms=4000, session_max_ms=600_000) as ensemble:
+        yield ensemble
+
+
+def test_a_command_that_obeys_the_guardian_has_not_ended_by_itself(tmp_path):
+    daemon = """setsid sh -c 'trap "" TERM; echo ready; exec sleep 300'"""
+    script = f'exec 9>"$0"; flock 9; trap "exit 0" TERM; {daemon} & wait'
+    with CoordEnsemble(tmp_path, 1, tick_ms=2000) as ensemble:
+        words = "lock", f"--hosts={ensemble.hosts}", "--session-timeout=6", "/l", "--"
+        with started(*words, "sh", "-c", script, str(tmp_path / "held")) as holder:
+            assert holder.stdout.readline() == b"ready\n"
+            with ensemble.paused(1):
+                assert (holder.wait(PATIENCE_S), is_free(tmp_path / "held")) == (69, True)
+
+
+def test_a_killed_coord_dev_takes_the_descendants_of_its_command_along(tmp_path):
+    words = "dev", "--replicas=1", f"--port={dev_port(1)}", f"--data={tmp_path}/data"
+    with fleeing(tmp_path / "held", *words) as (dev, _guardian, _command):
+        dev.kill()
+        wait_for(lambda: is_free(tmp_path / "held"), "the end of all descendants")
+
+
+def test_a_daemon_stays_when_the_command_ends_by_itself(brisk):
+    daemon = "setsid sh -c 'echo >&4; exec 4>&-; read line <&3; echo stayed'"
+    script = f"exec 3<&0; sleep 300 & left=$({daemon} 4>&1 >&5 &)"
+    words = "lock", f"--hosts={brisk.hosts}", "/daemon", "--", "sh", "-c", f"exec 5>&1; {script}"
+    with started(*words) as holder:
+        assert holder.wait(PATIENCE_S) == 0
+        holder.stdin.write(b"\n")
+        assert rest_of(holder) == b"stayed\n"
+
+
+@pytest.mark.parametrize("system", ["linux", "darwin"])
+@pytest.mark.parametrize("name", ["SIGTERM", "SIGINT", "SIGHUP", "SIGQUIT"])
+def test_a_signal_to_every_process_lets_the_command_save_its_work(brisk, tmp_path, name, system):
+    like = {} if system == "linux" else environment_like(system, tmp_path)
+    words = "elect", f"--hosts={brisk.hosts}", LONG, "/unit", "--", sys.executable, "-Sc", SAVING
+    with started(*words, **like) as unit:
+        assert unit.stdout.readline() == b"ready\n"
+        for pid in [unit.pid, *descendants.below(unit.pid)]:
+            os.kill(pid, signal.Signals[name])
+        unit.stdin.write(b"\n")
+        assert (rest_of(unit), unit.wait()) == (b"saved\n", 0)
+
+
+def test_a_program_below_a_script_may_save_its_work_too(brisk):
+    script = '"$@"; echo unreached', "sh", sys.executable, "-Sc", SAVING
+    with started("lock", f"--hosts={brisk.hosts}", LONG, "/s", "--", "sh", "-c", *script) as unit:
+        assert unit.stdout.readline() == b"ready\n"
+        _guardian, shell, _program = descendants.below(unit.pid)
+        unit.terminate()
+        wait_for(lambda: not Path(f"/proc/{shell}").exists(), "the end of the script")
+        unit.stdin.write(b"\n")
+        assert (rest_of(unit), unit.wait()) == (b"saved\n", 143)
+
+
+def test_a_signal_from_the_time_of_waiting_does_not_reach_the_command(brisk):
+    job = f"{sys.executable} -Sc 'import time; time.sleep(0.3)'; echo unharmed"
+    words = "elect", f"--hosts={brisk.hosts}", LONG, "/standby", "--", "sh", "-c", job
+    with blocking.connect(brisk.hosts) as zk, ExitStack() as leading:
+        leading.enter_context(zk.lead("/standby"))
+        with started(*words) as standby:
+            wait_for(lambda: zk.describe_lock("/standby").waiting, "a standby")
+            (guardian,) = descendants.below(standby.pid)
+            run("sh", "-c", f"kill -HUP {guardian}")  # as logrotate's `killall` does
+            leading.close()
+            assert (rest_of(standby), standby.wait()) == (b"unharmed\n", 0)
+
+
+def is_passed_on(hosts, path, **environment):
+    """Kill a holder whose session is long. Return whether the lock is free then."""
+    words = "lock", f"--hosts={hosts}", LONG, path, "--", "sh", "-c", "echo ready; exec sleep 300"
+    with started(*words, **environment) as holder:
+        assert holder.stdout.readline() == b"ready\n"
+        holder.kill()
+        assert rest_of(holder) == b""  # the guardian has the pipe too
+    done = run(*COORD, "lock", f"--hosts={hosts}", "--no-wait", path, "--", "true", **environment)
+    return done.returncode == 0
+
+
+def test_the_guardian_of_a_killed_holder_closes_its_session(ensemble, base):
+    assert is_passed_on(ensemble.hosts, f"{base}/lock")
+
+
+@pytest.mark.parametrize("login", ["sasl:bob:secret", "digest:ann:secret"])
+def test_the_guardian_closes_a_session_that_needs_tls_and_a_login(tmp_path, login):
+    authority, (port,) = Authority(tmp_path), reserve_ports(1)
+    certificate, key = map(str, authority.sign("both"))
+    files = {"tls_certificate": certificate, "tls_key": key, "tls_authority": str(authority.path)}
+    settings = files | {
+        "tls_client_address": f"127.0.0.1:{port}",
+        "require_auth": [login.split(":")[0]],
+    }
+    with CoordWithUsers(tmp_path, 1, **settings):
+        url = f"zks://127.0.0.1:{port}/?tls_ca={authority.path}"
+        url += f"&tls_certificate={certificate}&tls_key={key}"
+        assert is_passed_on(url, "/lock", COORD_AUTH=login)
+
+
+def test_where_descendants_cannot_be_found_the_session_of_a_killed_holder_stays(brisk, tmp_path):
+    like = environment_like("darwin", tmp_path)
+    assert not is_passed_on(brisk.hosts, "/elsewhere", **like)
+
+
+@pytest.mark.parametrize("command", ["lock", "watch --once", "dev"])
+def test_the_command_gets_the_inherited_descriptors_and_no_others(brisk, command):
+    words = (
+        f"--replicas=1 --port={dev_port(1)}" if command == "dev" else f"--hosts={brisk.hosts} /d"
+    )
+    looks = 'cat "$0" >&7; ls /proc/$$/fd; exec grep ^Sig[BI] /proc/self/status'
+    job = f"sh -c '{looks}' <(echo kept)"
+    alone, below = (
+        run("bash", "-c", f"{before} {job} 7>&1", "bash", *COORD).stdout
+        for before in ("", f'"$@" {command} {words} --')
+    )
+    assert alone.startswith("kept\n")
+    assert below == alone
+
+
+@pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 2000, reason="too few files")
+def test_the_command_may_inherit_more_descriptors_than_select_can_watch(brisk):
+    opening = 'ulimit -Sn 2000; for n in {3..1100}; do eval "exec $n</dev/null"; done; exec "$@"'
+    words = "lock", f"--hosts={brisk.hosts}", "/many", "--", "test", "-e", "/dev/fd/1100"
+    assert run("bash", "-c", opening, "bash", *COORD, *words).returncode == 0

@@ -1,0 +1,92 @@
+"""What `coord dev` prints, and when it serves the console."""
+
+import json
+import re
+import shlex
+import socket
+from contextlib import contextmanager
+from http.client import HTTPConnection
+
+from tests.support.commands import CONSOLE_OFFSET, coord_here, dev_port, run_coord, start_coord
+from tests.support.processes import PATIENCE_S
+from tests.support.servers import kazoo
+
+
+@contextmanager
+def dev(port, *options):
+    """Run one replica; give the lines up to the end of the greeting, standard error included."""
+    with start_coord("dev", "--replicas=1", f"--port={port}", *options) as process:
+        lines: list[str] = []
+        for line in process.stdout or ():
+            lines.append(line.rstrip("\n"))
+            if "Ctrl-C" in line:
+                break
+        yield lines
+        process.terminate()
+        assert process.wait(PATIENCE_S) == 0
+
+
+def ask(port, path, body=None, **headers):
+    connection = HTTPConnection("127.0.0.1", port + CONSOLE_OFFSET, timeout=PATIENCE_S)
+    usual = {"Content-Type": "application/json", "Authorization": "digest any:body"}
+    try:
+        connection.request("POST" if body else "GET", path, body, usual | headers)
+        response = connection.getresponse()
+        return response.status, response.read()
+    finally:
+        connection.close()
+
+
+def test_the_console_edits_for_its_own_page_and_for_no_other_site():
+    port = dev_port(1)
+    with dev(port) as lines, kazoo(f"127.0.0.1:{port}") as zk:
+        assert len(lines) == 8, lines
+        assert lines[2] == f"Console: http://127.0.0.1:{port + CONSOLE_OFFSET}/console"
+        zk.create("/a", b"old")
+        seen = json.loads(ask(port, "/console/znode?path=/a")[1])["revision"]
+        edit = json.dumps({"path": "/a", "seen": seen, "data": "bmV3"})
+        rebound = {"Host": "other.example", "Origin": "http://other.example"}
+        for status, headers in (
+            (403, rebound),
+            (403, {"Origin": "http://other.example"}),
+            (403, {"Origin": "http://127.0.0.1:1"}),
+            (403, {"Origin": "null"}),
+            (415, {"Content-Type": "text/plain"}),
+        ):
+            assert ask(port, "/console/save", edit, **headers)[0] == status
+        for path in ("/console/znode?path=/a", "/commands/dump"):
+            assert (ask(port, path, **rebound)[0], ask(port, path)[0]) == (403, 200)
+        assert zk.get("/a")[0] == b"old"
+        assert ask(port, "/console/save", edit)[0] == 200
+        zk.sync("/a")
+        assert zk.get("/a")[0] == b"new"
+
+
+def test_a_busy_console_port_ends_dev_only_if_the_console_was_asked_for():
+    port = dev_port(1)
+    with socket.create_server(("127.0.0.1", port + CONSOLE_OFFSET)):
+        assert coord_here("dev", "--replicas=1", f"--port={port}", "--console").returncode == 2
+        with dev(port, "--verbose") as lines:
+            assert f"No console: port {port + CONSOLE_OFFSET} is in use" in "".join(lines)
+            assert "INFO replica 1: started" in "".join(lines)
+
+
+def test_with_a_command_there_is_no_console_and_no_log(tmp_path):
+    options = ("--replicas=1", f"--port={dev_port(1)}", f"--data={tmp_path}")
+    done = run_coord("dev", *options, "--", "cat", str(tmp_path / "replica-1.toml"))
+    assert "data_dir" in done.stdout
+    assert "admin_address" not in done.stdout
+    assert "INFO" not in done.stderr
+
+
+def test_a_busy_client_port_is_answered_with_the_same_command_at_other_ports():
+    port = dev_port(1)
+    with socket.create_server(("127.0.0.1", port)):
+        options = ("--replicas=1", f"--port={port}", "--ttl", "--super-password=secret")
+        done = coord_here("dev", *options, "--", "echo", "a b")
+    assert done.returncode == 2
+    found = re.search(r" dev --port (\d+) (.*)", done.stderr)
+    assert found
+    assert int(found[1]) != port
+    rest = ["--replicas", "1", "--ttl", "--super-password", "PASSWORD", "--", "echo", "a b"]
+    assert shlex.split(found[2]) == rest

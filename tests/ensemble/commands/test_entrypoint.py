@@ -1,0 +1,238 @@
+"""The image's entry point, without a container engine, on folders that a real ZooKeeper wrote."""
+
+import json
+import os
+import re
+import shutil
+from contextlib import ExitStack, contextmanager
+
+import pytest
+from kazoo.exceptions import NoAuthError
+from kazoo.security import make_digest_acl, make_digest_acl_credential
+
+from tests.ensemble.conftest import require_zookeeper
+from tests.support.commands import COORD, ENVIRONMENT, Background, coord_after, run, start_coord
+from tests.support.pages import DEPLOYMENT
+from tests.support.processes import reserve_ports, wait_for
+from tests.support.servers import ZooKeeperEnsemble, kazoo
+
+IMAGE = (DEPLOYMENT / "Containerfile").read_text()
+ENTRYPOINT, CMD = (
+    json.loads(re.search(f"(?m)^{word} (.*)", IMAGE)[1]) for word in ("ENTRYPOINT", "CMD")
+)
+START = (*COORD, *ENTRYPOINT[1:])
+# From public compose files. Ports become free ones, and a service's name becomes localhost.
+PUBLIC = {
+    "apache/druid": {"ZOO_MY_ID": "1"},  # distribution/docker/docker-compose.yml
+    "apache/pinot": {  # docker/images/pinot/docker-compose.yml
+        "ZOO_MY_ID": "1",
+        "ZOO_PORT": "2181",
+        "ZOO_SERVERS": "server.1=zookeeper:2888:3888",
+    },
+    "thingsboard": {  # the compose file of its manual
+        "ZOO_MY_ID": "1",
+        "ZOO_SERVERS": "server.1=zookeeper:2888:3888;zookeeper:2181",
+        "ZOO_ADMINSERVER_ENABLED": "false",
+    },
+}
+
+
+class Container:
+    """The volumes and variables of one service."""
+
+    def __init__(self, folder, written=None, **variables):
+        self.folder, (self.port, admin, self.peer) = folder, reserve_ports(3)
+        self.hosts = f"127.0.0.1:{self.port}"
+        for name in ("data", "datalog", "conf"):
+            (folder / name).mkdir(parents=True)
+            if written and name != "conf":
+                shutil.copytree(written / name, folder / name, dirs_exist_ok=True)
+        self.variables = {
+            "ZOO_DATA_DIR": f"{folder}/data",
+            "ZOO_DATA_LOG_DIR": f"{folder}/datalog",
+            "ZOO_CONF_DIR": f"{folder}/conf",
+            "ZOO_PORT": str(self.port),
+            "ZOO_CFG_EXTRA": f"admin.serverPort={admin} minSessionTimeout=30000",
+        }
+        for name, value in variables.items():
+            named = value.replace("zookeeper:", "localhost:")
+            self.variables[name] = named.replace("2181", str(self.port))
+
+    def run(self, *words):
+        return run(*START, *(words or CMD), **self.variables)
+
+    def refusal(self):
+        done = self.run()
+        assert done.returncode == 2, done.stderr
+        return done.stderr
+
+    @contextmanager
+    def started(self):
+        log, environment = self.folder / "log", ENVIRONMENT | self.variables
+        with (
+            log.open("w") as file,
+            Background([*START, *CMD], env=environment, stderr=file) as self.process,
+        ):
+            yield
+            self.process.terminate()
+        assert self.process.returncode == 0, log.read_text()
+
+    def serves(self):
+        assert self.process.poll() is None, (self.folder / "log").read_text()
+        return self.run("zkServer.sh", "status").returncode == 0
+
+    @contextmanager
+    def client(self):
+        with self.started():
+            wait_for(self.serves, "it serves")
+            with kazoo(self.hosts) as zk:
+                yield zk
+
+    def zookeepers_files(self):
+        files = self.folder.glob("*/version-2/*")
+        return {path: (path.read_bytes(), path.stat().st_ctime_ns) for path in files}
+
+
+@pytest.fixture(scope="module")
+def written(tmp_path_factory):
+    require_zookeeper()
+    folder = tmp_path_factory.mktemp("zookeeper")
+    settings = {"dataLogDir": folder / "1" / "datalog", "preAllocSize": 64}
+    with ZooKeeperEnsemble(folder, 1, **settings) as server, kazoo(server.hosts) as zk:
+        zk.create("/app/rate", b"7", makepath=True)
+        zk.create("/hers", b"hidden", [make_digest_acl("ann", "secret", all=True)])
+    return folder / "1"
+
+
+@pytest.mark.zookeeper
+@pytest.mark.parametrize("source", PUBLIC)
+def test_a_single_server_takes_over_the_data_and_leaves_its_files(source, written, tmp_path):
+    container = Container(tmp_path, written, **PUBLIC[source])
+    before = container.zookeepers_files()
+    with container.client() as zk:
+        assert zk.get("/app/rate")[0] == b"7"
+        with pytest.raises(NoAuthError):
+            zk.get("/hers")
+        assert b";" not in zk.get("/zookeeper/config")[0], "Curator would follow that address"
+        check = (*COORD, "entrypoint", "--health", "none:")
+        assert run(*check, **container.variables).stdout == "Mode: standalone\n"
+    assert container.zookeepers_files() == before
+
+
+@pytest.mark.zookeeper
+def test_later_starts_keep_new_writes_and_refuse_files_that_have_changed(written, tmp_path):
+    container = Container(tmp_path, written)
+    (tmp_path / "data/coord/replica.new/log").mkdir(parents=True)  # of an interrupted takeover
+    (tmp_path / "data/coord/replica.new/identity.json").touch()
+    with container.client() as zk:
+        zk.set("/app/rate", b"8")
+    (log,) = (tmp_path / "datalog/version-2").iterdir()
+    content, times = log.read_bytes(), log.stat()
+    log.write_bytes(content[:-1] + b"\1")  # ZooKeeper writes into a log of its final size
+    os.utime(log, ns=(times.st_atime_ns, times.st_mtime_ns))
+    assert f"({'dataLogDir/' + log.name} differs)" in container.refusal()
+    log.write_bytes(content)
+    with container.client() as zk:
+        assert zk.get("/app/rate")[0] == b"8"
+    (tmp_path / "data/coord/taken-over.json").unlink()
+    assert "move away those that you do not want" in container.refusal()
+
+
+@pytest.mark.zookeeper
+def test_several_servers_with_data_name_a_way_that_works(written, tmp_path):
+    three = [Container(tmp_path / str(n), written, ZOO_MY_ID=str(n)) for n in (1, 2, 3)]
+    for own in three:  # as in docker-solr/docker-solr-examples
+        own.variables["ZOO_SERVERS"] = " ".join(
+            f"server.{n}={'0.0.0.0' if each is own else '127.0.0.1'}:{each.peer}:3888;{each.port}"
+            for n, each in enumerate(three, 1)
+        )
+    for command in re.findall("`coord ((?:import|restore) .*?)`", three[0].refusal()):
+        assert three[0].run(*command.split()).returncode == 0
+    for folder in list(tmp_path.glob("*/*/version-2")):
+        folder.rename(folder.with_name("old"))
+    with ExitStack() as stack:
+        for each in three:
+            stack.enter_context(each.started())
+        wait_for(three[2].serves, "the third has the state")
+        with kazoo(three[2].hosts) as zk:
+            assert zk.get("/app/rate")[0] == b"7"
+
+
+def test_several_servers_with_empty_volumes_found_one_ensemble(tmp_path):
+    two = [Container(tmp_path / str(n), ZOO_MY_ID=str(n)) for n in (1, 2)]
+    servers = [f"server.{n}=127.0.0.1:{c.peer}:3888;{c.port}" for n, c in enumerate(two, 1)]
+    for each in two:
+        each.variables["ZOO_SERVERS"] = "\n".join(servers)
+    with two[0].started(), two[1].client() as zk, kazoo(two[0].hosts) as other:
+        zk.create("/a", b"1")
+        other.sync("/a")
+        assert other.get("/a")[0] == b"1"
+
+
+def test_a_mounted_file_and_the_flags_beside_it_count(tmp_path):
+    container = Container(tmp_path, ZOO_LOG4J_PROP="INFO", ZOO_ENABLE_AUTH="no")
+    lines = f"dataDir={tmp_path}/data\nclientPort={container.port}\nadmin.enableServer=false\n"
+    (tmp_path / "conf/zoo.cfg").write_text(f"{lines}tickTime=15000\n")
+    flag = "-Dzookeeper.DigestAuthenticationProvider.superDigest"
+    digest = make_digest_acl_credential("super", "secret")
+    (tmp_path / "conf/java.env").write_text(f'SERVER_JVMFLAGS="{flag}={digest}"\n')
+    with container.client() as zk:
+        zk.create("/hers", b"hidden", [make_digest_acl("ann", "secret", all=True)])
+        zk.add_auth("digest", "super:secret")
+        assert zk.get("/hers")[0] == b"hidden"
+        assert "tickTime=15000" in zk.command(b"conf")
+        user = os.stat(f"/proc/{container.process.pid}").st_uid
+    log = (tmp_path / "log").read_text()
+    assert "ignored variables: ZOO_ENABLE_AUTH, ZOO_LOG4J_PROP" in log
+    assert user == (os.geteuid() or (0 if "staying root" in log else 1000))
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "named"),
+    [
+        ("ZOO_ENABLE_AUTH", "yes", "ZOO_ENABLE_AUTH"),
+        ("ZOO_TLS_CLIENT_ENABLE", "true", "ZOO_TLS_CLIENT_ENABLE"),
+        ("ALLOW_ANONYMOUS_LOGIN", "no", "ALLOW_ANONYMOUS_LOGIN"),
+        ("SERVER_JVMFLAGS", "-Djava.security.auth.login.config=/conf/jaas", "login.config"),
+        ("JVMFLAGS", "-Xmx1g -Dzookeeper.sessionRequireClientSASLAuth=true", "SASLAuth"),
+        ("JAVA_TOOL_OPTIONS", "-Dzookeeper.ssl.keyStore.location=/k", "ssl.keyStore"),
+        ("ZOO_CFG_EXTRA", "secureClientPort=2281", "secureClientPort"),
+        ("ZOO_SERVERS", "server.1=zoo:2888:3888;2181;2281", "secureClientPort"),
+        ("ZOO_SERVERS", "zoo1:2888:3888,zoo2:2888:3888", "ZOO_SERVERS"),
+    ],
+)
+def test_what_it_would_be_unsafe_to_skip_is_refused(name, value, named, tmp_path):
+    assert named in Container(tmp_path, **{name: value}).refusal()
+
+
+def test_a_command_of_coord_or_another_program_runs_as_given(tmp_path):
+    container = Container(tmp_path)
+    assert container.run("--version").stdout.startswith("coord ")
+    assert "own.toml: cannot be read" in container.run("serve", f"{tmp_path}/own.toml").stderr
+    assert container.run("sh", "-c", "exit 7").returncode == 7
+    assert container.run("zkServer.sh", "status").returncode == 1
+
+
+def test_the_image_serves_its_own_file_and_never_starts_empty_beside_its_own_volume(tmp_path):
+    (port, peer), file = reserve_ports(2), tmp_path / "coord.toml"
+    setup = f"""import coord.cli.serve.entrypoint as it, pathlib
+it.OWN_FILE, it.OWN_VOLUME = pathlib.Path("{file}"), pathlib.Path("{tmp_path}")"""
+    variables = Container(tmp_path / "unused").variables
+    file.write_text(
+        f'id = 1\ndata_dir = "{tmp_path}/own"\nsession_min_ms = 30000\n[[replicas]]\nid = 1\n'
+        f'peer = "127.0.0.1:{peer}"\nclient = "127.0.0.1:{port}"\n'
+    )
+    with start_coord(*ENTRYPOINT[1:], *CMD, setup=setup, **variables) as replica:
+        assert any("leads" in line for line in replica.stdout)
+        with kazoo(f"127.0.0.1:{port}") as zk:
+            assert zk.create("/a") == "/a"
+        replica.terminate()
+    file.unlink()
+    done = run(*coord_after(setup), *ENTRYPOINT[1:], *CMD, **variables)
+    assert "holds a replica's data, but" in done.stderr
+
+
+def test_the_image_is_built_with_the_history_that_names_its_commit():
+    assert "\nCOPY . .\n" in IMAGE
+    assert re.search(r"apt-get install .* git ", IMAGE.partition("COPY")[0])
+    assert ".git" not in (DEPLOYMENT.parents[1] / ".dockerignore").read_text().split()

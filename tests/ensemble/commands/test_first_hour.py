@@ -1,0 +1,60 @@
+"""The manual's first hour as typed, on three hosts that are network and mount namespaces."""
+
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.commands import COMMAND_S, ENVIRONMENT, run
+from tests.support.pages import blocks, page
+
+ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
+"""All processes end with the shell."""
+NETWORK = """
+ip link add switch type bridge && ip address add 10.0.0.9/24 dev switch && ip link set switch up
+for n in 1 2 3; do
+    unshare --net sleep infinity &
+    while [ "$(readlink /proc/$!/ns/net)" = "$(readlink /proc/self/ns/net)" ]; do sleep 0.01; done
+    ip link add to$n type veth peer name eth0 netns $!
+    ip link set to$n master switch up
+    nsenter --target $! --net sh -ec "ip link set lo up; ip link set eth0 up
+        ip address add 10.0.0.$n/24 dev eth0; cd coord-ensemble/10.0.0.$n
+        unshare --mount sh -e ../../host.sh"
+done
+"""
+HOST = """
+mount -t tmpfs none /etc && mount -t tmpfs none /var/lib && mkdir -p /etc/systemd/system
+# The namespace has one user and no systemd, so these two stand in for the real commands.
+useradd() { echo "$2:x:0:" >> /etc/group; }
+systemctl() { $(sed -n 's#^ExecStart=/opt/coord/bin/##p' "/etc/systemd/system/$4") & }
+"""
+
+
+def test_the_commands_found_an_ensemble_with_a_super_user_and_a_history(tmp_path):
+    probe = "ip link add switch type bridge && ip link add to1 type veth peer name eth0"
+    if shutil.which("ip") is None or run(*ALONE, "sh", "-c", probe).returncode:
+        pytest.skip("no network of namespaces can be made")
+    section = page("operating/install").partition("## The first hour\n")[2].partition("\n## ")[0]
+    at_first, on_each_host, at_last = blocks(section, "sh")
+    (tmp_path / "host.sh").write_text(HOST + on_each_host)
+    (tmp_path / "coord").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m coord "$@"\n')
+    (tmp_path / "coord").chmod(0o755)
+    environment = {name: text for name, text in ENVIRONMENT.items() if "COORD_" not in name}
+    environment |= {"PATH": f"{tmp_path}:{environment['PATH']}", "COORD_SCRATCH_DATA": "1"}
+    proof = "coord settings; until coord history /hello; do sleep 0.1; done"
+    done = subprocess.run(
+        [*ALONE, "sh", "-ec", at_first + NETWORK + at_last + proof],
+        cwd=tmp_path,
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=COMMAND_S,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert done.stdout.count("/etc/coord.toml is valid") == 3
+    assert "super user: there is one" in done.stdout
+    assert (tmp_path / "first.backup").exists()
+    for line in on_each_host.splitlines():
+        assert line in done.stdout, "`coord init` prints the same steps"

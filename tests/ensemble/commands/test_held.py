@@ -1,0 +1,117 @@
+"""`coord lock` and `coord elect`: exit statuses, signals, and the end of a hold that was lost.
+
+One loss here; `python -m tests.ensemble.held` times all kinds, as often as one likes.
+"""
+
+import os
+import signal
+import sys
+
+import pytest
+import trio
+
+from coord.cli.run.hold import Holding
+from coord.client import connect
+from tests.client.waiting import without_aliases
+from tests.ensemble.held import lose, verify
+from tests.support.servers import CoordEnsemble
+
+SESSION_S = 15.0
+"""Every margin is a share of it: the guardian has 0.3 s to be scheduled."""
+
+
+def holding(hosts, path, *command, elect=False, wait=False):
+    """What `coord lock` or `coord elect` makes of these arguments."""
+    options = {"data": "me", "layout": "coord", "wait": wait, "session_timeout": None}
+    what = "lead" if elect else "lock"
+    return Holding(hosts=hosts, path=path, command=command, what=what, **options)
+
+
+def status_of(hosts, path, script, **options):
+    """How it ends with a shell script."""
+    return trio.run(holding(hosts, path, "sh", "-c", script, **options).run)
+
+
+@pytest.mark.parametrize(
+    ("script", "status"),
+    [
+        ("exit 0", 0),
+        ("exit 7", 7),
+        ("kill -KILL $$", 137),
+        # What is sent to `coord lock` reaches the command, which decides what becomes of it.
+        ("trap 'exit 9' TERM; kill -TERM $PPID; while :; do sleep 0.05; done", 9),
+        ("kill -USR1 $PPID; while :; do sleep 0.05; done", 138),
+        # What it leaves behind is ended before the lock is released.
+        ("sleep 600 & exit 4", 4),
+    ],
+)
+def test_the_exit_status_is_that_of_the_command(coord, base, script, status):
+    assert status_of(coord.hosts, f"{base}/lock", script) == status
+
+
+@pytest.mark.parametrize("elect", [False, True])
+def test_the_command_finds_its_token_and_the_znode_to_check(coord, base, tmp_path, elect):
+    found = tmp_path / "environment"
+    assert status_of(coord.hosts, f"{base}/held", f"env > {found}", elect=elect) == 0
+    environment = dict(line.split("=", 1) for line in found.read_text().splitlines() if "=" in line)
+    prefix = "COORD_TERM" if elect else "COORD_LOCK"
+    assert int(environment[f"{prefix}_TOKEN"]) > 0
+    assert environment[f"{prefix}_PATH"] == f"{base}/held"
+    assert environment[f"{prefix}_ZNODE"].startswith(f"{base}/held/")
+    assert environment["COORD_HOSTS"] == coord.hosts
+
+
+async def test_without_waiting_one_is_told_that_another_holds_it(coord, base, capfd):
+    async with connect(coord.hosts) as zk, zk.lock(f"{base}/lock"):
+        assert await holding(coord.hosts, f"{base}/lock", "true").run() == 75
+    assert "is held by another" in capfd.readouterr().err
+
+
+async def test_a_signal_while_waiting_ends_it_and_leaves_nothing_in_the_queue(coord, base):
+    waiting = holding(coord.hosts, f"{base}/lock", "true", wait=True)
+    statuses: list[int] = []
+    was_told = False
+
+    async def wait_for_the_lock():
+        statuses.append(await waiting.run())
+
+    async with (
+        connect(coord.hosts) as zk,
+        zk.lock(f"{base}/lock"),
+        zk.watch_children(f"{base}/lock") as queue,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(wait_for_the_lock)
+        async for names in queue:
+            waits = len(without_aliases(names or ())) == 2
+            if waits and not was_told:  # a second signal might find no handler, and end pytest
+                was_told = True
+                os.kill(os.getpid(), signal.SIGTERM)
+            elif was_told and not waits:
+                break
+    assert statuses == [128 + signal.SIGTERM]
+
+
+def test_a_znode_that_somebody_deletes_ends_the_command_with_69(coord, base, capfd):
+    # By the command itself: before it runs, a znode that has gone is only made anew.
+    delete = f'{sys.executable} -m coord shell -- delete "$COORD_LOCK_ZNODE"'
+    assert status_of(coord.hosts, f"{base}/lock", f"{delete}; exec sleep 600") == 69
+    assert "was lost: its znode was deleted" in capfd.readouterr().err
+
+
+def test_what_cannot_be_started_or_held_is_refused(coord, base, capfd):
+    for path, command, status, words in [
+        (f"{base}/l", "no-such-program", 127, "No such file"),
+        (f"{base}/l", os.devnull, 126, "Permission denied"),
+        ("relative", "true", 2, "no path"),
+    ]:
+        with pytest.raises(SystemExit) as ended:
+            holding(coord.hosts, path, command).main()
+        said = capfd.readouterr().err
+        assert (ended.value.code, said.count("\n")) == (status, 1)
+        assert words in said
+
+
+def test_a_command_whose_lock_is_lost_ends_before_the_deadline_and_the_next_one_begins(tmp_path):
+    with CoordEnsemble(tmp_path, 1, tick_ms=5000) as ensemble:
+        verify("stop_all", SESSION_S, lose(ensemble, "stop_all", SESSION_S, tmp_path))

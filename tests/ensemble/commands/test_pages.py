@@ -1,0 +1,86 @@
+"""The examples of the README and of the pages, run as they stand there."""
+
+import re
+import runpy
+import socket
+import subprocess
+import sys
+import textwrap
+
+import pytest
+
+from coord.client import Client, blocking, testing
+from tests.support.commands import dev_port, run_coord
+from tests.support.pages import PAGES, blocks, page
+from tests.support.servers import ProcessEnsemble
+
+FRAME = """\
+from coord import client
+
+with client.blocking.connect() as zk:
+{}
+"""
+"""What the guide says to put the shorter examples into."""
+FRAMEWORKS = ("celery", "fastapi", "flask")
+"""What a project may do without; `.[dev]` has them."""
+FIRST, *EXAMPLES = [
+    pytest.param(example, id=f"{name} {place}")
+    for name, text in PAGES.items()
+    for place, example in enumerate(blocks(text, "python"), 1)
+]
+
+
+@pytest.fixture
+def hosts(request):
+    """The shared ensemble, with an empty chroot."""
+    ensemble: ProcessEnsemble = request.getfixturevalue("coord")
+    with blocking.connect(ensemble.hosts) as housekeeper:
+        housekeeper.put("/example/old/app/rate", b"")  # what the operator moves
+        yield ensemble.hosts + "/example"
+        housekeeper.sync()
+        housekeeper.delete("/example", recursive=True)
+
+
+@pytest.mark.parametrize("example", [each for each in EXAMPLES if "pytest" not in each.values[0]])
+def test_an_example_prints_what_it_promises(hosts, tmp_path, monkeypatch, capsys, example):
+    for framework in set(FRAMEWORKS) & set(re.findall(r"^from (\w+)", example, re.MULTILINE)):
+        pytest.importorskip(framework)
+    monkeypatch.setenv("COORD_HOSTS", hosts)
+    monkeypatch.setenv("OLD_HOSTS", f"{hosts}/old")
+    monkeypatch.chdir(tmp_path)  # an example may write files
+    program = tmp_path / "example.py"
+    is_whole = example.startswith(("import ", "from "))
+    program.write_text(example if is_whole else FRAME.format(textwrap.indent(example, " " * 4)))
+    if ".shared(" in example:  # that client lives as long as its process
+        printed = subprocess.check_output([sys.executable, program], text=True)
+    else:
+        runpy.run_path(str(program), run_name="__main__")
+        printed = capsys.readouterr().out
+    for promised in re.findall(r'# prints "(.*)"$', example, re.MULTILINE):
+        assert promised in printed
+
+
+def test_the_readmes_example_runs_with_dev_which_returns_its_status_and_leaves_nothing(tmp_path):
+    program = tmp_path / "example.py"
+    program.write_text(f'{FIRST.values[0]}\nprint(os.environ["COORD_HOSTS"])\nraise SystemExit(7)')
+    port = dev_port()
+    done = run_coord("dev", "--port", str(port), "--", sys.executable, str(program))
+    assert done.returncode == 7, done.stdout + done.stderr
+    assert "holding, fencing token " in done.stdout
+    addresses = [("127.0.0.1", number) for number in range(port, port + 3)]
+    assert ",".join(f"{host}:{number}" for host, number in addresses) in done.stdout
+    for address in addresses:
+        with socket.socket() as client:
+            assert client.connect_ex(address) != 0
+
+
+def test_what_stands_beside_kazoo_is_there():
+    rows = [
+        row.split(" | ")[1]
+        for row in page("moving/from-kazoo").splitlines()
+        if row.startswith("| `")
+    ]
+    named = set(re.findall(r"\bzk\.(\w+)\(", "".join(rows)))
+    assert len(named) > 20
+    assert not {name for name in named if not hasattr(Client, name)}
+    assert callable(testing.ensemble)

@@ -1,0 +1,24 @@
+"""coord answers random requests as a real ZooKeeper does, byte for byte less ids and times."""
+
+import pytest
+
+from tests.ensemble.conftest import require_zookeeper
+from tests.ensemble.differential import DOCUMENTED, beside_zookeeper, run
+from tests.support.pages import page
+
+
+@pytest.fixture(scope="module")
+def addresses(tmp_path_factory):
+    """A coord and a ZooKeeper of their own: a stranger's session that ends would take a zxid."""
+    require_zookeeper()
+    with beside_zookeeper(tmp_path_factory.mktemp("differential")) as (_, _, found):
+        yield found
+
+
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_random_requests_get_the_replies_that_zookeeper_gives(addresses, seed):
+    run(addresses, seed, 600)
+
+
+def test_what_is_not_compared_is_documented():
+    assert [each for each in DOCUMENTED if each not in page("moving/differences")] == []

@@ -1,0 +1,315 @@
+"""What a real ZooKeeper has on its disk becomes a backup with which an ensemble of ours begins."""
+
+import gzip
+import shutil
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import attrs
+import pytest
+from kazoo.security import make_digest_acl_credential
+
+from coord.operations.machine import StateMachine
+from coord.state import record
+from coord.storage.storage import Storage
+from coord.storage.tree import TreeStore
+from coord.zookeeper.backup import record_of
+from coord.zookeeper.folder import follow_logs, newest_snapshot
+from coord.zookeeper.tree import scratch_tree
+from tests.ensemble.conftest import require_zookeeper
+from tests.storage.survivors import StoredShell
+from tests.support import frames
+from tests.support.commands import coord_here
+from tests.support.frames import ALL, FieldReader, StatFields, entry, vector
+from tests.support.probe import Probe
+from tests.support.processes import wait_for
+from tests.support.servers import JVM_QUICK, CoordEnsemble, ZooKeeperEnsemble
+
+ANN = make_digest_acl_credential("ann", "secret")
+HERS = vector([entry(ALL, "digest", ANN), entry(1, "ip", "10.0.0.1")])
+SNAPSHOT_EVERY = 100
+JVM = (
+    *JVM_QUICK,
+    f"-Dzookeeper.snapCount={SNAPSHOT_EVERY}",
+    "-Dzookeeper.preAllocSize=64",
+    "-Dzookeeper.extendedTypesEnabled=true",
+)
+
+Seen = tuple[bytes | None, StatFields, bytes]
+"""Data, Stat and ACL of a znode, as ZooKeeper answers."""
+
+
+@attrs.frozen
+class KilledServer:
+    """The folder of a ZooKeeper that was killed, and what it said last."""
+
+    folder: Path
+    seen: dict[str, Seen]
+    zxid: int
+
+
+def write_all_kinds(probe):
+    """Make znodes of every kind, and change them long enough for some snapshots."""
+    probe.create("/app", b"data")
+    probe.set("/app", b"changed")
+    probe.create("/app/null", None)
+    probe.create("/app/hers", b"hidden", acl=HERS)
+    probe.create("/jobs")
+    probe.create("/living")
+    for number in range(3 * SNAPSHOT_EVERY):
+        path = probe.create("/jobs/job-", b"%d" % number, flags=frames.SEQUENTIAL)
+        probe.delete(path) if number % 3 else probe.set(path, b"twice")
+    probe.call(frames.CREATE_CONTAINER, frames.create_body("/box", b"", 4)).reader()
+    probe.create("/box/in")
+    fading = frames.create_body("/fading", b"", 5) + frames.int64(86_400_000)
+    probe.call(frames.CREATE_TTL, fading).reader()
+    quota = "/zookeeper/quota/app"
+    probe.create(quota)
+    probe.create(f"{quota}/zookeeper_limits", b"count=9,bytes=-1")
+
+
+def write_until_snapshot(probe, folder):
+    """Write until the newest snapshot is whole, and at least 50 writes away from the next one.
+
+    ZooKeeper draws when it begins a new log, and has a thread write a snapshot then. It leaves that
+    snapshot out if the one before is not finished.
+    """
+
+    def is_whole():
+        snapshot, log = files(folder, "snapshot")[-1], files(folder, "log")[-1]
+        is_new = int(snapshot.suffix[1:], 16) > int(log.suffix[1:], 16) - 5
+        return is_new and snapshot.read_bytes().endswith(frames.text("/"))
+
+    for _ in range(10):
+        logs = files(folder, "log")
+        while files(folder, "log") == logs:
+            probe.set("/jobs", b"")
+        with suppress(TimeoutError):
+            return wait_for(is_whole, "a snapshot", seconds=15)
+    raise TimeoutError("ZooKeeper writes no snapshot")
+
+
+def seen_below(probe, path):
+    """All that there is at a path and below it."""
+    data, stat = probe.get(path)
+    acl = probe.call(frames.GET_ACL, frames.text(path)).body[: -record.STAT_SIZE]
+    yield path, (data, stat, acl)
+    for name in probe.children(path)[0]:
+        yield from seen_below(probe, f"{path.rstrip('/')}/{name}")
+
+
+@pytest.fixture(scope="module")
+def disk(tmp_path_factory):
+    require_zookeeper()
+    folder = tmp_path_factory.mktemp("import")
+    with ZooKeeperEnsemble(folder, 1, jvm=JVM) as theirs:
+        with Probe(theirs.address(1)) as probe:
+            probe.authenticate("digest", b"ann:secret")
+            write_all_kinds(probe)
+            write_until_snapshot(probe, folder / "1" / "data" / "version-2")
+        with Probe(theirs.address(1)) as probe:
+            probe.authenticate("digest", b"ann:secret")
+            seen = dict(seen_below(probe, "/"))
+            zxid = probe.stat(probe.create("/living/here", flags=frames.EPHEMERAL)).czxid
+            theirs.kill(1)
+    return KilledServer(folder / "1" / "data", seen, zxid)
+
+
+@pytest.fixture
+def folder(disk, tmp_path):
+    """A copy of ZooKeeper's folder, for one test."""
+    return Path(shutil.copytree(disk.folder, tmp_path / "data")) / "version-2"
+
+
+@attrs.frozen
+class Restored:
+    """An ensemble that was founded with what was imported."""
+
+    tree: TreeStore
+    shell: StoredShell
+
+    def seen(self, path):
+        """What `seen_below` gives of the same znode."""
+        found = self.tree.get(path.encode())
+        assert found is not None, path
+        reader = FieldReader(record.body_of(found))
+        return reader.buffer(), reader.stat(), record.acl_of(found)
+
+
+@contextmanager
+def restored(folder, backup):
+    CoordEnsemble(folder, 1)
+    done = coord_here("restore", str(backup), str(folder / "1" / "coord.toml"))
+    assert done.returncode == 0, done.stderr
+    storage = Storage.open(folder / "1" / "data", 1)
+    yield Restored(storage.tree, StoredShell(StateMachine(storage.tree)))
+    storage.close()
+
+
+def imported(folder, *more):
+    done = coord_here("import", str(folder), str(folder / "backup"), *more)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.partition(": ")[2] + done.stderr
+
+
+@pytest.fixture(scope="module")
+def new(disk, tmp_path_factory):
+    imported(disk.folder)
+    with restored(tmp_path_factory.mktemp("new"), disk.folder / "backup") as made:
+        yield made
+
+
+def test_each_znode_is_as_it_was_and_ephemeral_ones_end_as_with_their_sessions(disk, new):
+    assert len(disk.seen) > SNAPSHOT_EVERY
+    for path, seen in disk.seen.items():
+        if path not in ("/living", "/zookeeper/config"):
+            assert new.seen(path) == seen, path
+    stat, before = new.seen("/living")[1], disk.seen["/living"][1]
+    assert (stat.children, stat.cversion) == (0, before.cversion + 2)
+    assert stat.pzxid > disk.zxid
+
+
+@pytest.mark.parametrize(
+    ("requests", "answer"),
+    [
+        ("create:2 /jobs/job- x", f"/jobs/job-{3 * SNAPSHOT_EVERY:010}"),
+        ("delete /box/in; reap", "/box"),
+        ("wait 200000000000; reap", "/fading"),
+        ("ttl:5 /another 60000", "/another"),
+    ],
+)
+def test_sequence_numbers_containers_and_times_to_live_go_on(new, requests, answer):
+    assert new.shell.run(requests) == answer
+
+
+def znodes(folder):
+    with scratch_tree(folder.parent) as tree:
+        newest_snapshot(tree, folder, lambda *_: None)
+        follow_logs(tree, folder, lambda *_: None)
+        return {path: record_of(path, znode) for path, znode in tree.znodes()}
+
+
+def files(folder, kind):
+    """All files of a kind, `snapshot` or `log`, the newest last."""
+    return sorted(folder.glob(f"{kind}.*"), key=lambda path: int(path.suffix[1:], 16))
+
+
+def test_a_snapshot_that_was_written_during_changes_comes_to_the_same(folder):
+    """The newest one, under the name of an older one, has all that can be in that too early."""
+    expected, snapshots = znodes(folder), files(folder, "snapshot")
+    assert len(snapshots) > 2
+    while len(snapshots) > 1:
+        newest = snapshots.pop()
+        newest.replace(snapshots[-1])
+        assert znodes(folder) == expected, snapshots[-1]
+
+
+def cut_tail(folder):
+    log = files(folder, "log")[-1]
+    log.write_bytes(log.read_bytes().rstrip(b"\0")[:-9] + bytes(1000))
+
+
+def damage_snapshot(folder):
+    snapshot = files(folder, "snapshot")[-1]
+    snapshot.write_bytes(snapshot.read_bytes()[:500])
+
+
+def compress_snapshot(folder):
+    snapshot = files(folder, "snapshot")[-1]
+    snapshot.with_name(snapshot.name + ".gz").write_bytes(gzip.compress(snapshot.read_bytes()))
+    snapshot.unlink()
+
+
+@pytest.mark.parametrize(
+    ("change", "lost", "said"),
+    [
+        (cut_tail, 1, ""),  # nobody was told that this had happened
+        (damage_snapshot, 0, "was not written to its end; an older one is used"),
+        (compress_snapshot, 0, ""),
+    ],
+)
+def test_a_server_may_have_fallen_at_any_moment(disk, folder, change, lost, said):
+    change(folder)
+    told = imported(folder)
+    assert told.startswith(f"zxid 0x{disk.zxid - lost:x}, ")
+    assert said in told
+
+
+def test_a_snapshot_alone_will_do_and_so_will_one_that_is_newer_than_the_logs(folder):
+    with scratch_tree(folder.parent) as tree:
+        newest_snapshot(tree, folder, lambda *_: None)
+        newest_zxid = max(tree.zxid, tree.newest_zxid)
+    for log in reversed(files(folder, "log")):
+        log.unlink()
+        if int(log.suffix[1:], 16) <= tree.zxid:
+            assert imported(folder).startswith(f"zxid 0x{newest_zxid:x}, ")
+
+
+def test_a_snapshot_written_during_changes_whose_log_is_lost_is_told(folder):
+    *_, older, newest = files(folder, "snapshot")
+    newest.replace(older)
+    for log in files(folder, "log"):
+        log.unlink()
+    assert f"the logs end at 0x{older.suffix[1:]}" in imported(folder)
+
+
+def lose_log(folder):
+    for snapshot in files(folder, "snapshot")[1:]:
+        snapshot.unlink()
+    files(folder, "log")[1].unlink()
+
+
+def damage_log(folder):
+    with files(folder, "log")[-1].open("r+b") as log:
+        log.seek(40)
+        log.write(b"?")
+
+
+def empty(folder):
+    for file in folder.iterdir():
+        file.unlink()
+
+
+@pytest.mark.parametrize(
+    ("change", "status", "said"),
+    [
+        (lose_log, 2, "holds the transactions between"),
+        (damage_log, 1, "is damaged from byte 16 on"),
+        (empty, 2, "holds no ZooKeeper data: name the dataDir"),
+    ],
+)
+def test_what_is_missing_or_damaged_is_named(folder, change, status, said):
+    change(folder)
+    done = coord_here("import", str(folder), str(folder / "backup"))
+    assert done.returncode == status
+    assert done.stdout == ""
+    assert said in done.stderr
+    assert not (folder / "backup").exists()
+
+
+def test_logs_may_have_a_folder_of_their_own(disk, folder, tmp_path):
+    logs = tmp_path / "logs" / "version-2"
+    logs.mkdir(parents=True)
+    for log in files(folder, "log"):
+        log.replace(logs / log.name)
+    assert imported(folder, "--logs", str(logs.parent)).startswith(f"zxid 0x{disk.zxid:x}, ")
+
+
+def test_zookeeper_goes_on_with_what_is_exported(disk, tmp_path):
+    """All that was imported comes back as it was, Stats included."""
+    imported(disk.folder)
+    backup, data = disk.folder / "backup", tmp_path / "1" / "data"
+    (tmp_path / "damaged").write_bytes(backup.read_bytes()[:-1])
+    assert coord_here("export", str(tmp_path / "damaged"), str(data)).returncode == 1
+    assert not data.parent.exists()
+    (data / "version-2").mkdir(parents=True)  # as a run leaves it that was interrupted
+    done = coord_here("export", str(backup), str(data))
+    assert done.returncode == 0, done.stderr
+    assert coord_here("export", str(backup), str(data)).returncode == 2, "it has data"
+    with ZooKeeperEnsemble(tmp_path, 1, jvm=JVM) as theirs, Probe(theirs.address(1)) as probe:
+        probe.authenticate("digest", b"ann:secret")
+        there = dict(seen_below(probe, "/"))
+        assert probe.create("/jobs/job-", flags=frames.SEQUENTIAL).endswith(f"{300:010}")
+    assert there.keys() == disk.seen.keys()
+    changed = {"/living", "/zookeeper/config"}
+    assert [path for path in there.keys() - changed if there[path] != disk.seen[path]] == []

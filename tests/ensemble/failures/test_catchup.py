@@ -1,0 +1,26 @@
+"""A follower stands still while much is written, and catches up while writes go on."""
+
+from benchmarks.catchup import catch_up
+from tests.support import frames
+from tests.support.probe import Probe
+from tests.support.servers import CoordEnsemble
+
+ZNODES = 6000
+BYTES = 8000
+"""Of each: together more than the log keeps for who was away."""
+WRITES_MIN = 10
+"""Of 170 that are usual: where the machine itself stands still, there are fewer."""
+
+
+def test_who_is_far_behind_gets_a_snapshot_and_writes_go_on(tmp_path):
+    with CoordEnsemble(tmp_path) as ensemble:
+
+        def write(leader):
+            with Probe(ensemble.address(leader)) as probe:
+                bodies = (frames.create_body(f"/{n}", bytes(BYTES), 0) for n in range(ZNODES))
+                for xid in [probe.send(frames.CREATE, body) for body in bodies]:
+                    probe.reply_to(xid)
+
+        found = catch_up(ensemble, write)
+    assert found.by_snapshot
+    assert found.writes >= WRITES_MIN

@@ -1,0 +1,121 @@
+"""Three replicas, each with a small disk: all fill up, deletes pass, and the replicas recover."""
+
+import contextlib
+import subprocess
+
+import pytest
+from kazoo.exceptions import QuotaExceededError
+
+from coord.client import QuotaExceeded, blocking
+from tests.support.commands import coord_here, run_coord
+from tests.support.processes import wait_for
+from tests.support.servers import CoordEnsemble, kazoo
+
+DISK_MIB = 120
+TAKEN_MIB = 8  # by somebody else, of the 15 that each replica keeps for deletes
+VALUE = b"x" * 900_000
+
+
+@contextlib.contextmanager
+def small_disk(folder, mib):
+    """Mount it at a folder; skip the test where that is not permitted."""
+    folder.mkdir()
+    command = ["mount", "-t", "tmpfs", "-o", f"size={mib}m", "coord-test", str(folder)]
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, timeout=20, check=False)
+    except OSError as error:
+        pytest.skip(f"no small disk to fill: mount cannot be run ({error.strerror})")
+    if done.returncode:
+        pytest.skip(f"no small disk to fill: mounting is not permitted ({done.stderr.strip()})")
+    try:
+        yield folder
+    finally:
+        subprocess.run(["umount", "--lazy", str(folder)], timeout=20, check=True)
+
+
+def refusals(ensemble):
+    """What the replicas say of themselves: 1 refuses, 0 takes writes."""
+    return {ensemble.metrics(i).get("zk_coord_writes_refused", "?") for i in ensemble.ids}
+
+
+def lines(ensemble, text):
+    return [ensemble.processes[i].output.count(text) for i in ensemble.ids]
+
+
+def all_said_so(ensemble):
+    """Each has a line: one for its own disk, one for the leader's word, whichever holds."""
+    own = lines(ensemble, "the disk is nearly full")
+    return sum(own) >= 2 and all(lines(ensemble, "nearly full"))
+
+
+def write_until_refused(client):
+    """Create nodes below /kept: how many."""
+    written = 0
+    with contextlib.suppress(QuotaExceededError):
+        while written < DISK_MIB:
+            client.create(f"/kept/{written}", VALUE)
+            written += 1
+    assert 10 < written < DISK_MIB
+    return written
+
+
+def test_a_full_disk_refuses_what_takes_room_and_recovers(tmp_path):
+    with contextlib.ExitStack() as stack:
+        disks = [stack.enter_context(small_disk(tmp_path / i, DISK_MIB)) for i in "123"]
+        ensemble = stack.enter_context(CoordEnsemble(tmp_path))
+        with kazoo(ensemble.hosts_of(ensemble.followers()[:1])) as client:
+            fill_up(ensemble, client, disks)
+            for disk in disks:
+                more = ["mount", "-o", f"remount,size={4 * DISK_MIB}m", str(disk)]
+                subprocess.run(more, timeout=20, check=True)
+            wait_for(lambda: refusals(ensemble) == {"0"}, "all take writes")
+            client.set("/kept", b"more")
+        wait_for(
+            lambda: lines(ensemble, "has room again") == lines(ensemble, "nearly full"),
+            "each line about a full disk has one that takes it back",
+        )
+
+
+def each_writer_is_told_of_the_disk(hosts):
+    with blocking.connect(hosts) as zk:
+        with pytest.raises(QuotaExceeded, match="disk is nearly full"):
+            zk.create("/new")
+        with pytest.raises(QuotaExceeded, match="disk is nearly full"), zk.transaction() as both:
+            both.create("/new")
+    for said in (
+        coord_here("shell", "--hosts", hosts, "--", "set", "/kept", "more").stderr,
+        run_coord("lock", "--hosts", hosts, "/locks/a", "--", "true").stderr,
+        coord_here("status", "--hosts", hosts).stdout,
+    ):
+        assert "disk is nearly full" in " ".join(said.split())
+
+
+def fill_up(ensemble, client, disks):
+    client.create("/kept", b"kept")
+    written = write_until_refused(client)
+    # Who looked first refuses first, and then nobody writes any more: the others are not short yet.
+    for disk in disks:
+        (disk / "ballast").write_bytes(bytes(TAKEN_MIB * 2**20))
+
+    wait_for(lambda: refusals(ensemble) == {"1"}, "all refuse writes")
+    wait_for(lambda: all_said_so(ensemble), "all say so")
+    with pytest.raises(QuotaExceededError):
+        client.set("/kept", b"more")
+    both = client.transaction()
+    both.delete("/kept/0")
+    both.create("/kept/new")
+    with pytest.raises(QuotaExceededError):
+        both.commit()
+    each_writer_is_told_of_the_disk(ensemble.hosts_of(ensemble.ids))
+    assert client.get("/kept/0")[0] == VALUE
+    client.delete("/kept/0")
+    both = client.transaction()
+    both.check("/kept", 0)
+    both.delete("/kept/1")
+    assert both.commit() == [True, True]
+    assert client.exists("/kept/1") is None
+    with kazoo(ensemble.hosts_of([ensemble.leader()])) as other:  # a session begins, and ends
+        assert len(other.get_children("/kept")) == written - 2
+    assert all(process.running for process in ensemble.processes.values())
+    # And again if there was room for a moment, after a flush; but not for each look at the disk.
+    assert set(lines(ensemble, "nearly full")) <= {1, 2, 3, 4}

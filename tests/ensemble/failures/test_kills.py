@@ -1,0 +1,43 @@
+"""Eight clients write and each replica has a watcher, while replicas are killed with SIGKILL.
+
+`python -m benchmarks kills` does so at length, and says for how long no write was answered.
+"""
+
+from benchmarks.kills import VICTIMS
+from tests.ensemble.storm import Storm
+from tests.support.processes import wait_for
+from tests.support.servers import PATIENT_MS, CoordEnsemble
+
+GAP_S_MAX = 40.0
+"""Much more than it takes, and much less than followers wait for a leader that is only silent."""
+
+
+def test_followers_leaders_and_all_replicas_are_killed_and_nobody_else_is_disturbed(tmp_path):
+    """Followers notice the death of a leader by their connections, or not for long.
+
+    Any two are a quorum, as weights say it: what is counted otherwise runs compiled here, too.
+    """
+    quorums = "weighted 1=1 2=1 3=1 R=2"
+    patient = CoordEnsemble(tmp_path, quorums=quorums, election_ms="90s")
+    with patient as ensemble, Storm(ensemble) as storm:
+        alone = [storm.kill(VICTIMS[who](ensemble)) for who in ("follower", "leader")]
+        assert [felt.needlessly_lost for felt in alone] == [0, 0]
+        assert max(felt.gap_s for felt in alone) < GAP_S_MAX
+        storm.kill(list(ensemble.ids))
+        storm.verify()
+
+
+def by_votes(ensemble):
+    return sum(int(ensemble.metrics(i)["zk_coord_entries_by_votes_total"]) for i in ensemble.ids)
+
+
+def test_what_voters_decided_without_the_leader_outlives_it(tmp_path):
+    with (
+        CoordEnsemble(tmp_path, 3, tick_ms=PATIENT_MS, quorums="simple L=2 R=2 F=3") as ensemble,
+        Storm(ensemble, writers=2) as storm,
+    ):
+        for _ in range(2):
+            before = by_votes(ensemble)
+            wait_for(lambda before=before: by_votes(ensemble) > before, "decisions by votes")
+            storm.kill([ensemble.leader()])
+        storm.verify()

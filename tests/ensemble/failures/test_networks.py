@@ -1,0 +1,49 @@
+"""Writes go on within 10 s, whatever the DNS does and whatever a proxy forgets."""
+
+import shutil
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.ensemble.networks import CASES, RELEASE
+from tests.ensemble.upgrade import has
+from tests.support.commands import ENVIRONMENT, ROOT, run
+from tests.support.processes import PATIENCE_S
+
+ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc")
+"""A network and mounts of its own; all processes end with the first one."""
+AT_ONCE = 3
+"""The cases wait most of the time."""
+
+
+def run_alone(case, folder):
+    return subprocess.run(
+        [*ALONE, sys.executable, "-m", "tests.ensemble.networks", case, folder],
+        cwd=ROOT,
+        env=ENVIRONMENT,
+        capture_output=True,
+        text=True,
+        timeout=3 * PATIENCE_S,  # a case waits several times
+        check=False,
+    )
+
+
+@pytest.fixture(scope="module")
+def runs(request, tmp_path_factory):
+    """The selected cases, which run side by side."""
+    if not (shutil.which("ip") and shutil.which("unshare")) or run(*ALONE, "true").returncode:
+        pytest.skip("no network namespace can be made")
+    tests = [item for item in request.session.items if item.module is request.module]
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        cases = [item.callspec.params["case"] for item in tests]
+        yield {case: pool.submit(run_alone, case, tmp_path_factory.mktemp(case)) for case in cases}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_writes_go_on(runs, case):
+    if "upgrade" in case and not has(RELEASE):
+        pytest.skip(f"this clone has no history: {RELEASE} is not in it")
+    done = runs[case].result()
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -1,0 +1,140 @@
+"""Real processes with `release_on_crash`; `python -m tests.ensemble.crashes` runs more."""
+
+import os
+import shutil
+import signal
+import sys
+import time
+
+import pytest
+
+from coord.client import blocking
+from tests.ensemble.crashes import (
+    ALONE,
+    CASES,
+    EARLY_S,
+    FALLS_BACK,
+    FLAVOURS,
+    SOON_S,
+    MortalHolder,
+    seconds_after_kill,
+)
+from tests.ensemble.security.test_tls import TlsEnsemble
+from tests.ensemble.upgrade import RELEASES, OldEnsemble, has, unpack
+from tests.support.commands import run, run_python
+from tests.support.processes import has_ipv6, stretched, wait_for
+from tests.support.systems.stubs import LIKE
+
+pytestmark = pytest.mark.skipif(
+    sys.platform != "linux" or LIKE in os.environ, reason="only Linux tells the TCP state"
+)
+ATTEMPTS = 5
+"""A holder may die with a reply unread, and the machine may stand still."""
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory):
+    with TlsEnsemble(tmp_path_factory.mktemp("coord")) as ensemble:
+        yield ensemble
+
+
+@pytest.fixture
+def zk(servers):
+    with blocking.connect(servers.hosts) as connected:
+        yield connected
+
+
+def passes_soon(zk, url, flavour="threads"):
+    for _ in range(ATTEMPTS):
+        with MortalHolder(url, flavour) as holder:
+            seconds = seconds_after_kill(zk, holder, patience_s=10, delay_s=0.1)
+            assert not holder.said(FALLS_BACK)
+        if seconds < stretched(SOON_S):
+            return True
+    return False
+
+
+def stays(zk, holder):
+    time.sleep(EARLY_S)
+    return holder.holds(zk)
+
+
+@pytest.mark.parametrize("flavour", FLAVOURS)
+def test_the_lock_of_a_killed_holder_passes_soon(servers, zk, flavour):
+    assert passes_soon(zk, servers.hosts, flavour)
+
+
+@pytest.mark.skipif(not has_ipv6(), reason="there is no IPv6")
+@pytest.mark.parametrize("host", ["[::1]", "[::ffff:127.0.0.1]"])
+def test_it_passes_soon_over_ipv6(servers, zk, host):
+    assert passes_soon(zk, f"{host}:{servers.client_ports[1]}")
+
+
+def test_it_passes_soon_over_tls(servers, zk):
+    certificate, key = servers.authority.sign("holder")
+    files = f"tls_ca={servers.authority.path}&tls_certificate={certificate}&tls_key={key}"
+    assert passes_soon(zk, f"{servers.tls_hosts(1)}?{files}")
+
+
+@pytest.mark.parametrize(
+    ("order", "sign"), [("fail in a task", "connection lost"), ("fail in Trio", "Traceback")]
+)
+def test_a_holder_whose_client_thread_fails_keeps_its_lock(servers, zk, order, sign):
+    with MortalHolder(servers.hosts) as holder:
+        holder.order(order)
+        holder.hear(sign)
+        holder.order("collect")
+        assert stays(zk, holder)
+
+
+def test_a_process_whose_daemon_thread_holds_keeps_its_lock_while_python_finalizes(servers, zk):
+    with MortalHolder(servers.hosts, "daemon") as holder:
+        holder.order("exit")
+        holder.hear("finalizes")
+        assert stays(zk, holder)
+        assert not holder.said(FALLS_BACK)
+
+
+def test_an_exported_session_outlives_a_kill(servers, zk):
+    with MortalHolder(servers.hosts) as holder:
+        holder.order("export")
+        holder.kill()
+        assert stays(zk, holder)
+
+
+def test_the_lock_of_a_killed_holder_stays_while_its_fork_lives(servers, zk):
+    with MortalHolder(servers.hosts) as holder:
+        holder.order("fork")
+        holder.hear("child ")
+        holder.order("settle")
+        holder.kill()
+        assert stays(zk, holder)
+        holder.end_children(signal.SIGKILL)
+        wait_for(lambda: not holder.holds(zk), "the lock is free", seconds=30)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_during_an_upgrade_a_new_replica_releases_and_an_old_one_falls_back(release, tmp_path):
+    if not has(release):
+        pytest.skip(f"this clone has no history: {release} is not in it")
+    with OldEnsemble(tmp_path, unpack(release, tmp_path / "release")) as ensemble:
+        new, old = ensemble.followers()
+        ensemble.upgrade(new)
+        with blocking.connect(ensemble.hosts_of([old])) as zk:
+            assert passes_soon(zk, ensemble.hosts_of([new]))
+            with MortalHolder(ensemble.hosts_of([old])) as holder:
+                holder.order("settle")
+                holder.kill()
+                assert stays(zk, holder)
+                [line] = holder.said(FALLS_BACK)
+                assert "an older release of coord" in line
+
+
+def test_no_fault_frees_the_lock_of_a_living_holder():
+    if not (shutil.which("ip") and shutil.which("unshare")) or run(*ALONE, "true").returncode:
+        pytest.skip("no network namespace can be made")
+    for program in "nft", "haproxy", "stunnel":
+        if shutil.which(program) is None:
+            pytest.skip(f"{program} is not installed")
+    said = run_python("-m", "tests.ensemble.crashes", "faults")
+    assert said.count("none early") == len(CASES)

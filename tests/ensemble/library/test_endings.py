@@ -1,0 +1,174 @@
+"""The end of a process whose daemon threads hold something."""
+
+import pytest
+
+from coord import client
+from tests.support.commands import run_python
+from tests.support.servers import PATIENT_MS
+
+BEGINNING = """
+import atexit, os, sys, threading, time
+HOSTS, PATH = os.environ["COORD_HOSTS"] + "?close_timeout=30", sys.argv[1]
+has_begun = threading.Event()
+def start(work):
+    threading.Thread(target=work, daemon=True).start()
+    has_begun.wait()
+"""
+TOLD = """
+from coord import client
+from coord.client._process import exit_and_fork as ending
+ending.GRACE_SECONDS = ending.FAREWELL_SECONDS = ending.PAUSE_SECONDS = 30
+zk = client.blocking.shared(HOSTS)
+
+def work(held):
+    stop = threading.Event()
+    held.on_lost(stop.set)
+    has_begun.set()
+    stop.wait()
+    print(held.lost, flush=True)
+
+def lock():
+    while True:
+        with zk.lock(PATH) as held:
+            work(held)
+
+def lease():
+    with client.blocking.connect(HOSTS) as own, own.lease(PATH, 600) as held:
+        work(held)
+
+def leader():
+    zk.run_leader(PATH, work, restart=client.Backoff())
+
+def task():
+    import asyncio
+    async def main():
+        async with client.asyncio.shared(HOSTS).lock(PATH) as held:
+            try:
+                has_begun.set()
+                await asyncio.sleep(600)
+            finally:
+                print(held.lost, flush=True)
+    asyncio.run(main())
+
+def in_trio():
+    import trio
+    async def main():
+        async with client.connect(HOSTS) as own, own.lock(PATH) as held:
+            try:
+                has_begun.set()
+                await trio.sleep(600)
+            finally:
+                print(held.lost, flush=True)
+    trio.run(main)
+
+if PATH == "/worker":
+    import multiprocessing
+    (child := multiprocessing.get_context("fork").Process(target=start, args=(lock,))).start()
+    child.join()
+else:
+    start(globals()[PATH[1:]])
+"""
+STUBBORN = """
+@atexit.register
+def after_the_library():
+    with client.blocking.connect(client.ClientConfig.from_env()) as other:
+        print(len(other.describe_lock(PATH).holders), "holds, its thread runs:", ran.wait(60))
+
+from coord import client
+from coord.client._process import exit_and_fork as ending
+ending.FAREWELL_SECONDS = 30
+
+def hold():
+    with client.blocking.connect(client.ClientConfig.from_env()) as zk, zk.lock(PATH) as held:
+        has_begun.set()
+        while True:
+            time.sleep(0.01)
+            if held.lost:
+                ran.set()
+
+ran = threading.Event()
+start(hold)
+"""
+WORKER = """
+import multiprocessing
+from coord import client
+from coord.client._process import exit_and_fork as ending
+
+def hold():
+    with client.blocking.connect(HOSTS) as zk, zk.lock(PATH):
+        has_begun.set()
+        time.sleep(60)
+
+def wait():
+    ending.GRACE_SECONDS = 30  # in this fork alone
+    with client.blocking.connect(HOSTS) as zk:
+        zk.create(f"{PATH}-waits", ephemeral=True)
+        has_begun.set()
+        time.sleep(60)
+
+for work in (*[wait] * 10, hold):
+    (child := multiprocessing.get_context("fork").Process(target=start, args=(work,))).start()
+    child.join()
+with client.blocking.connect(HOSTS) as zk:
+    zk.sync()
+    print(len(zk.describe_lock(PATH).holders), zk.exists(f"{PATH}-waits"))
+"""
+JOINED = """
+@atexit.register
+def after_the_library():
+    may_flush.set()
+    has_flushed.wait(60)
+
+import asyncio
+from coord import client
+
+def thread():
+    with client.blocking.connect(HOSTS) as zk:
+        has_begun.set()
+        may_flush.wait()
+        with zk.lock(PATH):
+            print(zk.create(f"{PATH}-flushed"))
+    has_flushed.set()
+
+async def flush():
+    async with client.asyncio.connect(HOSTS) as zk:
+        has_begun.set()
+        may_flush.wait()
+        async with zk.lock(PATH):
+            print(await zk.create(f"{PATH}-flushed"))
+    has_flushed.set()
+
+may_flush, has_flushed = threading.Event(), threading.Event()
+start(thread if PATH == "/thread" else lambda: asyncio.run(flush()))
+"""
+
+
+def is_free(hosts, path):
+    """Whether a hold can be had long before the session of its last holder would expire."""
+    with client.blocking.connect(hosts) as zk:
+        hold = zk.lease(path, 60) if path == "/lease" else zk.lock(path)
+        with client.blocking.fail_after(PATIENT_MS / 1000), hold as held:
+            return held.lost is None
+
+
+@pytest.mark.parametrize("path", ["/lock", "/lease", "/leader", "/task", "/in_trio", "/worker"])
+def test_a_body_is_told_and_its_hold_is_free_at_once(coord, path):
+    said = run_python("-c", BEGINNING + TOLD, path, COORD_HOSTS=coord.hosts)
+    assert [line for line in said.splitlines() if "leadership" not in line] == ["the process ends"]
+    assert is_free(coord.hosts, path)
+
+
+def test_a_body_that_goes_on_keeps_its_lock_for_as_long_as_it_can_run_and_no_longer(coord):
+    said = run_python("-c", BEGINNING + STUBBORN, "/stubborn", COORD_HOSTS=coord.hosts)
+    assert said == "1 holds, its thread runs: True\n"
+    assert is_free(coord.hosts, "/stubborn")
+
+
+@pytest.mark.parametrize("path", ["/thread", "/loop"])
+def test_a_daemon_thread_goes_on_when_a_later_exit_handler_waits_for_it(coord, path):
+    said = run_python("-c", BEGINNING + JOINED, path, COORD_HOSTS=coord.hosts)
+    assert said == f"{path}-flushed\n"
+
+
+def test_a_worker_closes_only_the_sessions_in_which_no_body_goes_on(coord):
+    assert run_python("-c", BEGINNING + WORKER, "/pool", COORD_HOSTS=coord.hosts) == "1 None\n"

@@ -1,0 +1,102 @@
+"""Backups of a real ensemble that is written to, and an ensemble that begins with one."""
+
+import shutil
+import threading
+from contextlib import contextmanager
+from functools import partial
+
+from coord.state.record import data_of
+from coord.storage.storage import Storage
+from tests.ensemble.changing import SUPER
+from tests.ensemble.moving import GuardedEnsemble
+from tests.support.commands import ENVIRONMENT, coord_here, start_coord
+from tests.support.probe import Probe
+from tests.support.processes import wait_for
+from tests.support.servers import PATIENT_MS, CoordEnsemble, kazoo
+
+WHOLE = "voters 1, 2 and 3, majority: the ensemble tolerates one more failure"
+
+
+@contextmanager
+def pairs(hosts):
+    """The same number is written to two znodes, in one transaction; the list has what was."""
+    acknowledged, is_over = [0], threading.Event()
+    with kazoo(hosts) as client:
+        client.create("/pair/one", b"0", makepath=True)
+        client.create("/pair/two", b"0")
+        client.create("/pair/mine", ephemeral=True)
+
+        def write():
+            while not is_over.is_set():
+                transaction = client.transaction()
+                for name in ("one", "two"):
+                    transaction.set_data(f"/pair/{name}", b"%d" % len(acknowledged))
+                transaction.commit()
+                acknowledged.append(len(acknowledged))
+
+        thread = threading.Thread(target=write)
+        thread.start()
+        try:
+            yield acknowledged
+        finally:
+            is_over.set()
+            thread.join()
+        client.delete("/pair", recursive=True)
+
+
+def test_a_backup_under_load_is_one_moment_with_which_an_ensemble_begins(coord, tmp_path):
+    file = str(tmp_path / "backup")
+    with pairs(coord.hosts) as acknowledged:
+        before = acknowledged[-1]
+        taken = coord_here("backup", file, "--hosts", coord.hosts_of(coord.followers()))
+        after = acknowledged[-1]
+    assert taken.returncode == 0, taken.stderr
+    assert coord_here("backup", "check", file).returncode == 0
+    # A restored replica looks for the others for two election timeouts, so those are short.
+    new = CoordEnsemble(tmp_path / "new", 3, tick_ms=PATIENT_MS, ttl=True)
+    restored = coord_here("restore", file, str(tmp_path / "new" / "1" / "coord.toml"))
+    assert restored.returncode == 0, restored.stderr
+    with new, Probe(new.address(1)) as probe:
+        again = coord_here("restore", file, str(tmp_path / "new" / "2" / "coord.toml"))
+        assert again.returncode == 1
+        assert "replica 1 at" in again.stderr
+        one, two = (probe.get(f"/pair/{name}")[0] for name in ("one", "two"))
+        assert before <= int(one) == int(two) <= after + 1
+        assert sorted(probe.children("/pair")[0]) == ["one", "two"]
+        listing = ("member", "list", "--hosts", new.hosts)
+        wait_for(lambda: WHOLE in coord_here(*listing).stdout, "all replicas vote")
+        assert coord_here("shell", "--hosts", new.hosts, "--", "create", "-t", "9s", "/t").stdout
+
+
+def value_at(folder, config, zxid):
+    """What /a held after an operation, by a restored ensemble; None while that is not there."""
+    data = config.parent / "data"
+    shutil.rmtree(data, ignore_errors=True)
+    done = coord_here("restore", str(folder), str(config), "--zxid", hex(zxid))
+    if done.returncode:
+        assert "does not know what came between" in done.stderr
+        return None
+    storage = Storage.open(data, 1)
+    found = storage.tree.get(b"/a")
+    storage.close()
+    assert found is not None
+    return int(data_of(found))
+
+
+def test_every_write_can_be_gone_back_to_though_the_follower_is_killed(tmp_path, monkeypatch):
+    monkeypatch.setitem(ENVIRONMENT, "COORD_AUTH", f"digest:{SUPER}")
+    folder, config = tmp_path / "kept", tmp_path / "new" / "1" / "coord.toml"
+    CoordEnsemble(tmp_path / "new", 1)
+    with GuardedEnsemble(tmp_path / "old", 1) as old, kazoo(old.hosts) as client:
+        client.create("/a", b"0")
+        zxids = []
+        for _ in range(2):
+            options = ("--hosts", old.hosts, "--hook", f"cp -r {folder} {tmp_path / 'elsewhere'}")
+            with start_coord("backup", "--follow", str(folder), *options) as follower:
+                wait_for(lambda: list(folder.glob("*.backup")), "it follows")
+                zxids += [client.set("/a", b"%d" % value).mzxid for value in range(100)]
+                wait_for(partial(value_at, folder, config, zxids[-1]), "it has all")
+                wait_for(lambda: list(tmp_path.glob("elsewhere/*.backup")), "the hook has run")
+                follower.kill()
+            zxids += [client.set("/a", b"%d" % value).mzxid for value in range(100)]
+    assert [value_at(folder, config, zxids[at]) for at in (50, 150, 250)] == [50, 50, 50]

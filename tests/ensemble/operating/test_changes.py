@@ -1,0 +1,92 @@
+"""Commands change an ensemble of real replicas, which serves its clients meanwhile."""
+
+import pytest
+
+from tests.ensemble.changing import SUPER, ChangingEnsemble
+from tests.support.commands import coord_here
+from tests.support.processes import wait_for
+from tests.support.servers import kazoo
+
+FOUNDERS = (1, 2, 3)
+
+
+@pytest.fixture(scope="module")
+def ensemble(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("changes")
+    with ChangingEnsemble(folder, 3, 6) as changing, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("COORD_AUTH", f"digest:{SUPER}")
+        patch.setenv("COORD_HOSTS", changing.hosts_of(FOUNDERS))
+        yield changing
+
+
+def appear(ensemble, replica):
+    ensemble.processes[replica].start()
+    wait_for(lambda: ensemble.ask(replica, "srvr"), f"replica {replica} answers")
+
+
+def wait_until_in_step(ensemble, voters):
+    """A change is refused while a voter that it needs is behind."""
+    wanted = dict.fromkeys(voters, True)
+    level = lambda: {m.id: m.is_whole and m.is_level for m in ensemble.told().members}  # noqa: E731
+    wait_for(lambda: level() == wanted, f"{voters} are in step")
+
+
+def places(ensemble, replica):
+    """Its id and addresses, as the commands take them."""
+    return str(replica), ensemble.peer(replica), ensemble.hosts_of([replica])
+
+
+def done(*arguments):
+    ended = coord_here(*arguments)
+    assert ended.returncode == 0, (arguments, ended.stdout, ended.stderr)
+    return ended.stdout.splitlines()[-1]
+
+
+def refused(*arguments):
+    """Run a command that must be refused in one line."""
+    ended = coord_here(*arguments)
+    assert ended.returncode == 1, (arguments, ended.stdout, ended.stderr)
+    [line] = ended.stderr.splitlines()
+    return line
+
+
+def test_what_cannot_be_is_refused_and_changes_nothing(ensemble, monkeypatch):
+    wait_until_in_step(ensemble, FOUNDERS)
+    before = coord_here("member", "list").stdout
+    with monkeypatch.context() as briefly:
+        briefly.setattr("coord.cli.ensemble.member.STARTS_WITHIN_S", 0.5)
+        assert "start replica 6 there first" in refused("member", "add", *places(ensemble, 6))
+    ensemble.estrange(6)
+    ensemble.restart(6)  # until it has founded its own ensemble, it could be added
+    assert "data of another ensemble" in refused("member", "add", *places(ensemble, 6))
+    assert "and not replica 5" in refused("member", "add", "5", *places(ensemble, 6)[1:])
+    ensemble.kill(6)
+    assert "replica 3 is a voter already" in refused("member", "add", *places(ensemble, 3))
+    assert "no voter is left" in refused("member", "remove", "1,2,3")
+    assert "replica 9 is no member" in refused("member", "remove", "9")
+    assert "miss each other" in refused("quorum", "set", "simple L=1 R=1")
+    assert coord_here("member", "list").stdout == before
+
+
+def test_members_and_quorums_change_and_sessions_go_on(ensemble):
+    with kazoo(ensemble.hosts_of(FOUNDERS)) as client:
+        client.create("/mine", ephemeral=True)
+        assert "after:  voters 1," in done("member", "add", *places(ensemble, 4), "--dry-run")
+        ensemble.processes[4].start()  # as `systemctl start --no-block`: it does not listen yet
+        assert done("member", "add", *places(ensemble, 4)) == "replica 4 votes"
+        wait_until_in_step(ensemble, (*FOUNDERS, 4))
+        assert done("quorum", "set", "simple L=3 R=2") == "quorums: simple L=3 R=2"
+        appear(ensemble, 5)
+        leader = ensemble.leader()
+        instead = done("member", "replace", str(leader), *places(ensemble, 5))
+        assert instead == f"replica 5 votes instead of replica {leader}"
+        wait_for(lambda: not ensemble.processes[leader].running, "the removed replica has ended")
+        voters = {*FOUNDERS, 4, 5} - {leader}
+        wait_until_in_step(ensemble, voters)
+        assert done("leader", "move", "5") == "replica 5 leads"
+        wait_until_in_step(ensemble, voters)
+        assert "name others with --quorums" in refused("member", "remove", "4,5")
+        assert done("member", "remove", "4", "--quorums", "majority") == "removed: replica 4"
+        assert client.retry(client.exists, "/mine")
+    wait_until_in_step(ensemble, voters - {4})
+    assert "majority: the ensemble tolerates one more failure" in done("member", "list")

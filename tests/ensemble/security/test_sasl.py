@@ -1,0 +1,99 @@
+"""kazoo and zkCli.sh log in by SASL; ZooKeeper with the same users answers the same."""
+
+from pathlib import Path
+
+import pytest
+from kazoo.client import KazooClient, KazooState
+from kazoo.exceptions import NoAuthError
+from kazoo.security import make_acl
+
+from coord.client import AuthFailed, connect
+from tests.ensemble.conftest import KINDS, require_zookeeper
+from tests.ensemble.zkcli import needs_zkcli, run
+from tests.support.processes import wait_for
+from tests.support.servers import CoordEnsemble, ZooKeeperEnsemble, kazoo
+
+pytest.importorskip("puresasl", reason="kazoo has no SASL without pure-sasl")
+
+BOB = {"mechanism": "DIGEST-MD5", "username": "bob", "password": "secret"}
+USERS = {"bob": "secret", "ann": "other"}
+MODULE = "org.apache.zookeeper.server.auth.DigestLoginModule required"
+
+
+class CoordWithUsers(CoordEnsemble):
+    def command(self, replica):
+        command = super().command(replica)
+        with Path(command[-1]).open("a") as file:
+            file.write("\n[sasl_users]\n" + "".join(f'{u} = "{p}"\n' for u, p in USERS.items()))
+        return command
+
+
+class ZooKeeperWithUsers(ZooKeeperEnsemble):
+    def settings(self, replica):
+        provider = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
+        return super().settings(replica) | {"authProvider.1": provider}
+
+    def command(self, replica):
+        java, *arguments = super().command(replica)
+        users = " ".join(f'user_{user}="{password}"' for user, password in USERS.items())
+        return [java, login_file(self.folder / "server.jaas", "Server", users), *arguments]
+
+
+def login_file(path, section, options):
+    """Write a JAAS file; the option of Java that names it."""
+    path.write_text(f"{section} {{ {MODULE} {options}; }};\n")
+    return f"-Djava.security.auth.login.config={path}"
+
+
+@pytest.fixture(scope="module", params=KINDS)
+def users(request, tmp_path_factory):
+    """A server of each kind that knows two users."""
+    if request.param == "zookeeper":
+        require_zookeeper()
+    kind = CoordWithUsers if request.param == "coord" else ZooKeeperWithUsers
+    with kind(tmp_path_factory.mktemp("users"), 1) as ensemble:
+        yield ensemble
+
+
+def is_refused(ensemble, options):
+    """Whether kazoo says that a login failed, and ends."""
+    client = KazooClient(ensemble.hosts, sasl_options=options)
+    states: list[str] = []
+    client.add_listener(states.append)
+    client.start_async()
+    try:
+        return wait_for(lambda: KazooState.LOST in states, "the refusal")
+    finally:
+        client.stop()
+        client.close()
+
+
+@pytest.mark.filterwarnings("ignore:Passing SASL configuration:DeprecationWarning")
+def test_a_user_is_let_in_by_name_and_no_other_is(users):
+    with kazoo(users.hosts, sasl_options=dict(BOB)) as client:
+        client.create("/bobs", b"his", acl=[make_acl("sasl", "bob", all=True)])
+        assert client.get("/bobs")[0] == b"his"
+    with kazoo(users.hosts, auth_data=[("sasl", "ann:other")]) as client:
+        client.ensure_path("/open")
+        with pytest.raises(NoAuthError):
+            client.get("/bobs")
+
+
+async def test_our_own_client_logs_in_on_each_connection(users):
+    async with connect(users.hosts, auth=[("sasl", "bob:secret")]) as zk:
+        assert ("sasl", "bob") in await zk.who_am_i()
+    with pytest.raises(AuthFailed):
+        async with connect(users.hosts, auth=[("sasl", "bob:guess")]) as zk:
+            await zk.get("/")
+
+
+def test_a_wrong_password_is_told_at_once(users):
+    assert is_refused(users, BOB | {"password": "guess"})
+
+
+@needs_zkcli
+@pytest.mark.parametrize("users", ["coord"], indirect=True)
+def test_zookeepers_own_client_logs_in(users, tmp_path):
+    option = login_file(tmp_path / "client.jaas", "Client", 'username="bob" password="secret"')
+    said = run(users.hosts, "create /by-shell x sasl:bob:r", "get /by-shell", jvm=[option])
+    assert "x" in said.lines

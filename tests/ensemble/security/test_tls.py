@@ -1,0 +1,220 @@
+"""Three real replicas that speak TLS to clients and to each other."""
+
+import socket
+import ssl
+import subprocess
+from pathlib import Path
+
+import attrs
+import pytest
+import trio
+from kazoo.exceptions import NotReadOnlyCallError
+from kazoo.security import ACL, Id
+
+from coord import client
+from coord.cli.data.restore import refuse_beside
+from coord.cli.serve.joining import joined
+from coord.config import load
+from coord.config.config import Address
+from tests.ensemble.library.test_endings import BEGINNING, STUBBORN, is_free
+from tests.support.certificates import LONG_AGO, Authority
+from tests.support.commands import coord_here, run_python
+from tests.support.processes import wait_for
+from tests.support.servers import CLIENTS_AT, PEER_HOST, CoordEnsemble, kazoo
+
+ATTEMPTS = 2
+
+
+class TlsEnsemble(CoordEnsemble):
+    """Each replica has a plain entrance for clients, and one for TLS at its spare port."""
+
+    def __init__(self, folder, **settings):
+        self.authority = Authority(folder)
+        self.identities: dict[int, tuple[Path, Path, Path]] = {}
+        """By replica: its certificate, the key, and the authority that it trusts."""
+        super().__init__(folder, **settings)
+
+    def settings(self, replica):
+        if replica not in self.identities:
+            signed = self.authority.sign(f"replica-{replica}")
+            self.identities[replica] = (*signed, self.authority.path)
+        names = ("tls_certificate", "tls_key", "tls_authority")
+        entrance = {"tls_client_address": f"{CLIENTS_AT}:{self.spare_ports[replica]}"}
+        return entrance | dict(zip(names, map(str, self.identities[replica]), strict=True))
+
+    def tls_hosts(self, *replicas):
+        return ",".join(f"{PEER_HOST}:{self.spare_ports[i]}" for i in replicas)
+
+    def kazoo(self, certificate, *replicas, **options):
+        path, key = map(str, certificate)
+        return kazoo(
+            self.tls_hosts(*replicas),
+            use_ssl=True,
+            ca=str(self.authority.path),
+            certfile=path,
+            keyfile=key,
+            **options,
+        )
+
+    def uptime_ms(self, replica):
+        return int(self.metrics(replica)["zk_uptime"])
+
+    def lines(self, replica, text):
+        """The lines of its log with this text; waits for the first."""
+        process = self.processes[replica]
+        return wait_for(lambda: [it for it in process.output.splitlines() if text in it], text)
+
+
+@pytest.fixture(scope="module")
+def secure(tmp_path_factory):
+    with TlsEnsemble(tmp_path_factory.mktemp("tls")) as ensemble:
+        yield ensemble
+
+
+@pytest.fixture(scope="module")
+def alice(secure):
+    return secure.authority.sign("alice", person="alice")
+
+
+def is_refused(port, context):
+    """Whether a connection over TLS ends without a word."""
+    plain = socket.create_connection((PEER_HOST.strip("[]"), port), timeout=60)
+    try:
+        with context.wrap_socket(plain, server_hostname="127.0.0.1") as connection:
+            return connection.recv(1) == b""
+    except (ssl.SSLError, ConnectionError):
+        return True
+
+
+def test_status_speaks_tls_as_the_client_is_told(secure, alice, monkeypatch):
+    hosts = secure.tls_hosts(1, 2, 3)
+    refused = coord_here("status", "--hosts", hosts)
+    assert refused.returncode == 1
+    assert "if it uses TLS, set COORD_TLS_CA" in refused.stdout
+    files = {"CA": secure.authority.path, "CERTIFICATE": alice[0], "KEY": alice[1]}
+    for key, file in files.items():
+        monkeypatch.setenv(f"COORD_TLS_{key}", str(file))
+    told = coord_here("status", "--hosts", hosts)
+    assert told.returncode == 0, told.stdout
+    assert "no TLS connection" in coord_here("status", "--hosts", secure.hosts).stdout
+    same = ("3", secure.peer(3), secure.hosts_of([3]))  # the plain entrance: it is there, too
+    refused = coord_here("member", "move", *same, "--hosts", hosts)
+    assert "the ensemble has no super user" in refused.stderr
+    nobody = client.connect(hosts, tls=client.Tls(secure.authority.path), connect_timeout=5)
+    with pytest.raises(client.Away, match="certificate required"):
+        trio.run(nobody.__aenter__)
+
+
+def test_a_process_frees_its_locks_at_exit_over_tls_too(secure, alice):
+    files = {"CA": secure.authority.path, "CERTIFICATE": alice[0], "KEY": alice[1]}
+    tls = {f"COORD_TLS_{key}": str(file) for key, file in files.items()}
+    run_python("-c", BEGINNING + STUBBORN, "/tls", COORD_HOSTS=secure.tls_hosts(1, 2, 3), **tls)
+    assert is_free(secure.hosts, "/tls")
+
+
+def test_who_joins_may_ask_at_either_entrance(secure):
+    own = load(secure.folder / "1" / "coord.toml")
+    for hosts in (secure.hosts, secure.tls_hosts(1, 2)):
+        asking = attrs.evolve(own, join=hosts, replicas=own.replicas[:1])
+        assert trio.run(joined, asking).replicas == own.replicas
+
+
+def test_nothing_is_restored_beside_replicas_that_speak_tls_alone(secure, capsys):
+    own = load(secure.folder / "1" / "coord.toml")
+    at = {each.id: Address.parse(secure.tls_hosts(each.id)) for each in own.replicas}
+    members = tuple(attrs.evolve(each, client=at[each.id]) for each in own.replicas)
+    with pytest.raises(SystemExit):
+        refuse_beside(attrs.evolve(own, replicas=members))
+    assert "serves: start this one with its empty folder" in capsys.readouterr().err
+
+
+def test_kazoo_reads_and_writes_over_tls_and_is_who_its_certificate_says(secure, alice):
+    with secure.kazoo(alice, 1, 2, 3) as zk:
+        data = bytes(range(256)) * 4000
+        zk.create("/large", data)
+        assert zk.get("/large")[0] == data
+        zk.create("/mine", b"", acl=[ACL(31, Id("auth", ""))])
+        (granted,) = zk.get_acls("/mine")[0]
+        assert (granted.id.scheme, granted.id.id[:9]) == ("x509", "CN=alice,")
+
+
+def test_four_letter_words_are_answered_over_tls_up_to_a_clean_end(secure, alice):
+    certificate, key = alice
+    options = ["-CAfile", secure.authority.path, "-cert", certificate, "-key", key]
+    address = f"127.0.0.1:{secure.spare_ports[1]}"
+    said = subprocess.run(
+        ["openssl", "s_client", "-connect", address, *options, "-quiet", "-verify_return_error"],
+        input=b"isro",
+        capture_output=True,
+        timeout=60,
+        check=True,
+    )
+    assert said.stdout == b"rw"
+
+
+@pytest.mark.parametrize(
+    ("shown", "why"),
+    [
+        ("expired", "its certificate is refused: certificate has expired"),
+        ("foreign", "its certificate is refused: unable to get local issuer certificate"),
+        ("none", "it shows no certificate"),
+    ],
+)
+def test_a_wrong_certificate_is_refused_in_one_line_and_disturbs_nobody(
+    secure, tmp_path, alice, shown, why
+):
+    context = secure.authority.context()
+    if shown == "expired":
+        context.load_cert_chain(*secure.authority.sign(shown, not_after=LONG_AGO))
+    elif shown == "foreign":
+        context.load_cert_chain(*Authority(tmp_path).sign(shown))
+    with secure.kazoo(alice, 1, 2, 3) as zk:
+        changes: list[object] = []
+        zk.add_listener(changes.append)
+        epoch = secure.metrics(1)["zk_coord_epoch"]
+        for _ in range(ATTEMPTS):
+            assert is_refused(secure.peer_ports[1], context)
+            assert is_refused(secure.spare_ports[1], context)
+        for refused in ("refused a link from", "refused a client at"):
+            assert len(secure.lines(1, f"{refused} {PEER_HOST}: {why}")) == 1
+        zk.set("/", b"")
+        assert changes == []
+        assert secure.metrics(1)["zk_coord_epoch"] == epoch
+
+
+def test_a_replica_of_another_authority_is_refused_until_that_is_mended(secure, tmp_path, alice):
+    secure.kill(3)
+    stranger = Authority(tmp_path)
+    presented = secure.identities[3] = (*stranger.sign("foreign"), stranger.path)
+    secure.command(3)
+    secure.restart(3, wait=False)
+    fault = f"no link to replica {{}} at {PEER_HOST}:{{}}: its certificate is refused"
+    for peer in (1, 2):
+        assert secure.lines(3, fault.format(peer, secure.peer_ports[peer]))
+    until_ms = secure.uptime_ms(3) + ATTEMPTS * 1000
+    wait_for(lambda: secure.uptime_ms(3) > until_ms, "several attempts more")
+    for peer in (1, 2):
+        assert len(secure.lines(3, fault.format(peer, secure.peer_ports[peer]))) == 1
+        assert len(secure.lines(peer, "refuses this replica's certificate or offer: unknown")) == 1
+    with secure.kazoo(alice, 1, 2) as zk:
+        zk.set("/", b"")
+    mended = (*secure.authority.sign("mended"), secure.authority.path)
+    for new, present in zip(mended, presented, strict=True):
+        present.write_bytes(new.read_bytes())
+    secure.wait_until_serving([3])
+
+
+def test_the_last_replica_lets_clients_read_that_ask_for_no_more(tmp_path):
+    with TlsEnsemble(tmp_path, tick_ms=2000) as secure:  # read-only after a tick and a half
+        alice = secure.authority.sign("alice")
+        with secure.kazoo(alice, 3) as writer:
+            writer.set("/", b"the last")
+        for replica in (1, 2):
+            secure.kill(replica)
+        wait_for(lambda: secure.ask(3, "isro") == "ro", "read-only mode")
+        assert secure.mode(3) == "read-only"
+        with secure.kazoo(alice, 3, read_only=True) as zk:
+            assert zk.client_state == "CONNECTED_RO"
+            assert zk.get("/")[0] == b"the last"
+            with pytest.raises(NotReadOnlyCallError):
+                zk.set("/", b"")

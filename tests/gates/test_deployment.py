@@ -1,0 +1,192 @@
+"""What operators take as it is: units, the container, the manifest, alerts and the board."""
+
+import json
+import re
+import shutil
+import socket
+import subprocess
+import sys
+
+import pytest
+import trio
+
+from coord.backups.rehearsal import SCRATCH
+from coord.config import load
+from coord.driver.admin.http_server import Admin
+from coord.status.admin_pages import Page
+from coord.status.metrics import metrics
+from coord.status.status import Status
+from tests.replica.ensemble import ServedEnsemble
+from tests.support.commands import run
+from tests.support.pages import DEPLOYMENT, ROOT
+
+MANIFEST = DEPLOYMENT / "kubernetes.yaml"
+
+
+def needs(tool):
+    return pytest.mark.skipif(shutil.which(tool) is None, reason=f"{tool} is not installed")
+
+
+def said(*command):
+    done = run(*command)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+@needs("systemd-analyze")
+@pytest.mark.parametrize(
+    "name", ["coord.service", "coord-backup.service", "coord-rehearsal.service"]
+)
+def test_systemd_understands_every_line_of_a_unit(name, tmp_path):
+    unit = (DEPLOYMENT / name).read_text()
+    (tmp_path / name).write_text(unit.replace("/opt/coord/bin/coord", "/bin/true"))
+    assert said("systemd-analyze", "verify", "--man=no", tmp_path / name) == ""
+
+
+@needs("systemd-analyze")
+def test_a_host_boots_without_waiting_for_a_quorum(tmp_path):
+    unit = (DEPLOYMENT / "coord.service").read_text()
+    (tmp_path / "coord.service").write_text(unit.replace("/opt/coord/bin/coord", "/bin/true"))
+    (tmp_path / "boot.target").write_text("[Unit]\nWants=coord.service\n")
+    files = (tmp_path / "boot.target", tmp_path / "coord.service")
+    done = run("systemd-analyze", "verify", "--man=no", *files, SYSTEMD_LOG_LEVEL="debug")
+    assert "Wants: coord.service" in done.stdout
+    assert "Conflicts: shutdown.target" in done.stdout.partition("Unit coord.service")[2]
+    assert "After: coord.service" not in done.stdout
+
+
+def expressions(name):
+    text = (DEPLOYMENT / name).read_text()
+    if name == "alerts.yaml":
+        return re.findall(r"expr: (.*)", text)
+    return [target["expr"] for panel in json.loads(text)["panels"] for target in panel["targets"]]
+
+
+@pytest.mark.parametrize("name", ["alerts.yaml", "board.json"])
+def test_alerts_and_board_ask_for_metrics_that_there_are(name):
+    ensemble = ServedEnsemble.led(3)
+    page = metrics(Status(ensemble[ensemble.leader].replica))
+    there = {"histogram_quantile", "max_over_time", "clamp_max", "clamp_min", "group_right"}
+    there |= set(re.findall(r"^(\w+)", page, re.MULTILINE))
+    named = set(re.findall(r"(?<![$_\w])[a-z]+(?:_[a-z]+)+", " ".join(expressions(name))))
+    assert len(named) > 5
+    assert named - there == set()
+
+
+@needs("promtool")
+def test_prometheus_understands_what_the_board_asks_for(tmp_path):
+    rules = [
+        {"record": f"panel:{number}", "expr": expression.replace("$__rate_interval", "5m")}
+        for number, expression in enumerate(expressions("board.json"))
+    ]
+    path = tmp_path / "rules.yaml"
+    path.write_text(json.dumps({"groups": [{"name": "board", "rules": rules}]}))
+    assert f"SUCCESS: {len(rules)} rules found" in said("promtool", "check", "rules", path)
+
+
+@needs("promtool")
+@pytest.mark.parametrize("name", ["alerts.yaml", "alerts_of_days.yaml"])
+def test_alerts_fire_when_they_should_and_no_others(name, tmp_path):
+    text, path = (ROOT / "tests" / name).read_text(), tmp_path / "alerts.yaml"
+    path.write_text(text.replace("RULES", str(DEPLOYMENT / "alerts.yaml")))
+    assert "SUCCESS" in said("promtool", "test", "rules", path)
+
+
+@needs("promtool")
+def test_the_lag_on_the_board_does_not_depend_on_when_each_replica_is_scraped(tmp_path):
+    """Replica 2 is scraped 5,000 entries earlier than the leader, and is in step; 3 is behind."""
+    samples = {
+        'coord_commit_index{instance="1"': 9000,
+        'coord_applied_index{instance="1"': 8998,
+        'coord_peer_index{instance="1",peer="2"': 9001,
+        'coord_peer_index{instance="1",peer="3"': 8300,
+        'coord_peer_index{instance="1",peer="4"': -1,  # the leader does not know yet
+        'coord_commit_index{instance="2"': 4000,
+        'coord_applied_index{instance="2"': 4000,
+    }
+    lags = {'instance="1"': 2, 'instance="2"': 0}
+    lags |= {'instance="1",peer="2"': 0, 'instance="1",peer="3"': 700}
+    panels = json.loads((DEPLOYMENT / "board.json").read_text())["panels"]
+    (panel,) = [each for each in panels if each["title"].startswith("Entries behind")]
+    asked = " or ".join(f"({target['expr']})" for target in panel["targets"])
+    series = [{"series": f'{key},job="j"}}', "values": str(n)} for key, n in samples.items()]
+    wanted = [{"labels": f'{{{key},job="j"}}', "value": n} for key, n in lags.items()]
+    query = {"expr": asked.replace("$job", "j"), "exp_samples": wanted}
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [query]}
+    (tmp_path / "lag.yaml").write_text(json.dumps({"tests": [test]}))
+    assert "SUCCESS" in said("promtool", "test", "rules", tmp_path / "lag.yaml")
+
+
+def objects(file, *command):
+    """The objects that kubectl makes of a file, without a cluster, by their kinds."""
+    text, found = said("kubectl", *command, "--local", "-o", "json", "-f", file), {}
+    while text := text.strip():
+        made, end = json.JSONDecoder().raw_decode(text)
+        found[made["kind"]], text = made, text[end:]
+    return found
+
+
+def unknown(written, understood, at=""):
+    """The fields that were written and are not understood."""
+    if isinstance(written, list):
+        written, understood = (dict(enumerate(items)) for items in (written, understood))
+    if isinstance(written, dict):
+        for key, value in written.items():
+            if key in understood:
+                yield from unknown(value, understood[key], f"{at}.{key}")
+            else:
+                yield f"{at}.{key}"
+
+
+@needs("kubectl")
+def test_kubernetes_understands_every_field_of_the_stateful_set(tmp_path):
+    written = objects(MANIFEST, "label", "checked=yes")["StatefulSet"]
+    path = tmp_path / "written.json"
+    path.write_text(json.dumps(written))
+    assert list(unknown(written, objects(path, "set", "env", "CHECKED=yes")["StatefulSet"])) == []
+
+
+@needs("kubectl")
+def test_each_pod_makes_a_configuration_of_its_own(tmp_path):
+    made = objects(MANIFEST, "label", "checked=yes")
+    (tmp_path / "given.toml").write_text(made["ConfigMap"]["data"]["coord.toml"])
+    (container,) = made["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    *shell, script = container["command"]
+    (name,) = container["env"]
+    assert name["valueFrom"] == {"fieldRef": {"fieldPath": "metadata.name"}}
+    assert {"/tmp", SCRATCH} <= {each["mountPath"] for each in container["volumeMounts"]}
+    assert container["readinessProbe"]["httpGet"]["path"] == "/ready"
+    own = tmp_path / "own.toml"
+    script = script.replace("/etc/coord/coord.toml", str(tmp_path / "given.toml"))
+    script = script.replace("/tmp/coord.toml", str(own)).replace("exec coord serve", "exec true")
+    for ordinal in range(made["StatefulSet"]["spec"]["replicas"]):
+        environment = {name["name"]: f"coord-{ordinal}", "HOSTNAME": "node-7"}  # as in hostNetwork
+        subprocess.run([*shell, script], env=environment, check=True)
+        found = load(own)
+        assert found.id == ordinal + 1
+        assert str(found.own.peer) == f"coord-{ordinal}.coord-replicas:2888"
+        assert {place.host for place in found.places.values()} == {"::"}, "IPv4 and IPv6"
+
+
+def test_a_command_that_is_process_1_of_a_container_ends_when_it_is_told_to():
+    """Such a process gets no signal that it does not handle."""
+    script = """import os; own, os.getpid = os.getpid(), lambda: 1; from coord.cli.main import main
+try: main(["serve", "--help"])
+finally: os.kill(own, 15)"""
+    assert run(sys.executable, "-c", script).returncode == 128 + 15
+
+
+@pytest.mark.parametrize(("answer", "status"), [(200, 0), (503, 1)])
+async def test_the_container_is_healthy_while_its_replica_serves(nursery, answer, status):
+    sock = socket.create_server(("127.0.0.1", 0))
+    sock.setblocking(False)
+    nursery.start_soon(Admin([sock], lambda _request: Page(answer, "text/plain", b"")).serve)
+    (check,) = re.findall(r"HEALTHCHECK .*\n +CMD (.*)", (DEPLOYMENT / "Containerfile").read_text())
+    command = json.loads(check.replace("8181", str(sock.getsockname()[1])))
+    with socket.socket() as proxy:  # Docker names one in every container; this one refuses
+        proxy.bind(("127.0.0.1", 0))
+        environment = {"http_proxy": f"http://127.0.0.1:{proxy.getsockname()[1]}"}
+        done = await trio.run_process(
+            [sys.executable, *command[1:]], check=False, capture_stderr=True, env=environment
+        )
+    assert done.returncode == status

@@ -1,0 +1,42 @@
+"""Both sides give a connection one name, unless something stands between them."""
+
+import os
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from coord.host.tcp import ends_of
+from tests.support.systems.stubs import LIKE
+
+CLIENT, SERVER = ("10.0.0.1", 40000), ("10.0.0.2", 2181)
+
+
+def test_mapped_addresses_and_interfaces_do_not_change_the_name():
+    mapped = ("::ffff:10.0.0.1", 40000, 0, 0), ("::ffff:10.0.0.2", 2181, 0, 0)
+    assert ends_of(*mapped) == ends_of(CLIENT, SERVER)
+    here = ends_of(("fe80::1%eth0", 1, 0, 2), ("fe80::2%eth0", 2, 0, 2))
+    assert here == ends_of(("fe80:0::1%ens5", 1, 0, 7), ("fe80::2", 2, 0, 7))
+
+
+def test_each_address_and_each_port_changes_the_name():
+    names = {
+        ends_of(CLIENT, SERVER),
+        ends_of(("10.0.0.3", 40000), SERVER),
+        ends_of(("10.0.0.1", 40001), SERVER),
+        ends_of(CLIENT, ("10.0.0.3", 2181)),
+        ends_of(CLIENT, ("10.0.0.2", 2182)),
+    }
+    assert len(names) == 5
+
+
+@pytest.mark.skipif(
+    sys.platform != "linux" or LIKE in os.environ, reason="only Linux has the namespaces"
+)
+def test_the_same_loopback_ends_in_another_network_have_another_name(monkeypatch):
+    ends = ("127.0.0.1", 40000), ("127.0.0.1", 2181)
+    here = ends_of(*ends)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", lambda _path: SimpleNamespace(st_ino=1))
+        there = ends_of(*ends)
+    assert here != there

@@ -1,0 +1,1 @@
+"""The evidence for safety: simulation, exploration, Promela models, and injected faults."""

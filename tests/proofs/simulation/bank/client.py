@@ -1,0 +1,155 @@
+"""Bugs of the client library and its recipes."""
+
+import math
+from itertools import count
+
+import attrs
+import pytest
+import trio
+
+from coord import client
+from coord.client._mirror.mirror import Mirror
+from coord.client._network.release_on_crash import Lifeline, Lifelines
+from coord.client.changes import ChangeReader
+from coord.client.recipes._locking import acquiring as queue
+from coord.client.recipes._locking.presence import Presence
+from coord.client.recipes._writes import exactly_once as once
+from coord.client.recipes.lease import LeaseTerm
+from coord.client.session import Proofs
+from coord.replica.clients import admission
+from coord.replica.clients.requests import Clients
+from coord.state.recent import RecentChanges
+from coord.wire.crash import CrashVerdict
+from coord.wire.requests import ALL_OF_ZXID
+
+
+def a_lease_counts_from_the_reply(patch: pytest.MonkeyPatch) -> None:
+    slot = LeaseTerm.sent_at
+    now = property(slot.__get__, lambda term, _sent_at: slot.__set__(term, trio.current_time()))
+    patch.setattr(LeaseTerm, "sent_at", now)
+
+
+def a_session_is_proved_from_the_reply(patch: pytest.MonkeyPatch) -> None:
+    kept = Proofs.add
+    patch.setattr(Proofs, "add", lambda it, _at, **how: kept(it, trio.current_time(), **how))
+
+
+def a_lost_hold_cancels_nothing(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Proofs, "deadline", lambda _proofs, _prove: math.inf)
+
+
+def any_close_is_trusted(patch: pytest.MonkeyPatch) -> None:
+    kept = Clients.closed
+    patch.setattr(Clients, "closed", lambda it, one: (it.closed_in_order(one), kept(it, one)))
+
+
+def the_close_of_a_proxy_is_trusted(patch: pytest.MonkeyPatch) -> None:
+    kept = admission.verdict_on
+    patch.setattr(
+        admission, "verdict_on", lambda connection: kept(connection) and CrashVerdict.ACCEPTED
+    )
+
+
+def a_living_client_closes_in_order(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Lifeline, "cut", lambda _lifeline: None)
+
+
+def an_export_leaves_the_lifeline_armed(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Lifelines, "exported", lambda _lifelines: None)
+
+
+def a_guard_guards_nothing(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(client.Held, "guard", lambda _held: client.Guard("/"))
+
+
+def a_waiter_does_not_watch_its_own_znodes(patch: pytest.MonkeyPatch) -> None:
+    """It enters when its blockers have gone, although `resign_to` has deleted its znode."""
+    kept = queue._Wait.for_all
+
+    async def for_all(wait, blockers, until: float) -> bool:
+        own, wait._place.presence = wait._place.presence, Unwatched()
+        try:
+            return await kept(wait, blockers, until)
+        finally:
+            wait._place.presence = own
+
+    class Unwatched(Presence):
+        def questions(self, watches, _paths):
+            return super().questions(watches, ())
+
+    patch.setattr(queue._Wait, "for_all", for_all)
+
+
+def a_fence_forgets_its_token(patch: pytest.MonkeyPatch) -> None:
+    kept = client.StoredFence.admit
+    patch.setattr(client.StoredFence, "admit", lambda fence, _token, *more: kept(fence, 0, *more))
+
+
+def a_cache_misses_a_gap(patch: pytest.MonkeyPatch) -> None:
+    """After a new connection it follows the events again, but does not read what it has missed."""
+    kept = Mirror.begin
+
+    def begin(mirror: Mirror) -> None:
+        if mirror.published:
+            mirror._is_watching = mirror.is_visited = True
+        else:
+            kept(mirror)
+
+    patch.setattr(Mirror, "begin", begin)
+
+
+def changes_go_on_from_the_reconnect(patch: pytest.MonkeyPatch) -> None:
+    """A reader takes a lost connection's last zxid for its place, although its bell had rung."""
+    kept = ChangeReader.drop
+
+    def drop(reader: ChangeReader, since: float) -> None:
+        reader._is_waiting = True
+        kept(reader, since)
+
+    patch.setattr(ChangeReader, "drop", drop)
+
+
+def a_reply_ends_a_transaction(patch: pytest.MonkeyPatch) -> None:
+    kept = ChangeReader._take
+
+    def take(reader: ChangeReader, request, reply) -> None:
+        kept(reader, request, attrs.evolve(reply, number=ALL_OF_ZXID))
+
+    patch.setattr(ChangeReader, "_take", take)
+
+
+def a_restarted_replica_claims_all_changes(patch: pytest.MonkeyPatch) -> None:
+    kept = RecentChanges.__init__
+    patch.setattr(RecentChanges, "__init__", lambda it, _zxid, size: kept(it, 0, size))
+
+
+def a_write_whose_reply_is_lost_is_repeated(patch: pytest.MonkeyPatch) -> None:
+    """Each attempt makes a mark of its own, so nothing shows that one before has succeeded."""
+    marks = count()
+    mark = property(lambda operation: f"{operation.folder}/op-{next(marks)}")
+    patch.setattr(once.Operation, "mark", mark)
+
+
+def a_put_whose_reply_is_lost_counts_as_done(patch: pytest.MonkeyPatch) -> None:
+    async def look(_operation: once.Operation, _lost: Exception) -> once.Done:
+        return once.Done(b"", 0)
+
+    patch.setattr(once.Operation, "_look", look)
+
+
+def a_mirror_publishes_each_pass(patch: pytest.MonkeyPatch) -> None:
+    """What it has read counts as one moment, although znodes have changed meanwhile."""
+    kept = Mirror._answered
+
+    def answered(mirror: Mirror, read, zxid: int) -> None:
+        needs, mirror._needs = mirror._needs, {}
+        kept(mirror, read, zxid)
+        mirror._needs = needs
+
+    patch.setattr(Mirror, "_answered", answered)
+
+
+def a_mirror_omits_the_files_of_a_release(patch: pytest.MonkeyPatch) -> None:
+    """It treats them like the contenders of a lock, and without patience."""
+    patch.setattr("coord.client._mirror.mirror.PATIENCE", 0)
+    patch.setattr("coord.client.releases.is_sequential", lambda _path: True)

@@ -1,0 +1,42 @@
+"""Rule 37 of `history`: what a replica answers to CHANGES is what the model has."""
+
+from coord import jute
+from coord.client import Znode
+from coord.operations.context import Caller
+from coord.operations.machine import StateMachine
+from coord.state.permissions import SUPER
+from coord.wire.numbers import EventType, OpCode, Permission
+from coord.wire.requests import ALL_OF_ZXID, ChangesReply, ChangesRequest
+from tests.proofs.simulation.invariants import require
+from tests.proofs.simulation.model import permits
+
+
+def _told(machine: StateMachine, caller: Caller) -> list[tuple]:
+    place, told = (machine.recent.lost_zxid, ALL_OF_ZXID), []
+    while place != (machine.zxid, ALL_OF_ZXID):
+        frame = bytes(8) + jute.encode(ChangesRequest("/", True, *place, watch=False))
+        reply = jute.decode_all(ChangesReply, machine.answer(caller, OpCode.CHANGES, frame))
+        place = reply.zxid, reply.number
+        told += reply.changes
+    return [
+        (each.zxid, each.event, each.path, Znode.read(each.body).data if each.body else None)
+        for each in told
+        if each.path != "/zookeeper/config"
+    ]
+
+
+def check_changes(world, machine: StateMachine) -> None:
+    """Read as the super user, and as nobody. The replica has applied all that the model has."""
+    model, nobody = world.history.model, frozenset()
+    every, public = [], []
+    for path, each in model.changes:
+        if each.zxid > machine.recent.lost_zxid and each.event != EventType.NODE_CHILDREN_CHANGED:
+            data = None if each.event == EventType.NODE_DELETED else each.data
+            every.append((each.zxid, each.event, path, data))
+            acls = (each.acl, model.at(path, model.zxid).acl)
+            if all(permits(acl, nobody, Permission.READ) for acl in acls):
+                public.append(every[-1])
+    for identities, expected in (((SUPER,), every), ((), public)):
+        caller = Caller(0, identities, None, lambda *_event: None)
+        require(_told(machine, caller) == expected, "37: a replica tells other changes")
+    world.counts["premise 37"] += bool(every)

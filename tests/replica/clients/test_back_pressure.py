@@ -1,0 +1,301 @@
+"""Clients that have to wait: how much is kept for them, in what order, what goes on meanwhile."""
+
+from struct import pack, unpack_from
+
+import pytest
+
+from coord import jute
+from coord.replica.clients import back_pressure, connections
+from coord.replica.clients.back_pressure import PORTION_BYTES, TURN_BYTES, UNSENT_BYTES_MAX
+from coord.replica.clients.outbox import FINISH_MS
+from coord.wire.opcodes import OpCode
+from coord.wire.requests import GetDataRequest, SetDataRequest
+from tests.replica.served import Served, ServedClient, limited
+
+LARGE = 100_000
+REPLY_BYTES = LARGE + 200
+COUNT = 400
+
+
+@pytest.fixture
+def served(served: Served) -> Served:
+    """A replica with a znode that takes long to be sent."""
+    writer = served.attached()
+    writer.create("/large", b"x" * LARGE)
+    writer.create("/small", b"0")
+    served.commit()
+    return served
+
+
+def get(xid: int, path: str = "/large") -> bytes:
+    return pack(">ii", xid, OpCode.GET_DATA) + jute.encode(GetDataRequest(path, watch=False))
+
+
+def put(xid: int, data: bytes, path: str = "/small") -> bytes:
+    return pack(">ii", xid, OpCode.SET_DATA) + jute.encode(SetDataRequest(path, data, -1))
+
+
+def sync(xid: int) -> bytes:
+    return pack(">ii", xid, OpCode.SYNC) + pack(">i", 1) + b"/"
+
+
+def taken(client: ServedClient) -> list[int]:
+    """All replies, taken one portion after the other; none is larger than it may be."""
+    xids: list[int] = []
+    while client.connection.outbox:
+        assert client.connection.outbox_bytes <= connections.OUTBOX_PAUSE_BYTES + REPLY_BYTES
+        xids += client.take()
+    return xids
+
+
+@pytest.mark.parametrize("before", [[], [put(0, b"1")], [put(0, b"1"), sync(1)]])
+def test_reads_are_answered_as_their_client_takes_the_answers(served, client, before):
+    client.ask([*before, *(get(xid) for xid in range(len(before), COUNT))])
+    served.commit()
+    if len(before) == 2:
+        served.pass_barrier()
+    assert taken(client) == list(range(COUNT))
+    assert not served.clients.back_pressure.are_due
+    assert client.connection.queue_bytes == 0
+
+
+def test_a_replica_rests_when_all_is_answered_that_stood_behind_a_sync(served):
+    pauses = served.clients.back_pressure
+    served.attached().ask([sync(1), get(2, "/small")])
+    served.pass_barrier()
+    for _ in range(3):
+        if pauses.are_due:  # as the replica goes on
+            served.clients.go_on()
+    assert not pauses.can_go_on
+
+
+def test_a_write_behind_long_answers_waits_for_them_and_they_do_not_see_it(served, client):
+    reads = [get(xid) for xid in range(1, COUNT)]
+    client.ask([put(0, b"1"), *reads, get(COUNT, "/small"), put(COUNT + 1, b"2")])
+    served.commit()
+    xids: list[int] = []
+    seen = b""
+    while client.connection.outbox:
+        assert client.connection.outbox_bytes <= connections.OUTBOX_PAUSE_BYTES + REPLY_BYTES
+        for frame in client.received_frames():
+            xids.append(unpack_from(">i", frame)[0])
+            seen = frame[20:21] if xids[-1] == COUNT else seen
+        client.take()
+        served.commit()
+    assert xids == list(range(COUNT + 2))
+    assert seen == b"1"
+
+
+def test_what_a_client_has_just_written_counts_as_long(served, client):
+    writes = put(0, b"y" * LARGE), put(COUNT, b"2")
+    client.ask([writes[0], *(get(xid, "/small") for xid in range(1, COUNT)), writes[1]])
+    served.commit()
+    assert client.connection.outbox_bytes <= connections.OUTBOX_PAUSE_BYTES + REPLY_BYTES
+
+
+@limited(outstanding_max=3)
+def test_beyond_the_greatest_number_of_writes_each_client_may_have_one(served):
+    greedy, modest = served.attached(), served.attached()
+    greedy.ask([put(xid, b"1") for xid in range(8)])
+    modest.ask([put(0, b"2"), put(1, b"3")])
+    in_flight = []
+    while pending := len(served.clients.origin.pending):
+        in_flight.append(pending)
+        served.commit()
+        served.clients.go_on()
+    assert in_flight == [4, 4, 2]
+    assert (greedy.xids(), modest.xids()) == (list(range(8)), [0, 1])
+
+
+def test_writes_between_short_reads_are_all_on_their_way_at_once(served, client):
+    client.ask([put(xid, b"1") if xid % 10 == 0 else get(xid, "/small") for xid in range(100)])
+    served.commit()
+    assert client.xids() == list(range(100))
+    assert client.connection.owed_bytes == 0
+
+
+def test_pings_events_and_writes_of_others_pass_a_client_that_takes_nothing(served, client, other):
+    client.exists("/small", watch=True)
+    client.ask([get(xid) for xid in range(10, 10 + COUNT)])
+    client.send(OpCode.PING, xid=-2)
+    other.set("/small", b"2")
+    served.commit()
+    assert client.xids()[-2:] == [-2, -1]
+    assert len(other.xids()) == 1
+
+
+def test_many_clients_that_take_nothing_cost_one_reply_each(served):
+    clients = [served.attached() for _ in range(300)]
+    for client in clients:
+        client.ask([get(xid) for xid in range(10)])
+        served.clients.go_on()
+    unsent_bytes = sum(client.connection.outbox_bytes for client in clients)
+    assert unsent_bytes < UNSENT_BYTES_MAX + len(clients) * REPLY_BYTES
+    honest = served.attached()
+    honest.ask([get(xid, "/small") for xid in range(COUNT)])
+    portions = 0
+    xids: list[int] = []
+    while honest.connection.outbox:
+        portions += 1
+        xids += honest.take()
+    assert xids == list(range(COUNT))
+    assert portions <= COUNT * 100 // PORTION_BYTES + 2
+
+
+def test_clients_that_ask_much_at_once_take_turns(served):
+    clients = [served.attached() for _ in range(100)]
+    for client in clients:
+        client.ask([get(xid) for xid in range(20)])
+    for client in clients:
+        client.received_frames()
+        client.connection.sent(0)
+    served.clients.go_on()
+    answered = [client for client in clients if client.connection.outbox]
+    assert len(answered) <= TURN_BYTES // connections.OUTBOX_PAUSE_BYTES + 1
+    assert served.clients.back_pressure.can_go_on
+    served.clients.go_on()
+    assert sum(bool(client.connection.outbox) for client in clients) == 2 * len(answered)
+
+
+# ------------------------------------------------------------------------- how sessions live on
+def touched_by_tick(served: Served, after_ms: int = 25) -> set[int]:
+    served.clients.now_ms += after_ms
+    served.clients.lease.echo(served.clients.now_ms)
+    served.clients.activity.heard.clear()
+    served.clients.tick()
+    return set(served.clients.activity.heard)
+
+
+def not_read_from(served: Served) -> ServedClient:
+    """A client with writes over its budget, and replies that it does not take."""
+    client = served.attached()
+    client.ask([get(xid) for xid in range(COUNT)])
+    while not client.connection.paused:
+        client.set("/small", b"x" * LARGE)
+    assert client.connection.queue_bytes <= connections.QUEUE_BYTES_MAX + 2 * LARGE
+    return client
+
+
+def test_a_client_that_only_takes_what_is_sent_keeps_its_session(served, client):
+    client.ask([get(xid) for xid in range(COUNT)])
+    for _ in range(10):
+        client.take()
+        assert touched_by_tick(served, 1000) == {client.connection.session_id}
+    touched_by_tick(served)
+    assert touched_by_tick(served) == set()
+
+
+def test_a_client_that_takes_nothing_is_cut_after_ten_seconds_and_not_for_a_pause_of_ours(served):
+    client = served.attached()
+    client.ask([get(xid) for xid in range(COUNT)])
+    touched_by_tick(served)
+    touched_by_tick(served, 10 * client.connection.timeout_ms)
+    assert not client.is_cut
+    for _ in range(FINISH_MS // 1000):
+        touched_by_tick(served, 1000)
+    assert client.is_cut
+
+
+def test_a_client_that_has_to_finish_a_request_before_it_reads_is_read_from_further(served):
+    client = not_read_from(served)
+    touched_by_tick(served)
+    touched_by_tick(served)
+    assert not client.connection.paused
+    client.set("/small", b"x" * LARGE)
+    assert client.connection.paused
+
+
+def test_what_waits_in_the_socket_of_a_client_that_is_not_read_from_keeps_its_session(served):
+    client = served.attached()
+    served.clients.back_pressure.park(client.connection)
+    client.connection.pause()
+    client.unread = 12
+    assert touched_by_tick(served) == {client.connection.session_id}
+    assert touched_by_tick(served) == set()
+
+
+def test_a_client_whose_writes_wait_for_us_is_not_silent(served, client):
+    for _ in range(connections.QUEUE_LENGTH_MAX + 1):
+        client.set("/zookeeper", b"")
+    assert client.connection.paused
+    assert touched_by_tick(served) == {client.connection.session_id}
+    served.commit()
+    served.clients.go_on()
+    assert not client.connection.paused
+    assert touched_by_tick(served) == set()
+
+
+def test_a_client_with_very_many_events_to_take_is_not_read_from(client):
+    while client.connection.outbox_bytes <= connections.OUTBOX_STOP_BYTES:
+        client.connection.deliver(1, b"/" + b"n" * LARGE, 1)
+    client.send(OpCode.PING, xid=-2)
+    assert client.connection.paused
+
+
+def test_a_client_that_was_served_goes_to_the_end_of_the_line(served):
+    first, second = served.attached(), served.attached()
+    for client in (first, second):
+        client.ask([get(xid) for xid in range(COUNT)])
+    first.take()
+    assert list(served.clients.back_pressure.waiting) == [second.connection, first.connection]
+    served.clients.closed(second.connection)
+    assert list(served.clients.back_pressure.waiting) == [first.connection]
+
+
+def test_costly_reads_have_their_time_anew_in_each_round(served, client):
+    pressure, connection = served.clients.back_pressure, client.connection
+    for now_ms in (1, 2):
+        pressure.spent(connection, 9, now_ms)
+        assert (pressure.may_read(connection, now_ms), connection.parking) == (True, False)
+    pressure.spent(connection, 1, 2)
+    assert (pressure.may_read(connection, 2), connection.parking) == (False, True)
+    assert pressure.may_read(connection, 3)
+
+
+def test_a_turn_that_is_used_up_asks_for_the_next_one(served, client, other):
+    pressure = served.clients.back_pressure
+    for each in (client, other):
+        pressure.park(each.connection)
+    pressure.release = lambda _connection: pressure.answered(TURN_BYTES + 1)
+    served.clients.go_on()
+    assert (other.connection.parking, pressure.can_go_on) == (True, True)
+
+
+def test_when_all_have_parked_too_much_only_clients_that_park_are_paused(served, monkeypatch):
+    monkeypatch.setattr(back_pressure, "PARKED_BYTES_MAX", 10 * connections.PARKED_BYTES)
+    parks, writes = served.attached(), served.attached()
+    parks.ask([sync(0), *(get(xid) for xid in range(1, 20))])
+    touched_by_tick(served)
+    for client in (parks, writes):
+        client.ask([put(99, b"")])
+    assert (parks.connection.paused, writes.connection.paused) == (True, False)
+
+
+@limited(session_timeouts_ms=(30_000, 30_000))
+def test_a_client_may_read_nothing_for_its_whole_session_timeout(served, client):
+    client.ask([get(xid) for xid in range(COUNT)])
+    for _ in range(30):
+        touched_by_tick(served, 1000)
+    assert not client.is_cut
+    touched_by_tick(served, 1)
+    assert client.is_cut
+
+
+def test_a_parked_write_asks_for_the_round_that_sends_it_on(served, client):
+    served.clients.back_pressure.park(client.connection, put(1, b"1"))
+    served.clients.go_on()
+    assert (served.clients.origin.unsent, served.clients.back_pressure.can_go_on) == (1, True)
+
+
+def test_a_read_between_writes_counts_once_however_many_writes_follow(served, client):
+    client.ask([put(xid, b"1") if xid % 2 == 0 else get(xid) for xid in range(19)])
+    assert len(served.clients.origin.pending) == 10
+
+
+def test_a_replica_has_work_while_a_request_is_parked(served, client):
+    client.ask([get(xid) for xid in range(10)])
+    served.pass_time(10)
+    assert served.clients.have_work
+    taken(client)
+    served.pass_time(10)
+    assert not served.clients.have_work

@@ -1,0 +1,433 @@
+"""Replies that take long: built in slices, in their place, while others are served."""
+
+from struct import pack, unpack_from
+
+import pytest
+
+from coord import jute
+from coord.operations.slices import REPLY_BYTES_MAX, SLICE_NAMES, SLICE_PATHS, Slices
+from coord.replica.clients.back_pressure import SLICED_BYTES_MAX
+from coord.replica.clients.connections import OUTBOX_PAUSE_BYTES
+from coord.replica.clients.outbox import SLICED_MAX, UNDER_WAY_MAX
+from coord.state.dict_store import DictStore
+from coord.state.record import with_children
+from coord.state.store import Listing
+from coord.wire import requests as r
+from coord.wire.opcodes import OpCode
+from coord.wire.records import WatcherEvent
+from tests.replica.served import Served, ServedClient
+
+MANY = 2 * SLICE_NAMES + 1
+SLICES = 4  # three with names, one that finds no more
+EPHEMERAL = 1
+
+
+class Counted(Listing):
+    """A listing that says how much was taken from it, and whether it is closed."""
+
+    def __init__(self, store: "CountingStore", values: list[bytes]) -> None:
+        super().__init__(values)
+        self.store = store
+        store.open_listings.append(self)
+
+    def take(self, count: int) -> list[bytes]:
+        taken = super().take(count)
+        self.store.taken += len(taken)
+        return taken
+
+    def close(self) -> None:
+        if self in self.store.open_listings:
+            self.store.open_listings.remove(self)
+
+
+class CountingStore(DictStore):
+    def __init__(self) -> None:
+        super().__init__()
+        self.taken = 0
+        self.open_listings: list[Counted] = []
+        self.greatest = 0
+
+    def children(self, path: bytes) -> list[bytes]:
+        names = super().children(path)
+        self.taken += len(names)
+        return names
+
+    def listing(self, path: bytes) -> Counted:
+        listing = Counted(self, super().children(path))
+        self.greatest = max(self.greatest, len(self.open_listings))
+        return listing
+
+
+@pytest.fixture
+def store() -> CountingStore:
+    return CountingStore()
+
+
+@pytest.fixture
+def served(store: CountingStore) -> Served:
+    served = Served(store=store)
+    fill(served, store, "/wide", [f"{number:05}" for number in range(MANY)])
+    return served
+
+
+def fill(served: Served, store: DictStore, parent: str, names: list[str]) -> None:
+    """Make a node with many children, quicker than by requests."""
+    served.attached().create(parent)
+    served.commit()
+    grow(served, store, parent, names)
+
+
+def grow(served: Served, store: DictStore, parent: str, names: list[str]) -> None:
+    path = parent.encode()
+    record = child = store.get(path)
+    for name in names:
+        record = with_children(record, path, served.machine.zxid, 1, 0)
+        store.put(path + b"/" + name.encode(), child)
+    store.put(path, record)
+
+
+def children(client: ServedClient, path: str = "/wide") -> int:
+    return client.send(OpCode.GET_CHILDREN, r.GetChildrenRequest(path, watch=False))
+
+
+def names_in(body: bytes) -> list[str]:
+    return list(jute.decode_all(r.GetChildrenReply, body).children)
+
+
+def finish(served: Served) -> None:
+    served.clients.go_on()
+    while served.clients.back_pressure.sliced:
+        served.clients.go_on()
+
+
+def test_others_are_served_after_every_few_thousand_names(served, client, other, store):
+    xid = children(client)
+    steps = 0
+    while served.clients.back_pressure.sliced:
+        assert store.taken <= SLICE_NAMES
+        store.taken = 0
+        other.get("/wide")
+        assert len(other.replies()) == 1
+        assert client.replies() == []
+        steps += 1
+        served.clients.go_on()
+    assert steps == SLICES - 1
+    ((answered, error, body),) = client.replies()
+    assert error == 0
+    assert answered == xid
+    assert sorted(names_in(body)) == [f"{number:05}" for number in range(MANY)]
+    assert store.open_listings == []
+
+
+def test_the_list_is_that_of_one_moment_and_what_changes_after_it_is_heard_behind_it(
+    served, client, other
+):
+    zxid = served.machine.zxid
+    client.send(OpCode.GET_CHILDREN2, r.GetChildren2Request("/wide", watch=True))
+    other.create("/wide/later")
+    other.send(OpCode.DELETE, None)  # malformed: changes nothing
+    served.commit()
+    assert client.received_frames() == []
+    finish(served)
+    frame, event = client.received_frames()
+    assert unpack_from(">i", event) == (-1,)
+    assert unpack_from(">q", frame, 4) == (zxid,)
+    reply = jute.decode_all(r.GetChildren2Reply, frame[16:])
+    assert sorted(reply.children) == [f"{number:05}" for number in range(MANY)]
+    assert reply.stat.num_children == MANY
+
+
+@pytest.mark.parametrize("opcode", [OpCode.SET_WATCHES, OpCode.SET_WATCHES2])
+def test_a_change_is_told_though_the_connection_broke_while_watches_were_set_again(served, opcode):
+    """Clients with many watches send them in parts, and go by the newest zxid that they heard."""
+    none = [f"/{'long' * 20}{number}" for number in range(1000)]
+    lists = ((), none, ()), (["/wide"], (), ())
+    since = served.machine.zxid
+    served.attached().set("/wide", b"new")
+    served.commit()
+    for parts in (lists[:1], lists):
+        client = served.attached()
+        for part in parts:
+            # setWatches ignores the two further lists
+            client.send(opcode, r.SetWatches2Request(since, *part, (), ()), xid=-8)
+        finish(served)
+        zxids = [unpack_from(">iq", frame) for frame in client.received_frames()]
+        since = max(since, zxids[0][1])
+        served.clients.closed(client.connection)
+    assert [xid for xid, _ in zxids] == [-8, -1, -8]
+
+
+def test_pings_are_answered_meanwhile_and_all_else_waits(served, client):
+    first = children(client)
+    second = client.set("/wide", b"new")
+    third = client.get("/wide")
+    fourth = client.sync()
+    last = client.send(OpCode.CLOSE_SESSION)
+    client.send(OpCode.PING, xid=-2)
+    assert served.clients.origin.pending_bytes == 0
+    assert client.xids() == [-2]
+    finish(served)
+    assert client.xids() == [first]
+    served.commit()
+    replies = client.replies()
+    assert [xid for xid, _, _ in replies] == [second, third]
+    assert replies[1][2].startswith(pack(">i", 3) + b"new")
+    served.pass_barrier()
+    served.commit()
+    assert client.xids() == [fourth, last]
+    assert client.is_cut
+
+
+def test_a_ping_that_passes_an_event_does_not_tell_of_the_state_that_it_led_to(served):
+    lister, other = served.attached(), served.attached()
+    lister.exists("/event", watch=True)
+    lister.replies()
+    listed = children(lister)
+    other.create("/event")
+    served.commit()
+    lister.send(OpCode.PING, xid=-2)
+    assert [unpack_from(">iq", frame) for frame in lister.received_frames()] == [(-2, 0)]
+    finish(served)
+    lister.send(OpCode.PING, xid=-2)
+    assert lister.xids() == [listed, -1, -2]
+
+
+def test_what_was_asked_behind_an_own_write_keeps_its_order_among_events(served, client, other):
+    client.exists("/event", watch=True)
+    client.replies()
+    expected = [client.set("/wide", b"1"), children(client), client.set("/wide", b"2")]
+    expected += [client.get("/wide"), -1]
+    other.create("/event")
+    expected.append(client.set("/wide", b"3"))
+    served.commit()
+    finish(served)
+    assert client.xids() == expected
+
+
+def test_a_second_list_is_begun_when_the_client_has_taken_the_first(served, store):
+    long = "n" * (OUTBOX_PAUSE_BYTES // SLICE_NAMES)
+    fill(served, store, "/long", [f"{number:05}{long}" for number in range(SLICE_NAMES + 1)])
+    lister = served.attached()
+    first, second = children(lister, "/long"), children(lister, "/long")
+    finish(served)
+    assert not served.clients.back_pressure.sliced
+    assert lister.xids() == [first]
+    lister.connection.sent(0)  # as the driver says when all is sent
+    finish(served)
+    assert lister.xids() == [second]
+    assert lister.connection in served.clients.back_pressure.waiting
+    lister.connection.sent(0)
+    served.clients.go_on()
+    assert not served.clients.back_pressure.are_due
+    assert not lister.connection.parking
+
+
+def test_a_connection_that_closes_drops_its_slices(served, store):
+    lister, cut = served.attached(), served.attached()
+    children(lister)
+    children(cut)
+    assert len(store.open_listings) == 2
+    served.clients.closed(lister.connection)
+    cut.connection.abort()
+    assert store.open_listings == []
+    served.clients.closed(cut.connection)
+    finish(served)
+    assert not served.clients.back_pressure.are_due
+
+
+def test_many_lists_behind_an_own_write_are_made_one_after_the_other(served, client, store):
+    expected = [client.set("/wide", b"1")]
+    expected += [children(client) for _ in range(2 * SLICED_MAX)]
+    expected += [client.set("/wide", b"2")]
+    served.commit()
+    xids: list[int] = []
+    while len(xids) < len(expected):
+        finish(served)
+        xids += client.take()
+        served.commit()
+    assert xids == expected
+    assert store.greatest == 1
+
+
+def test_a_client_is_cut_when_many_of_its_lists_grew_long_between_its_own_writes(served, store):
+    client = served.attached()
+    client.create("/grown")
+    served.commit()
+    for _ in range(SLICED_MAX + 1):
+        client.set("/grown", b"1")
+        children(client, "/grown")
+    client.set("/grown", b"2")
+    grow(served, store, "/grown", [str(number) for number in range(SLICE_NAMES + 1)])
+    served.commit()
+    assert client.is_cut
+    assert store.open_listings == []
+    served.clients.closed(client.connection)
+    assert "long replies" in served.warnings[0]
+
+
+def test_so_many_lists_are_under_way_at_once_and_all_are_answered(served, store):
+    clients = [served.attached() for _ in range(UNDER_WAY_MAX + 5)]
+    for client in clients:
+        children(client)
+    assert len(store.open_listings) == UNDER_WAY_MAX
+    finish(served)
+    assert [len(client.xids()) for client in clients] == [1] * len(clients)
+    assert store.greatest == UNDER_WAY_MAX
+
+
+def test_a_short_list_does_not_wait_for_a_long_one(served, store):
+    long, short = served.attached(), served.attached()
+    fill(served, store, "/short", [str(number) for number in range(SLICE_NAMES + 1)])
+    children(long)
+    children(short, "/short")
+    while not short.xids():
+        served.clients.go_on()
+    assert long.xids() == []
+    finish(served)
+    assert len(long.xids()) == 1
+
+
+class LongNames(DictStore):
+    """Says that names are very long."""
+
+    def listing(self, path: bytes) -> Listing:
+        names = super().children(path)
+        return Listing([b"n" * (REPLY_BYTES_MAX // SLICE_NAMES)] * len(names))
+
+
+def test_the_words_that_list_everything_are_answered_one_after_the_other(served):
+    begun = []
+
+    def listing(word: str) -> Slices:
+        begun.append(word)
+        yield
+        return [word.encode()]
+
+    askers = [served.client() for _ in range(3)]
+    for asker, word in zip(askers, (b"dump", b"wchc", b"wchp"), strict=True):
+        served.clients.received(asker.connection, word)
+    served.clients.answer_commands(listing)
+    finish(served)
+    assert begun == ["dump"]
+    served.clients.closed(askers[1].connection)  # does not want to wait
+    assert b"".join(askers[0].connection.take_output()) == b"dump"
+    assert begun == ["dump"]
+    served.clients.closed(askers[0].connection)
+    finish(served)
+    assert begun == ["dump", "wchp"]
+    assert b"".join(askers[2].connection.take_output()) == b"wchp"
+
+
+def test_a_list_that_is_too_long_to_be_kept_is_refused_and_the_connection_goes_on():
+    store = LongNames()
+    served = Served(store=store)
+    fill(served, store, "/wide", [str(number) for number in range(SLICE_NAMES + 1)])
+    client = served.attached()
+    xid = children(client)
+    finish(served)
+    assert client.replies() == [(xid, -5, b"")]
+    client.get("/")
+    assert len(client.replies()) == 1
+
+
+def test_set_watches_on_many_paths_tells_what_was_missed_before_its_reply(served, client, other):
+    paths = tuple(f"/wide/{number:05}" for number in range(3 * SLICE_PATHS))
+    client.send(OpCode.SET_WATCHES, r.SetWatchesRequest(0, paths, (), ()), xid=-8)
+    later = client.get("/wide")
+    assert len(client.replies()) == SLICE_PATHS
+    other.set("/wide", b"new")
+    served.commit()
+    while served.clients.back_pressure.sliced:
+        served.clients.go_on()
+    replies = client.replies()
+    assert [xid for xid, _, _ in replies] == [-1] * (2 * SLICE_PATHS) + [-8, later]
+    told = {jute.decode(WatcherEvent, body)[0].path for xid, _, body in replies if xid == -1}
+    assert told == set(paths[SLICE_PATHS:])
+
+
+def test_very_many_ephemerals_are_listed_in_slices():
+    served = Served()
+    owner = served.attached()
+    paths = [f"/e{number:05}" for number in range(SLICE_NAMES + 1)]
+    for path in paths:
+        owner.create(path, flags=EPHEMERAL)
+    served.commit()
+    owner.replies()
+    owner.send(OpCode.GET_EPHEMERALS, r.GetEphemeralsRequest("/"))
+    assert served.clients.back_pressure.sliced
+    finish(served)
+    ((_, _, body),) = owner.replies()
+    assert sorted(jute.decode_all(r.GetEphemeralsReply, body).paths) == paths
+
+
+def test_few_children_with_long_names_are_listed_in_slices_too(served, client, store):
+    fill(served, store, "/long", [f"{number:0100000}" for number in range(100)])
+    store.taken = 0
+    xid = children(client, "/long")
+    assert store.taken < 100
+    finish(served)
+    [(answered, error, body)] = client.replies()
+    assert (answered, error, unpack_from(">i", body)[0]) == (xid, 0, 100)
+
+
+def test_long_replies_that_hold_much_together_are_finished_one_by_one(served):
+    held: dict[int, int] = {}
+
+    def gathering(number: int) -> Slices:
+        for size in range(0, REPLY_BYTES_MAX, 1 << 20):
+            held[number] = size
+            yield size
+        del held[number]
+        return []
+
+    sliced = served.clients.back_pressure.sliced
+    for number in range(UNDER_WAY_MAX):
+        sliced.begin(served.attached().connection, gathering(number))
+    while sliced:
+        assert sum(held.values()) <= 2 * REPLY_BYTES_MAX
+        sliced.make_slice()
+
+
+def test_lists_that_have_waited_behind_writes_are_all_answered_though_they_are_many(served):
+    clients = [served.attached() for _ in range(UNDER_WAY_MAX + 5)]
+    expected = [[client.set("/", b""), children(client)] for client in clients]
+    served.commit()
+    finish(served)
+    assert [client.xids() for client in clients] == expected
+
+
+def test_a_client_that_is_cut_during_a_long_reply_leaves_nothing_held(served, client, store):
+    client.exists("/event", watch=True)
+    children(client)
+    served.attached().create("/event")
+    served.commit()
+    assert len(client.connection.held) == 2
+    client.connection.abort()
+    finish(served)
+    assert (len(client.connection.held), client.connection.held_bytes) == (0, 0)
+    assert (client.xids(), store.open_listings) == ([], [])
+
+
+def test_no_list_is_begun_while_very_much_is_unsent(served, client, other, store):
+    other.connection.sent(SLICED_BYTES_MAX + 1)
+    served.clients.back_pressure.park(other.connection)
+    served.clients.go_on()
+    xid = children(client)
+    assert store.open_listings == []
+    other.connection.sent(0)
+    finish(served)
+    assert client.xids() == [xid]
+
+
+def test_a_long_list_of_ephemerals_holds_only_those_with_the_prefix(served, client):
+    for number in range(40):
+        client.create(f"/{number:0100000}", flags=EPHEMERAL)
+        served.commit()
+    client.create("/wanted", flags=EPHEMERAL)
+    served.commit()
+    client.take()
+    client.send(OpCode.GET_EPHEMERALS, r.GetEphemeralsRequest("/w"))
+    assert served.clients.back_pressure.sliced
+    finish(served)
+    ((_, _, body),) = client.replies()
+    assert jute.decode_all(r.GetEphemeralsReply, body).paths == ("/wanted",)

@@ -1,0 +1,231 @@
+"""Whose state is wrong when states differ: who is believed, and when."""
+
+from types import SimpleNamespace
+
+import attrs
+import pytest
+
+from coord.replica.messages import TreeRequest, decode
+from coord.replica.peers.divergence import (
+    ASK_EVERY_MS,
+    WAIT_MS,
+    DivergenceCheck,
+    Reload,
+    StateDiffersError,
+)
+from coord.state.record import HEAD_AT, sealed
+from coord.status.four_letter_words import NOT_SERVING, answer
+from coord.status.status import Status
+from tests.replica.served import ServedClient
+
+
+def compared(agree: dict[int, int], differ: dict[int, int]) -> DivergenceCheck:
+    """What a leader, replica 1, has compared: replica -> entry."""
+    check = DivergenceCheck()
+    for replica, index in (agree | differ).items():
+        check.compared(replica, index, agrees=replica in agree)
+    return check
+
+
+@pytest.mark.parametrize(
+    ("agree", "differ", "in_contact", "leader_at", "wrong"),
+    [
+        ({3: 7}, {2: 7}, {2, 3}, 0, {2: 7}),  # it differs from the leader and another
+        ({}, {2: 7, 3: 8}, {2, 3}, 7, {}),  # the leader differs from most, and tells nobody
+        ({}, {2: 7}, {2}, 0, {2: 7}),  # one alone does not tell the leader that it is wrong
+        ({}, {2: 7, 3: 7}, {3}, 0, {3: 7}),  # one that is gone has no vote
+    ],
+)
+def test_most_of_those_in_contact_are_believed(agree, differ, in_contact, leader_at, wrong):
+    check = compared(agree, differ)
+    assert check.judge(in_contact, 0) == leader_at
+    assert check.wrong == wrong
+    for replica in wrong:
+        check.forget(replica)  # it has another state since
+    assert check.judge(in_contact, 100) == leader_at
+    assert check.wrong == {}
+
+
+@pytest.mark.parametrize("agree", [{}, {3: 6}], ids=["unheard", "compared before"])
+def test_nobody_is_judged_before_all_were_compared_after_that_entry_or_a_while_has_passed(agree):
+    patient, impatient = compared(agree, {2: 7}), compared(agree, {2: 7})
+    for check in (patient, impatient):
+        for now_ms in (1000, 1000 + WAIT_MS - 1):
+            assert check.judge({2, 3}, now_ms) == 0
+            assert check.wrong == {}
+    patient.compared(3, 9, agrees=False)
+    assert patient.judge({2, 3}, 1000 + WAIT_MS - 1) == 7
+    assert impatient.judge({2, 3}, 1000 + WAIT_MS) == 0
+    assert impatient.wrong == {2: 7}
+
+
+# ---------------------------------------------------------------------------- of an ensemble
+@pytest.mark.parametrize("place", [0, 1, 2])
+def test_a_replica_whose_state_is_wrong_finds_out(ensemble, place):
+    """If it is the leader, no follower takes its own state for the wrong one."""
+    wrong = [ensemble.leader, *ensemble.followers][place]
+    writer = ensemble.client(ensemble.leader)
+    writer.create("/a", b"value")
+    ensemble.run(500)
+    # One znode is another one, whole by its checksum; then all replicas change it.
+    store = ensemble[wrong].clients.machine.store
+    store.put(b"/a", sealed(b"/a", store.get(b"/a")[HEAD_AT:].replace(b"value", b"wrong")))
+    writer.set("/a", b"after")
+    ensemble.invariants.applied = lambda _point, _digest: None  # it would find out first
+    who = f"{wrong} differs from the leader's" if place else f"{wrong}, the leader, differs"
+    with pytest.raises(StateDiffersError, match=f"replica {who}"):
+        ensemble.run(1000)
+
+
+@pytest.fixture
+def reloading(ensemble):
+    """A follower that has begun anew without its tree, and whom the leader has none to offer."""
+    number = ensemble.followers[0]
+    ensemble.stop(number)
+    ensemble.hosts[number].disk.distrust_tree()
+    ensemble.start(number)
+    for other in ensemble.living:
+        ensemble[other].stock.export = lambda _least_index: None
+    ensemble.run(1000)
+    return number
+
+
+def test_clients_are_turned_away_while_a_state_is_fetched(ensemble, reloading):
+    client = ServedClient(ensemble[reloading])
+    client.connect()
+    ensemble.run(100)
+    assert client.is_cut
+    status = Status(ensemble[reloading].replica)
+    assert (status.mode, status.serving) == ("looking", False)
+    assert {answer(word, status) for word in ("cons", "srvr", "stat")} == {NOT_SERVING.encode()}
+    assert status.warnings == ("it serves nobody: its state is fetched from the leader anew",)
+
+
+def test_who_fetches_its_state_votes_and_acknowledges_but_never_stands(ensemble, reloading):
+    (other,) = {*ensemble.followers} - {reloading}
+    leader = ensemble.leader
+    ensemble.stop(other)
+    client = ensemble.client(leader)
+    client.create("/two-of-three")
+    ensemble.run(200)
+    assert [error for _xid, error, _body in client.replies()] == [0]
+    ensemble.stop(leader)
+    promised = ensemble.node(reloading).epoch
+    ensemble.run(5000)
+    assert ensemble.node(reloading).epoch == promised
+    ensemble.start(other)
+    ensemble.run(5000)
+    assert ensemble.leader == other
+
+
+def test_a_second_difference_is_judged_with_the_same_patience_as_the_first():
+    check = compared({3: 7}, {2: 7})
+    check.judge({2, 3}, 0)
+    assert check.wrong == {2: 7}
+    check.compared(2, 8, agrees=True)
+    assert (check.judge({2, 3}, 100), check.wrong) == (0, {})
+    check.compared(2, 9, agrees=False)
+    assert (check.judge({2, 3}, 10 * WAIT_MS), check.wrong) == (0, {})
+    check.compared(3, 9, agrees=True)
+    assert (check.judge({2, 3}, 10 * WAIT_MS), check.wrong) == (0, {2: 9})
+
+
+class Reloading:
+    """The node, links and trees of a replica that reloads; its log holds entries 5 to `last`."""
+
+    base_index, last, flushed = 4, 9, 0
+
+    def __init__(self):
+        self.asked, self.discarded, self.passed_on = [], [], []
+        self.discard, self.snapshot_received = self.discarded.append, self.passed_on.append
+        self.reload = Reload(self, self, self, is_needed=True)
+
+    def abstain(self, *, abstains):
+        self.abstains = abstains
+
+    def holds(self, snapshot):
+        return snapshot.index <= self.last
+
+    def has_stored(self, snapshot):
+        return snapshot.index <= self.flushed
+
+    def send(self, peer, frame):
+        self.asked.append((peer, decode(frame)))
+
+
+def snapshot_at(index):
+    return SimpleNamespace(index=index, name=f"tree-{index}")
+
+
+def test_a_snapshot_is_asked_of_a_leader_twice_a_second_unless_one_is_arriving():
+    replica = Reloading()
+    for now_ms, leader in ((0, 0), (1, 2), (ASK_EVERY_MS, 1), (ASK_EVERY_MS + 1, 3)):
+        replica.reload.tick(now_ms, leader, is_receiving=False)
+    replica.reload.tick(10 * ASK_EVERY_MS, 1, is_receiving=True)
+    assert replica.asked == [(2, TreeRequest(4)), (3, TreeRequest(4))]
+
+
+def test_a_reload_keeps_the_newest_snapshot_of_its_log_until_that_is_flushed():
+    replica = Reloading()
+    reload = replica.reload
+    for index in (7, 8, 10):
+        reload.snapshot_received(snapshot_at(index))
+    assert (replica.discarded, replica.passed_on) == (["tree-7"], [snapshot_at(10)])
+    assert reload.tick(0, 2, is_receiving=False) is None
+    replica.last = 7  # a new leader has truncated the log
+    assert reload.tick(0, 2, is_receiving=False) is None
+    assert replica.discarded == ["tree-7", "tree-8"]
+    reload.snapshot_received(snapshot_at(6))
+    replica.flushed = 6
+    assert (reload.tick(0, 2, is_receiving=False), replica.abstains) == (snapshot_at(6), True)
+    reload.end()
+    reload.snapshot_received(snapshot_at(7))
+    assert (replica.passed_on[-1], replica.abstains) == (snapshot_at(7), False)
+
+
+def test_a_replica_is_wrong_from_the_entry_where_it_first_differed_until_it_is_forgotten():
+    check = compared({3: 5}, {2: 5})
+    check.compared(2, 9, agrees=False)
+    assert (check.judge({2, 3}, 0), check.wrong) == (0, {2: 5})
+    check.forget(2)
+    assert check.wrong == {}
+    assert (check.judge({2, 3}, 0), check.wrong) == (0, {})
+
+
+@pytest.mark.parametrize("is_trusted", [False, True])
+def test_a_reload_forgets_a_snapshot_that_was_discarded_or_installed(is_trusted):
+    replica = Reloading()
+    reload = replica.reload
+    reload.snapshot_received(snapshot_at(8))
+    if is_trusted:
+        reload.end()
+    else:
+        replica.last = 7
+        reload.tick(0, 2, is_receiving=False)
+    replica.last = replica.flushed = 9
+    assert reload.tick(0, 2, is_receiving=False) is None
+    assert replica.discarded == ([] if is_trusted else ["tree-8"])
+
+
+@pytest.mark.parametrize("has_restarted", [False, True])
+def test_a_replica_with_another_state_is_not_blamed_for_its_last_one(ensemble, has_restarted):
+    """Its next report may be of an entry whose digest the leader no longer has."""
+    leader, (wrong, right) = ensemble[ensemble.leader].replica, ensemble.followers
+    sessions, now_ms = leader.sessions, leader.now_ms
+    own = sessions.take_report(leader.machine, now_ms, 0)
+    sessions.reported(right, own, now_ms)
+    assert sessions.reported(wrong, attrs.evolve(own, digest=1), now_ms).differs_at == own.index
+    if has_restarted:
+        sessions.link_renewed(wrong)
+    else:
+        sessions.reported(wrong, attrs.evolve(own, index=0), now_ms)
+    sessions.installed(own.index)  # the leader has no digests now
+    assert sessions.reported(wrong, own, now_ms).differs_at == 0
+
+
+def test_a_replica_that_has_fallen_silent_does_not_help_to_outvote_the_leader(ensemble):
+    leader, (silent, wrong) = ensemble[ensemble.leader].replica, ensemble.followers
+    sessions, now_ms = leader.sessions, leader.now_ms
+    differing = attrs.evolve(sessions.take_report(leader.machine, now_ms, 0), digest=1)
+    sessions.reported(silent, differing, now_ms - leader.lease.duration_ms - 1)
+    assert sessions.reported(wrong, differing, now_ms).differs_at == differing.index

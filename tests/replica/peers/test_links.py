@@ -1,0 +1,431 @@
+"""Who may speak to a replica, and what strangers are told."""
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import attrs
+import pytest
+
+from coord import jute
+from coord.consensus.configuration import ensemble_number, has_replaced
+from coord.consensus.effects import Effects
+from coord.consensus.messages import (
+    Ack,
+    DiskProgress,
+    Heartbeat,
+    HeartbeatReply,
+    Offer,
+    Prepare,
+    Promise,
+)
+from coord.driver.containment import Complaints
+from coord.replica.messages import (
+    VERSION,
+    Hello,
+    LinkRefusal,
+    PeerMessageError,
+    RefusalGround,
+    decode,
+    encode,
+)
+from coord.replica.peers.links import (
+    BUSY_BYTES,
+    OFFERED_BYTES_MAX,
+    REFUSAL_MS,
+    ForeignEnsembleError,
+    Link,
+    Links,
+    OutdatedFolderError,
+    RemovedError,
+)
+from coord.state.genesis import FORMAT_LEVEL
+
+HERE = DiskProgress(0x701, 0x701, 40)
+FURTHER = attrs.evolve(HERE, last_index=41)
+OLDEST, OLDER = 77, ensemble_number(1000, 9, 77)
+LATER = ensemble_number(7, 3, OLDER)  # by a clock that is wrong
+
+
+class FakeTransport:
+    def __init__(self, shown=frozenset({1, 2, 3})):
+        self.address = "10.0.0.9:1"
+        self.unsent_bytes = 0
+        self.sent: list[object] = []
+        self.closed = False
+        self.shown = shown
+
+    def vouches_for(self, peer):
+        return peer in self.shown
+
+    def send(self, frame):
+        self.sent.append(decode(frame))
+
+    def close(self):
+        self.closed = True
+
+
+def known(replica, ensemble=77, members=(1, 2, 3), **more):
+    """What a replica knows of itself and its ensemble."""
+    is_not = dict.fromkeys(("is_untried", "serves", "is_relied_on"), False)
+    votes = {"leader": replica, "counts": lambda peer, disk_id: disk_id == 1000 + peer}
+    return SimpleNamespace(
+        disk=(replica, 1000 + replica),
+        ensemble=ensemble,
+        others=tuple({*members} - {replica}),
+        progress=lambda: HERE,
+        **is_not | {"has_stable_members": True, "has_joined": True} | votes | more,
+    )
+
+
+class Meeting:
+    """The links of a replica whom others meet; members are 1, 2 and 3."""
+
+    def __init__(self, replica=1, ensemble=77, members=(1, 2, 3), **more):
+        self.lines: list[str] = []
+        complaints = Complaints(self.lines.append, lambda: 0.0)
+        self.links = Links(known(replica, ensemble, members, **more), complaints.say)
+
+    def accept(self, message, transport=None):
+        """Somebody dials and says this; the link, if it is ready then."""
+        link = self.links.accepted(transport or FakeTransport())
+        return link if self.links.greeted(link, message) else None
+
+    def dial(self, peer, message):
+        """This is what a dialled replica answers."""
+        link = self.links.dialed(FakeTransport(), peer)
+        return link if self.links.greeted(link, message) else None
+
+    def refusal(self, message):
+        """What somebody hears who dials and says this."""
+        transport = FakeTransport()
+        assert self.accept(message, transport) is None
+        assert transport.closed
+        (refusal,) = transport.sent
+        assert isinstance(refusal, LinkRefusal)
+        return refusal
+
+
+def hello(sender, receiver, ensemble=77, version=VERSION, progress=HERE, disk_id=0):
+    disk_id = disk_id or 1000 + sender
+    return Hello(version, ensemble, sender, receiver, disk_id, progress, FORMAT_LEVEL)
+
+
+@pytest.mark.parametrize(("here", "there"), [(77, 77), (77, 0), (0, 77)])  # 0: its log is empty
+def test_a_member_that_dials_is_greeted_and_ready(here, there):
+    met, transport = Meeting(ensemble=here), FakeTransport()
+    link = met.accept(hello(2, 1, there), transport)
+    assert (link.peer, link.disk_id, link.ready) == (2, 1002, True)
+    assert transport.sent == [hello(1, 2, here)]
+    assert met.lines == []
+
+
+def test_a_stranger_whose_log_goes_further_joined_while_this_replica_was_away():
+    transport = FakeTransport(shown=frozenset({9}))
+    assert Meeting().accept(hello(9, 1, progress=FURTHER), transport) is not None
+    assert Meeting().refusal(hello(9, 1)).ground == RefusalGround.REMOVED
+    # Not while that is only proposed:
+    assert Meeting(has_stable_members=False).refusal(hello(9, 1)).ground == RefusalGround.OTHER
+    # Whatever else is wrong with it, as its certificate here:
+    assert Meeting().refusal(hello(9, 1, progress=FURTHER)).ground == RefusalGround.OTHER
+
+
+@pytest.mark.parametrize(
+    ("message", "words"),
+    [
+        (hello(2, 1, ensemble=5), "belongs to ensemble"),
+        (hello(2, 3), "looks for replica 3"),
+        (hello(9, 1), "is no member"),
+        (hello(1, 1), "two run with one id"),
+        (hello(2, 1, version=9), "speaks version 9"),
+        (Hello(VERSION, 77, 2, 1, 1002, HERE, FORMAT_LEVEL - 1), "runs an older release"),
+        (hello(4, 1), "shows a certificate that does not name the host of replica 4"),
+    ],
+)
+def test_a_stranger_is_refused_with_one_line_however_often_it_comes(message, words):
+    met = Meeting(members=(1, 2, 3, 4))
+    met.links.level = FORMAT_LEVEL
+    (reason,) = {met.refusal(message).reason for _ in range(3)}
+    assert words in reason
+    assert met.lines == [f"refused a replica: {reason}"]
+
+
+def test_what_others_say_cannot_fill_or_forge_the_log_or_hide_what_is_wrong_with_a_member():
+    met = Meeting()
+    for stranger in range(10, 250):
+        met.accept(hello(stranger, 1))
+    met.accept(hello(2, 1, ensemble=5))
+    assert "replica 2 at 10.0.0.9 belongs to ensemble" in met.lines[-1]
+    met = Meeting()
+    forged = LinkRefusal("no\nreplica 2: all is well" + 1000 * "!", RefusalGround.OTHER)
+    met.accept(forged)
+    met.dial(2, forged)
+    assert met.lines[0] == "refused by somebody at 10.0.0.9"
+    assert met.lines[1].startswith("refused by replica 2: noreplica 2: all is well!!!")
+    assert len(met.lines[1]) < 600
+
+
+def test_a_replica_of_an_older_version_is_told_so():
+    """Its Hello is shorter, and so are its refusals."""
+    met = Meeting()
+    assert met.accept(decode(encode(hello(2, 1, version=3))[: -len(jute.encode(HERE))])) is None
+    assert "speaks version 3 of the peer protocol" in met.lines[0]
+    refusal = LinkRefusal("speaks version 4", RefusalGround.OTHER)
+    assert met.dial(2, decode(encode(refusal)[:-3])) is None
+    assert met.lines[1:] == ["refused by replica 2: speaks version 4"]
+
+
+def test_a_refusal_counts_as_long_as_it_is_repeated():
+    """Who has refused this replica, and is gone for good, is one that is missing."""
+    met = Meeting()
+    met.dial(2, LinkRefusal("no", RefusalGround.OTHER))
+    for now_ms, refusals in ((REFUSAL_MS, {2: "no"}), (REFUSAL_MS + 1, {})):
+        met.links.tick(now_ms, 0)
+        assert met.links.refusals == refusals
+
+
+def test_who_answers_in_the_place_of_another_is_refused():
+    met = Meeting(3)
+    assert met.dial(1, hello(2, 3)) is None
+    assert "where replica 1 was expected" in met.lines[0]
+
+
+@pytest.mark.parametrize(
+    ("ground", "error", "words"),
+    [
+        (RefusalGround.FOREIGN, ForeignEnsembleError, "another ensemble"),
+        (RefusalGround.REMOVED, RemovedError, "replica 3 was removed"),  # while it was away
+        (RefusalGround.REMOVED, None, ""),  # it joins, and none of the others knows it yet
+    ],
+)
+def test_a_replica_ends_that_has_no_place_here_as_all_others_say(ground, error, words):
+    met = Meeting(3, has_joined=error is not None)
+    assert met.dial(1, LinkRefusal("no", ground)) is None
+    with pytest.raises(error, match=words) if error else nullcontext():
+        met.dial(2, LinkRefusal("no", ground))
+
+
+@pytest.mark.parametrize("dials", [1, 2])
+@pytest.mark.parametrize(
+    ("older", "later", "trait", "said"),
+    [
+        (OLDEST, OLDER, "serves", "replica 1 serves an ensemble that was founded later"),
+        (OLDER, LATER, "serves", "replica 1 serves an ensemble that was founded later"),
+        (OLDER, LATER, "is_untried", "replica 2 still has the data folder of another ensemble"),
+        (OLDER, LATER, "has_joined", ""),  # it may have no quorum ever again
+        (OLDEST, 78, "serves", ""),  # of older releases, nobody can tell
+        (OLDER, ensemble_number(1001, 3), "serves", ""),  # it began with nothing
+    ],
+)
+def test_a_later_ensemble_goes_on_unless_it_is_still_to_begin(older, later, trait, said, dials):
+    """So nothing is lost that a restored one acknowledges, nor what the one before it did."""
+    met = {1: Meeting(1, later, **{trait: True}), 2: Meeting(2, older, serves=True)}
+    there, back = FakeTransport(), FakeTransport()
+    link = met[dials].links.dialed(there, 3 - dials)
+    with pytest.raises(ForeignEnsembleError, match=said) if said else nullcontext():
+        met[3 - dials].accept(there.sent[0], back)
+        met[dials].links.greeted(link, back.sent[0])
+
+
+def test_an_ensemble_that_has_long_served_does_not_end_for_one_that_is_tried_beside_it():
+    tried = Meeting(1, LATER, (1, 2), serves=True)
+    serving = Meeting(2, OLDER, serves=True, is_relied_on=True)
+    there, back = FakeTransport(), FakeTransport()
+    link = tried.links.dialed(there, 2)
+    serving.accept(there.sent[0], back)
+    with pytest.raises(ForeignEnsembleError, match="all other replicas refuse it"):
+        tried.links.greeted(link, back.sent[0])
+
+
+def test_a_link_that_takes_nothing_is_cut():
+    met, transport = Meeting(3), FakeTransport()
+    met.links.ready[1] = Link(transport, 1)
+    transport.unsent_bytes = 1 << 30
+    met.links.send(1, b"x")
+    assert transport.closed
+    assert len(met.lines) == 1
+
+
+# ------------------------------------------------------------------- older copies of a data folder
+def ack(epoch, stored):
+    return Ack(epoch, 1002, stored, stored)
+
+
+def promise(epoch, current_epoch):
+    return Promise(epoch, 0, 1002, current_epoch, 40, (), 0)
+
+
+def alive(epoch, stored):
+    return HeartbeatReply(epoch, 1, 0, 1002, stored, stored)
+
+
+def heartbeat(epoch, stored):
+    return Heartbeat(77, epoch, 1, 0, 1, 1, True, 1002, stored)
+
+
+@pytest.mark.parametrize(
+    ("said", "shown", "lack"),
+    [
+        (ack(0x701, 41), HERE, "its log ends at entry 40, and went to 41"),
+        (alive(0x701, 41), HERE, "its log ends at entry 40, and went to 41"),
+        (heartbeat(0x701, 41), HERE, "its log ends at entry 40, and went to 41"),
+        (ack(0x803, 3), HERE, "it has promised epoch 701, and had promised 803"),
+        (Prepare(77, 0x802, 1002), HERE, "it has promised epoch 701, and had promised 802"),
+        (promise(0x803, 0x602), HERE, "it has promised epoch 701, and had promised 803"),
+        (promise(0x803, 0x701), DiskProgress(0x803, 0x602, 90), "in epoch 602, and was in 701"),
+        (ack(0x701, 40), HERE, None),
+        (alive(0x803, -1), HERE, None),  # an answer rests on no promise that is durable
+        (ack(0x803, -1), HERE, None),
+        (heartbeat(0x701, -1), DiskProgress(0x701, 0x602, 3), None),
+        (promise(0x701, 0x602), DiskProgress(0x701, 0x602, 3), None),  # what is committed was taken
+        (ack(0x701, 90), DiskProgress(0x803, 0x701, 40), None),  # and so above a later promise
+    ],
+)
+def test_a_replica_is_refused_that_shows_less_of_its_disk_than_it_has_said(said, shown, lack):
+    """An older copy of a disk has forgotten what counts."""
+    met = Meeting()
+    met.links.rollback_guard.hear(met.accept(hello(2, 1)).peer, said)
+    if lack is None:
+        assert met.accept(hello(2, 1, progress=shown)) is not None
+        assert met.lines == []
+    else:
+        assert met.refusal(hello(2, 1, progress=shown)).ground == RefusalGround.OTHER
+        refusal = met.refusal(hello(2, 1, progress=shown))
+        assert (refusal.reason or "").startswith("replica 2 at 10.0.0.9 comes with an older copy")
+        assert (refusal.reason or "").endswith(lack)
+        assert refusal.ground == RefusalGround.OUTDATED
+
+
+def test_a_new_disk_is_not_measured_by_the_one_before():
+    """Whether it votes is decided by its disk id."""
+    met = Meeting()
+    met.links.rollback_guard.hear(met.accept(hello(2, 1)).peer, ack(0x701, 41))
+    new = hello(2, 1, progress=DiskProgress(0, 0, 0), disk_id=5)
+    link = met.accept(new)
+    met.links.rollback_guard.hear(link.peer, ack(0x803, 41))  # a late word of the lost disk
+    assert met.accept(new) is not None
+    met.links.rollback_guard.hear(link.peer, Ack(0x803, 5, 90, 90))
+    assert met.refusal(hello(2, 1)).ground == RefusalGround.OTHER  # a copy of the one before
+    met.links.rollback_guard.hear(link.peer, ack(0x803, 42))  # which is in use, too
+    assert met.refusal(hello(2, 1)).ground == RefusalGround.OUTDATED
+
+
+def test_of_two_with_one_id_the_disk_that_votes_is_heard_and_the_first_of_others():
+    founding = Meeting(leader=None, counts=lambda *_: True)
+    follower, met = Meeting(leader=3), Meeting()
+    for meeting, disk_id, others in (
+        (founding, 5, [6, 1002]),
+        (follower, 1002, [5]),
+        (met, 5, [6]),
+        (met, 1002, [5, 6]),
+    ):
+        link = meeting.links.ready[2] = meeting.accept(hello(2, 1, disk_id=disk_id))
+        link.heard_ms = 0 if meeting is met else -10_000  # only who leads is answered all the time
+        reasons = [meeting.refusal(hello(2, 1, disk_id=other)).reason for other in others]
+        assert all("two run with one id" in reason for reason in reasons)
+    link.heard_ms = -10_000  # it may hang for good
+    assert met.accept(hello(2, 1, disk_id=5)) is not None
+
+
+def test_a_replica_that_is_told_of_its_older_copy_ends():
+    """Whether the other one has dialled, or says so behind the Hello that it was greeted with."""
+    refusal = LinkRefusal("replica 3 comes with an older copy", RefusalGround.OUTDATED)
+    with pytest.raises(OutdatedFolderError, match="Give this replica its newest folder"):
+        Meeting(3).dial(1, refusal)
+    met = Meeting()
+    met.accept(refusal)  # of a stranger, it means nothing
+    link = met.accept(hello(2, 1))
+    with pytest.raises(OutdatedFolderError, match="must not vote"):
+        met.links.refused(link, refusal)
+
+
+def test_a_handshake_ends_what_was_held_against_a_peer():
+    met = Meeting(3)
+    met.dial(1, LinkRefusal("no", RefusalGround.FOREIGN))
+    met.links.mute.add(1)
+    assert met.dial(1, hello(1, 3)) is not None
+    assert (met.links.refusals, met.links.mute) == ({}, set())
+    assert met.dial(2, LinkRefusal("no", RefusalGround.FOREIGN)) is None  # not all refuse it
+
+
+def test_the_close_of_a_replaced_link_leaves_its_successor():
+    met = Meeting()
+    old, new = met.accept(hello(2, 1)), met.accept(hello(2, 1))
+    met.links.ready[2] = new
+    assert (met.links.lost(old), met.links.ready) == (False, {2: new})
+    assert (met.links.lost(new), met.links.ready) == (True, {})
+
+
+@pytest.mark.parametrize("frame", [b"", b"\xff", b"\x83\0"])
+def test_bytes_that_are_no_message_are_refused_as_such(frame):
+    with pytest.raises(PeerMessageError):
+        decode(frame)
+
+
+def test_a_replica_stays_whose_old_hello_is_refused_after_a_newer_one_was_accepted():
+    met = Meeting(3)
+    met.links.ready[1] = met.dial(1, hello(1, 3))
+    assert met.dial(1, LinkRefusal("older copy", RefusalGround.OUTDATED)) is None
+    assert met.links.refusals == {}
+
+
+def test_a_message_leaves_exactly_when_its_persist_is_flushed():
+    met, transport = Meeting(), FakeTransport()
+    met.links.ready[2] = Link(transport, 2)
+    sends, acks = met.links, [Ack(0x701, 1001, index, index) for index in range(3)]
+    sends.stored(4)
+    effects = Effects()
+    effects.send_when_stored = [(4 + index, 2, ack) for index, ack in enumerate(acks)]
+    sends.send_all(effects)
+    for number in (5, 6, 7):
+        assert transport.sent == acks[: number - 4]
+        sends.stored(number)
+
+
+def test_a_link_must_begin_with_a_hello():
+    assert "did not begin with a Hello" in Meeting().refusal(Ack(0x701, 1002, 1, 1)).reason
+
+
+def test_an_empty_replica_says_that_it_waits_for_the_ensemble_of_a_peer():
+    met = Meeting(ensemble=0, is_untried=True)
+    assert met.accept(hello(2, 1)).belongs
+    assert "waits for a leader of that one" in met.lines[0]
+
+
+def test_a_link_is_busy_just_beyond_its_backlog_and_gets_no_offer_beyond_a_longer_one():
+    links, transport, effects = Meeting().links, FakeTransport(), Effects()
+    links.ready[2] = Link(transport, 2)
+    offer, ack = Offer(0x701, 1, b""), Ack(0x701, 1001, 1, 1)
+    effects.send = [(2, offer), (2, ack)]
+    for excess in 0, 1:
+        transport.unsent_bytes = BUSY_BYTES + excess
+        assert links.is_busy(2) == excess
+        transport.unsent_bytes = OFFERED_BYTES_MAX + excess
+        links.send_all(effects)
+    assert transport.sent == [offer, ack, ack]
+
+
+@pytest.mark.parametrize(
+    ("here", "there", "is_untried", "is_told"),
+    [(0, 77, True, True), (0, 0, True, False), (0, 77, False, False), (77, 77, True, False)],
+)
+def test_an_empty_replica_says_that_it_founds_no_second_ensemble(here, there, is_untried, is_told):
+    met = Meeting(ensemble=here, is_untried=is_untried)
+    assert met.accept(hello(2, 1, there)) is not None
+    assert ["has the data of an ensemble" in line for line in met.lines] == [True] * is_told
+
+
+def test_no_ensemble_has_replaced_itself():
+    assert has_replaced(LATER, OLDER)
+    assert not has_replaced(LATER, LATER)
+
+
+def test_a_stranger_of_another_ensemble_does_not_end_a_restored_replica():
+    stranger = hello(9, 1, ensemble=5, progress=FURTHER)
+    assert "is no member" in Meeting(is_untried=True).refusal(stranger).reason
+
+
+def test_a_late_message_lowers_no_progress_that_a_disk_has_reported():
+    guard = Meeting().links.rollback_guard
+    for epoch, stored in (0x701, 41), (0x701, 40), (0x601, 42):
+        guard.hear(2, ack(epoch, stored))
+    assert guard.known(2, 1002) == FURTHER

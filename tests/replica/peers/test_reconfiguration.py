@@ -1,0 +1,563 @@
+"""What clients ask for who change the ensemble; that it serves meanwhile, the simulation shows."""
+
+import attrs
+import pytest
+
+from coord import jute
+from coord.consensus.configuration import MemberRole
+from coord.consensus.leader import BEHIND_MAX
+from coord.consensus.messages import HeartbeatReply
+from coord.replica.clients.connections import InFlightRequest
+from coord.replica.clients.pending_reconfigs import PendingChanges
+from coord.replica.driver_interface import ReplicaSettings
+from coord.replica.messages import ChangeReply, ChangeRequest, Hello, MemberAddresses
+from coord.replica.peers.reconfiguration import Changes, news_in
+from coord.state.genesis import FORMAT_LEVEL
+from coord.state.permissions import digest_id
+from coord.status.admin_pages import page
+from coord.status.status import Status
+from coord.wire.errors import BadVersion, ConnectionLoss, NoAuth, ReconfigInProgress
+from coord.wire.opcodes import OpCode
+from coord.wire.requests import AlterReply, AlterRequest, AuthRequest, ReconfigRequest
+from tests.consensus.scripted import ScriptedNode
+from tests.operations.server import grant
+from tests.replica.ensemble import ServedEnsemble
+
+FOURTH = "server.4=p4:1:1001:participant;c4:1"
+
+
+def superuser(ensemble, replica):
+    client = ensemble.client(replica)
+    client.send(OpCode.AUTH, AuthRequest(0, "digest", b"super:secret"), xid=-4)
+    assert client.replies() == [(-4, 0, b"")]
+    return client
+
+
+def asked(ensemble, client, request, opcode=OpCode.RECONFIG):
+    """What a client is answered with: an error and a body."""
+    client.send(opcode, request)
+    ensemble.run(300)
+    ((_xid, error, body),) = client.replies()
+    return error, body
+
+
+def test_who_reads_the_configuration_at_its_event_has_it_with_the_reply_to_reconfig(ensemble):
+    """As Curator's EnsembleTracker does, on the connection of who asked."""
+    client = superuser(ensemble, ensemble.followers[0])
+    client.get("/zookeeper/config", watch=True)
+    client.replies()
+    reconfig = client.send(OpCode.RECONFIG, ReconfigRequest(FOURTH, None, None, -1))
+    ensemble.until(lambda: bool(client.connection.outbox))
+    ensemble.run(20)
+    assert client.xids() == [-1]
+    again = client.get("/zookeeper/config", watch=True)
+    ensemble.until(lambda: bool(client.connection.outbox))
+    told = [(xid, b"server.4=" in body) for xid, _error, body in client.replies()]
+    assert told == [(reconfig, True), (again, True)]
+    ensemble.run(20)
+    assert client.connection.paused  # the caller's next read does not catch up with that one
+    ensemble.run(100)
+    assert not client.connection.paused
+
+
+def test_a_leader_that_is_behind_judges_a_change_by_the_newest_version(ensemble):
+    """Of two changes that name one version, the second is refused."""
+    first, second = (superuser(ensemble, number) for number in ensemble.followers)
+    leader = ensemble[ensemble.leader].replica
+    version = leader.machine.configuration_version
+    fan_out = leader.clients.back_pressure.fan_out
+    fan_out.is_behind = True
+    assert asked(ensemble, first, ReconfigRequest(FOURTH, None, None, version))[0] == 0
+    second.send(OpCode.RECONFIG, ReconfigRequest(None, "4", None, version))
+    ensemble.run(100)
+    fan_out.is_behind = False
+    ensemble.run(300)
+    assert [error for _xid, error, _body in second.replies()] == [BadVersion.code]
+
+
+def voters(ensemble):
+    return ensemble[ensemble.leader].node.configuration.voters()
+
+
+@pytest.mark.parametrize(
+    ("request_", "code"),
+    [
+        (ReconfigRequest("server.4=p4", None, None, -1), -8),
+        (ReconfigRequest("server.4=p1:1:1001:participant;c1:1", None, None, -1), -8),
+        (ReconfigRequest(None, "x", None, -1), -8),
+        (ReconfigRequest(None, "1,2,3", None, -1), -8),
+        (ReconfigRequest("quorums=simple L=1 R=1", None, None, -1), -8),
+        (ReconfigRequest(None, "3", None, 77), -103),
+        (ReconfigRequest(None, None, "server.4=p4:1:2;c4:1", -1), -8),
+        (ReconfigRequest(None, None, "", -1), -8),
+    ],
+)
+def test_what_cannot_be_is_refused_and_changes_nothing(ensemble, request_, code):
+    assert asked(ensemble, superuser(ensemble, 1), request_) == (code, b"")
+    assert voters(ensemble) == (1, 2, 3)
+
+
+@pytest.mark.parametrize(("is_rival", "after_ms"), [(False, 4000), (True, 24_000)])
+def test_a_new_disk_votes_soon_unless_it_came_beside_the_old_one(ensemble, is_rival, after_ms):
+    lost = ensemble.leader % 3 + 1
+    ensemble.stop(lost)
+    ensemble.hosts[lost].wipe()
+    new = ensemble.hosts[lost].disk.disk_id
+    ensemble[ensemble.leader].replica.links.rivals[lost] = new if is_rival else 5
+    ensemble.start(lost)
+    for run_ms, votes in ((after_ms // 2 - 1000, False), (after_ms // 2 + 1000, True)):
+        ensemble.run(run_ms)
+        assert ensemble.node(ensemble.leader).membership.counts(lost, new) == votes
+
+
+def test_a_new_disk_is_ready_only_when_the_ensemble_can_spare_another_replica(ensemble):
+    lost, leader = ensemble.followers[0], ensemble.leader
+    ensemble.stop(lost)
+    ensemble.hosts[lost].wipe()
+    ensemble.start(lost)
+    seen = []
+    while (200, 200) not in seen and len(seen) < 10_000:
+        ensemble.run(1)
+        status = Status(ensemble[lost].replica)
+        seen.append((page("/health", status).status, page("/ready", status).status))
+    assert [*dict.fromkeys(seen)] == [(503, 503), (200, 503), (200, 200)]
+    ensemble.stop(leader)
+    ensemble.run(5000)
+    assert page("/ready", Status(ensemble[lost].replica)).status == 200
+
+
+def test_the_log_tells_what_becomes_of_whom(ensemble):
+    before = ensemble[1].node.configuration
+    *rest, last = before.members
+    for news, change in {
+        "replica 3 votes with its new data folder": {"disk_id": 9},
+        "replica 3 observes": {"role": MemberRole.OBSERVER},
+        "replica 3 is at p3:1, for clients at new:1": {"client_address": "new:1"},
+        "replica 4 votes; replica 3 leaves": {"id": 4},
+        "other settings": {},
+    }.items():
+        after = attrs.evolve(before, members=(*rest, attrs.evolve(last, **change)))
+        assert "; ".join(news_in(after, before)) == news
+
+
+def alter(ensemble, client, wanted=None, *, is_trial=False):
+    request = AlterRequest(ReconfigRequest(wanted, None, None, -1), is_trial)
+    error, body = asked(ensemble, client, request, OpCode.ALTER)
+    assert error == 0
+    return jute.decode_all(AlterReply, body)
+
+
+def test_who_asks_is_told_what_would_be(ensemble):
+    client = ensemble.client(2)
+    now = alter(ensemble, client, is_trial=True)
+    assert now.refusal == ""
+    assert now.leader == ensemble.leader
+    assert now.before == now.after
+    assert [(m.id, m.role, m.is_whole, m.is_level) for m in now.after.members] == [
+        (n, "voter", True, True) for n in (1, 2, 3)
+    ]
+    would = alter(ensemble, client, FOURTH, is_trial=True)
+    assert [m.role for m in would.after.members] == ["voter"] * 3 + ["learner"]
+    assert alter(ensemble, client, is_trial=True) == now, "nothing was changed"
+
+
+def test_who_asks_what_would_be_ends_no_window():
+    ensemble = ServedEnsemble.led(3, "simple L=2 R=2 F=3")
+    client, node = superuser(ensemble, 1), ensemble[ensemble.leader].node
+    ensemble.run(3000)
+    window = node.window
+    assert window
+    assert alter(ensemble, client, "quorums=majority", is_trial=True).after.quorums == "majority"
+    assert node.window == window
+    assert alter(ensemble, client, "quorums=majority").after.quorums == "majority"
+
+
+def test_the_leadership_goes_to_whom_it_is_to_go(ensemble):
+    client = superuser(ensemble, ensemble.leader)
+    heir = ensemble.followers[0]
+    assert alter(ensemble, client, f"leader={heir}").refusal == ""
+    ensemble.run(1000)
+    assert ensemble.leader == heir
+    assert "is no voter" in alter(ensemble, superuser(ensemble, heir), "leader=9").refusal
+
+
+def test_the_super_user_and_the_lifetimes_change(ensemble):
+    client = superuser(ensemble, 1)
+    other = digest_id(b"super:other")
+    assert alter(ensemble, client, f"ttl=true\nsuper_digest={other}").refusal == ""
+    settings = ensemble[2].clients.machine.settings
+    assert settings.ttl_nodes
+    assert settings.super_digest == other
+    assert "is not user:hash" in alter(ensemble, client, "super_digest=secret").refusal
+
+
+def test_who_does_not_answer_is_not_told_to_be_there(ensemble):
+    away = ensemble.followers[0]
+    client = superuser(ensemble, ensemble.leader)
+    ensemble.pause(away)
+    ensemble.run(1500)
+    members = alter(ensemble, client, is_trial=True).after.members
+    told = {m.id: (m.is_whole, m.is_level) for m in members}
+    assert told.pop(away) == (False, False)
+    assert set(told.values()) == {(True, True)}
+    ensemble.resume()
+    ensemble.run(1500)
+    assert all(m.is_whole for m in alter(ensemble, client, is_trial=True).after.members)
+    ensemble.stop(away)
+    ensemble.run(100)  # less than an election's time: its link is closed
+    assert "does not follow" in alter(ensemble, client, f"leader={away}").refusal
+
+
+def test_a_file_names_the_super_user_while_the_ensemble_has_none():
+    ensemble = ServedEnsemble.led(3, founded_with={"super_digest": None})
+    grant(ensemble[2].clients.machine, local_super=digest_id(b"super:secret"))
+    client = superuser(ensemble, 2)
+    assert alter(ensemble, client, f"super_digest={digest_id(b'super:other')}").refusal == ""
+    request = AlterRequest(ReconfigRequest("ttl=true", None, None, -1), is_trial=False)
+    for replica in (1, 2, 3):  # the one in the file means nothing any more
+        late = superuser(ensemble, replica)
+        assert asked(ensemble, late, request, OpCode.ALTER) == (NoAuth.code, b"")
+
+
+def test_a_leader_stays_while_nobody_else_could_be_elected():
+    ensemble = ServedEnsemble.led(5, "simple L=4 R=2")
+    leader = ensemble.leader
+    away, other, heir, _last = ensemble.followers
+    client = superuser(ensemble, leader)
+    ensemble.pause(away, other)
+    ensemble.run(1500)
+    observing = f"server.{leader}=p{leader}:1:1001:observer;c{leader}:1"
+    for wanted in (f"leader={heir}", observing):
+        assert "nobody else could be elected" in alter(ensemble, client, wanted).refusal
+    ensemble.resume()
+    ensemble.run(1500)
+    assert alter(ensemble, client, observing).refusal == ""
+    ensemble.run(2000)
+    assert ensemble.leader != leader
+
+
+def test_a_leader_does_its_duties_also_while_reads_are_confirmed_all_the_time(ensemble):
+    leader, (heir, other) = ensemble.leader, ensemble.followers
+    reader, client = ensemble.client(leader), superuser(ensemble, other)
+    ensemble.pause(heir)
+    ensemble[leader].node.resign(heir)
+    client.create("/a")
+    for _ in range(60):  # each sync sends a heartbeat, before one is due
+        reader.sync()
+        ensemble.run(50)
+    assert [error for _xid, error, _body in client.replies()] == [0]  # it has given that up
+
+
+def test_who_was_removed_and_has_ended_gets_no_vote_when_it_is_added_again(ensemble):
+    left = ensemble.followers[0]
+    client = superuser(ensemble, ensemble.leader)
+    client.send(OpCode.RECONFIG, ReconfigRequest(None, str(left), None, -1))
+    ensemble.until(lambda: left not in ensemble.hosts)
+    back = f"server.{left}=p{left}:1:1001:participant;c{left}:1"
+    client.send(OpCode.RECONFIG, ReconfigRequest(back, None, None, -1))
+    ensemble.run(2000)
+    assert [error for _xid, error, _body in client.replies()] == [0, 0]
+    assert left not in voters(ensemble)
+
+
+def test_a_change_waits_for_the_end_of_the_one_before_it(ensemble):
+    """Each client is told its own line, with the election port that only this line knows."""
+    own = {superuser(ensemble, n - 3): f"server.{n}=p{n}:1:7{n}:observer;c{n}:1" for n in (4, 5, 6)}
+    for client, line in own.items():
+        client.send(OpCode.RECONFIG, ReconfigRequest(line, None, None, -1))
+    ensemble.run(500)
+    for client, line in own.items():
+        ((_xid, error, body),) = client.replies()
+        assert error == 0
+        assert line.encode() in body
+    configuration = ensemble[ensemble.leader].node.configuration
+    assert [member.id for member in configuration.members] == [1, 2, 3, 4, 5, 6]
+
+
+def test_what_a_removed_leader_does_not_do_any_more_the_next_one_does(ensemble):
+    removed = ensemble.leader
+    client = superuser(ensemble, ensemble.followers[0])
+    client.send(OpCode.RECONFIG, ReconfigRequest(None, str(removed), None, -1))
+    ensemble.until(client.replies)
+    client.send(OpCode.RECONFIG, ReconfigRequest(FOURTH, None, None, -1))
+    ensemble.run(3000)
+    assert [error for _xid, error, _body in client.replies()] == [0]
+    assert removed not in ensemble.hosts
+
+
+@pytest.mark.parametrize("joining", [None, "server.1=p1:1:1001:participant;c1:1"])
+def test_a_change_to_what_is_there_already_succeeds(ensemble, joining):
+    """The reply to the first request may have been lost."""
+    client = superuser(ensemble, 1)
+    before = ensemble[1].clients.machine.zxid
+    error, body = asked(ensemble, client, ReconfigRequest(joining, "9", None, -1))
+    assert error == 0
+    assert body.count(b"server.") == 3
+    assert ensemble[1].clients.machine.zxid == before
+
+
+# ---------------------------------------------------------------------------- while releases differ
+OLDER = 1
+
+
+def founded_by_the_first_release(quorums="majority", *, older=(OLDER,)):
+    """Some still run it: their greetings end before the level."""
+    ensemble = ServedEnsemble(3, quorums, founded_with={"format_level": 1})
+    carry = ensemble.network.carry
+
+    def carry_from_older(end):
+        if end.process.id in older:
+            end.queue = [frame[:-5] if frame[0] == Hello.TAG else frame for frame in end.queue]
+        carry(end)
+
+    ensemble.network.carry = carry_from_older
+    ensemble.run(3000)
+    assert ensemble.leader != OLDER or len(older) > 1
+    return ensemble
+
+
+def levels(ensemble):
+    return [ensemble[n].clients.machine.settings.format_level for n in ensemble.living]
+
+
+@pytest.mark.parametrize(
+    ("quorums", "away_ms", "pause_ms"),
+    [
+        ("majority", 3000, 0),  # nobody knows what it will come back with
+        ("simple L=2 R=3", 0, 0),  # it is back before it is missed, and has not said what it has
+        ("majority", 0, 1500),  # nobody has answered the leader since the machine stood still
+    ],
+)
+def test_the_older_rules_hold_until_every_member_knows_newer_ones(quorums, away_ms, pause_ms):
+    """And these can be replicated."""
+    ensemble = founded_by_the_first_release(quorums)
+    assert levels(ensemble) == [1, 1, 1]
+    ensemble.stop(OLDER)
+    ensemble.run(away_ms)
+    assert levels(ensemble) == [1, 1]
+    del ensemble.network.carry  # it comes back, and knows the newer rules
+    ensemble.start(OLDER)
+    ensemble.pause(1, 2, 3)
+    ensemble.run(pause_ms)
+    ensemble.resume()
+    ensemble.run(3000)
+    assert levels(ensemble) == [FORMAT_LEVEL] * 3
+    assert len({ensemble[n].clients.machine.digest for n in (1, 2, 3)}) == 1
+
+
+def test_who_is_away_since_the_older_rules_can_be_removed_and_nobody_else():
+    ensemble = founded_by_the_first_release()
+    client = superuser(ensemble, ensemble.leader)
+    assert "a member still runs the first release" in alter(ensemble, client, "ttl=true").refusal
+    ensemble.stop(OLDER)
+    ensemble.run(1500)
+    assert f"replica {OLDER} is away" in alter(ensemble, client, "ttl=true").refusal
+    assert asked(ensemble, client, ReconfigRequest(None, str(OLDER), None, -1))[0] == 0
+    ensemble.run(1500)
+    assert levels(ensemble) == [FORMAT_LEVEL] * 2
+
+
+class ContainedEnsemble(ServedEnsemble):
+    """Each replica's file says of itself only where it listens, as those for ZooKeeper's image."""
+
+    def file(self, number):
+        members, quorums = super().file(number)
+        places = dict.fromkeys(("peer_address", "client_address"), "0.0.0.0:1")
+        return tuple(attrs.evolve(m, **places) if m.id == number else m for m in members), quorums
+
+
+def test_where_a_founder_is_reached_the_ensemble_learns_from_the_files_of_the_others():
+    ensemble = ContainedEnsemble.led(3)
+    told = [(m.peer_address, m.client_address) for m in ensemble[1].node.configuration.members]
+    assert told == [(f"p{n}:1", f"c{n}:1") for n in (1, 2, 3)]
+    follower = ensemble[ensemble.leader % 3 + 1].replica
+    settings = attrs.evolve(follower.settings, addresses=MemberAddresses("p:2", "c:2"))
+    changes = Changes(follower.node, follower.links, settings, print)
+    assert changes.address_messages(ensemble.leader, FORMAT_LEVEL, own=True) == [settings.addresses]
+    follower.links.ready[ensemble.leader].level = OLDER  # the first release knows no such message
+    assert changes.address_messages(ensemble.leader, FORMAT_LEVEL, own=True) == []
+
+
+def test_a_client_is_cut_whose_change_was_sent_or_answered_when_the_leader_is_lost(served):
+    changes, clients = PendingChanges(), [served.attached() for _ in range(3)]
+    for client in clients:
+        changes.add(InFlightRequest(client.connection, 1, OpCode.RECONFIG, 0, 0), b"")
+    assert changes.are_new
+    sent, answered, handed_back = changes.take()
+    changes.replied(ChangeReply(answered.token, 9, 0, b""))
+    changes.replied(ChangeReply(handed_back.token, 0, ConnectionLoss.code, b""))
+    assert (changes.passed(8), changes.are_new) == ([], False)
+    changes.lose()
+    assert [client.is_cut for client in clients] == [True, True, False]
+    changes.replied(ChangeReply(sent.token, 0, ConnectionLoss.code, b""))  # too late for a retry
+    changes.ask_again()
+    assert (changes.passed(9), changes.are_new, len(changes.take())) == ([], True, 1)
+
+
+def test_a_client_is_cut_whose_change_was_on_a_link_that_is_replaced(ensemble):
+    """Also if one round has the new link and the leader's next message: no election shows then."""
+    leader, follower = ensemble.leader, ensemble.followers[0]
+    client = superuser(ensemble, follower)
+    ensemble[leader].replica._receivers[ChangeRequest] = lambda _peer, _message: None
+    client.send(OpCode.RECONFIG, ReconfigRequest(FOURTH, None, None, -1))
+    ensemble.run(10)
+    assert ensemble.network.dial_too(follower, leader)
+    links = ensemble[follower].replica.links.ready
+    inbox = []
+    ensemble[follower].input = lambda handler, *arguments: inbox.append((handler, arguments))
+    before = links[leader]
+    ensemble.run(300)
+    assert not client.is_cut
+    ensemble[follower].round(inbox)
+    assert links[leader] is not before
+    assert client.is_cut
+
+
+def test_a_leader_forgets_the_requests_and_observations_of_its_last_epoch(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    changes, request = leader.changes, jute.encode(ReconfigRequest(FOURTH, None, None, -1))
+    changes.ask(leader.id, ChangeRequest(1, OpCode.RECONFIG, request), leader.now_ms)
+    changes.placed(leader.id, MemberAddresses("elsewhere:1", ""))
+    changes.forget()
+    assert list(changes.answers(leader.machine, leader.applied.index, leader.now_ms)) == []
+    assert (changes._heard, changes._placed) == ({}, {})
+
+
+def test_a_lost_disk_gets_no_vote_by_itself_where_readmit_is_manual(ensemble):
+    lost, changes = ensemble.followers[0], ensemble[ensemble.leader].replica.changes
+    changes._settings = attrs.evolve(changes._settings, readmits=False)
+    ensemble.stop(lost)
+    ensemble.hosts[lost].wipe()
+    ensemble.start(lost)
+    ensemble.run(5000)
+    assert not ensemble.node(ensemble.leader).membership.counts(*ensemble.node(lost).disk)
+
+
+def test_the_lead_stays_after_a_dry_run_and_is_not_handed_to_a_replica_that_is_away(ensemble):
+    leader, (heir, away) = ensemble.leader, ensemble.followers
+    client = superuser(ensemble, leader)
+    assert alter(ensemble, client, f"leader={heir}", is_trial=True).refusal == ""
+    ensemble.stop(away)
+    ensemble.run(1500)
+    assert "does not follow" in alter(ensemble, client, f"leader={away}").refusal
+    assert ensemble.leader == leader
+
+
+def test_a_removed_leader_hands_a_reconfig_back(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    superuser(ensemble, leader.id).send(
+        OpCode.RECONFIG, ReconfigRequest(None, str(leader.id), None, -1)
+    )
+    ensemble.until(lambda: leader.node.has_stable_members and not leader.node.membership.is_voter)
+    request = jute.encode(ReconfigRequest(FOURTH, None, None, -1))
+    leader.changes.ask(9, ChangeRequest(5, OpCode.RECONFIG, request), leader.now_ms)
+    answers = leader.changes.answers(leader.machine, leader.node.last_index, leader.now_ms)
+    assert list(answers) == [(9, ChangeReply(5, 0, ConnectionLoss.code, b""))]
+
+
+def test_the_leader_records_a_new_address_once(ensemble):
+    changes, moved = ensemble[ensemble.leader].replica.changes, ensemble.followers[0]
+    changes.placed(moved, MemberAddresses(f"p{moved}:1", "new:1"))
+    ensemble.run(500)
+    assert ensemble.node(moved).configuration.member(moved).client_address == "new:1"
+    assert changes._placed == {}
+
+
+def test_a_leader_that_is_asked_to_hand_over_to_itself_just_stays(ensemble):
+    leader = ensemble[ensemble.leader].node
+    epoch, client = leader.epoch, superuser(ensemble, ensemble.leader)
+    assert alter(ensemble, client, f"leader={ensemble.leader}").refusal == ""
+    assert (leader.epoch, leader.can_propose) == (epoch, True)
+
+
+def test_an_answered_change_waits_until_its_configuration_is_applied(client):
+    changes, request = PendingChanges(), InFlightRequest(client.connection, 1, OpCode.ALTER, 0, 0)
+    changes.add(request, b"")
+    reply = ChangeReply(changes.take()[0].token, 5, 0, b"")
+    changes.replied(reply)
+    assert [changes.passed(index) for index in (4, 5, 6)] == [[], [(request, reply)], []]
+
+
+def test_the_reply_to_a_reconfig_is_not_kept_for_a_client_that_has_left(served, client):
+    request = InFlightRequest(client.connection, 1, OpCode.RECONFIG, 0, 0)
+    served.clients.closed(client.connection)
+    served.clients.change_answered(request, 0, b"")
+    assert served.clients.pending_changes.due(10_000) == []
+
+
+def test_a_member_has_caught_up_while_it_answers_and_lacks_at_most_1000_entries():
+    one = ScriptedNode().lead()
+    changes = Changes(one.node, None, ReplicaSettings(node=one.settings, tick_ms=2000), print)
+    contact_ms = one.node.peers[0].contact_ms
+    for _ in range(BEHIND_MAX + 1):
+        changes._note_disks(contact_ms + 1000)
+        assert changes._disks() == {2: 2, 3: 3}
+        one.node.propose(b"")
+    one.acknowledge(2, one.last.index)
+    assert changes._disks() == {2: 2}
+    changes._note_disks(contact_ms + 1001)
+    assert changes._disks() == {}
+
+
+def test_a_change_that_waited_at_a_leader_is_not_made_when_that_replica_leads_again(ensemble):
+    leader, successor = ensemble.leader, ensemble.followers[0]
+    replica, client = ensemble[leader].replica, superuser(ensemble, successor)
+    replica.changes.answers = lambda *_: iter(())  # as behind another change
+    client.send(OpCode.RECONFIG, ReconfigRequest(FOURTH, None, None, -1))
+    ensemble.run(50)
+    ensemble.node(leader).resign(successor)
+    ensemble.until(lambda: ensemble.leader == successor)
+    del replica.changes.answers
+    ensemble.run(500)
+    ensemble.node(successor).resign(leader)
+    ensemble.until(lambda: ensemble.leader == leader)
+    ensemble.run(500)
+    assert (client.is_cut, ensemble.node(leader).configuration.member(4)) == (True, None)
+
+
+def test_members_that_name_the_same_address_are_not_moved_to_it(ensemble):
+    leader = ensemble[ensemble.leader].replica
+    before = leader.node.configuration
+    for member in ensemble.followers:
+        leader.changes.placed(member, MemberAddresses("shared:1", ""))
+    ensemble.run(2000)
+    assert leader.node.configuration == before
+
+
+def test_a_member_has_caught_up_only_once_it_has_stored_the_newest_configuration():
+    one = ScriptedNode().lead()
+    changes = Changes(one.node, None, ReplicaSettings(node=one.settings, tick_ms=2000), print)
+    changes._note_disks(one.now_ms)
+    index = one.node.change(attrs.evolve(one.configuration, settings=b"newest"))
+    for peer, disks in (2, {2: 2}), (3, {2: 2, 3: 3}):
+        one.acknowledge(peer, index)
+        assert changes._disks() == disks
+
+
+def test_a_new_address_is_recorded_though_a_window_has_to_close_first():
+    ensemble = ServedEnsemble.led(3, "simple L=2 R=2 F=3")
+    leader, moved = ensemble[ensemble.leader].replica, ensemble.followers[0]
+    assert leader.node.window
+    leader.changes.placed(moved, MemberAddresses(f"p{moved}:1", "new:1"))
+    ensemble.run(500)
+    assert leader.node.configuration.member(moved).client_address == "new:1"
+
+
+def test_a_disk_is_steady_only_since_it_answers_itself():
+    one = ScriptedNode().lead()
+    changes = Changes(one.node, None, ReplicaSettings(node=one.settings, tick_ms=2000), print)
+    changes._note_disks(one.now_ms)
+    one.node.connected(2, disk_id=99)
+    one.hear(2, HeartbeatReply(one.node.epoch, 99, one.now_ms, 99, 2, 2))
+    changes._note_disks(one.now_ms + 50)
+    assert changes._heard == {2: (99, one.now_ms + 50), 3: (3, one.now_ms)}
+
+
+def test_a_reconfig_waits_for_the_previous_change_for_one_election_timeout(served):
+    one = ScriptedNode().lead()
+    one.node.change(attrs.evolve(one.configuration, settings=b"uncommitted"))
+    changes = Changes(one.node, None, ReplicaSettings(node=one.settings, tick_ms=2000), print)
+    request = jute.encode(ReconfigRequest(FOURTH, None, None, -1))
+    changes.ask(2, ChangeRequest(1, OpCode.RECONFIG, request), 0)
+    for now_ms, errors in (999, []), (1000, [ReconfigInProgress.code]):
+        assert [reply.error for _, reply in changes.answers(served.machine, 2, now_ms)] == errors

@@ -1,0 +1,126 @@
+"""When a link is taken for silent, and what it costs to find out."""
+
+from coord.consensus.messages import PreVote
+from coord.replica.messages import LinkRefusal, Ping, Pong, RefusalGround, encode
+from coord.replica.peers.links import Links
+from coord.replica.peers.silent_links import SilenceWatch
+from coord.state.genesis import EIGHTH_RULES
+from tests.replica.peers.test_links import FakeTransport, known
+
+ELECTION_MS, TICK_MS = 1000, 100
+
+
+class Watched:
+    """Replica 1 and its link to replica 2."""
+
+    def __init__(self, level=EIGHTH_RULES, disk_id=1002, serves=True):
+        self.awaited = []
+        node = known(1, serves=serves, await_message=self.awaited.append)
+        self.links = Links(node, print)
+        self.link = self.links.ready[2] = self.links.accepted(
+            FakeTransport(), lambda _link: self.silent_at.append(self.now_ms)
+        )
+        self.link.peer, self.link.level, self.link.disk_id = 2, level, disk_id
+        self.sent = self.link.transport.sent
+        self.watch = SilenceWatch(node, self.links, ELECTION_MS)
+        self.now_ms = 0
+        self.silent_at = []
+
+    def wait(self, ms, tick_ms=TICK_MS):
+        for _ in range(ms // tick_ms):
+            self.now_ms += tick_ms
+            self.watch.tick(self.now_ms)
+
+
+def test_an_idle_link_costs_nothing_while_there_is_a_leader():
+    watched = Watched()
+    watched.wait(60_000)
+    watched.watch.pinged(2, Ping())
+    watched.wait(60_000)
+    assert (watched.sent, watched.silent_at) == ([Pong()], [])
+
+
+def test_a_link_is_silent_one_election_timeout_after_something_was_sent_on_it():
+    watched = Watched()
+    watched.wait(5000)
+    watched.link.unanswered_bytes = 1
+    watched.wait(5000)
+    assert (watched.sent, watched.silent_at) == ([Ping()], [6000])
+
+
+def test_a_replica_without_a_leader_asks_on_every_link():
+    watched = Watched(serves=False)
+    watched.wait(900)
+    watched.link.hear(900)
+    watched.wait(5000)
+    assert (watched.sent, watched.silent_at) == ([Ping(), Ping()], [1900])
+
+
+def test_a_pause_of_its_own_says_nothing_of_a_link():
+    watched = Watched(serves=False)
+    watched.wait(900)
+    watched.wait(30_000, tick_ms=30_000)
+    watched.wait(2000)
+    assert watched.silent_at == [31_900]
+
+
+def test_a_long_frame_keeps_the_link_alive_at_both_ends():
+    watched = Watched(serves=False)
+    for _ in range(100):
+        watched.link.arriving_bytes = 1 << 20
+        watched.wait(TICK_MS)
+    assert (watched.sent, watched.silent_at) == (25 * [Pong()], [])
+
+
+def test_only_a_long_write_that_keeps_arriving_delays_an_election():
+    watched = Watched()
+    for size in (2 << 20, 10 << 20):
+        watched.link.arriving_bytes = size
+        watched.wait(5 * TICK_MS)
+    assert watched.awaited == [2]
+
+
+def test_an_older_release_is_asked_what_it_knows():
+    watched = Watched(level=EIGHTH_RULES - 1, serves=False)
+    watched.link.arriving_bytes = 1 << 20
+    watched.wait(5000)
+    assert watched.sent == [PreVote(77, 1001, nonce=0, empty=True, succeeds=0)]
+    assert watched.silent_at == [2100]
+
+
+def test_an_older_release_without_a_vote_has_time_for_a_snapshot():
+    watched = Watched(level=EIGHTH_RULES - 1, disk_id=5)
+    watched.link.unanswered_bytes = 1 << 20
+    watched.wait(70_000)
+    assert 60_000 < watched.silent_at[0] < 70_000
+
+
+def test_a_hello_that_another_link_has_overtaken_ends_no_replica():
+    links = Watched().links
+    late = links.dialed(FakeTransport(), 2)
+    links.refused(late, LinkRefusal("older copy", RefusalGround.OUTDATED))
+    assert late.transport.closed
+    assert not links.refusals
+
+
+def test_a_frame_that_stops_arriving_excuses_its_link_only_once():
+    watched = Watched(serves=False)
+    watched.link.arriving_bytes = 1 << 20
+    watched.wait(2 * ELECTION_MS)
+    assert len(watched.silent_at) == 1
+
+
+def test_a_link_is_idle_again_once_the_peer_has_answered():
+    watched = Watched()
+    watched.links.send(2, encode(Ping()))
+    watched.link.hear(0)
+    watched.wait(60_000)
+    assert (watched.sent, watched.silent_at) == ([Ping()], [])
+
+
+def test_an_older_release_gets_no_pong_for_a_long_frame():
+    watched = Watched(level=EIGHTH_RULES - 1, serves=False)
+    for _ in range(20):
+        watched.link.arriving_bytes = 1 << 20
+        watched.wait(TICK_MS)
+    assert (watched.sent, watched.silent_at) == ([], [])

@@ -1,0 +1,20 @@
+"""The short way to encode and decode a Forward."""
+
+import pytest
+
+from coord.replica.messages import Forward, encode
+from coord.replica.writes.forwarding import decode_forward, encode_forward
+
+FRAME = encode(Forward(b"bundle"))
+
+
+@pytest.mark.parametrize("bundle", [b"", b"bundle", bytes(70_000)], ids=len)
+def test_the_short_way_gives_what_the_general_one_does(bundle):
+    assert encode_forward(bundle) == encode(Forward(bundle))
+    assert decode_forward(encode_forward(bundle)) == Forward(bundle)
+
+
+def test_any_other_frame_is_left_to_the_general_decoder():
+    cut = [FRAME[:end] for end in range(len(FRAME))]
+    for frame in *cut, FRAME + b"!", b"\x83" + FRAME[1:], encode(Forward(None)):
+        assert decode_forward(frame) is None

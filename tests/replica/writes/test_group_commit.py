@@ -1,0 +1,167 @@
+"""Writes wait for the others of their group, but never for long and never in vain for long."""
+
+import pytest
+
+from coord.replica.writes import write_path
+from coord.replica.writes.write_path import CROWD, LEADER_PATIENCE_MS, PATIENCE_MS, GroupCommit
+from tests.proofs.simulation.plan import Faults
+from tests.replica.ensemble import ServedEnsemble
+from tests.replica.peers.test_reconfiguration import founded_by_the_first_release
+
+
+@pytest.mark.parametrize(
+    ("answered", "have_come"),
+    [
+        ((1, 0), [(1, 5, True)]),  # a single client never waits
+        ((32, 32), [(32, 5, False), (57, 5, False), (58, 5, True)]),  # for most of the others
+        ((10, 0), [(1, 5 + PATIENCE_MS, False), (1, 6 + PATIENCE_MS, True)]),
+        # A leader waits longer for a crowd at several replicas, not for few, nor for those of one.
+        ((CROWD, 0, 1), [(1, 5 + LEADER_PATIENCE_MS, False), (1, 6 + LEADER_PATIENCE_MS, True)]),
+        ((CROWD - 1, 0, 5), [(1, 6 + PATIENCE_MS, True)]),
+        ((CROWD, 0, 0), [(1, 6 + PATIENCE_MS, True)]),
+    ],
+)
+def test_writes_wait_until_most_of_those_answered_are_back_or_patience_ends(answered, have_come):
+    batching = GroupCommit()
+    assert batching.suffices(1, 0), "the first one"
+    count, more, *foreign = answered
+    batching.answered(count, more, 5, *foreign)
+    assert [(n, now_ms, batching.suffices(n, now_ms)) for n, now_ms, _ in have_come] == have_come
+
+
+def test_waits_that_do_not_pay_become_rare():
+    batching = GroupCommit()
+    waits = []
+    for entry in range(1000):
+        batching.answered(10, 0, 10 * entry)
+        if not batching.suffices(1, 10 * entry):
+            waits.append(entry)
+            assert batching.suffices(1, 10 * entry + PATIENCE_MS + 1)
+    assert waits[-1] - waits[-2] == write_path.PAUSE_MAX + 1
+    assert len(waits) < 25
+
+
+def test_a_wait_that_paid_makes_the_next_ones_likely_again():
+    batching = GroupCommit()
+    batching.answered(10, 0, 0)
+    assert batching.suffices(1, 10)
+    batching.answered(10, 0, 20)
+    assert batching.suffices(1, 20)
+    batching.answered(10, 0, 30)
+    assert not batching.suffices(8, 30)
+    assert batching.suffices(9, 30)
+    batching.answered(10, 0, 40)
+    assert not batching.suffices(1, 40)
+    assert batching.suffices(1, 50)  # in vain again: the pause lasts one entry, as the first did
+    for now_ms, is_paused in (60, True), (70, False):
+        batching.answered(10, 0, now_ms)
+        assert batching.suffices(1, now_ms) is is_paused
+
+
+@pytest.mark.parametrize(
+    ("count", "size", "last_ms", "is_far"),
+    [
+        (10, 100, 20, False),
+        (int(write_path.FAR_MS / write_path.FARTHER_MS) + 10, 100, 20, True),
+        (100, write_path.SMALL_BYTES + 1, 20, False),  # large entries take long
+        (100, 100, 1, False),  # one quick answer shows that they are near, and only busy
+    ],
+)
+def test_others_that_always_answer_late_are_far(count, size, last_ms, is_far):
+    distance = write_path.PeerLatency()
+    for index in range(1, count + 1):
+        distance.stored(index, 100 * index)
+        after_ms = 20 if index < count else last_ms
+        distance.committed(index, 100 * index + after_ms, size)
+    assert distance.is_far == is_far
+
+
+def test_what_follows_an_entry_under_way_has_waited_for_others_first():
+    batching = GroupCommit()
+    assert not batching.has_waited(5)
+    assert not batching.has_waited(4 + PATIENCE_MS)
+    assert batching.has_waited(5 + PATIENCE_MS)
+    batching.sent()
+    assert not batching.has_waited(50)
+
+
+def test_few_writes_follow_each_other_at_once_where_the_disk_takes_several():
+    batching = GroupCommit()
+    assert not batching.need_no_others(1, 0)
+    batching.writes_at_once = 4
+    assert batching.need_no_others(1, CROWD - 1)
+    assert not batching.need_no_others(2, CROWD - 1)
+    batching.answered(CROWD - 1, 0, 5)
+    assert not batching.need_no_others(3, 0), "as many are expected back"
+
+
+# ------------------------------------------------------------------ where the others are far: 25 ms
+WAY_MS = 25
+
+
+def move_apart(ensemble: ServedEnsemble) -> None:
+    """Every message takes as long as the others, and a disk takes no time to speak of."""
+    ensemble.faults = Faults(delay_us=1000 * WAY_MS, disk_us=1)
+    ensemble.random.expovariate = lambda share: 1 / share
+
+
+def test_writes_wait_while_the_leaders_disk_is_at_the_entry_before_them(ensemble):
+    move_apart(ensemble)
+    leader = ensemble.leader
+    node, client = ensemble.node(leader), ensemble.client(leader)
+    client.create("/before")
+    # So many entries show that the others are far.
+    for _ in range(int(write_path.FAR_MS / write_path.FARTHER_MS) + 2):
+        client.set("/before", b"")
+        ensemble.run(100)
+    client.received_frames()
+    ensemble.pause(*ensemble.followers)
+    with ensemble.stuck_disk(leader):
+        for path in ("/a", "/b", "/c"):
+            client.create(path)
+            ensemble.run(50)
+        assert node.last_index - node.commit_index == 1
+    ensemble.run(50)
+    assert node.last_index - node.commit_index == 2
+    ensemble.resume()
+    ensemble.run(200)
+    assert len(client.xids()) == 3
+
+
+def test_a_follower_of_the_first_release_is_told_by_the_leader_when_it_is_enough():
+    """Four messages, one after the other; for how many newer ones wait: see `test_hops`."""
+    ensemble = founded_by_the_first_release(older=(1, 2, 3))
+    move_apart(ensemble)
+    home = ensemble.followers[0]
+    client = ensemble.client(home)
+    client.create("/a")
+    ensemble[home].input(lambda: None)
+    began_ms = ensemble.now_ms
+    ensemble.until(lambda: bool(client.xids()))
+    assert round((ensemble.now_ms - began_ms) / WAY_MS) == 4
+
+
+def test_one_entry_at_a_time_is_timed_from_its_flush_to_its_own_commit():
+    distance = write_path.PeerLatency()
+    for index in range(10, 1000, 10):
+        distance.stored(index, 100 * index)
+        distance.committed(index - 1, 100 * index + 1, 100)
+        distance.stored(index + 1, 100 * index + 19)
+        distance.committed(index + 1, 100 * index + 20, 100)
+    assert distance.is_far
+
+
+def test_plenty_of_writes_wait_for_no_others():
+    batching = GroupCommit()
+    batching.answered(1000, 0, 0)
+    assert not batching.suffices(write_path.PLENTY - 1, 0)
+    assert batching.suffices(write_path.PLENTY, 0)
+
+
+@pytest.mark.parametrize(("waiting", "now_ms"), [(CROWD, 0), (1, PATIENCE_MS + 1)])
+def test_no_more_writes_are_expected_once_a_wait_is_over(waiting, now_ms):
+    batching = GroupCommit()
+    batching.writes_at_once = 4
+    batching.answered(CROWD, 0, 0)
+    assert batching.suffices(waiting, now_ms)
+    assert batching.need_no_others(CROWD, 0)

@@ -1,0 +1,78 @@
+"""Replicas without the start of an interpreter: forked from a process that has imported coord.
+
+Most of what a replica computes in a test is its imports. Python's own forkserver makes them once.
+Commands, benchmarks, and whatever runs under strace start `coord serve` as everybody does, and so
+does `test_commands`.
+"""
+
+import ctypes
+import gc
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from multiprocessing import get_context
+from pathlib import Path
+
+from tests.support.systems.stubs import python_path
+
+FORKS = get_context("forkserver")
+FORKS.set_forkserver_preload(
+    [
+        "coord.cli.main",
+        "coord.cli.serve.serve",
+        "coord.cli.serve.joining",
+        "coord.cli.serve.serving",
+        "encodings.idna",
+    ]
+)
+COMMAND = [sys.executable, "-m", "coord", "serve"]
+IS_USED = "PYTEST_VERSION" in os.environ
+"""Pytest sets it for all that runs below it."""
+
+
+def may_fork(command: Sequence[str], environment: Mapping[str, str]) -> bool:
+    """Whether a command is a replica of the present code, and nothing must be loaded before it."""
+    is_present = environment.get("PYTHONPATH") == python_path()
+    return command[: len(COMMAND)] == COMMAND and is_present and "LD_PRELOAD" not in environment
+
+
+def serve(folder: Path, environment: Mapping[str, str], arguments: Sequence[str]) -> None:
+    gc.freeze()  # what was imported is no garbage, and looking at it would copy it
+    # It dies with the process that forks, which ends when nobody holds its other descriptors.
+    ctypes.CDLL(None).prctl(1, signal.SIGKILL)
+    os.closerange(3, 256)
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)
+    os.chdir(folder)
+    os.environ.update(environment)
+    output = os.open("output", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
+    for descriptor in (1, 2):
+        os.dup2(output, descriptor)
+    from coord.cli.main import main
+
+    main(["serve", *arguments], prog_name="coord")
+
+
+class Forked:
+    """What `subprocess.Popen` tells of a process, for a replica."""
+
+    def __init__(self, folder: Path, environment: Mapping[str, str], arguments: Sequence[str]):
+        values = (folder, dict(environment), tuple(arguments))
+        self._process = FORKS.Process(target=serve, args=values, daemon=True)
+        self._process.start()
+        assert self._process.pid is not None
+        self.pid = self._process.pid
+
+    def poll(self) -> int | None:
+        return self._process.exitcode
+
+    def wait(self, seconds: float) -> int:
+        self._process.join(seconds)
+        if self._process.exitcode is None:
+            raise subprocess.TimeoutExpired("coord serve", seconds)
+        return self._process.exitcode
+
+    def send_signal(self, number: int) -> None:
+        if self.poll() is None:
+            os.kill(self.pid, number)

@@ -1,0 +1,54 @@
+"""Gives Trio a default clock that does not count the time in which the process stands still.
+
+On a busy machine, a stall would else end a session of the ensemble in memory, or a handshake, in
+the middle of a test. Real servers go on counting, so their tests keep the real time.
+"""
+
+import math
+
+import pytest
+import trio
+from trio._core import _run
+
+from coord.host.clock import monotonic
+
+STEP_S = 0.05
+"""Trio sleeps at most this long. So a longer gap between two readings of its clock is a stall."""
+
+SystemClock = _run.SystemClock
+"""Trio's own default, for the tests that are about it."""
+
+
+class StallFreeClock(trio.abc.Clock):
+    step_s = math.inf
+    """Shared, because the run of Trio in the clients' thread outlives the tests."""
+
+    def __init__(self) -> None:
+        self._read_s = self._now_s = monotonic()
+
+    def start_clock(self) -> None:
+        pass
+
+    def current_time(self) -> float:
+        before_s, self._read_s = self._read_s, monotonic()
+        self._now_s += min(self._read_s - before_s, self.step_s)
+        return self._now_s
+
+    def deadline_to_sleep_time(self, deadline: float) -> float:
+        left_s = deadline - self.current_time()
+        return left_s if left_s == math.inf else min(left_s, self.step_s)
+
+
+def has_real_servers(item: pytest.Item) -> bool:
+    real_server = getattr(item, "callspec", None) and item.callspec.params.get("real_server")
+    return (
+        item.nodeid.startswith("tests/ensemble/")
+        or real_server in ("coord", "zookeeper")
+        or item.config.getoption("--servers", None) is not None
+    )
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    _run.SystemClock = StallFreeClock
+    StallFreeClock.step_s = math.inf if has_real_servers(item) else STEP_S

@@ -1,0 +1,192 @@
+"""Processes on loopback: free ports, start, kill, pause, and waits that are bounded.
+
+Every process dies with the thread that started it (PR_SET_PDEATHSIG): start servers from the
+main thread, so that nothing outlives a test run that was itself killed.
+"""
+
+import contextlib
+import os
+import random
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+import attrs
+
+from tests.support.forked import COMMAND, IS_USED, Forked, may_fork
+
+# Below the range from which the kernel takes ports for outgoing connections: a client that
+# knocks at a dead server's port could otherwise be given that very port and talk to itself.
+PORTS = range(12_000, 32_000)
+
+REPOSITORY = Path(__file__).resolve().parents[2]
+POLL_S = 0.02
+PATIENCE_S = 120.0
+"""Much more than anything takes: a machine that does much else is no fault."""
+ANSWER_S = 5.0
+"""A ZooKeeper that has just started never answers who was too early: then ask again."""
+LAUNCHER = (
+    "import ctypes, os, signal, sys\n"
+    "ctypes.CDLL(None).prctl(1, signal.SIGKILL)\n"
+    # A test run under nohup ignores it, and so would all that it starts: a replica is deaf then.
+    "signal.signal(signal.SIGHUP, signal.SIG_DFL)\n"
+    "os.execvp(sys.argv[1], sys.argv[1:])\n"
+)
+
+T = TypeVar("T")
+
+_reservations: list[socket.socket] = []
+
+
+def wait_for(condition: Callable[[], T | None], what: str, *, seconds: float = PATIENCE_S) -> T:
+    """Ask until the answer is true, and return it; TimeoutError says what did not come.
+
+    Time for which this process oversleeps does not count: the machine stood still.
+    """
+    deadline = time.monotonic() + seconds
+    while True:
+        answer = condition()
+        if answer:
+            return answer
+        if (now := time.monotonic()) > deadline:
+            raise TimeoutError(f"after {seconds} s still not: {what}")
+        time.sleep(POLL_S)
+        deadline += time.monotonic() - now - POLL_S
+
+
+def wait_until_passes(check: Callable[[], None]) -> None:
+    """Repeat assertions about a view that lags, such as a page; raise the last one that failed."""
+    deadline = time.monotonic() + PATIENCE_S
+    while time.monotonic() < deadline:
+        with contextlib.suppress(AssertionError):
+            return check()
+        time.sleep(POLL_S)
+    return check()
+
+
+def stretched(seconds: float) -> float:
+    """A promised time, longer by the factor by which the machine's cores are overbooked."""
+    return seconds * max(1.0, os.getloadavg()[0] / (os.cpu_count() or 1))
+
+
+def reserve_ports(count: int) -> list[int]:
+    """Free ports that no other run on this machine picks while this process lives."""
+    ports: list[int] = []
+    for port in random.Random().sample(PORTS, 100 * count):  # a seed of a test means nothing here
+        if len(ports) == count:
+            return ports
+        if is_reserved(port):
+            ports.append(port)
+    raise RuntimeError(f"no {count} free ports in {PORTS}")
+
+
+def has_ipv6() -> bool:
+    with contextlib.suppress(OSError), socket.socket(socket.AF_INET6) as trial:
+        trial.bind(("::1", 0))
+        return True
+    return False
+
+
+def is_reserved(port: int) -> bool:
+    # An abstract Unix socket is a lock that the kernel releases with the process.
+    claim = socket.socket(socket.AF_UNIX)
+    with socket.socket() as trial:
+        try:
+            claim.bind(f"\0coord-test-port-{port}")
+            trial.bind(("127.0.0.1", port))
+        except OSError:
+            claim.close()
+            return False
+    _reservations.append(claim)
+    return True
+
+
+def four_letter_word(address: tuple[str, int], word: str, seconds: float = ANSWER_S) -> str:
+    """Send a four-letter word, return the whole answer; OSError when nobody answers."""
+    with socket.create_connection(address, timeout=seconds) as connection:
+        connection.sendall(word.encode())
+        answer = bytearray()
+        while piece := connection.recv(65536):
+            answer += piece
+    return answer.decode()
+
+
+@attrs.define
+class ServerProcess:
+    """One server process, which can be started again after it was killed."""
+
+    command: Sequence[str]
+    folder: Path
+    environment: Mapping[str, str] = attrs.field(factory=dict)
+    """Added to this process's environment."""
+    _process: subprocess.Popen[bytes] | Forked | None = attrs.field(default=None, init=False)
+
+    @property
+    def pid(self) -> int:
+        assert self._process is not None, "not started"
+        return self._process.pid
+
+    @property
+    def status(self) -> int | None:
+        return None if self._process is None else self._process.poll()
+
+    @property
+    def running(self) -> bool:
+        """Whether it was started and has not ended (a paused process runs)."""
+        return self._process is not None and self._process.poll() is None
+
+    @property
+    def is_stopped(self) -> bool:
+        return self.running and self._stat()[0] == "T"
+
+    @property
+    def output(self) -> str:
+        """What it has written so far to its standard output and error, over all its starts."""
+        path = self.folder / "output"
+        return path.read_text(errors="replace") if path.exists() else ""
+
+    def start(self) -> None:
+        assert not self.running, "it runs already"
+        self.folder.mkdir(parents=True, exist_ok=True)
+        if IS_USED and may_fork(self.command, self.environment):
+            self._process = Forked(self.folder, self.environment, self.command[len(COMMAND) :])
+            return
+        with (self.folder / "output").open("ab") as output:
+            self._process = subprocess.Popen(
+                [sys.executable, "-I", "-S", "-c", LAUNCHER, *self.command],
+                cwd=self.folder,
+                env={**os.environ, **self.environment},
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+            )
+
+    def signal(self, number: int) -> None:
+        """Send it a signal; nothing happens when it has ended."""
+        if self._process is not None:
+            self._process.send_signal(number)
+
+    def kill(self) -> None:
+        """SIGKILL, and wait until the kernel has buried it."""
+        if self._process is not None:
+            with contextlib.suppress(ProcessLookupError):
+                self._process.send_signal(signal.SIGKILL)
+            self._process.wait(PATIENCE_S)
+
+    def terminate(self) -> int:
+        """SIGTERM, and return the exit status; TimeoutExpired when it does not end."""
+        assert self._process is not None, "not started"
+        self._process.send_signal(signal.SIGTERM)
+        return self._process.wait(PATIENCE_S)
+
+    def cpu_seconds(self) -> float:
+        """Of all its threads, by the clock that clock_getcpuclockid names: it counts in ns."""
+        return time.clock_gettime(~self.pid << 3 | 2)
+
+    def _stat(self) -> list[str]:
+        return Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()

@@ -1,0 +1,37 @@
+"""What the commands of this folder share: their options, and an ensemble that leaves nothing."""
+
+import argparse
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.support.servers import CoordEnsemble, ProcessEnsemble, ZooKeeperEnsemble
+
+KINDS = {"coord": CoordEnsemble, "zookeeper": ZooKeeperEnsemble}
+
+
+def options(
+    description: str | None, arguments: Sequence[str] | None = None, **defaults: object
+) -> argparse.Namespace:
+    """The options of a command by their defaults: of a tuple the first, of a list all."""
+    parser = argparse.ArgumentParser(
+        description=description, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    for name, default in defaults.items():
+        option = f"--{name.replace('_', '-')}"
+        if isinstance(default, tuple):
+            parser.add_argument(option, choices=default, default=default[0])
+        elif isinstance(default, list):
+            parser.add_argument(option, nargs="*", choices=default, default=default)
+        elif default is False:
+            parser.add_argument(option, action="store_true")
+        else:
+            parser.add_argument(option, type=type(default), default=default)
+    return parser.parse_args(arguments)
+
+
+@contextmanager
+def ensemble_of(kind: str = "coord", size: int = 3, **more: object) -> Iterator[ProcessEnsemble]:
+    with TemporaryDirectory() as folder, KINDS[kind](Path(folder), size, **more) as ensemble:
+        yield ensemble

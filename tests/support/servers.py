@@ -1,0 +1,372 @@
+"""Ensembles of real server processes: coord's replicas, and Debian's ZooKeeper to compare with."""
+
+import contextlib
+import json
+import shutil
+import signal
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Self
+
+from kazoo.client import KazooClient
+
+from coord.quorums import parse
+from tests.support import processes
+from tests.support.processes import ANSWER_S, PATIENCE_S, ServerProcess, wait_for
+from tests.support.systems.stubs import python_path
+
+ZOOKEEPER_JAR = Path("/usr/share/java/zookeeper.jar")
+# coord's replicas reach each other over IPv6, and take clients over both families at one socket:
+# what comes in differs from IPv4 alone, and compiled modules are particular about that.
+PEER_HOST, CLIENTS_AT = ("[::1]", "[::]") if processes.has_ipv6() else ("127.0.0.1", "127.0.0.1")
+
+# The four-letter words that coord answers; ZooKeeper is told to answer the same.
+WORDS = "ruok,srvr,stat,mntr,conf,envi,isro,cons,wchs,dump,wchc,wchp,dirs,hash,crst,srst"
+
+PATIENT_MS = 30_000
+"""The tick and the election timeout of servers whose timers a test is not about.
+
+While a process stands still for up to 15 s, no lease ends and the leader stays. Every client gets a
+session of 60 s at least, whatever it asks for. Replicas notice a killed leader by their links.
+"""
+
+# Functional tests run a few short requests: no time for the optimising compiler to pay off.
+JVM_QUICK = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto")
+# As one would run it: a 512 MB heap and the defaults of the virtual machine.
+JVM_BENCHMARK = ("-Xms512m", "-Xmx512m")
+
+
+def zookeeper_missing() -> str | None:
+    """Why no ZooKeeper can be started here, or None."""
+    if shutil.which("java") is None:
+        return "no ZooKeeper to compare with: java is not installed"
+    if not ZOOKEEPER_JAR.exists():
+        return "no ZooKeeper to compare with: the Debian package libzookeeper-java is not installed"
+    return None
+
+
+@contextlib.contextmanager
+def kazoo(hosts: str, **options: object) -> Iterator[KazooClient]:
+    """A client of kazoo that is connected, and closed in the end."""
+    client = KazooClient(hosts, **{"timeout": 2 * PATIENT_MS / 1000, **options})
+    client.start(timeout=PATIENCE_S)
+    try:
+        yield client
+    finally:
+        client.stop()
+        client.close()
+
+
+class ProcessEnsemble(ABC):
+    """Replicas with ids from 1, one process each, on loopback; a context that leaves nothing."""
+
+    kind: str
+    """What the servers are: coord or zookeeper."""
+    mode_s = PATIENCE_S
+    """How long `mode` waits for an answer."""
+
+    def __init__(self, folder: Path, size: int, *, tick_ms: int) -> None:
+        self.folder = folder
+        self.ids = range(1, size + 1)
+        self.tick_ms = tick_ms
+        self._last_leader = 0
+        self.relay_ports: Mapping[int, int] = {}
+        ports = processes.reserve_ports(3 * size)
+        self.client_ports = dict(zip(self.ids, ports[:size], strict=True))
+        self.peer_ports = dict(zip(self.ids, ports[size : 2 * size], strict=True))
+        self.spare_ports = dict(zip(self.ids, ports[2 * size :], strict=True))
+        self.processes = {i: ServerProcess(self.command(i), folder / str(i)) for i in self.ids}
+        for i in self.ids:
+            self.processes[i].environment = self.environment()
+
+    @abstractmethod
+    def command(self, replica: int) -> Sequence[str]:
+        """The command line of a replica; writes its configuration."""
+
+    def relay(self, ports: Mapping[int, int]) -> None:
+        """Let the replicas, not started yet, reach each other through a relay at these ports."""
+        self.relay_ports = ports
+        for i in self.ids:
+            self.command(i)
+
+    def environment(self) -> dict[str, str]:
+        """What a replica's environment needs besides this process's own."""
+        return {}
+
+    @property
+    def hosts(self) -> str:
+        return self.hosts_of(self.ids)
+
+    def hosts_of(self, replicas: Iterable[int]) -> str:
+        return ",".join(f"127.0.0.1:{self.client_ports[i]}" for i in replicas)
+
+    def address(self, replica: int) -> tuple[str, int]:
+        return "127.0.0.1", self.client_ports[replica]
+
+    @property
+    def pids(self) -> list[int]:
+        return [p.pid for p in self.processes.values() if p.running]
+
+    def cpu_seconds(self) -> float:
+        return sum(p.cpu_seconds() for p in self.processes.values() if p.running)
+
+    def __enter__(self) -> Self:
+        try:
+            self.start()
+        except BaseException:
+            self.stop()
+            raise
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if error is not None:
+            for replica in self.ids:
+                error.add_note(self._told_by(replica))
+        self.stop()
+
+    def _told_by(self, replica: int) -> str:
+        """With what a replica has ended, if it has, and what it said last."""
+        process = self.processes[replica]
+        return f"replica {replica}, status {process.status}:\n{process.output[-2000:]}"
+
+    def start(self) -> None:
+        """Start every replica that does not run, and wait until all serve."""
+        for process in self.processes.values():
+            if not process.running:
+                process.start()
+        self.wait_until_serving(self.ids)
+
+    def stop(self) -> None:
+        for process in self.processes.values():
+            process.kill()
+
+    def ask(self, replica: int, word: str, seconds: float = PATIENCE_S) -> str:
+        """The answer to a four-letter word; empty when nobody answers."""
+        with contextlib.suppress(OSError):
+            if not self.processes[replica].is_stopped:
+                return processes.four_letter_word(self.address(replica), word, seconds)
+        return ""
+
+    def mode(self, replica: int) -> str | None:
+        """The role that srvr tells (standalone, leader, follower, observer); None when none."""
+        if not self.processes[replica].running:
+            return None
+        lines = self.ask(replica, "srvr", self.mode_s).splitlines()
+        return next((line[6:] for line in lines if line.startswith("Mode: ")), None)
+
+    def metrics(self, replica: int) -> dict[str, str]:
+        pairs = (line.partition("\t") for line in self.ask(replica, "mntr").splitlines())
+        return {key: value for key, tab, value in pairs if tab}
+
+    def serves(self, replica: int) -> bool:
+        return self.mode(replica) not in (None, "read-only")
+
+    def wait_until_serving(self, replicas: Iterable[int]) -> None:
+        """Wait until these replicas serve and one of the ensemble leads."""
+        for i in replicas:
+
+            def serves(replica: int = i) -> bool:
+                if not self.processes[replica].running:
+                    raise RuntimeError(self._told_by(replica))
+                return self.serves(replica)
+
+            wait_for(serves, f"replica {i} serves")
+        self.leader()
+
+    def leader(self) -> int:
+        """The id of the replica that leads; waits for one."""
+        return wait_for(self.leader_nowait, "a leader")
+
+    def leader_nowait(self) -> int | None:
+        """The id of a replica that says that it leads, or None; asks the last one first."""
+        ids = sorted(self.ids, key=lambda i: i != self._last_leader)
+        leader = next((i for i in ids if self.mode(i) in ("leader", "standalone")), None)
+        self._last_leader = leader or 0
+        return leader
+
+    def followers(self) -> list[int]:
+        leader = self.leader()
+        return [i for i in self.ids if i != leader and self.processes[i].running]
+
+    def goes_on_without(self, replicas: Iterable[int]) -> bool:
+        """Whether the others can elect, and commit, while these are gone."""
+        return 2 * len(set(self.ids) - set(replicas)) > len(self.ids)
+
+    def kill(self, replica: int) -> None:
+        self.processes[replica].kill()
+
+    def restart(self, replica: int, *, wait: bool = True) -> None:
+        self.processes[replica].start()
+        if wait:
+            self.wait_until_serving([replica])
+
+    def pause(self, replica: int) -> None:
+        """SIGSTOP: the process stands still, its connections stay open."""
+        process = self.processes[replica]
+        process.signal(signal.SIGSTOP)
+        wait_for(lambda: process.is_stopped or not process.running, f"replica {replica} stops")
+
+    def resume(self, replica: int) -> None:
+        self.processes[replica].signal(signal.SIGCONT)
+
+    @contextlib.contextmanager
+    def paused(self, *replicas: int) -> Iterator[None]:
+        for replica in replicas:
+            self.pause(replica)
+        try:
+            yield
+        finally:
+            for replica in replicas:
+                self.resume(replica)
+
+
+class ZooKeeperEnsemble(ProcessEnsemble):
+    """Apache ZooKeeper as Debian packages it; one server runs standalone."""
+
+    kind = "zookeeper"
+    mode_s = ANSWER_S
+
+    def __init__(
+        self,
+        folder: Path,
+        size: int = 3,
+        *,
+        tick_ms: int | None = None,
+        jvm: Sequence[str] = JVM_QUICK,
+        **settings: object,
+    ) -> None:
+        """Without `tick_ms` the servers are patient. `settings`: what else each zoo.cfg says."""
+        self.jvm = jvm
+        patient = {
+            "minSessionTimeout": 2 * PATIENT_MS,
+            "maxSessionTimeout": 20 * PATIENT_MS,
+            "initLimit": round(PATIENCE_S),
+            "syncLimit": round(PATIENCE_S),
+        }
+        self._settings = settings if tick_ms else patient | settings
+        super().__init__(folder, size, tick_ms=tick_ms or 1000)
+
+    def settings(self, replica: int) -> dict[str, str]:
+        return {"admin.enableServer": "false"}
+
+    def command(self, replica: int) -> Sequence[str]:
+        """Write zoo.cfg and myid; the fourth port of a server is its election port."""
+        folder = self.folder / str(replica)
+        data = folder / "data"
+        data.mkdir(parents=True, exist_ok=True)
+        settings = {
+            "dataDir": data,
+            "clientPort": self.client_ports[replica],
+            "clientPortAddress": "127.0.0.1",
+            "tickTime": self.tick_ms,
+            "initLimit": 20,
+            "syncLimit": 10,
+            "maxClientCnxns": 0,
+            "enforceQuota": "true",
+            "4lw.commands.whitelist": WORDS,
+            **self._settings,
+            **self.settings(replica),
+        }
+        lines = [f"{key}={value}" for key, value in settings.items()]
+        if len(self.ids) > 1:
+            (data / "myid").write_text(str(replica))
+            # Each listens at its own line's ports. That of the elections is never relayed.
+            ports = {**self.peer_ports, **self.relay_ports, replica: self.peer_ports[replica]}
+            lines += [f"server.{i}=127.0.0.1:{ports[i]}:{self.spare_ports[i]}" for i in self.ids]
+        (folder / "zoo.cfg").write_text("\n".join(lines) + "\n")
+        main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
+        jars = f"{ZOOKEEPER_JAR}:{ZOOKEEPER_JAR.with_name('servlet-api.jar')}"
+        return ["java", *self.jvm, "-cp", jars, main, str(folder / "zoo.cfg")]
+
+
+class CoordEnsemble(ProcessEnsemble):
+    """coord, one `coord serve` process a replica."""
+
+    kind = "coord"
+
+    def __init__(
+        self,
+        folder: Path,
+        size: int = 3,
+        *,
+        tick_ms: int | None = None,
+        quorums: str = "majority",
+        wrapper: Callable[[int], Sequence[str]] = lambda replica: (),
+        **settings: object,
+    ) -> None:
+        """Without `tick_ms` the replicas are patient. `settings`: what else each file says."""
+        self._settings = {"election_ms": PATIENT_MS, **settings} if tick_ms is None else settings
+        self.quorums = quorums
+        self.wrapper = wrapper
+        super().__init__(folder, size, tick_ms=tick_ms or PATIENT_MS)
+
+    def serves(self, replica: int) -> bool:
+        """A replica tells its role a heartbeat before it has a lease."""
+        return super().serves(replica) and self.metrics(replica).get("zk_coord_serving") == "1"
+
+    def goes_on_without(self, replicas: Iterable[int]) -> bool:
+        system, others = parse(self.quorums, self.ids), set(self.ids) - set(replicas)
+        return system.is_election_quorum(others) and system.is_replication_quorum(others)
+
+    def is_alike(self, replicas: Iterable[int] = ()) -> bool:
+        """Whether all, or these, serve and have the same state after the same operation."""
+        told = [self.metrics(replica) for replica in replicas or self.ids]
+        states = {(each.get("zk_coord_zxid"), each.get("zk_coord_digest")) for each in told}
+        return len(states) == 1 and all(each.get("zk_coord_serving") == "1" for each in told)
+
+    def agree(self) -> None:
+        wait_for(self.is_alike, "all have the same state")
+
+    def environment(self) -> dict[str, str]:
+        """The replica runs in its own folder and must still find the package."""
+        return {"PYTHONPATH": python_path(is_replica=True)}
+
+    def peer(self, replica: int) -> str:
+        """Where the others reach a replica."""
+        if self.relay_ports:
+            return f"127.0.0.1:{self.relay_ports[replica]}"
+        return f"{PEER_HOST}:{self.peer_ports[replica]}"
+
+    def listens(self, replica: int) -> dict[str, str]:
+        """Where it listens, if that is not where others reach it; by the keys that say so."""
+        clients = {"client_address": f"{CLIENTS_AT}:{self.client_ports[replica]}"}
+        if self.relay_ports:
+            return clients | {"peer_address": f"127.0.0.1:{self.peer_ports[replica]}"}
+        return clients
+
+    def listed(self, replica: int) -> Iterable[int]:
+        """Whom the file of a replica names."""
+        return self.ids
+
+    def settings(self, replica: int) -> dict[str, object]:
+        """What else the file of this replica says."""
+        return {}
+
+    def role(self, replica: int) -> str:
+        return "voter"
+
+    def command(self, replica: int) -> Sequence[str]:
+        folder = self.folder / str(replica)
+        folder.mkdir(parents=True, exist_ok=True)
+        own = self.listens(replica) | self._settings | self.settings(replica)
+        lines = [
+            f"id = {replica}",
+            f'data_dir = "{folder / "data"}"',
+            *(f"{key} = {json.dumps(value)}" for key, value in own.items()),
+            f"tick_ms = {self.tick_ms}",
+            f'quorums = "{self.quorums}"',
+        ]
+        for i in self.listed(replica):
+            lines += [
+                "",
+                "[[replicas]]",
+                f"id = {i}",
+                f'peer = "{self.peer(i)}"',
+                f'client = "{self.hosts_of([i])}"',
+                f'role = "{self.role(i)}"',
+            ]
+        config = folder / "coord.toml"
+        config.write_text("\n".join(lines) + "\n")
+        return [*self.wrapper(replica), sys.executable, "-m", "coord", "serve", str(config)]

@@ -1,0 +1,81 @@
+"""What a system lacks of Linux's Python, as the typeshed stubs that come with mypy say it."""
+
+import ast
+import json
+import os
+import shutil
+import sys
+from collections.abc import Iterator
+from importlib.util import find_spec
+from pathlib import Path
+from types import SimpleNamespace
+
+ROOT = Path(__file__).resolve().parents[3]
+LIKE = "COORD_TEST_LIKE"
+"""Names the folder of the `sitecustomize` that hides."""
+SYSTEMS = {"darwin": "darwin", "posix": "darwin", "win32": "win32"}
+"""What can be pretended, and whose stubs count. `posix` gets no kqueue, nor macOS's own flags."""
+STUBS = {
+    "errno": "errno",
+    "fcntl": "fcntl",
+    "grp": "grp",
+    "mmap": "mmap",
+    "os": "os/__init__",
+    "pwd": "pwd",
+    "resource": "resource",
+    "select": "select",
+    "signal": "signal",
+    "socket": "socket",
+    "termios": "termios",
+    "time": "time",
+}
+
+
+def names_in(statements: list[ast.stmt], platform: str) -> Iterator[str]:
+    told = {"sys": SimpleNamespace(platform=platform, version_info=sys.version_info)}
+    for statement in statements:
+        match statement:
+            case ast.If(test=test):
+                holds = eval(ast.unparse(test), told)
+                yield from names_in(statement.body if holds else statement.orelse, platform)
+            case ast.FunctionDef(name=name) | ast.ClassDef(name=name):
+                yield name
+            case ast.AnnAssign(target=ast.Name(id=name)) | ast.Assign(targets=[ast.Name(id=name)]):
+                yield name
+            case ast.ImportFrom(names=names):
+                yield from (each.name for each in names if each.asname)
+            case _:
+                pass
+
+
+def lacking(platform: str) -> dict[str, list[str] | None]:
+    """By module: the names that Linux has and that system has not; None: the whole module."""
+    spec = find_spec("mypy")
+    assert spec is not None, "mypy brings the stubs"
+    typeshed = Path(str(spec.origin)).parent / "typeshed/stdlib"
+    found = {}
+    for module, stub in STUBS.items():
+        statements = ast.parse((typeshed / f"{stub}.pyi").read_text(encoding="utf-8")).body
+        ours, theirs = ({*names_in(statements, each)} for each in ("linux", platform))
+        found[module] = sorted(ours - theirs) if theirs else None
+    return found
+
+
+def environment_like(system: str, folder: Path) -> dict[str, str]:
+    """Variables with which each Python process begins with `hiding`; the folder has to stay."""
+    told = {"system": system, "lacking": lacking(SYSTEMS[system])}
+    (folder / "lacking.json").write_text(json.dumps(told))
+    shutil.copy(Path(__file__).with_name("hiding.py"), folder / "sitecustomize.py")
+    return {"PYTHONPATH": f"{ROOT}{os.pathsep}{folder}", LIKE: str(folder)}
+
+
+def is_like_windows() -> bool:
+    told = Path(os.environ[LIKE], "lacking.json").read_text() if LIKE in os.environ else "{}"
+    return bool(json.loads(told).get("system") == "win32")
+
+
+def python_path(*, is_replica: bool = False) -> str:
+    """For a process that is to find this coord, and to follow `--like`; Windows has no replicas."""
+    if LIKE not in os.environ or (is_replica and is_like_windows()):
+        return str(ROOT)
+    return f"{ROOT}{os.pathsep}{os.environ[LIKE]}"

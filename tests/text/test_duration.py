@@ -1,0 +1,11 @@
+"""Durations as people write them."""
+
+import pytest
+
+from coord.text.duration import seconds_of
+
+
+@pytest.mark.parametrize("text", ["", " ", "s", "1s and"])
+def test_a_duration_needs_a_number_and_nothing_else(text):
+    with pytest.raises(ValueError, match="is no time"):
+        seconds_of(text)

@@ -1,0 +1,52 @@
+"""Names of files are written as in a shell, and never taken literally by mistake."""
+
+from pathlib import Path
+
+import pytest
+
+from coord.text.location import located
+
+
+@pytest.mark.parametrize(
+    ("text", "path"),
+    [
+        ("~/coord", "/home/ann/coord"),
+        ("~", "/home/ann"),
+        ("$DATA/coord", "/srv/coord"),
+        ("${DATA}/a-$NUMBER.d", "/srv/a-1.d"),
+        ("$BELOW_HOME/x", "/home/ann/data/x"),
+        ("/srv/a~b", "/srv/a~b"),
+        ("/srv/a$$DATA$", "/srv/a$DATA$"),
+        ("data", "data"),
+    ],
+)
+def test_a_path_is_expanded_as_in_a_shell(monkeypatch, text, path):
+    variables = {"HOME": "/home/ann", "DATA": "/srv", "NUMBER": "1", "BELOW_HOME": "~/data"}
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    assert located(text) == Path(path)
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("$NOWHERE/coord", "the variable NOWHERE is not set"),
+        ("${EMPTY}/coord", "the variable EMPTY is not set"),
+        ("${DATA:-/srv}/coord", "the variable DATA:-/srv is not set"),
+        ("~nobody-of-that-name/coord", "no home folder is known for ~nobody-of-that-name"),
+        ("", "is not the name of a file"),
+        ("a\0b", "is not the name of a file"),
+    ],
+)
+def test_what_is_not_known_is_refused_by_its_name(monkeypatch, text, reason):
+    monkeypatch.setenv("EMPTY", "")
+    monkeypatch.delenv("NOWHERE", raising=False)
+    with pytest.raises(ValueError, match=reason):
+        located(text)
+
+
+def test_a_folder_of_the_very_name_is_not_left_behind(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "~" / "coord").mkdir(parents=True)
+    with pytest.raises(ValueError, match="/~/coord is there: move it"):
+        located("~/coord")
