@@ -1,0 +1,1 @@
+"""Only for running replicas of release 0.3. The code is in `coord.driver`."""

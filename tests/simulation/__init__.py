@@ -1,0 +1,1 @@
+"""Only the commands. The simulation is in `tests.proofs.simulation`."""
