@@ -144,6 +144,12 @@ def test_a_module_that_a_page_names_is_there():
     assert [n for n in named if not any((place / n[1]).exists() for place in places)] == []
 
 
+def test_the_drawing_of_the_layers_has_every_folder():
+    drawn = re.findall(r"^  (\w+)/", blocks(page("design/architecture"), "text")[0], re.MULTILINE)
+    folders = {path.parent.name for path in (ROOT / "coord").glob("[a-z]*/__init__.py")}
+    assert set(drawn) == folders - {"tasks"} | {"client"}
+
+
 def test_no_page_calls_python_by_a_name_that_debian_lacks():
     bare = re.compile(r"(?<![\w/.-])python (?:-m |FILE|\S+\.py)")
     assert [name for name, text in PAGES.items() if bare.search(text)] == []
