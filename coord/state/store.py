@@ -133,6 +133,10 @@ class Store(ABC):
     def row(self, table: Table, key: bytes) -> bytes | None:
         """Return the value of a row, or None when there is none."""
 
+    def add_row(self, table: Table, key: bytes, value: bytes) -> None:
+        """Create a row that does not exist."""
+        self.put_row(table, key, value)
+
     @abstractmethod
     def put_row(self, table: Table, key: bytes, value: bytes) -> None:
         """Create or replace a row."""

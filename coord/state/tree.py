@@ -420,10 +420,10 @@ class DataTree:
     def _list(self, path: bytes, record: bytes) -> None:
         """Index an ephemeral znode in EPHEMERALS, a childless container or TTL node in REAPABLE."""
         if record[KIND_AT] == _EPHEMERAL:
-            self._put_listed(Table.EPHEMERALS, znode.owner_of(record), path)
+            self._add_row(Table.EPHEMERALS, self._listed_key(znode.owner_of(record), path), path)
             self.ephemeral_count += 1
         elif not znode.children_of(record) and not self.is_kept(record):
-            self._put_listed(Table.REAPABLE, due_of(record), path)
+            self.put_row(Table.REAPABLE, self._listed_key(due_of(record), path), path)
 
     def _unlist(self, path: bytes, record: bytes) -> None:
         if record[KIND_AT] == _EPHEMERAL:
@@ -432,9 +432,18 @@ class DataTree:
         elif not znode.children_of(record):
             self._delete_listed(Table.REAPABLE, due_of(record), path)
 
-    def _put_listed(self, table: Table, number: int, path: bytes) -> None:
-        key_of = rows.listed_key if self._lists_by_name else rows.hashed_key
-        self.put_row(table, key_of(number, path), path)
+    def _listed_key(self, number: int, path: bytes) -> bytes:
+        if self._lists_by_name:
+            return rows.listed_key(number, path)
+        return rows.hashed_key(number, path)
+
+    def _add_row(self, table: Table, key: bytes, value: bytes) -> None:
+        """Create a row that cannot exist yet. That saves a search of the tree's file."""
+        term = rows.term_of(table, key, value)
+        if self._undo is not None:
+            self._undo.keep(self.store.delete_row, table, key)
+        self.store.add_row(table, key, term.to_bytes(4, "big") + value)
+        self.sum += term
 
     def _delete_listed(self, table: Table, number: int, path: bytes) -> None:
         if not (self._lists_by_name and self.delete_row(table, rows.listed_key(number, path))):

@@ -19,6 +19,8 @@ PIECE_KEYS_MAX: Final = 1000
 """The most keys in one piece of `SortedKeys`; an insert moves half of them on average."""
 UNNAMED_MAX: Final = 32_000
 """At most so many changed paths wait to be grouped by parent, which takes a listing 15 ms."""
+UNSORTED_MAX: Final = 4000
+"""At most so many new rows of a table wait to be sorted, which takes 4 ms."""
 ITEM_BYTES: Final = 220
 """The memory of one record beside its key and bytes: two object headers and a dictionary slot."""
 _TRACE_BYTES: Final = 50
@@ -84,6 +86,8 @@ class Memtable:
         self._names: dict[bytes, dict[bytes, bool]] = {}
         # By table: the keys of its changed rows.
         self._rows: list[SortedKeys] = [SortedKeys() for _ in Table]
+        # By table: new rows that are not in `_rows` yet. Those of a lock are deleted before that.
+        self._unsorted: list[dict[bytes, None]] = [{} for _ in Table]
 
     def add_node(self, path: bytes, record: bytes) -> None:
         """Put a znode that does not exist, though it may have been deleted here."""
@@ -121,6 +125,27 @@ class Memtable:
         self.size -= ITEM_BYTES + len(record) - _TRACE_BYTES
         return True
 
+    def add_row(self, table: Table, row: bytes, value: bytes) -> None:
+        """Put a row that does not exist, though it may have been deleted here."""
+        if row in self.records:
+            self.change_row(table, row, value)
+            return
+        self.records[row] = value
+        self.size += ITEM_BYTES + len(row) + len(value)
+        unsorted = self._unsorted[table]
+        unsorted[row] = None
+        if len(unsorted) > UNSORTED_MAX:
+            self._sort(table)
+
+    def forget_row(self, table: Table, row: bytes) -> bool:
+        """Forget a row that was added lately; return False for any other."""
+        unsorted = self._unsorted[table]
+        if row not in unsorted:
+            return False
+        del unsorted[row]
+        self.size -= ITEM_BYTES + len(row) + len(self.records.pop(row) or b"")
+        return True
+
     def change_row(self, table: Table, row: bytes, value: bytes | None) -> bool:
         """Like `change_node`, for a row. `row` includes the table's prefix."""
         old = self.records.get(row, MISSING)
@@ -151,10 +176,17 @@ class Memtable:
         self, table: Table, prefix: bytes, least: bytes
     ) -> Iterator[tuple[bytes, bytes | None]]:
         """Yield the changed rows with this prefix and their values, from `least` on."""
+        self._sort(table)
         for row in self._rows[table].onward(least):
             if not row.startswith(prefix):
                 return
             yield row, self.records[row]
+
+    def _sort(self, table: Table) -> None:
+        unsorted, keys = self._unsorted[table], self._rows[table]
+        for row in unsorted:
+            keys.add(row)
+        unsorted.clear()
 
     def _note(self, path: bytes) -> None:
         self._unnamed.append(path)

@@ -259,6 +259,12 @@ class TreeStore(Store):
                     return self._read_row(row)
         return value
 
+    def add_row(self, table: Table, key: bytes, value: bytes) -> None:
+        """Create a row that does not exist; the cache may know that it does not."""
+        row = TABLE_PREFIXES[table] + key
+        self._active.add_row(table, row, value)
+        self._cache.forget(row)
+
     def put_row(self, table: Table, key: bytes, value: bytes) -> None:
         """Create or replace a row."""
         row = TABLE_PREFIXES[table] + key
@@ -269,8 +275,8 @@ class TreeStore(Store):
 
     def delete_row(self, table: Table, key: bytes) -> None:
         """Remove a row that exists."""
-        row = TABLE_PREFIXES[table] + key
-        if not self._active.change_row(table, row, None):
+        row, active = TABLE_PREFIXES[table] + key, self._active
+        if not active.forget_row(table, row) and not active.change_row(table, row, None):
             self._cache.forget(row)
 
     def rows(

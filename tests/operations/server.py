@@ -47,6 +47,10 @@ class StrictStore(DictStore):
         assert path != b"/" or self.row(Table.META, PATH_KEY), "rule 3"
         super().put(path, record)
 
+    def add_row(self, table: Table, key: bytes, value: bytes) -> None:
+        assert self.row(table, key) is None, key
+        super().add_row(table, key, value)
+
 
 def configuration(settings: Settings = SETTINGS, ids: Iterable[int] = (1, 2, 3)) -> bytes:
     members = tuple(

@@ -72,8 +72,11 @@ class Stores(RuleBasedStateMachine):
 
     @rule(table=TABLES, key=KEYS, value=RECORDS)
     def put_row(self, table, key, value):
+        is_new = self.model.row(table, key) is None
         for store in (self.tree, self.model):
-            store.put_row(table, key, value)
+            (store.add_row if is_new and table is Table.EPHEMERALS else store.put_row)(
+                table, key, value
+            )
 
     @rule(table=TABLES, choice=st.integers(min_value=0))
     def delete_row(self, table, choice):

@@ -390,3 +390,24 @@ def test_a_listing_outside_a_checkpoint_is_that_of_its_moment_too(tree):
     tree.put(b"/later", b"2")
     assert tree.children(b"/") == [b"later"]
     assert names.take(9) == [b"before"]
+
+
+def test_the_row_of_a_short_lived_ephemeral_leaves_nothing_for_a_checkpoint(tree):
+    plant(tree)
+    empty = tree.overlay_bytes
+    for number in range(100):
+        tree.add_row(Table.EPHEMERALS, b"%d" % number, b"/lock")
+        tree.delete_row(Table.EPHEMERALS, b"%d" % number)
+    assert tree.overlay_bytes == empty
+
+
+def test_a_row_of_the_file_that_is_added_again_and_deleted_again_stays_deleted(tree):
+    plant(tree)
+    tree.add_row(Table.EPHEMERALS, b"key", b"old")
+    flush_all(tree, 1)
+    tree.delete_row(Table.EPHEMERALS, b"key")
+    tree.add_row(Table.EPHEMERALS, b"key", b"new")
+    tree.delete_row(Table.EPHEMERALS, b"key")
+    assert tree.row(Table.EPHEMERALS, b"key") is None
+    flush_all(tree, 2)
+    assert list(tree.rows(Table.EPHEMERALS)) == []
