@@ -29,7 +29,7 @@ one-time watch. So watches compare their znodes' Stats this often, unless nobody
 CHECKS_PER_SECOND = 20
 """A client with many watches makes the interval longer, to stay at this rate."""
 
-EVENT_TYPES = frozenset(EventType)
+EVENT_TYPES = {int(each): each for each in EventType}
 
 _EXISTENCE = {EventType.NODE_CREATED, EventType.NODE_DELETED}
 _TOLD = {
@@ -52,7 +52,7 @@ class Change:
 class Waiter:
     """A flag that is raised when one znode may have changed."""
 
-    __slots__ = ("_raised", "cut_at", "kind", "path", "then")
+    __slots__ = ("_news", "cut_at", "is_raised", "kind", "path", "then")
 
     def __init__(self, path: str, kind: WatcherType) -> None:
         self.path = path
@@ -61,28 +61,31 @@ class Waiter:
         """When the first connection that was lost since then was last heard; its user clears it."""
         self.then: Callable[[EventType | None], None] | None = None
         """Called at each `raise_flag`, in wire order, with the event if there was one."""
-        self._raised = trio.Event()
-        self._raised.set()
-
-    @property
-    def is_raised(self) -> bool:
+        self.is_raised = True
         """Whether there may be a change."""
-        return self._raised.is_set()
+        self._news: trio.Event | None = None  # made on demand: most waiters only use `then`
 
     def raise_flag(self, event: EventType | None = None) -> None:
         """Say that there may be a change. Without an event, the watch may be lost."""
-        self._raised.set()
+        self.is_raised = True
+        if self._news is not None:
+            self._news.set()
+            self._news = None
         if self.then is not None:
             self.then(event)
 
     def lower_flag(self) -> None:
         """Clear the flag, just before reading the znode."""
-        if self._raised.is_set():
-            self._raised = trio.Event()
+        self.is_raised = False
 
     async def wait(self) -> None:
         """Wait until the flag is up."""
-        await self._raised.wait()
+        if self.is_raised:
+            await trio.lowlevel.checkpoint()
+            return
+        if self._news is None:
+            self._news = trio.Event()
+        await self._news.wait()
 
 
 class EventListener:
@@ -294,17 +297,17 @@ class WatchRegistry:
 
     def notify(self, notification: Notification) -> None:
         """Pass a notification to its waiters and listeners."""
-        event = notification.event
-        if event.event_type not in EVENT_TYPES:
+        kind, path = EVENT_TYPES.get(notification.event.event_type), notification.event.path or ""
+        if kind is None:
             return
-        change = Change(EventType(event.event_type), event.path or "", notification.zxid)
-        for kind, told in _TOLD.items():
-            if change.kind in told:
-                self._armed.discard((change.path, kind))
-        for waiter in self._waiters.get(change.path, ()):
-            if change.kind in _TOLD[waiter.kind]:
-                waiter.raise_flag(change.kind)
+        for watch, told in _TOLD.items():
+            if kind in told:
+                self._armed.discard((path, watch))
+        for waiter in self._waiters.get(path, ()):
+            if kind in _TOLD[waiter.kind]:
+                waiter.raise_flag(kind)
         if self._listeners:
+            change = Change(kind, path, notification.zxid)
             for listener in self._listeners_of(change):
                 listener.push(change)
 

@@ -126,9 +126,9 @@ async def test_after_an_error_and_a_cancelled_wait_the_state_stays_due(fake, zk,
 async def test_an_event_is_known_before_the_reply_that_shows_the_change(zk):
     async with zk.watch("/a") as states:
         await anext(states)
-        assert not states._waiter._raised.is_set()
+        assert not states._waiter.is_raised
         await zk.create("/a", b"1")
-        assert states._waiter._raised.is_set()
+        assert states._waiter.is_raised
 
 
 @pytest.mark.parametrize(

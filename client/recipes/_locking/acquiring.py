@@ -23,7 +23,7 @@ round trip, because the listing travels behind the create. These rules keep the 
 
 import math
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import chain
 
 import trio
@@ -60,6 +60,9 @@ from coord.wire.requests import (
 
 _LAST = 1 << 62
 """The number of a contender that has not joined yet: above every real one."""
+
+_UNLIMITED = nullcontext()
+"""Stands for a cancel scope without a deadline, which would cost a twentieth of a pass."""
 
 
 class Displaced(Exception):  # noqa: N818  (nobody's error)
@@ -211,8 +214,10 @@ class Queue(Acquirer):
                     raise self._would_block()
                 if listing.foreign and layout.misleads(self.kind, blockers):
                     raise _Misread
+                # A sole blocker has probably left already. One listing costs less than its watches.
+                is_outdated = wait is None and len(blockers) == 1 and place.has_seen_change
                 wait = wait or _Wait(self.calls, place, is_syncing=self.prove == "sync")
-                if not is_late and await wait.for_all(blockers, until):
+                if not (is_late or is_outdated) and await wait.for_all(blockers, until):
                     break
                 listing = await view.listing(again=True, is_busy=is_busy)
                 if not place.is_in(listing):
@@ -272,7 +277,7 @@ class _Wait:
         if questions:
             await self._calls.read_all(questions, place.session)
         if not (self._is_over or own.gone or own.is_blind or ahead.is_blind):
-            with trio.move_on_at(until):
+            with _UNLIMITED if until == math.inf else trio.move_on_at(until):
                 await self._news.wait()
         if own.gone:
             raise Displaced
@@ -336,11 +341,10 @@ async def create(
     """
     main, *aliases = requests
     writes = [MultiOperation(OpCode.CREATE2, main)]
-    writes += [*(MultiOperation(OpCode.CREATE, each) for each in aliases), *also]
+    writes += [MultiOperation(OpCode.CREATE, each) for each in aliases]
+    writes += also
     is_multi = len(writes) > 1
-    write = Pending(OpCode.CREATE2, main)
-    if is_multi:
-        write = multi.pending(*writes)
+    write = multi.pending(*writes) if is_multi else Pending(OpCode.CREATE2, main)
     await calls.exchange_all(
         [*before, write, behind] if behind else [*before, write], place.session
     )
@@ -351,7 +355,7 @@ async def create(
         if failed.place < len(requests):
             raise failed.error from None
         raise
-    place.path, place.aliases = made.path, tuple(each.path for each in others[: len(aliases)])
+    place.path, place.aliases = made.path, tuple([each.path for each in others[: len(aliases)]])
     # In a multi, ZooKeeper before 3.8.3 returns no Stat (ZOOKEEPER-4026). A write's reply has the
     # write's own zxid.
     place.token = made.stat.czxid if isinstance(made, Create2Reply) else write.reply.zxid

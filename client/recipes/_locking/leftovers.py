@@ -100,7 +100,7 @@ class Place:
             return
         paths = (path, *self.aliases)
         try:
-            await multi.apply(calls, *map(multi.delete, paths), session=self.session)
+            await multi.delete_all(calls, paths, self.session)
         except NoNode:
             for each in paths:  # somebody has deleted one of them
                 with suppress(NoNode):
@@ -152,6 +152,11 @@ class Janitor:
         self._is_stuck = False
         """Whether the latest try has timed out. Tasks then do not wait until one has succeeded."""
         self._heir = trio.CancelScope()
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no znode is being deleted."""
+        return not self._leaving
 
     async def remove(self, place: Place) -> bool:
         """Have a znode deleted; return whether it is gone already. Cannot be cancelled."""

@@ -41,6 +41,9 @@ from coord.wire.requests import ExistsRequest, GetChildren2Reply, GetChildren2Re
 PAUSE_SECONDS = 0.1
 """The patrol waits this long before it watches an heir, and after a long listing or a sweep."""
 
+REST_SECONDS = 1.0
+"""A holder that has an heir begins its patrol within this time. Most holds have ended by then."""
+
 PATROLLED_PER_SECOND = 100
 """The patrol pauses longer in a long queue, so that it lists this many contenders a second."""
 
@@ -59,6 +62,8 @@ class QueuePlace(Place):
 
     view: "QueueView" = attrs.field(kw_only=True)
     kind: Kind = attrs.field(kw_only=True)
+    is_alone: bool = attrs.field(kw_only=True)
+    """Whether the client was deleting no znode when this place joined."""
     _has_looked: bool = attrs.field(default=False, init=False)
 
     @property
@@ -66,10 +71,15 @@ class QueuePlace(Place):
         """The contender as a listing shows it."""
         return Contender.named(self.name, self.kind)
 
+    @property
+    def has_seen_change(self) -> bool:
+        """Whether another client has changed the queue since the latest listing."""
+        return self.is_alone and self.view.has_changed
+
     def is_in(self, listing: Listing) -> bool:
         """Whether a listing has its znode and all its aliases."""
         skip = len(self.parent) + 1
-        return all(path[skip:] in listing.names for path in self.paths)
+        return listing.names.issuperset([path[skip:] for path in self.paths])
 
     async def take_away(self, calls: Calls) -> None:
         """Delete it (rule 4); raise NoNode when it is missing."""
@@ -140,6 +150,7 @@ class QueueView:
     ) -> None:
         self._calls, self._nursery, self.janitor = queues.calls, queues.nursery, queues.janitor
         self._session, self._parent, self._ended = session, parent, ended
+        self._patrol_later = queues.patrol_later
         self.sweeps = sweeps
         self.places: dict[QueuePlace, None] = {}
         self.staying: dict[QueuePlace, None] = {}
@@ -214,7 +225,7 @@ class QueueView:
     def come_to_front(self) -> None:
         """Record that a place holds, or will be the next or the one after."""
         self._is_at_front = True
-        self._start_patrol()
+        self._plan_patrol()
 
     def excuse_change(self) -> None:
         """Record that a blocker's znode has just been deleted, which explains the next event."""
@@ -227,6 +238,11 @@ class QueueView:
             self._covered.add(place)
 
     @property
+    def has_changed(self) -> bool:
+        """Whether the watch of the latest listing has fired."""
+        return self._has_watch and not self._is_current
+
+    @property
     def may_have_strays(self) -> bool:
         """Whether the client has heard of a change that may be the arrival of a stray."""
         return self._decoded() is not self._cleaned or not (self._is_current or self._is_excused)
@@ -237,9 +253,10 @@ class QueueView:
         if listing is None or not listing.queue or listing.queue[-1].name == place.name:
             return None
         own = {each.name for each in self.places}
-        names = (each.name for each in listing.behind(place.contender))
-        heirs = (name for name in names if name.startswith(SWEEPS) and name not in own)
-        return next((f"{self._parent}/{name}" for name in heirs), None)
+        for each in listing.behind(place.contender):
+            if each.name.startswith(SWEEPS) and each.name not in own:
+                return f"{self._parent}/{each.name}"
+        return None
 
     def begin_leaving(self, place: QueuePlace) -> None:
         """Record that the release of a place has begun."""
@@ -278,7 +295,7 @@ class QueueView:
         self._is_current = False
         while self._covered:
             self._covered.pop().presence.go_blind()
-        self._start_patrol()
+        self._plan_patrol()
 
     def _decoded(self) -> Listing:
         if (reply := self._reply) is not None:
@@ -306,8 +323,20 @@ class QueueView:
         first = min(listed, key=lambda each: each.contender)
         return await strays.Sweep(self._calls, first, first.contender).run(listing)
 
-    def _start_patrol(self) -> None:
-        if self.sweeps and self._is_at_front and not self._is_current and not self._patrolling:
+    @property
+    def _needs_patrol(self) -> bool:
+        return self.sweeps and self._is_at_front and not (self._is_current or self._patrolling)
+
+    def _plan_patrol(self) -> None:
+        if self._needs_patrol:
+            if self.staying and self.heir_of(next(reversed(self.staying))):
+                self._patrol_later(self)
+            else:
+                self.start_patrol()
+
+    def start_patrol(self) -> None:
+        """Start the patrol, if this client still has to look out for strays."""
+        if self._needs_patrol:
             self._patrolling = trio.CancelScope()
             self._nursery.start_soon(self._patrol, self._patrolling)
 
@@ -352,6 +381,8 @@ class Queues:
         self._views: dict[tuple[Session, str, bool], QueueView] = {}
         self._known: set[str] = set()
         self._known_until = 0.0
+        self._resting: dict[QueueView, None] | None = None
+        """The views whose patrol begins soon; None while no task waits for that."""
         self.busy: str | None = None
         """The queue in which this client's latest join has found a long wait."""
 
@@ -363,7 +394,9 @@ class Queues:
         if (view := self._views.get(key)) is None:
             ended = partial(self._views.pop, key)
             view = self._views[key] = QueueView(self, session, parent, sweeps=sweeps, ended=ended)
-        place = QueuePlace(session, parent, marker, view=view, kind=kind)
+        place = QueuePlace(
+            session, parent, marker, view=view, kind=kind, is_alone=self.janitor.is_idle
+        )
         view.places[place] = None
         return place
 
@@ -371,6 +404,19 @@ class Queues:
         """Return how many places this client has in a queue."""
         view = self._views.get((session, parent, sweeps))
         return 0 if view is None else len(view.places)
+
+    def patrol_later(self, view: QueueView) -> None:
+        """Start the patrol of a view within REST_SECONDS. One task waits for all views."""
+        if self._resting is None:
+            self._resting = {}
+            self.nursery.start_soon(self._end_rest, self._resting)
+        self._resting[view] = None
+
+    async def _end_rest(self, views: dict[QueueView, None]) -> None:
+        await trio.sleep(REST_SECONDS)
+        self._resting = None
+        for view in views:
+            view.start_patrol()
 
     def may_be_missing(self, parent: str) -> bool:
         """Whether a join should bring the create of its parent along. Records the join."""

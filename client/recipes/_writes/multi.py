@@ -4,6 +4,7 @@ Unlike `Transaction`, they take full paths (with the chroot), can be restricted 
 report which write failed, so that a recipe can decide what to do next.
 """
 
+from collections.abc import Sequence
 from typing import Any
 
 from coord.client._requests.calls import Calls
@@ -11,7 +12,8 @@ from coord.client.connection import Pending
 from coord.client.errors import MultiFailed
 from coord.client.session import Session
 from coord.client.transactions import commit as commit
-from coord.wire.multi import MultiOperation, MultiRequest
+from coord.client.transactions import replies_of
+from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetDataRequest
 
@@ -49,6 +51,17 @@ async def apply(
         return await commit(calls, *operations, session=session)
     except MultiFailed as failed:
         raise failed.error from None
+
+
+async def delete_all(calls: Calls, paths: Sequence[str], session: Session) -> None:
+    """Like `apply` for deletes, with which every hold ends. It decodes only a failure."""
+    deletes = tuple([MultiOperation(OpCode.DELETE, DeleteRequest(path, -1)) for path in paths])
+    reply: bytes = await calls.write(OpCode.MULTI, MultiRequest(deletes), session, bytes)
+    if reply.startswith(_FAILED):
+        try:
+            replies_of(MultiReply.from_jute(reply, 0)[0], deletes, calls)
+        except MultiFailed as failed:
+            raise failed.error from None
 
 
 def pending(*operations: MultiOperation) -> Pending:
