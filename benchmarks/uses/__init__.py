@@ -27,7 +27,7 @@ from benchmarks.machine import NotCompiled
 from benchmarks.uses import rates, servers
 from benchmarks.uses.crew import Failed
 from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo, PeerLibrary
-from benchmarks.uses.rows import FLOOR, GROUPS, RATE, ROWS, WRITES, UseRow, verdict
+from benchmarks.uses.rows import FLOOR, GROUPS, RATE, ROWS, UseRow, verdict
 from benchmarks.uses.stage import Figure, UseStage
 from tests.support.servers import ProcessEnsemble, zookeeper_missing
 
@@ -89,7 +89,7 @@ def measure(
     row: UseRow, standing: Standing, options: argparse.Namespace
 ) -> dict[str, Figure | str]:
     """Return the figure of the floor and of each library, or why there is none."""
-    bare = {FLOOR: row.floor, WRITES: row.writes}
+    bare = {FLOOR: row.floor, **row.bounds}
     ways = {label: (way, Coord) for label, way in bare.items() if way is not None}
     ways |= {each.label: (row.measure, each) for each in row.libraries if each.server in standing}  # type: ignore[misc]
     rounds: dict[str, list[Figure]] = {label: [] for label in ways}

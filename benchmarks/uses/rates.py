@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import trio
 
+from benchmarks.uses.bare import ENDINGS, BareLock
 from benchmarks.uses.crew import Failed, Part, Report, crew_of
 from benchmarks.uses.libraries import Address, PeerLibrary
 from benchmarks.uses.stage import Figure, UseStage
@@ -38,9 +39,9 @@ class StepsDone(NamedTuple):
     """Its processor time in the seconds that count."""
 
 
-def taking(library: PeerLibrary, name: str, *, body_s: float = 0.0) -> Step:
+def taking(library: PeerLibrary, name: str, *, body_s: float = 0.0, is_bare: bool = False) -> Step:
     """Take a lock and release it."""
-    block = library.lock(name)
+    block = BareLock(library, name).hold if is_bare else library.lock(name)
 
     def step(counts: bool) -> Span:  # noqa: FBT001
         with block():
@@ -78,7 +79,7 @@ def creating_three(library: PeerLibrary, name: str) -> Step:
 
 def _joining(zk: Any, name: str) -> Any:
     all_three = zk.transaction()
-    for ending in ("-", "__lock__", "-lock-"):
+    for ending in ENDINGS:
         all_three.create(f"{name}/{0:049}{ending}", ephemeral=True, sequence=True)
     return all_three
 
@@ -116,9 +117,9 @@ def own_writes(stage: UseStage, threads: int) -> Figure:
     return _of_one_process(stage, threads, creating_three)
 
 
-def one_lock(stage: UseStage, processes: int) -> Figure:
+def one_lock(stage: UseStage, processes: int, *, is_bare: bool = False) -> Figure:
     """Processes take the same lock; raises `Failed` if two have held it at once."""
-    step = partial(taking, body_s=BODY_S)
+    step = partial(taking, body_s=BODY_S, is_bare=is_bare)
     parts = [_threads(stage, at, [stage.name], step) for at in stage.addresses(processes)]
     figure, done = _run(stage, parts)
     figure.details["% passed to another"] = 100 * passed_share([each.spans for each in done])

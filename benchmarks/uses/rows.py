@@ -2,6 +2,8 @@
 
 import math
 import uuid
+from collections.abc import Mapping
+from functools import partial
 
 import attrs
 
@@ -11,6 +13,7 @@ from benchmarks.uses.stage import Measure
 
 FLOOR = "the floor"
 WRITES = "a lock's writes alone"
+BARE = "a bare socket"
 FLOOR_SHARE = 0.8
 """No goal asks for more than this share of the floor's rate."""
 RATE, MS, TRIPS = "a second", "ms", "round trips"
@@ -31,12 +34,19 @@ class UseRow:
     """Of processes, threads, tasks or watchers. --scale multiplies it, unless it is 1."""
     floor: Measure | None = None
     libraries: tuple[type[PeerLibrary], ...] = LIBRARIES
-    writes: Measure | None = None
-    """What the three znodes of a contender cost. It is shown, and changes no goal."""
+    bounds: Mapping[str, Measure] = attrs.field(factory=dict)
+    """Parts of a lock, which show where its time goes. They change no goal."""
 
 
-def _rate(title: str, count: int, measure: Measure, floor: Measure, goal: float) -> UseRow:
-    return UseRow(title, measure, RATE, goal, count=count, floor=floor)
+def _own_locks(title: str, count: int, goal: float) -> UseRow:
+    row = UseRow(title, rates.own_locks, RATE, goal, count=count, floor=rates.own_znodes)
+    return attrs.evolve(row, bounds={WRITES: rates.own_writes})
+
+
+def _one_lock(processes: int) -> UseRow:
+    row = UseRow("{} processes on one lock", rates.one_lock, RATE, 1.5, count=processes)
+    bare = partial(rates.one_lock, is_bare=True)
+    return attrs.evolve(row, floor=rates.one_writer, bounds={BARE: bare})
 
 
 def _trips(title: str, measure: Measure, goal: int, count: int = 1) -> UseRow:
@@ -50,18 +60,20 @@ def _release(files: int, readers: int) -> UseRow:
 
 
 ROWS = {
-    "one": _rate("one process takes and releases", 1, rates.own_locks, rates.own_znodes, 1.7),
-    "two": _rate("{} processes on one lock", 2, rates.one_lock, rates.one_writer, 1.5),
-    "sixteen": _rate("{} processes on one lock", 16, rates.one_lock, rates.one_writer, 1.5),
-    "threads": attrs.evolve(
-        _rate("{} threads, a lock each", 100, rates.own_locks, rates.own_znodes, 5),
-        writes=rates.own_writes,
-    ),
-    "tasks": attrs.evolve(
-        _rate("{} Trio tasks, a lock each", 200, rates.task_locks, rates.task_znodes, 0.4),
+    "one": _own_locks("one process takes and releases", 1, 1.7),
+    "two": _one_lock(2),
+    "sixteen": _one_lock(16),
+    "threads": _own_locks("{} threads, a lock each", 100, 5),
+    "tasks": UseRow(
+        "{} Trio tasks, a lock each",
+        rates.task_locks,
+        RATE,
+        0.4,
         beside=FLOOR,
-        writes=rates.task_writes,
+        count=200,
+        floor=rates.task_znodes,
         libraries=(Coord,),
+        bounds={WRITES: rates.task_writes},
     ),
     "watchers": UseRow(
         "a change reaches the last of {} watchers", waits.last_watcher, MS, 1.7, count=1000

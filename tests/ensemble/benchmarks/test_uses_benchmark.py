@@ -11,7 +11,7 @@ from benchmarks import uses
 from benchmarks.uses.crew import Failed
 from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo
 from benchmarks.uses.rates import passed_share
-from benchmarks.uses.rows import FLOOR, ROWS, verdict
+from benchmarks.uses.rows import BARE, FLOOR, ROWS, WRITES, verdict
 from tests.ensemble.benchmarks.test_machine import needs_compiler
 from tests.support.processes import REPOSITORY, stretched
 
@@ -49,7 +49,7 @@ def test_a_peer_is_measured_beside_coord(tmp_path, library):
         pytest.skip(reason)
     pytest.importorskip(library.module)
     rows, _ = run(tmp_path, "--peers", library.server, "--rows", "two", "watchers")
-    assert list(rows["two"]["figures"]) == [FLOOR, "coord", library.label]
+    assert list(rows["two"]["figures"]) == [FLOOR, BARE, "coord", library.label]
     assert list(rows["watchers"]["figures"]) == ["coord", library.label]
     assert all(each["value"] > 0 for row in rows.values() for each in row["figures"].values())
 
@@ -72,7 +72,7 @@ def test_a_lock_that_excludes_nobody_fails_its_row(tmp_path):
 def test_a_peer_that_is_not_installed_is_skipped(tmp_path):
     rows, printed = run(tmp_path, "--rows", "one", "--peers", "zookeeper", PATH=str(tmp_path))
     assert "kazoo on ZooKeeper is skipped: no ZooKeeper to compare with: java" in printed
-    assert list(rows["one"]["figures"]) == [FLOOR, "coord"]
+    assert list(rows["one"]["figures"]) == [FLOOR, WRITES, "coord"]
 
 
 def test_holds_may_touch_but_not_overlap():

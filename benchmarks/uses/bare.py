@@ -1,0 +1,80 @@
+"""The least that any client must send for a lock, from a blocking socket: what the servers allow.
+
+This is no lock to use. It has no thread that pings, watches none of its own znodes, and enters as
+soon as the contender ahead is gone.
+"""
+
+import socket
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from benchmarks.uses.libraries import PeerLibrary
+from coord import client, jute
+from coord.wire.connection import ClientConnection, ClientEvent, Notification, Reply
+from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
+from coord.wire.numbers import CreateFlag, OpCode
+from coord.wire.records import ConnectRequest
+from coord.wire.requests import (
+    CreateReply,
+    CreateRequest,
+    DeleteRequest,
+    ExistsRequest,
+    GetChildrenReply,
+    GetChildrenRequest,
+)
+
+ENDINGS = ("-", "__lock__", "-lock-")
+"""A contender has a znode for coord's clients, one for kazoo's and one for Curator's."""
+
+
+class BareLock:
+    """One session that takes one lock."""
+
+    def __init__(self, library: PeerLibrary, name: str) -> None:
+        library.create(name)
+        self._name, self._wire = name, ClientConnection()
+        self._events: deque[ClientEvent] = deque()
+        address = library.host, library.port
+        self._socket = library.stack.enter_context(socket.create_connection(address))
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        hello = ConnectRequest(0, 0, 1000 * library.session_s, 0, bytes(16), read_only=False)
+        self._socket.sendall(self._wire.connect_frame(hello))
+        self._next()
+        flag, acl = CreateFlag.EPHEMERAL_SEQUENTIAL, tuple(client.OPEN_ACL)
+        creates = [CreateRequest(f"{name}/{0:049}{each}", b"", acl, flag) for each in ENDINGS]
+        join = MultiRequest(tuple(MultiOperation(OpCode.CREATE, each) for each in creates))
+        listing = GetChildrenRequest(name, watch=False)
+        self._join = self._frame(OpCode.MULTI, join) + self._frame(OpCode.GET_CHILDREN, listing)
+
+    @contextmanager
+    def hold(self) -> Iterator[None]:
+        """Join the queue, wait for the contender ahead, and leave after the block."""
+        self._socket.sendall(self._join)
+        made = jute.decode(MultiReply, self._reply().body)[0].results
+        paths = [each.reply.path for each in made if isinstance(each.reply, CreateReply)]
+        names = jute.decode(GetChildrenReply, self._reply().body)[0].children
+        if ahead := [(each[-10:], each) for each in names if each[-10:] < paths[0][-10:]]:
+            watch = ExistsRequest(f"{self._name}/{max(ahead)[1]}", watch=True)
+            self._socket.sendall(self._frame(OpCode.EXISTS, watch))
+            if not self._reply().error:
+                assert isinstance(self._next(), Notification)
+        yield
+        deletes = tuple(MultiOperation(OpCode.DELETE, DeleteRequest(each, -1)) for each in paths)
+        self._socket.sendall(self._frame(OpCode.MULTI, MultiRequest(deletes)))
+        self._reply()
+
+    def _frame(self, opcode: OpCode, request: object) -> bytes:
+        return self._wire.encode_request(1, opcode, request)
+
+    def _reply(self) -> Reply:
+        reply = self._next()
+        assert isinstance(reply, Reply)
+        return reply
+
+    def _next(self) -> ClientEvent:
+        while not self._events:
+            if not (data := self._socket.recv(1 << 16)):
+                raise ConnectionError("the server has closed the connection")
+            self._events += self._wire.receive(data)
+        return self._events.popleft()
