@@ -17,7 +17,7 @@ def coord_without(module, line):
 
 @pytest.mark.parametrize(
     ("module", "line"),
-    [("click", "--help"), ("rich", "status"), ("lmdb", "serve replica.toml")],
+    [("click", "--help"), ("rich", "status --help"), ("lmdb", "serve replica.toml")],
 )
 def test_a_missing_package_of_the_extra_is_named_in_one_line(module, line):
     done = coord_without(module, line)
