@@ -66,6 +66,7 @@ def checkout(tmp_path_factory):
     for name in (".build", "client", "coord"):
         shutil.copytree(ROOT / name, copy / name, symlinks=True, ignore=made)
     shutil.copy(ROOT / "pyproject.toml", copy)
+    write(copy / "tests" / "__init__.py", "")
     return copy
 
 
@@ -124,6 +125,26 @@ def test_another_program_loads_one_small_module_and_asks_it_last(installed):
     last, *modules = installed.python("-c", program).split()
     ours = [name for name in modules if "coord" in name and "editable" not in name]
     assert (last, ours) == ("CoordAlias", ["_coord_alias"])
+
+
+ONLY_ITS_OWN = """
+import coord.client.blocking
+from importlib.util import find_spec
+print([name for name in ("tests", "benchmarks", "docs", "coord") if find_spec(f"coord.{name}")])
+"""
+
+
+def test_coord_has_no_other_folder_of_the_checkout_as_a_package(installed):
+    assert installed.python("-c", ONLY_ITS_OWN) == "[]\n"
+
+
+def test_a_checkout_that_was_never_built_has_the_client_and_no_other_folder(tmp_path):
+    unbuilt = shutil.ignore_patterns("*.so", "__pycache__")
+    for name in ("client", "coord"):
+        shutil.copytree(ROOT / name, tmp_path / name, symlinks=True, ignore=unbuilt)
+    (tmp_path / "coord" / "client").unlink()
+    write(tmp_path / "tests" / "__init__.py", "")
+    assert VirtualEnvironment(tmp_path).python("-c", ONLY_ITS_OWN) == "[]\n"
 
 
 def test_the_client_comes_with_its_types(installed):
