@@ -7,9 +7,9 @@ After `from coord import client`:
             await work(held.token)
 
 Each layer imports only the layers before it: `session` (how long the session is known to live),
-`connection` (one connection), `session_loop` (one session over many connections), `calls` (single
-requests), `transactions`, `operations` (kazoo's names), `watches`, `recipes`, and `client`, which
-joins them in one object. `blocking` and `asyncio` run that object in a thread (`bridge`, `remote`).
+`connection` (one connection), `_requests` (one session over many connections), `transactions`,
+`operations` (kazoo's names), `watches`, `recipes`, and `client`, which joins them in one object.
+`blocking` and `asyncio` run that object in a thread (`_flavours`).
 """
 
 from importlib import import_module

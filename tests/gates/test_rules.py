@@ -2,6 +2,7 @@
 
 import ast
 import re
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -15,7 +16,11 @@ SOURCES = sorted(
     path for folder in ("coord", "client", "benchmarks") for path in (ROOT / folder).rglob("*.py")
 )
 TESTS = sorted((ROOT / "tests").rglob("*.py"))
-SLEEPLESS = [path for path in TESTS if path.parent.name not in ("ensemble", "gates")]
+SLEEPLESS = [
+    path
+    for path in TESTS
+    if path.parent.name not in ("gates", "support") and ROOT / "tests/ensemble" not in path.parents
+]
 FUNCTION_LINES_MAX = 50
 NAMES_REFUSED = {"util", "utils", "helpers", "helper", "common", "misc", "base", "manager", "core"}
 TOP_LEVEL = {"pyproject.toml", "README.md", "docs", "coord", "client", "tests", "benchmarks"}
@@ -46,6 +51,18 @@ assert ours <= {*lean} and not others, ours | others
 def test_a_tool_finds_nothing(arguments):
     done = run(sys.executable, *arguments)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_an_import_against_the_layers_of_the_client_fails(tmp_path):
+    shutil.copytree(
+        ROOT / "coord", tmp_path / "coord", ignore=shutil.ignore_patterns("*.so", "*.pyc")
+    )
+    shutil.copy(ROOT / "pyproject.toml", tmp_path)
+    with (tmp_path / "coord/client/connection.py").open("a") as file:
+        file.write("import coord.client._mirror.mirror\n")
+    done = run(sys.executable, "-c", IMPORT_RULES, folder=tmp_path)
+    assert done.returncode == 1
+    assert "coord.client.connection is not allowed to import coord.client._mirror" in done.stdout
 
 
 def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
