@@ -26,7 +26,7 @@ async def nightly_job(zk: client.Client) -> None:
 async def hot_standby(zk: client.Client) -> None:
     async def serve(term: client.Term) -> int:
         await term.update(b"8080")
-        assert not term.lost
+        term.check()
         return term.token
 
     token = await zk.run_leader("/services/greeter", serve, restart=client.Backoff(longest=60))
