@@ -226,7 +226,9 @@ class Server:
                 nursery.start_soon(Admin(sockets, answer, self.complain).serve)
         except ImportError as error:
             key = "admin_address" if config.admin_address else "metrics_address"
-            raise StartError(f"{key} needs what is not installed: {error}") from None
+            raise StartError(
+                f"{key} needs a package that is not installed ({error}): install coord[server]"
+            ) from None
         return chores
 
     def _keep_history(self, nursery: trio.Nursery) -> list[Chore]:
@@ -317,7 +319,10 @@ async def run(config: Config, join: Join | None = None) -> None:
             if not fault:
                 return
             gc.unfreeze()  # let the collector free the old replica
-    raise StopError(fault)
+    raise StopError(
+        f"{fault}. {RELOADS_MAX} repairs have not helped: check the disk and the memory, then start"
+        " this replica with an empty data folder while the others serve"
+    )
 
 
 def _tell(replica: int, line: Line) -> None:
@@ -359,7 +364,8 @@ async def _serve(
         fault = _explained(_first(group), config.data_dir)
         needs_others = isinstance(_first(group), DamagedTree | StateDiffersError)
         if needs_others and not config.has_other_voters:
-            raise StopError(fault) from None
+            way = "No other voter can send the znodes: move the data folder away, and restore a"
+            raise StopError(f"{fault}. {way} backup with `coord restore`") from None
     except* (StorageError, ForeignEnsembleError, OutdatedFolderError, NewerReleaseError) as group:
         raise StopError(_explained(_first(group), config.data_dir)) from None
     return fault
@@ -376,8 +382,8 @@ def _open_folder(config: Config, *, suspects: bool) -> Storage:
         raise StartError(str(error)) from None
     except DamagedEntry as error:
         raise StopError(
-            f"{error}, and no other voter can send it: `coord rescue {quote(str(config.data_dir))}`"
-            " goes on with what came before it"
+            f"{error}, and no other voter can send it: run `coord rescue"
+            f" {quote(str(config.data_dir))}` to go on with the entries before it"
         ) from None
     except StorageError as error:
         raise StopError(_explained(error, config.data_dir)) from None

@@ -193,7 +193,7 @@ async def test_a_port_that_is_taken_is_named_by_its_key(starts, tmp_path, key):
 async def test_an_address_whose_library_is_missing_says_so(starts, tmp_path, monkeypatch, key):
     for name in ("http_server", "console_site"):
         monkeypatch.setitem(sys.modules, f"coord.driver.admin.{name}", None)
-    with pytest.raises(StartError, match=f"^{key} needs what is not installed: "):
+    with pytest.raises(StartError, match=f"^{key} needs a package that is not installed"):
         await starts.run(loopback(tmp_path, **{key: f"127.0.0.1:{reserve_ports(1)[0]}"}))
 
 
@@ -235,7 +235,7 @@ async def test_a_signal_ends_the_wait_for_an_address_after_the_doubts_are_logged
     ("fault", "kind", "text"),
     [
         (DataFolderError("in use"), StartError, "^in use$"),
-        (DamagedEntry(5), StopError, "no other voter can send it: `coord rescue .*data`"),
+        (DamagedEntry(5), StopError, "no other voter can send it: run `coord rescue .*data`"),
         (DamagedLog("a bad page"), StopError, "counts as a lost disk"),
     ],
 )

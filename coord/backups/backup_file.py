@@ -150,7 +150,7 @@ class BackupReader(ChunkReader):
     @property
     def summary(self) -> BackupSummary:
         """The summary; known after the first piece."""
-        assert self._summary is not None, "no piece was read"
+        assert self._summary is not None, "a backup's first piece must be read before its summary"
         return self._summary
 
     def take(self, chunk: bytes) -> tuple[Records, Records]:
@@ -164,10 +164,10 @@ class BackupReader(ChunkReader):
             term = int.from_bytes(stored[:4])
             self._sum += term
             if key == _STATE_ROW and term_of(Table.META, STATE_KEY, stored[4:-4]) != term:
-                raise BackupError("its counts are damaged")
+                raise BackupError("its record with the tree's counters is damaged")
         found, told = shown_digest(self._sum), self.summary.digest
         if self.is_complete and found != told:
-            raise BackupError(f"its digest is {found}, and should be {told}")
+            raise BackupError(f"its records have the digest {found}, but its header says {told}")
         return nodes, rows
 
 
@@ -196,7 +196,7 @@ def read(file: BinaryIO) -> Iterator[tuple[BackupReader, Records, Records]]:
         yield reading, nodes, rows
         if reading.is_complete:
             if file.read(1):
-                raise BackupError("something stands behind its end")
+                raise BackupError("the file has further bytes after the end of the backup")
             return
     expected = reading.summary.records
     raise BackupError(f"it is cut short after {reading.records} of {expected} records")
@@ -209,7 +209,7 @@ def shown_digest(digest: int) -> str:
 
 def _without_key(stored: bytes) -> bytes:
     value = verified(_SETTINGS_ROW, stored)
-    assert value is not None, "the tree was founded"
+    assert value is not None, "a founded tree must have a record with its settings"
     return with_checksum(_SETTINGS_ROW, value[:4] + _keyless(value[4:]))
 
 
@@ -230,15 +230,16 @@ def without_key(entry: LogEntry) -> LogEntry:
 
 def _summary_in(line: bytes) -> BackupSummary:
     if not line.startswith(_MAGIC):
-        raise BackupError("it is no backup of coord")
+        raise BackupError("the file does not begin as a backup of coord does")
     number, _, rest = line.removeprefix(_MAGIC).partition(b" ")
     if number.isdigit() and int(number) > FORMAT:
         raise BackupError(
-            f"it has format {int(number)}, of a newer coord; this one reads up to {FORMAT}"
+            f"it has format {int(number)}, from a newer coord; this coord reads formats up to"
+            f" {FORMAT}, so upgrade it"
         )
     checksum, _, text = rest.removesuffix(b"\n").partition(b" ")
     is_right = number == b"%d" % FORMAT and checksum == b"%08x" % crc32(text)
     if not is_right or not line.endswith(b"\n"):
-        raise BackupError("its first line is damaged")
+        raise BackupError("its first line, the header, is damaged")
     told = json.loads(text)
     return BackupSummary(**{each.name: told[each.name] for each in attrs.fields(BackupSummary)})

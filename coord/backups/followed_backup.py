@@ -102,7 +102,7 @@ class Trail:
             entry = jute.decode_all(LogEntry, found)
             if entry.index > self.position.index:
                 if not _is_next(self.position, entry):
-                    fault = "follows a log that is cut off or missing"
+                    fault = "cannot be replayed, because the log before it is cut off or missing"
                     unknown = Damage(self._files.path(number, "log"), fault)
                     self._ahead.append((number, (*self._behind, unknown)[0]))
                     return
@@ -185,7 +185,10 @@ class ArchiveWriter:
         """
         folder.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
         self.folder = folder
-        in_use = ArchiveError(f"another process adds to {folder}")
+        in_use = ArchiveError(
+            f"another process, such as `coord backup --follow`, is writing to {folder}; stop it or"
+            " name another folder"
+        )
         self._lock = locked(os.open(folder, os.O_RDONLY | unix.O_DIRECTORY), in_use)
         self._file: BinaryIO | None = None
         self.position = ORIGIN
@@ -221,16 +224,24 @@ class ArchiveWriter:
         """Append entries durably; raise GapError if they do not follow. `ensemble` 0: unknown."""
         newest = self.newest
         if newest is None or (ensemble and shown_number(ensemble) != newest.summary.ensemble):
-            raise GapError("there is no backup of this ensemble")
+            raise GapError(
+                "the folder holds no backup of this ensemble; a new backup must come before its log"
+            )
         if not self.is_in_place():
-            raise GapError("the log was removed or cut off while it was written")
+            raise GapError(
+                "the backup's log file was removed or truncated while it was written; a new backup"
+                " is needed"
+            )
         if not entries:
             return
         position, parts = self.position, []
         for data in entries:
             entry = jute.decode_all(LogEntry, data)
             if not _is_next(position, entry):
-                raise GapError(f"entry {entry.index} does not follow what is kept")
+                raise GapError(
+                    f"entry {entry.index} does not follow the last entry in the folder; a new"
+                    " backup is needed"
+                )
             position = position_after(entry)
             parts.append(framed(data))
         file = self._file or self._begin_log()
@@ -261,7 +272,7 @@ class ArchiveWriter:
 
     def go_on_after_newest(self) -> None:
         """Continue after the newest backup, because entries before it are missing."""
-        assert self.newest is not None, "it was made"
+        assert self.newest is not None, "the archive must hold a backup before its log can continue"
         self.go_on_at(self.newest.position)
 
     def go_on_at(self, position: LogPosition) -> None:

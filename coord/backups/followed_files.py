@@ -154,7 +154,7 @@ def kept_backup(path: Path) -> KeptBackup:
 
 def no_whole_backup(path: Path, error: BackupError) -> Damage:
     """Turn a BackupError into Damage."""
-    return Damage(path, f"is no whole backup: {error}")
+    return Damage(path, f"is not an intact backup: {error}")
 
 
 def unreadable(path: Path, error: OSError) -> Damage:
@@ -195,7 +195,7 @@ def framed(entry: bytes) -> bytes:
 def _records_in(path: Path, data: bytes) -> Iterator[bytes | Damage]:
     at = len(MAGIC)
     if not MAGIC.startswith(data[:at]):
-        yield Damage(path, "is damaged in its first line")
+        yield Damage(path, "is damaged: it does not begin as a log of `coord backup --follow` does")
     while at < len(data):
         if entry := _entry_at(data, at):
             yield entry

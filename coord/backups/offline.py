@@ -23,7 +23,10 @@ def open_stopped(path: Path, *, may_lack_entries: bool = False) -> Storage:
     let_go(storage)
     if storage.damaged_index is not None:
         raise DamagedEntry(storage.damaged_index)
-    raise DataFolderError(f"The data folder {path} is empty: it holds no znodes.")
+    raise DataFolderError(
+        f"The data folder {path} is empty: it holds no znodes. Name the folder of a replica that"
+        " has served."
+    )
 
 
 def let_go(storage: Storage) -> None:
@@ -44,7 +47,10 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
     except (DamagedLog, LostLog) as error:
         fault = f"the log in {path} is gone" if isinstance(error, LostLog) else str(error)
         with _tree_alone(path, fault) as tree:
-            tell(f"{fault}. Left out is what came after entry {tree.point.index}")
+            tell(
+                f"{fault}. The backup lacks all writes after entry {tree.point.index}; another"
+                " replica may have them"
+            )
             yield from _backup_of(tree)
         return
     log, hard = storage.log, storage.hard_state()
@@ -57,19 +63,19 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
             bring_up_to_date(storage.tree, log, last)
         elif not storage.tree.configuration:
             raise DataFolderError(
-                f"{path} alone does not show whether any of its entries was acknowledged: take the"
-                " backup of another replica, or of the ensemble when it serves"
+                f"the data in {path} do not show that any write was committed: take the backup"
+                " from another replica, or from the ensemble while it serves"
             )
         elif hard.commit_index < last:
             tell(
-                f"entries {hard.commit_index + 1} to {last} of the log are left out: whether they"
-                f" were acknowledged is not known in {path} alone; the ensemble knows it, once it"
-                " serves"
+                f"entries {hard.commit_index + 1} to {last} of the log are left out, because the"
+                f" data in {path} do not show whether they were committed. For a complete backup,"
+                " take it from the ensemble while it serves"
             )
         if storage.damaged_index is not None:
             tell(
-                f"{DamagedEntry(storage.damaged_index)}. Left out is what came after entry"
-                f" {storage.tree.point.index}"
+                f"{DamagedEntry(storage.damaged_index)}. The backup lacks all writes after entry"
+                f" {storage.tree.point.index}; another replica may have them"
             )
         yield from _backup_of(storage.tree)
     finally:
@@ -78,7 +84,7 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
 
 def _backup_of(tree: TreeStore) -> Iterator[Backup]:
     backup = Backup.begin(tree, time.time_ns() // 1_000_000)
-    assert backup is not None, "the tree is scrubbed and has a checkpoint"
+    assert backup is not None, "a tree that is scrubbed and has a checkpoint must allow a backup"
     yield backup
     backup.close()
 
@@ -86,7 +92,10 @@ def _backup_of(tree: TreeStore) -> Iterator[Backup]:
 @contextmanager
 def _tree_alone(path: Path, fault: str) -> Iterator[TreeStore]:
     folder = DataFolder(path, replica_of(path))
-    nothing = f"{fault}. No tree is known to be valid without the log"
+    nothing = (
+        f"{fault}. No tree is known to be valid without the log, so take the backup from another"
+        " replica"
+    )
     try:
         trees = folder.trees()
         if len(trees) != 1:

@@ -50,7 +50,10 @@ def _data_folder() -> Iterator[Path]:
         with closing(Storage.open(scratch / "data", _ALONE.replica)) as storage:
             finish_checkpoint(storage.tree)
             if recompute_digest(storage.tree) != StateMachine(storage.tree).digest:
-                raise DamagedTree("the restored znodes do not have the digest that they should")
+                raise DamagedTree(
+                    "the restored znodes do not match the backup's digest; take a new backup, and"
+                    " rehearse its restore"
+                )
 
 
 def note_rehearsal(folder: Path, now_s: int) -> None:

@@ -30,8 +30,8 @@ CLOCKS_APART_MS: Final = 10_000
 NEAR_MS: Final = 3_600_000
 """If entry times go back to within an hour of the wanted time, that time may occur twice."""
 WRONG_CLOCK: Final = (
-    "a clock of the ensemble was wrong around that time: name the last write that is wanted with"
-    " --zxid"
+    "the time of --at is ambiguous, because a replica's clock was wrong around then: name the last"
+    " write to restore with --zxid"
 )
 
 
@@ -84,8 +84,13 @@ class Replay:
                 if number < first:
                     raise LossError(damage)
             if not backups:
-                raise ArchiveError(f"{folder} holds no backup")
-            raise ArchiveError(f"{folder} has no state that is so old: see `coord backup check`")
+                raise ArchiveError(
+                    f"{folder} holds no backup: name the folder of `coord backup --follow`"
+                )
+            raise ArchiveError(
+                f"{folder} has no state that is so old: `coord backup check {folder}` lists the"
+                " times that can be restored"
+            )
         self._backup = self._first_of(older)
         self.path = files.path(self._backup.number, "backup")
         number, ensemble = self._backup.number, self._backup.summary.ensemble
@@ -116,8 +121,8 @@ class Replay:
         reached = [(_last_zxid(self._files, each), each) for each in newest.values()]
         if sum(last >= zxid for last, _backup in reached) > 1:
             raise ArchiveError(
-                f"{self._folder} has an operation 0x{zxid:x} of more than one ensemble: name with"
-                " --at a time when the right one served, too"
+                f"{self._folder} holds zxid 0x{zxid:x} of more than one ensemble: add --at with a"
+                " time at which the right ensemble served"
             )
         return max(reached, key=lambda each: each[0])[1]
 
@@ -187,7 +192,8 @@ class Replay:
         near_ms = min(machine.time_ms, (self._moment.time_ms or 0) - NEAR_MS)
         if was_behind or _go_back(times, near_ms):
             raise ArchiveError(
-                f"{WRONG_CLOCK}; the one after 0x{machine.zxid:x} bears a later time"
+                f"{WRONG_CLOCK}; the write after zxid 0x{machine.zxid:x} is the first with a later"
+                " time"
             )
 
     def _require_end(self, machine: StateMachine, trail: Trail) -> None:
@@ -199,11 +205,15 @@ class Replay:
             raise LossError(loss, self._summary_of(machine))
         if zxid is not None:
             raise ArchiveError(
-                f"{self._folder} does not know what came between 0x{machine.zxid:x} and 0x{zxid:x}"
+                f"{self._folder} lacks the writes between zxid 0x{machine.zxid:x} and 0x{zxid:x}:"
+                " `coord backup check` lists what can be restored"
             )
         is_gap = self._next is not None and self._next.position.index > trail.position.index
         if self._moment.time_ms is not None and is_gap:
-            raise ArchiveError(f"{self._folder} does not know what was written just before then")
+            raise ArchiveError(
+                f"{self._folder} lacks the writes just before the time of --at: `coord backup"
+                " check` lists the times that can be restored"
+            )
 
 
 def restore_moment(

@@ -89,8 +89,8 @@ def restore(
     try:
         if storage.log.last_index or storage.log.base.index:
             raise DataFolderError(
-                f"The data folder {path} is not empty: it holds the state of replica {replica}."
-                " A backup is restored into an empty one."
+                f"The data folder {path} is not empty: it holds the state of replica {replica}. To"
+                " restore a backup, move that folder away or name an empty one."
             )
         name, target = storage.begin_import()
         sizes: set[int] = set()
@@ -121,8 +121,8 @@ def _lost_passwords(sizes: set[int], stored: Algorithms, used: Algorithms) -> st
         return lockout(sizes, used)
     return (
         f"the backup's passwords are hashed with {' or '.join(stored)}, but the configuration names"
-        f" {' and '.join(used)}: they may fit no ACL. To accept both, run `coord settings"
-        f" --digest-algorithm {','.join(dict.fromkeys((*used, *stored)))}`"
+        f" {' and '.join(used)}: passwords may no longer match the ACLs. To accept both, run `coord"
+        f" settings --digest-algorithm {','.join(dict.fromkeys((*used, *stored)))}`"
     )
 
 
@@ -182,7 +182,7 @@ class Rescue:
         """Found a new ensemble with this state; return the folder that keeps the old one."""
         storage, old = self._storage, self.survivor.configuration
         folder, before = storage.folder, storage.log.tree
-        assert before is not None, "a folder that was opened has a tree"
+        assert before is not None, "an opened data folder must have a tree"
         kept = folder.path / f"{KEPT}.{shown_number(old.ensemble)}"
         name = folder.new_tree()
         try:
@@ -199,7 +199,8 @@ class Rescue:
             shutil.rmtree(kept, ignore_errors=True)
             folder.remove_tree(name)
             raise StorageFailed(
-                f"cannot copy the data in {folder.path}: {error.strerror}"
+                f"cannot copy the data in {folder.path}: {error.strerror}; check the disk and its"
+                " free space"
             ) from None
         _found(storage, name, NewEnsemble(folder.replica_id, old.members, None))
         return kept

@@ -33,6 +33,7 @@ READMIT = ("auto", "manual")
 TLS_PEERS = ("accept", "want", "need")
 REPLICA_ID_MAX = 255
 INT_MAX = (1 << 31) - 1
+_TAKEN = "is also the address of another key in this file; give each key its own port"
 
 
 class ConfigError(Exception):
@@ -46,20 +47,18 @@ class ConfigError(Exception):
 def _between(low: int, high: int) -> Any:
     def check(_instance: object, attribute: "attrs.Attribute[int]", value: int) -> None:
         if not low <= value <= high:
-            raise ValueError(f"{attribute.name} = {value} is not between {low} and {high}")
+            raise ValueError(f"{attribute.name} must be between {low} and {high}, not {value}")
 
     return check
 
 
 def _one_of(words: Collection[str]) -> Any:
-    quoted = [f'"{word}"' for word in words]
-    refusal = (
-        f"neither {' nor '.join(quoted)}" if len(words) == 2 else f"none of {', '.join(quoted)}"
-    )
+    *others, last = (f'"{word}"' for word in words)
+    allowed = f"{', '.join(others)} or {last}"
 
     def check(_instance: object, attribute: "attrs.Attribute[str]", value: str) -> None:
         if value not in words:
-            raise ValueError(f"{attribute.name} = {value!r} is {refusal}")
+            raise ValueError(f"{attribute.name} must be {allowed}, not {value!r}")
 
     return check
 
@@ -204,9 +203,9 @@ class Config:
         files can give the real one. A replica that runs alone has no such help.
         """
         text = (
-            '{0} = "{1}" of replica {2} is published, but nobody can dial it: write the address'
-            ' that others use (in a zoo.cfg behind server.{2}=), and {0}_address = "{1}" for where'
-            " to listen"
+            '{0} = "{1}" of replica {2} is published, but nobody can dial it: write an address that'
+            " other hosts can reach (in a zoo.cfg, in the line server.{2}). To keep listening at"
+            ' the wildcard, add {0}_address = "{1}"'
         )
         found = [
             text.format(key, address, item.id)
@@ -217,8 +216,8 @@ class Config:
         ]
         if self.super_digest and not hash_size(self.super_digest):
             found.append(
-                'super_digest is not "super:" and the base64 of a hash: no password makes anybody'
-                " the super user"
+                'super_digest is not "super:" and the base64 of a hash, so nobody can log in as'
+                " the super user: correct it, or run `coord settings --super-password`"
             )
         return found
 
@@ -284,21 +283,23 @@ class Config:
         )
 
 
-def _checked(kind: type, fault: str, value: object) -> Any:
+def _checked(kind: type, expected: str, value: object) -> Any:
     if not isinstance(value, kind) or isinstance(value, bool) != (kind is bool):
-        raise ValueError(f"{value!r} is {fault}")
+        raise ValueError(f"must be {expected}, not {value!r}")
     return value
 
 
-_text = partial(_checked, str, "not a string")
-_integer = partial(_checked, int, "not a whole number")
-_list = partial(_checked, list, "not a list of strings")
+_text = partial(_checked, str, "a string in quotes")
+_integer = partial(_checked, int, "a whole number")
+_list = partial(_checked, list, "a list of strings")
 
 
 def _tables(value: object) -> list[dict[str, Any]]:
     if isinstance(value, list) and all(isinstance(each, dict) for each in value):
         return value
-    raise ValueError("each one is a table of its own, and begins with a line [[replicas]]")
+    raise ValueError(
+        "must be one table for each replica, each beginning with the line [[replicas]]"
+    )
 
 
 def _milliseconds(value: object) -> int:
@@ -308,7 +309,7 @@ def _milliseconds(value: object) -> int:
 _READERS: dict[object, Callable[[object], object]] = {
     int: _integer,
     str: _text,
-    bool: partial(_checked, bool, "neither true nor false"),
+    bool: partial(_checked, bool, "true or false"),
     Path: lambda value: located(_text(value)).absolute(),
     Address: Address.parse,
     tuple[str, ...]: lambda value: tuple(map(_text, _list(value))),
@@ -326,9 +327,9 @@ def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> An
             except (ValueError, OverflowError, OSError) as error:
                 faults.append(f"{above}{name}: {error}")
         elif field.default is attrs.NOTHING:
-            faults.append(f"{above}{name}: is missing")
+            faults.append(f"{above}{name}: is missing; add this required key")
     unknown = sorted(raw.keys() - fields.keys())
-    faults += (f"{above}{key}: unknown key; known are {', '.join(fields)}" for key in unknown)
+    faults += (f"{above}{key}: unknown key; {_instead(key, fields)}" for key in unknown)
     for name, value in values.items():
         try:
             if (check := fields[name].validator) is not None:
@@ -336,6 +337,13 @@ def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> An
         except ValueError as error:
             faults.append(f"{where}: {error}" if where else str(error))
     return cls(**values) if len(faults) == before else None
+
+
+def _instead(key: str, known: Collection[str]) -> str:
+    from difflib import get_close_matches
+
+    close = get_close_matches(key.lower(), known, 1, 0.7)
+    return f"did you mean {close[0]}?" if close else f"the known keys are {', '.join(known)}"
 
 
 def _value(field: "attrs.Attribute[Any]", value: object, faults: list[str]) -> object:
@@ -355,10 +363,10 @@ def _value(field: "attrs.Attribute[Any]", value: object, faults: list[str]) -> o
 
 def _table_of_texts(value: object, where: str, faults: list[str]) -> dict[str, str]:
     if not isinstance(value, dict):
-        raise ValueError('is not a table: write {name = "text"}')  # noqa: TRY004
+        raise ValueError('must be a table, such as {name = "text"}')  # noqa: TRY004
     for key, each in value.items():
         if not isinstance(each, str):
-            faults.append(f"{where}.[{key}]: {each!r} is not a string")
+            faults.append(f"{where}.[{key}]: must be a string in quotes, not {each!r}")
     return dict(value)
 
 
@@ -379,10 +387,10 @@ def load(path: Path) -> Config:
 
 def _translated(found: ZooCfg) -> Config:
     if found.faults:
-        raise ConfigError([f"a configuration file of ZooKeeper: {each}" for each in found.faults])
+        raise ConfigError([f"read as a zoo.cfg of ZooKeeper: {each}" for each in found.faults])
     if found.unused:
         ignored = ", ".join(sorted(found.unused))
-        LOG.warning("read as a file of ZooKeeper; ignored keys: %s", ignored)
+        LOG.warning("read as a file of ZooKeeper; coord does not use these keys: %s", ignored)
     if found.ignored_flags:
         LOG.warning(
             "ignored settings of ZooKeeper among Java's flags: %s. Write those that you need into"
@@ -417,13 +425,21 @@ def structure(raw: dict[str, Any]) -> Config:
 def _contradictions(config: Config) -> Iterator[str]:
     ids = [replica.id for replica in config.replicas]
     for number in sorted({number for number in ids if ids.count(number) > 1}):
-        yield f"replicas: id {number} appears {ids.count(number)} times; each id is used once"
+        yield (
+            f"replicas: id {number} appears {ids.count(number)} times; give each replica its own id"
+        )
     if config.id not in ids:
         listed = ", ".join(map(str, ids)) or "none"
-        yield f"id = {config.id} is not among the replicas (listed: {listed})"
+        yield (
+            f"id = {config.id} is not among the replicas (listed: {listed}); correct it, or add a"
+            " [[replicas]] table for it"
+        )
     places = [str(place) for item in config.replicas for place in (item.peer, item.client) if place]
     for place in sorted({place for place in places if places.count(place) > 1}):
-        yield f"replicas: address {place} appears more than once; each needs its own"
+        yield (
+            f"replicas: address {place} appears more than once; give each peer and client its own"
+            " port"
+        )
     yield from _shared_addresses(config, places, is_member=config.id in ids)
     yield from _tls_faults(config)
     yield from _client_faults(config)
@@ -431,11 +447,11 @@ def _contradictions(config: Config) -> Iterator[str]:
     yield from _console_faults(config)
     if config.election_ms < 2 * config.heartbeat_ms:
         yield (
-            f"election_ms = {config.election_ms} is less than twice heartbeat_ms = "
-            f"{config.heartbeat_ms}; a healthy leader would be deposed"
+            f"election_ms must be at least twice heartbeat_ms ({config.heartbeat_ms}), not"
+            f" {config.election_ms}; otherwise a healthy leader would be deposed"
         )
     if not config.voters:
-        yield 'replicas: none is a "voter"; at least one must be'
+        yield 'replicas: at least one replica must have role = "voter", but none has'
     else:
         try:
             parse(config.quorums, config.voters)
@@ -446,23 +462,32 @@ def _contradictions(config: Config) -> Iterator[str]:
 def _client_faults(config: Config) -> Iterator[str]:
     if 0 < config.session_max_ms < config.session_min_ms:
         yield (
-            f"session_max_ms = {config.session_max_ms} is less than session_min_ms = "
-            f"{config.session_min_ms}"
+            f"session_max_ms must be at least session_min_ms ({config.session_min_ms}), not"
+            f" {config.session_max_ms}"
         )
     for scheme in config.require_auth:
         if scheme not in ("sasl", "digest", "x509"):
-            yield f'require_auth: {scheme!r} is none of "sasl", "digest", "x509"'
+            yield f'require_auth: a scheme must be "sasl", "digest" or "x509", not {scheme!r}'
     for word in config.four_letter_words:
         if word != "*" and word.encode() not in COMMANDS:
-            yield f"four_letter_words: there is no {word!r}"
+            yield (
+                f'four_letter_words: {word!r} is unknown; write words such as "ruok" and "mntr", or'
+                ' "*" for all'
+            )
 
 
 def _user_faults(config: Config) -> Iterator[str]:
     for user in config.super_users:
         if not user.startswith(("x509:", "sasl:", "digest:")):
-            yield f'super_users: {user!r} begins with neither "x509:" nor "sasl:" nor "digest:"'
+            yield (
+                f'super_users: a user must begin with "x509:", "sasl:" or "digest:", but {user!r}'
+                " does not"
+            )
         elif user.startswith("digest:") and not hash_size(user.removeprefix("digest:")):
-            yield 'super_users: after "digest:" write the user, ":" and the base64 of a hash'
+            yield (
+                'super_users: a digest user must be "digest:USER:HASH", where HASH is the base64 of'
+                " a hash"
+            )
     try:
         _ = config.digest_algorithms
     except ValueError as error:
@@ -476,14 +501,23 @@ def _user_faults(config: Config) -> Iterator[str]:
 def _console_faults(config: Config) -> Iterator[str]:
     for user in config.console_editors:
         if user != "*" and not (user.startswith("digest:") and hash_size(user[len("digest:") :])):
-            yield 'console_editors: write "digest:", the user, ":" and the base64 of a hash; or "*"'
+            yield (
+                'console_editors: an editor must be "*" or "digest:USER:HASH", where HASH is the'
+                " base64 of a hash"
+            )
     if config.console_editors and config.admin_address is None:
-        yield "admin_address: missing, with console_editors"
+        yield (
+            "admin_address: is missing, but console_editors needs it; add the address of the"
+            " console"
+        )
     if config.console_history and not config.console_editors:
-        yield "console_editors: missing, with console_history, which only editors see"
+        yield (
+            "console_editors: is missing, but only editors see console_history; add them, or remove"
+            " that key"
+        )
     for host in config.console_hosts:
         if "/" in host or ":" in host:
-            yield f"console_hosts: {host!r} is no host name; leave out the scheme and the port"
+            yield (f"console_hosts: {host!r} is not a host name; leave out the scheme and the port")
 
 
 def _shared_addresses(config: Config, places: list[str], *, is_member: bool) -> Iterator[str]:
@@ -493,14 +527,14 @@ def _shared_addresses(config: Config, places: list[str], *, is_member: bool) -> 
         # This replica's `client` may name its TLS address, unless it also listens there in clear.
         is_told = is_member and str(tls) == str(config.own.client) != str(config.listen)
         if not is_told:
-            yield f"tls_client_address = {tls} is the address of something else"
+            yield f"tls_client_address = {tls} {_TAKEN}"
     if admin is not None and str(admin) in {*taken, str(tls)}:
-        yield f"admin_address = {admin} is the address of something else"
+        yield f"admin_address = {admin} {_TAKEN}"
     if metrics is not None and str(metrics) in {*taken, str(tls), str(admin)}:
-        yield f"metrics_address = {metrics} is the address of something else"
+        yield f"metrics_address = {metrics} {_TAKEN}"
     clients = config.listen if is_member else config.client_address
     if config.peer_address is not None and config.peer_address in (clients, tls, admin, metrics):
-        yield f"peer_address = {config.peer_address} is the address of something else"
+        yield f"peer_address = {config.peer_address} {_TAKEN}"
 
 
 def _tls_faults(config: Config) -> Iterator[str]:
@@ -508,14 +542,17 @@ def _tls_faults(config: Config) -> Iterator[str]:
     given = [key for key in keys if getattr(config, key) is not None]
     missing = [key for key in ("tls_certificate", "tls_key") if key not in given]
     if given and missing:
-        yield f"{', '.join(missing)}: missing, with {', '.join(given)}"
+        yield f"{', '.join(missing)}: is missing, but is needed with {', '.join(given)}; add it"
     elif given and len(given) == 2:
         yield (
-            "tls_certificate is used for nothing: it needs tls_client_address (for clients), "
-            "tls_authority (for links between replicas and for clients' certificates), or both"
+            "tls_certificate has no effect: add tls_client_address (for clients), tls_authority"
+            " (for links between replicas and for clients' certificates), or both"
         )
     if config.tls_peers and not config.has_tls_peers:
-        yield f'tls_authority: missing, with tls_peers = "{config.tls_peers}"'
+        yield (
+            f'tls_authority: is missing, but is needed with tls_peers = "{config.tls_peers}"; add'
+            " it"
+        )
     if config.tls is not None:
         try:
             contexts(config.tls)

@@ -115,7 +115,7 @@ def trouble(files: CredentialFiles, now_s: float, host: str = "") -> str:
     made = contexts(files)
     if host and not names_host(made.shown, host):
         fault = f"does not name {host} in its subjectAltName, so other replicas refuse it"
-        return f"tls_certificate = {files.certificate} {fault}"
+        return f"tls_certificate = {files.certificate} {fault}; issue a certificate with that name"
     own = ("tls_certificate", files.certificate, made.shown)
     for key, path, certificate in (own, *_signers(files, made.shown["issuer"])):
         began_s, end_s = (
@@ -123,7 +123,10 @@ def trouble(files: CredentialFiles, now_s: float, host: str = "") -> str:
         )
         if end_s - now_s < min(SOON_S, (end_s - began_s) / 5):
             end = f"{datetime.fromtimestamp(end_s, UTC):%Y-%m-%d %H:%M} UTC"
-            return f"{key} = {path} ends at {end}, and opens no connection from then on: renew it"
+            return (
+                f"{key} = {path} ends at {end}; after that, no new TLS connection succeeds: renew"
+                " it"
+            )
     return ""
 
 

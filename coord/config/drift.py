@@ -15,8 +15,8 @@ from coord.operations.ensemble import is_for_listening
 from coord.state.genesis import Settings
 
 _ANOTHER_SUPER: Final = (
-    'the ensemble has another (if its password is lost, see "A forgotten super password" in'
-    " docs/operating/changing.md)"
+    'the ensemble has another super password than the file (if its password is lost, see "A'
+    ' forgotten super password" in docs/operating/changing.md)'
 )
 
 
@@ -26,9 +26,9 @@ def drift(config: Config, in_force: Configuration) -> Iterator[str]:
     ours, theirs = ({member.id: member for member in each.members} for each in (config, in_force))
     for replica in sorted(ours.keys() | theirs.keys()):
         if replica not in ours:
-            yield f"replica {replica} is a member, but is not listed here"
+            yield f"replica {replica} is a member, but is not listed in the file"
         elif replica not in theirs:
-            yield f"replica {replica} is listed here, but is not a member"
+            yield f"replica {replica} is listed in the file, but is not a member"
         else:
             yield from _member(ours[replica], theirs[replica])
     if in_force.settings:
@@ -57,11 +57,15 @@ def _settings(config: Config, settings: Settings) -> Iterator[str]:
         yield from _compared("digest_algorithm", ",".join(named), ",".join(used))
     # The file may omit `super_digest`. It is a password's hash, so the message omits its value.
     if config.super_digest not in ("", settings.super_digest):
-        in_force = _ANOTHER_SUPER if settings.super_digest else "the ensemble has none"
+        in_force = (
+            _ANOTHER_SUPER
+            if settings.super_digest
+            else ("the ensemble has no super user; set one with `coord settings --super-password`")
+        )
         yield f"super_digest: {in_force}"
 
 
 def _compared(key: str, here: object, in_force: object) -> Iterator[str]:
     if here != in_force:
         own, other = (json.dumps(value, ensure_ascii=False) for value in (here, in_force))
-        yield f"{key} = {own} here, {other} in the ensemble"
+        yield f"{key} = {own} in the file, {other} in the ensemble"

@@ -64,19 +64,27 @@ class DigestLogin(Login):
         try:
             given = directives(token)
         except ValueError:
-            raise AuthFailed("a login by SASL that is not DIGEST-MD5") from None
+            raise AuthFailed(
+                "the client's SASL login is not DIGEST-MD5; configure the client for that mechanism"
+            ) from None
         expected = {b"realm": REALM, b"nonce": self._nonce, b"digest-uri": SERVICE}
         expected |= {b"nc": b"00000001", b"qop": b"auth"}
         given.setdefault(b"qop", b"auth")
         wrong = [name.decode() for name, value in expected.items() if given.get(name) != value]
         if wrong:
-            raise AuthFailed(f"a login by SASL with another {' and '.join(wrong)}")
+            raise AuthFailed(
+                f"the client's SASL login has a wrong {' and '.join(wrong)}; check the client's"
+                " DIGEST-MD5 settings"
+            )
         name = given.get(b"username", b"").decode(errors="replace")
         password = self._passwords.get(name)
         for secret in [] if password is None else secrets_of(name, password):
             if hmac.compare_digest(proof(secret, given, BY_CLIENT), given.get(b"response", b"")):
                 return b"rspauth=" + proof(secret, given, BY_SERVER), name
-        raise AuthFailed(f"user {name[:SHOWN_MAX]!r} is unknown, or has another password")
+        raise AuthFailed(
+            f"the SASL user {name[:SHOWN_MAX]!r} is unknown, or the password is wrong; check"
+            " sasl_users"
+        )
 
 
 class TicketLogin(Login):
@@ -101,9 +109,15 @@ class TicketLogin(Login):
                 self._has_offered = True
                 return context.wrap(UNPROTECTED, encrypt=False).message, None
             if context.unwrap(token).message[:1] != UNPROTECTED[:1]:
-                raise AuthFailed("a login by SASL that wants to protect what follows: use TLS")
+                raise AuthFailed(
+                    "the client asks SASL to sign or encrypt the connection, which coord does not"
+                    " offer; set the client's qop to auth, and use TLS"
+                )
         except gssapi.exceptions.GSSError as error:
-            raise AuthFailed(f"a ticket that is refused: {_reason(error)}") from None
+            raise AuthFailed(
+                f"the client's Kerberos ticket is refused: {_reason(error)}; check sasl_keytab and"
+                " the client's principal"
+            ) from None
         return None, named(str(context.initiator_name), self._form)
 
 
@@ -139,7 +153,7 @@ def _accepting(keytab: Path) -> "Callable[[], gssapi.SecurityContext]":
         import gssapi
     except ImportError:
         raise KeytabError(
-            f"it needs what is not installed: {sys.executable} -m pip install gssapi"
+            f"Kerberos needs the package gssapi: run {sys.executable} -m pip install gssapi"
         ) from None
     # No replay cache is needed: an eavesdropper has the ticket, but no key to wrap its reply.
     store = {"keytab": str(keytab), "rcache": "none:"}

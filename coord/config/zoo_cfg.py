@@ -123,10 +123,10 @@ class ZooCfg:
         switched_on = (key for key, value in self.unused.items() if value.lower() not in _OFF)
         if closing := ", ".join(filter(_SECURITY_KEY.fullmatch, switched_on)):
             self.faults.append(
-                f"{closing}: coord has its own settings for TLS and SASL, and without"
-                " them would let in clients that this file keeps out. Write a TOML file, with"
-                " tls_client_address, tls_certificate, tls_key and tls_authority, or sasl_users and"
-                " require_auth"
+                f"{closing}: coord has its own settings for TLS and SASL, and cannot translate"
+                " these; it would let in clients that this file keeps out. Write a TOML file, with"
+                " tls_client_address, tls_certificate, tls_key and tls_authority, or sasl_users"
+                " and require_auth"
             )
         if self._take(_DIGEST_LOGINS, "true").lower() != "true":
             self.faults.append(
@@ -140,7 +140,7 @@ class ZooCfg:
     def _settings(self) -> dict[str, Any]:
         data_dir = self._take("dataDir")
         if not data_dir:
-            self.faults.append("dataDir: is missing")
+            self.faults.append("dataDir: is missing; add a line such as dataDir=/var/lib/coord")
         members = {kind: self._numbered(kind) for kind in ("server", "group", "weight")}
         self._refuse_numbers(members["server"])
         own = self._own_id(data_dir, members["server"])
@@ -186,7 +186,7 @@ class ZooCfg:
         try:
             return int(text, 16 if text.startswith("0x") else 10)  # as Java reads it
         except ValueError:
-            self.faults.append(f"{key} = {text!r} is no number")
+            self.faults.append(f"{key} must be a whole number, not {text!r}")
             return 0
 
     def _words(self) -> list[str]:
@@ -201,8 +201,9 @@ class ZooCfg:
         flags = [_java_number(text) for text in self._buffer_flags]
         if flags and not flags[-1]:
             self.warnings.append(
-                f"-D{_MAX_BUFFER}={self._buffer_flags[-1]} is ignored: it is no number of bytes,"
-                f" or only running a script would tell it. Write {_MAX_BUFFER}=BYTES into this file"
+                f"-D{_MAX_BUFFER}={self._buffer_flags[-1]} is ignored: it is not a plain number of"
+                f" bytes, and coord runs no script to compute it. Write {_MAX_BUFFER}=BYTES into"
+                " this file"
             )
         wanted = max([key, *flags[-1:]]) or FRAME_BYTES_MAX
         taken = min(max(wanted, FRAME_BYTES_MAX), REQUEST_BYTES_MAX)
@@ -235,7 +236,9 @@ class ZooCfg:
             if kind == "server" or re.fullmatch(r"\d+(\s*:\s*\d+)*", value):
                 found[int(key.partition(".")[2])] = value
             else:
-                self.faults.append(f"{key} = {value!r}: numbers are expected, as in 1:2:3")
+                self.faults.append(
+                    f"{key} must be numbers with colons between them, as in 1:2:3, not {value!r}"
+                )
         return found
 
     def _refuse_numbers(self, servers: dict[int, str]) -> None:
@@ -253,7 +256,9 @@ class ZooCfg:
             written = read_text(file).strip()
             if written.isdecimal():
                 return int(written) if servers else max(1, int(written))
-            self.faults.append(f"{file}: {written[:40]!r} is no number of a server")
+            self.faults.append(
+                f"{file} must hold this server's number, as in server.1, not {written[:40]!r}"
+            )
         elif len(servers) > 1:
             self.faults.append(f"{file} is missing: write the number of this server into it")
         return min(servers, default=1)
@@ -269,7 +274,10 @@ class ZooCfg:
         last = _SERVER.fullmatch((others or [first])[-1].strip())
         role = "" if last is None else _ROLES.get((last[3] or "participant").lower(), "")
         if found is None or not role:
-            self.faults.append(f"server.{number} = {text!r}: write host:port:port:role;port")
+            self.faults.append(
+                f"server.{number} must be HOST:PEER_PORT:ELECTION_PORT[:ROLE][;CLIENT_PORT], not"
+                f" {text!r}"
+            )
             return {"id": number, "peer": "", "client": None, "role": ""}
         if others:
             self.unused[f"server.{number} after the first address"] = ""
@@ -288,7 +296,7 @@ class ZooCfg:
         elsewhere = (self._take("clientPortAddress", ANYWHERE), self._take("clientPort"))
         host, port = host or elsewhere[0], port or elsewhere[1]
         if not port:
-            self.faults.append("clientPort: is missing")
+            self.faults.append("clientPort: is missing; add a line such as clientPort=2181")
         found["client_address"] = f"{_bracketed(host)}:{port}"
         if self._is_true("quorumListenOnAllIPs") and own:
             peer = next(each["peer"] for each in found["replicas"] if each["id"] == found["id"])

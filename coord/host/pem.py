@@ -202,10 +202,14 @@ def _content(path: Path) -> bytes:
 def _file_fault(path: Path, *, is_key: bool) -> str:
     try:
         if is_key:
-            return "" if _KEY in _content(path) else "holds no key in PEM"
+            return (
+                ""
+                if _KEY in _content(path)
+                else ("holds no key in PEM format; name a file with a line BEGIN PRIVATE KEY")
+            )
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(**authorities_in(path))
     except ssl.SSLError:
-        return "holds no certificate in PEM"
+        return "holds no certificate in PEM format; name a file with a line BEGIN CERTIFICATE"
     except OSError as error:
         return f"cannot be read: {error.strerror}"
     return ""
@@ -227,6 +231,11 @@ def _pair_faults(certificate: Path, key: Path) -> Iterator[tuple[str, Path, str]
         elif reason:  # for example, a key that is too short
             yield "certificate", certificate, reason.lower().replace("_", " ")
         elif _ENCRYPTED in content:
-            yield "key", key, "has a password: `openssl pkey` takes it off"
+            yield (
+                "key",
+                key,
+                "has a password, which coord cannot ask for; remove it with `openssl pkey -in FILE"
+                " -out NEW_FILE`",
+            )
         else:
             yield "key", key, "holds no key in PEM" + " that can be read" * (_KEY in content)

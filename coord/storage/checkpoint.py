@@ -307,7 +307,9 @@ class CheckpointWriter:
     def _put_piece(self, number: int, piece: bytes) -> None:
         key = _PIECE.pack(number)
         if not self._open.put(key, with_checksum(key, piece), append=True, db=self._file.journal):
-            raise DamagedTree("the tree's journal was not empty")
+            raise DamagedTree(
+                "the tree is damaged: its journal was not empty when a checkpoint began"
+            )
 
     def _merge(self) -> Iterator[bool]:
         limits = self._limits
@@ -348,7 +350,9 @@ class CheckpointWriter:
 
     @property
     def _open(self) -> Transaction:
-        assert self._transaction is not None, "commit() comes before fill()"
+        assert self._transaction is not None, (
+            "a checkpoint needs an open transaction: fill() must come before commit()"
+        )
         return self._transaction
 
 

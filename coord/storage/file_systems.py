@@ -14,7 +14,7 @@ from coord.storage.lmdb_environment import LOG
 SCRATCH: Final = "COORD_SCRATCH_DATA"
 """A 1 in this variable turns the warnings off, as for tests."""
 
-_REMOTE: Final = "a remote file system: locks, flushes and mapped files are not reliable there"
+_REMOTE: Final = "a remote file system, where locks, flushes and mapped files are not reliable"
 _UNFIT: Final = {
     kind: why
     for kinds, why in {

@@ -61,7 +61,10 @@ class DataFolder:
                 path.mkdir(FOLDER_MODE, parents=True)
                 sync_folder(path.parent)
             _refuse_foreign(path, replica_id)
-            in_use = DataFolderError(f"The data folder {path} is in use by another process.")
+            in_use = DataFolderError(
+                f"The data folder {path} is in use by another process. Stop that process, or name"
+                " another folder."
+            )
             self._lock = locked(os.open(path / LOCK, os.O_RDWR | os.O_CREAT, 0o600), in_use)
         try:
             with _usable(path):
@@ -82,7 +85,9 @@ class DataFolder:
     def tree_path(self, name: str) -> Path:
         """Return the folder of a tree."""
         if not _TREE.fullmatch(name):
-            raise ValueError(f"not the name of a tree: {name!r}")
+            raise ValueError(
+                f"name must be the name of a tree's folder, such as 'tree.1', not {name!r}"
+            )
         return self.path / name
 
     def trees(self) -> list[str]:
@@ -102,7 +107,10 @@ class DataFolder:
         except FileNotFoundError:
             return
         except OSError as error:
-            raise StorageFailed(f"cannot remove {name}: {error.strerror}") from error
+            raise StorageFailed(
+                f"cannot remove the unused tree {self.path / name}: {error.strerror}; check the"
+                " disk and the permissions"
+            ) from error
         sync_folder(self.path)
 
     def remove_trees(self, named: str | None, *, but_newer: bool = False) -> None:
@@ -142,7 +150,10 @@ def replica_of(path: Path) -> int:
     identity = _read_identity(path, None)
     if identity is None:
         _refuse_lost_identity(path, None)
-        raise DataFolderError(f"The folder {path} is not a data folder of coord.")
+        raise DataFolderError(
+            f"The folder {path} is not a data folder of coord: it has no {IDENTITY}. Name the"
+            " data_dir of a replica."
+        )
     return identity[1]
 
 
@@ -235,12 +246,12 @@ def _refuse_foreign(path: Path, replica_id: int) -> None:
             " leaves alone: name another folder, and bring the data with `coord import`."
         )
     rest = (
-        " If it was one, bring back what is gone, as by mounting its volume. If other replicas have"
-        " the data, an empty folder with an empty log will do, too."
+        " If it was one, restore its missing files, for example by mounting its volume. If other"
+        " replicas have the data, you can also empty the folder and its log."
     )
     raise DataFolderError(
-        f"The folder {path} is not empty and is not a data folder of coord"
-        f" (it holds {min(foreign)!r}).{rest if LOG in foreign else ''}"
+        f"The folder {path} is not empty and is not a data folder of coord (it holds"
+        f" {min(foreign)!r}). Name an empty or a new folder.{rest if LOG in foreign else ''}"
     )
 
 
@@ -254,7 +265,10 @@ def _read_identity(path: Path, expected: int | None) -> tuple[int, int] | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise DataFolderError(f"The file {path / IDENTITY} cannot be read: {error}.") from error
+        raise DataFolderError(
+            f"The file {path / IDENTITY} cannot be read: {error}. Check its permissions and the"
+            " disk."
+        ) from error
     try:
         fields = json.loads(text)
         return int(fields["format"]), int(fields["replica"])
@@ -269,7 +283,8 @@ def _write_identity(path: Path, layout: int, replica_id: int) -> None:
             file.write(json.dumps({"format": layout, "replica": replica_id}).encode())
     except OSError as error:
         raise DataFolderError(
-            f"The data folder {path} cannot be written: {error.strerror}."
+            f"The data folder {path} cannot be written: {error.strerror}. Check its permissions"
+            " and the disk."
         ) from error
 
 
@@ -285,12 +300,13 @@ def _claim(path: Path, replica_id: int) -> int:
 def _refuse_other(path: Path, replica_id: int, layout: int, owner: int) -> None:
     if layout > FORMAT:
         raise DataFolderError(
-            f"The data folder {path} has format {layout}, written by a newer coord;"
-            f" this one knows formats up to {FORMAT}."
+            f"The data folder {path} has format {layout}, written by a newer coord; this one knows"
+            f" formats up to {FORMAT}. Upgrade coord on this host."
         )
     if owner != replica_id:
         raise DataFolderError(
             f"The data folder {path} belongs to replica {owner}, not to replica {replica_id}."
+            " Correct `id` or `data_dir` in the configuration."
         )
 
 

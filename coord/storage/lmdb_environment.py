@@ -86,8 +86,8 @@ def map_bytes_for(file: Path, wanted: int) -> int:
         share = free
     if file_bytes > share or share < MAP_BYTES_MIN:
         raise DataFolderError(
-            f"The file {file} ({file_bytes >> 20} MiB) does not fit into the addresses that this"
-            f" process may use, of which {free >> 20} MiB are free in one piece: see `ulimit -v`."
+            f"The file {file} ({file_bytes >> 20} MiB) does not fit into this process's address"
+            f" space, of which {free >> 20} MiB are free in one piece: raise `ulimit -v`."
         )
     return share
 
@@ -118,7 +118,9 @@ def refuse_other_formats(file: Path) -> None:
         opened.seek(_MAGIC_OF_LMDB_1_AT)
         if opened.read(4) == MAGIC.to_bytes(4, sys.byteorder):
             raise DataFolderError(
-                f"The file {file} has the format of LMDB 1, and coord reads that of LMDB 0.9."
+                f"The file {file} has the format of LMDB 1, but coord reads only that of LMDB 0.9."
+                " Restore a backup, or start with an empty data folder while the other replicas"
+                " serve."
             )
 
 
@@ -131,8 +133,8 @@ def _format() -> dict[str, Any]:
         known = (1, 0, 0)
     if known[0] > 0:
         raise DataFolderError(
-            "The Python package lmdb is built here with LMDB 1 alone, and coord needs LMDB 0.9:"
-            " install the package as it is published."
+            "The installed Python package lmdb was built with LMDB 1 only, but coord needs LMDB"
+            " 0.9: install lmdb again from its published wheel."
         )
     return choice
 
@@ -148,7 +150,9 @@ def sync_folder(path: Path) -> None:
     except OSError as error:
         if error.errno == errno.EINVAL:  # not supported, as on some shares
             return
-        raise StorageFailed(f"cannot sync the folder {path}: {error.strerror}") from error
+        raise StorageFailed(
+            f"cannot flush the folder {path} to disk: {error.strerror}; check the disk"
+        ) from error
 
 
 @contextmanager
@@ -217,8 +221,8 @@ def failure(error: lmdb.Error | OSError, path: Path) -> StorageFailed:
     )
     # LMDB reports a short write on a full disk as an I/O error.
     if is_full or free_bytes(path) < _ROOM_BYTES_MIN:
-        return DiskFull(f"no room for a write in {path}: {text}")
-    return StorageFailed(f"a write in {path} failed: {text}")
+        return DiskFull(f"no room for a write in {path}: {text}; free some space on that disk")
+    return StorageFailed(f"a write in {path} failed: {text}; check the disk")
 
 
 @contextmanager
@@ -281,7 +285,9 @@ class Environment:
         except lmdb.Error as error:
             raise self.failure(error) from error
         except OSError as error:
-            raise StorageFailed(f"cannot open {path}: {error.strerror}") from error
+            raise StorageFailed(
+                f"cannot open {path}: {error.strerror}; check the disk and the permissions"
+            ) from error
         self.page_bytes = int(self._lmdb.stat()["psize"])
         try:
             self._lengthen(map_bytes)
@@ -292,12 +298,16 @@ class Environment:
     def _lengthen(self, length_max: int) -> None:
         file, length = self.path / DATA, self.pages_used * self.page_bytes
         if length > length_max:
-            raise self._damage(f"{file} is damaged: it cannot have {length} bytes")
+            raise self._damage(
+                f"{file} is damaged: its header claims an impossible size of {length} bytes"
+            )
         try:
             if file.stat().st_size < length:
                 os.truncate(file, length)
         except OSError as error:
-            raise StorageFailed(f"cannot lengthen {file}: {error.strerror}") from error
+            raise StorageFailed(
+                f"cannot extend {file}: {error.strerror}; check the disk and its free space"
+            ) from error
 
     def database(self, name: bytes) -> Database:
         """Open or create a named database. No write transaction may be open."""

@@ -93,14 +93,14 @@ def meta_pages(data: mmap.mmap) -> tuple[MetaPage, MetaPage]:
     states = [first, _meta_page(data, 1, first.free.page_bytes)]
     older, newest = sorted(states, key=lambda state: state.number)
     if newest.number and states[newest.number & 1] is not newest:
-        raise Broken("its two meta pages are swapped")
+        raise Broken("the file's two LMDB meta pages are swapped")
     return older, newest
 
 
 def _meta_page(data: mmap.mmap, place: int, page_bytes: int) -> MetaPage:
     start = place * page_bytes
     if start + 4096 > len(data):
-        raise Broken("it is cut off")
+        raise Broken("the file is cut off within its LMDB meta pages")
     number, _unused, kind, _lower, _upper = HEAD.unpack_from(data, start)
     at = start + HEAD_BYTES
     magic, version, address, _map_bytes = META.unpack_from(data, at)
@@ -111,7 +111,7 @@ def _meta_page(data: mmap.mmap, place: int, page_bytes: int) -> MetaPage:
     is_plain = (magic, version, number, kind, address) == (MAGIC, VERSION, place, META_PAGE, 0)
     is_sized = size >= 4096 and not size & (size - 1) and size == (page_bytes or size)
     if not is_plain or not is_sized or (free.flags, main.flags) != (INTEGER_KEYS, 0):
-        raise Broken(f"page {place} is no meta page")
+        raise Broken(f"page {place} is not a valid LMDB meta page")
     return MetaPage(free, main, last_page, transaction)
 
 
@@ -141,7 +141,9 @@ class PageChecker:
         self._page_bytes = state.free.page_bytes
         # LMDB maps all pages when it opens a file. Only free pages may lie beyond the file's end.
         if state.last_page > len(data) // self._page_bytes + len(data) // PAGE.size:
-            raise Broken(f"it cannot have {state.last_page} pages")
+            raise Broken(
+                f"the LMDB meta page claims {state.last_page} pages, too many for the file's size"
+            )
         self._taken = bytearray(min(state.last_page, len(data) // self._page_bytes + 1) + 1)
         self._branches = self._leaves = self._overflow = 0
 
@@ -166,19 +168,19 @@ class PageChecker:
         found: dict[bytes, BTree] = {}
         for item in list(self.items(self._state.main)):
             if item.flags != HOLDS_TREE or item.size != TREE.size:
-                raise Broken("it holds something else than databases")
+                raise Broken("LMDB's list of databases has an item that is not a database")
             if item.key not in databases:
-                raise Broken(f"there is no database {item.key!r}")
+                raise Broken(f"the file holds the unknown LMDB database {item.key!r}")
             found[item.key] = _tree_at(self._data, item.start)
         return found
 
     def check_value(self, item: Item, *, has_checksum: bool = True) -> None:
         """Check that a value is not a database, and that its checksum is right."""
         if item.flags & HOLDS_TREE:
-            raise Broken("a database holds another one")
+            raise Broken("an LMDB database holds another database where a value belongs")
         value = self._data[item.start : item.start + item.size] if has_checksum else b""
         if has_checksum and verified(item.key, value) is None:
-            raise Broken(f"the record {item.key!r} is not what was written")
+            raise Broken(f"the record {item.key!r} has a wrong checksum")
 
     def _check_free(self) -> None:
         """Check that all pages that are not in use are free, once each (property 5)."""
@@ -186,18 +188,20 @@ class PageChecker:
         for item in self.items(self._state.free):
             count = PAGE.unpack_from(self._data, item.start)[0] if item.size >= PAGE.size else -1
             if not 0 <= count < item.size // PAGE.size:
-                raise Broken("the list of free pages is damaged")
+                raise Broken("LMDB's list of free pages is damaged")
             first = item.start + PAGE.size
             freed += memoryview(self._data[first : first + count * PAGE.size]).cast("Q")
         for number in freed:
             if number > self._state.last_page:
-                raise Broken("a page is free that was never used")
+                raise Broken(
+                    f"LMDB's list of free pages names page {number}, which is beyond the last page"
+                )
             if number < len(self._taken):
                 self._take(number)
         unused = len(self._taken) - sum(self._taken)
         beyond = sum(number >= len(self._taken) for number in freed)
         if unused or len(self._taken) + beyond != self._state.last_page + 1:
-            raise Broken("a page is neither in use nor free")
+            raise Broken("an LMDB page is neither in use nor listed as free")
 
     def items(self, tree: BTree) -> Iterator[Item]:
         """Yield the items of a B-tree, then check its counts."""
@@ -205,22 +209,24 @@ class PageChecker:
         count = 0
         if tree.root == NO_ROOT:
             if tree.depth or tree.items:
-                raise Broken("an empty database is not empty")
+                raise Broken("an LMDB database has no root page, but claims to have items")
         else:
             if not 0 < tree.depth <= _DEPTH_MAX:
-                raise Broken("a database is too deep")
+                raise Broken(f"an LMDB database claims the impossible depth {tree.depth}")
             previous = b""
             order = tree.flags & INTEGER_KEYS
             for item in self._below(tree.root, tree.depth, b"", None, order):
                 key = item.key[::-1] if order else item.key
                 if count and key <= previous:
-                    raise Broken("keys are out of order")
+                    raise Broken("the keys of an LMDB database are out of order")
                 previous = key
                 count += 1
                 yield item
         found = (self._branches - branches, self._leaves - leaves, self._overflow - overflow, count)
         if found != (tree.branches, tree.leaves, tree.overflow, tree.items):
-            raise Broken("a database does not have the pages and items that it should")
+            raise Broken(
+                "an LMDB database has other numbers of pages and items than its header says"
+            )
 
     def _below(
         self, number: int, depth: int, low: bytes, high: bytes | None, integers: int
@@ -246,7 +252,7 @@ class PageChecker:
         for place, key in enumerate(keys):
             upper = keys[place + 1] if place + 1 < len(keys) else high
             if upper is not None and upper <= key:
-                raise Broken("pages are out of order")
+                raise Broken("the keys of an LMDB branch page are out of order")
         return keys, [low | flags << 32 for _start, low, flags, _key in nodes]
 
     def leaf(
@@ -257,13 +263,13 @@ class PageChecker:
         for start, size, flags, key in self._nodes(number, LEAF):
             order = key[::-1] if integers else key
             if order < low or (high is not None and order >= high):
-                raise Broken("a key is in the wrong page")
+                raise Broken("a key is stored in the wrong LMDB page")
             yield self._item(start, key, flags, size)
 
     def _item(self, start: int, key: bytes, flags: int, size: int) -> Item:
         at = start + NODE_BYTES + len(key)
         if flags & ~(OVERFLOWS | HOLDS_TREE):
-            raise Broken("an item is of no known kind")
+            raise Broken(f"an LMDB item has the unknown flags {flags:#x}")
         if flags & OVERFLOWS:
             run = int(PAGE.unpack_from(self._data, at)[0])
             self._take_run(run, (HEAD_BYTES - 1 + size) // self._page_bytes + 1)
@@ -278,12 +284,12 @@ class PageChecker:
         """
         start = first * self._page_bytes
         if start + needed * self._page_bytes > len(self._data):
-            raise Broken("a value lies outside")
+            raise Broken("a large value reaches beyond the end of the file")
         number, _unused, kind, _lower, _upper = HEAD.unpack_from(self._data, start)
         count = int(RUN.unpack_from(self._data, start + 12)[0])
         is_inside = start + count * self._page_bytes <= len(self._data)
         if (number, kind) != (first, OVERFLOW) or count < needed or not is_inside:
-            raise Broken(f"page {first} has a wrong header")
+            raise Broken(f"LMDB page {first} has a wrong header")
         for number in range(first, first + count):
             self._take(number)
         self._overflow += count
@@ -294,40 +300,44 @@ class PageChecker:
         start = number * page_bytes
         page = self._data[start : start + page_bytes]
         if len(page) < page_bytes:
-            raise Broken("a page lies outside")
+            raise Broken(f"LMDB page {number} lies beyond the end of the file")
         lower = _unsigned(page, 12)
         upper = _unsigned(page, 14)
         count = (lower - HEAD_BYTES) >> 1
         is_such = read_i64_le(page, 0) == number and _unsigned(page, 10) == wanted
         if not is_such or lower & 1 or count < 1:
-            raise Broken(f"page {number} has a wrong header")
+            raise Broken(f"LMDB page {number} has a wrong header")
         if not lower <= upper <= page_bytes:
-            raise Broken(f"page {number} is not filled as it says")
+            raise Broken(
+                f"the header of LMDB page {number} gives impossible bounds for its free space"
+            )
         found: list[tuple[int, int, int, bytes]] = []
         filled = 0
         for pointer in range(HEAD_BYTES, lower, 2):
             place = _unsigned(page, pointer)
             if not upper <= place <= page_bytes - NODE_BYTES:
-                raise Broken(f"an item of page {number} lies outside")
+                raise Broken(f"an item of LMDB page {number} begins outside that page's data")
             head: int = read_i64_le(page, place)
             low, flags, key_bytes = head & 0xFFFFFFFF, head >> 32 & 0xFFFF, head >> 48 & 0xFFFF
             size = NODE_BYTES + key_bytes
             if wanted == LEAF:
                 size += PAGE.size if flags & OVERFLOWS else low
             if place + size > page_bytes:
-                raise Broken(f"an item of page {number} lies outside")
+                raise Broken(f"an item of LMDB page {number} reaches beyond the end of that page")
             filled += size + (size & 1)
             key_at = place + NODE_BYTES
             found.append((start + place, low, flags, page[key_at : key_at + key_bytes]))
         if filled != page_bytes - upper:
-            raise Broken(f"page {number} is not filled as it says")
+            raise Broken(
+                f"the items of LMDB page {number} do not take the space that its header says"
+            )
         return found
 
     def _take(self, number: int) -> None:
         if number >= len(self._taken):
-            raise Broken("a page is in use that was never used")
+            raise Broken(f"LMDB page {number} is referenced, but is beyond the last page")
         if self._taken[number]:
-            raise Broken(f"page {number} has two uses")
+            raise Broken(f"LMDB page {number} is referenced twice")
         self._taken[number] = 1
 
 

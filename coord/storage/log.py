@@ -81,7 +81,9 @@ def _append(transaction: Transaction, database: Database, entries: Iterable[LogE
         key = _index(entry.index)
         value = records.packed_entry(entry)
         if not transaction.put(key, with_checksum(key, value), append=True, db=database):
-            raise DamagedLog(f"the log holds entries above its last, {entry.index - 1}")
+            raise DamagedLog(
+                f"the log is damaged: it holds entries after its last entry, {entry.index - 1}"
+            )
 
 
 class DurableLog:
@@ -380,7 +382,9 @@ class DurableLog:
         if not self._ahead.stage(hard, entries):
             return False
         last += len(entries)
-        assert not entries or entries[-1].index == last, "entries would leave a gap"
+        assert not entries or entries[-1].index == last, (
+            "appended entries must leave no gap in the log"
+        )
         self._ends_ahead.append((hard, last))
         return True
 
@@ -388,7 +392,10 @@ class DurableLog:
         self.finish()
         self.note()
         if self.under_way:
-            raise StorageFailed(f"the last write in {self._environment.path} has failed")
+            raise StorageFailed(
+                f"the log cannot continue, because its last write in {self._environment.path} has"
+                " failed; check the disk, then restart the replica"
+            )
 
     def _begin(self) -> Transaction:
         """Begin the next transaction, and put the entries of all frames into it."""
@@ -407,7 +414,7 @@ class DurableLog:
         self._finish_all()
 
     def _hide(self, index: int) -> int:
-        assert self._transaction is None, "entries are checked before anything is written"
+        assert self._transaction is None, "the log's entries must be checked before its first write"
         self._hidden_last = self.last_index
         self._state.last_index = index - 1
         return index
@@ -423,13 +430,17 @@ class DurableLog:
             self._put_snapshot(transaction, persist.snapshot)
         last = state.last_index
         if persist.truncate_after is not None:
-            assert state.base.index <= persist.truncate_after, "cannot cut below the base"
+            assert state.base.index <= persist.truncate_after, (
+                "the log must not be truncated below its base"
+            )
             self._delete(transaction, persist.truncate_after, last)
             last = min(last, persist.truncate_after)
         if persist.entries:
             first, last = last + 1, last + len(persist.entries)
             has_gap = persist.entries[0].index != first or persist.entries[-1].index != last
-            assert not has_gap, f"entries would leave a gap at {first}"
+            assert not has_gap, (
+                f"appended entries must leave no gap in the log, but they begin at {first}"
+            )
             _append(transaction, self._entries, persist.entries)
         state.hard, state.last_index = persist.hard or state.hard, last
 
@@ -527,5 +538,8 @@ class DurableLog:
             last = records.number(cursor.key()) if cursor.last() else base
             count = int(self._reader.stat(self._entries)["entries"])
         if last - base != count:
-            raise DamagedLog(f"the log is damaged: entries {base + 1}..{last} are {count}")
+            raise DamagedLog(
+                f"the log is damaged: it should hold the entries {base + 1} to {last}, but it"
+                f" holds {count} entries"
+            )
         return last

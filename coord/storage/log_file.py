@@ -53,7 +53,7 @@ def writing_to(path: Path) -> Iterator[None]:
 
 
 def _failure(error: OSError, path: Path) -> StorageFailed:
-    return StorageFailed(f"a write in {path} failed: {error.strerror}")
+    return StorageFailed(f"a write in {path} failed: {error.strerror}; check the disk")
 
 
 class FlushMark:
@@ -136,10 +136,15 @@ class LogFile:
         if state.number:
             hard = self._records(state).get(b"hard")
             if hard is not None and records.transaction_of(hard) != state.number:
-                raise Broken(f"transaction {state.number} points to the pages of another one")
+                raise Broken(
+                    f"LMDB transaction {state.number} points to the pages of another transaction"
+                )
             PageChecker(self._data, state).check(_DATABASES)
             if hard is None:
-                raise Broken(f"transaction {state.number} has no hard state")
+                raise Broken(
+                    f"LMDB transaction {state.number} lacks the record with the replica's epochs"
+                    " (hard state)"
+                )
 
     def secret(self) -> bytes:
         """Return the random bytes that identify frames of the newest state; b"" if it has none."""
@@ -158,13 +163,13 @@ class LogFile:
         for item in self._items(state, b"entries"):
             index += 1
             if item.key != records.INDEX.pack(index):
-                raise Broken(f"entry {index} is not where it should be")
+                raise Broken(f"entry {index} is missing from its place in the log")
             entry = records.unpacked_entry(index, self._stored(item))
             if entry is not None and intact == index - 1 and follows(chain, entry):
                 intact, chain = index, entry.chain
         reach = records.unpacked_hard(values.get(b"hard")).reach
         if 0 < reach.index < index:
-            raise Broken(f"it holds entries after its last one, {reach.index}")
+            raise Broken(f"the log holds entries after its last entry, {reach.index}")
         if reach.index == intact > base.index and reach.chain != chain:
             intact -= 1
         return intact, max(index, reach.index)

@@ -43,8 +43,8 @@ _ALL_FLUSHED: Final = (1 << 64) - 1
 def way_out(path: Path) -> str:
     """Tell the operator how to save the tree of a folder whose log is damaged or gone."""
     return (
-        f"save what is left by `coord backup FILE --data {shlex.quote(str(path))}`, move the folder"
-        " away, and begin with that by `coord restore FILE CONFIG.toml`"
+        f"save what is left with `coord backup FILE --data {shlex.quote(str(path))}`, move the"
+        " folder away, and run `coord restore FILE CONFIG.toml`"
     )
 
 
@@ -52,9 +52,9 @@ def refuse_lost_log(folder: DataFolder) -> None:
     """Step 2. Refuse a tree without a log: the start would take it for a leftover and delete it."""
     if folder.trees() and _is_empty(file := folder.log_path / DATA):
         raise LostLog(
-            f"The data folder {folder.path} holds a tree, but its log ({file}) is gone: bring that"
-            " back, as by mounting its volume. If it is lost, and other replicas have the data, an"
-            f" empty folder will do, too; else {way_out(folder.path)}."
+            f"The data folder {folder.path} holds a tree, but its log ({file}) is gone. Bring the"
+            " log back, for example by mounting its volume. If it is lost and other replicas have"
+            f" the data, start with an empty folder; else {way_out(folder.path)}."
         )
 
 
@@ -116,7 +116,7 @@ def _choose_transaction(file: LogFile, flushed: int) -> int:
         file.flush()
         return following.number
     if newest.number < flushed < _ALL_FLUSHED:
-        raise Broken(f"transaction {flushed} is lost")
+        raise Broken(f"LMDB transaction {flushed} is lost, although it was flushed to disk")
 
     if newest.number <= flushed:
         file.check(newest)
@@ -128,7 +128,7 @@ def _choose_transaction(file: LogFile, flushed: int) -> int:
             file.renumber(lowered.number)  # damage had raised its number
             newest = lowered
         elif older.number < flushed:
-            raise Broken(f"transaction {flushed} is lost")
+            raise Broken(f"LMDB transaction {flushed} is lost, although it was flushed to disk")
         else:
             file.check(older)
             file.roll_back()
@@ -218,7 +218,10 @@ def _named_tree(folder: DataFolder, log: DurableLog, cache_bytes: int) -> TreeSt
         raise DamagedTree(log.distrust)
     path = folder.tree_path(log.tree)
     if not path.is_dir():
-        raise DamagedTree(f"the log names {log.tree}, which is not there")
+        raise DamagedTree(
+            f"the tree is missing: the log names the folder {log.tree}, which is not in the data"
+            " folder"
+        )
     return TreeStore.open(path, cache_bytes=cache_bytes)
 
 
@@ -228,8 +231,8 @@ def _check_fit(log: DurableLog, tree: TreeStore) -> None:
     if not log.base.index <= point.index <= log.last_index:
         fault = DamagedTree if point.index < log.base.index else DamagedLog
         raise fault(
-            f"the tree stands at entry {point.index}, but the log begins after {log.base.index}"
-            f" and ends with {log.last_index}"
+            f"the tree does not fit the log: the tree stands at entry {point.index}, but the log"
+            f" begins after entry {log.base.index} and ends with entry {log.last_index}"
         )
     known = log.base
     if point.index > known.index:
@@ -238,7 +241,9 @@ def _check_fit(log: DurableLog, tree: TreeStore) -> None:
         except DamagedEntry:
             return  # the tree may still be right; step 6 drops the damaged entry
     if known != point:
-        raise DamagedLog(f"the tree and the log differ at entry {point.index}")
+        raise DamagedLog(
+            f"the tree and the log differ at entry {point.index}, so they do not belong together"
+        )
 
 
 def check_entries(
@@ -259,8 +264,8 @@ def check_entries(
         if log.is_damaged(first, point.index):
             log.forget(point, tree.configuration)
             warnings.append(
-                "an entry of the log is damaged; the tree holds what it did, so the log begins"
-                f" anew after entry {point.index}"
+                "an entry of the log is damaged; the tree already holds its changes, so nothing is"
+                f" lost, and the log restarts after entry {point.index}"
             )
     damaged = log.find_damage(point)
     # Where the log should end. Fast-path votes are stored after that, but are not part of the log.

@@ -117,14 +117,18 @@ class SnapshotReader:
     def __next__(self) -> bytes:
         environment = self._file.environment
         if environment.is_closed:
-            raise TransferExpired("the tree was replaced during the transfer")
+            raise TransferExpired("this replica replaced its tree during the transfer")
         before_s, self._asked_s = self._asked_s, self._clock()
         if self._asked_s - before_s > IDLE_SECONDS_MAX:
             self.close()
-            raise TransferExpired(f"nobody went on with the transfer for {IDLE_SECONDS_MAX:.0f} s")
+            raise TransferExpired(
+                f"the receiver asked for no more data for {IDLE_SECONDS_MAX:.0f} s"
+            )
         if _free_bytes(environment) < self._room_min:
             self.close()
-            raise TransferExpired("meanwhile most of the room on the disk was taken")
+            raise TransferExpired(
+                "writes during the transfer took most of the disk's free space; free some space"
+            )
         try:
             return next(self._chunks)
         except StopIteration:
@@ -151,7 +155,7 @@ class SnapshotReader:
         with reading("tree", DamagedTree), self._view.transaction.cursor(db=database) as cursor:
             for key, stored in cursor.iternext():
                 if verified(key, stored) is None:
-                    raise DamagedTree(f"the record with the key {key.hex()} is damaged")
+                    raise DamagedTree(f"the tree's record with the key {key.hex()} is damaged")
                 if kind is _Kind.ROWS:
                     stored = self._replaced.get(key, stored)
                 elif self._look is not None:
@@ -209,30 +213,44 @@ class ChunkReader:
             match kind:
                 case _Kind.HEAD:
                     if _FORMAT.unpack_from(body)[0] != FORMAT:
-                        raise SnapshotError("the snapshot is of another format")
+                        raise SnapshotError(
+                            "the snapshot has a format that this release of coord cannot read"
+                        )
                     self.checkpoint = Checkpoint.decode(body[_FORMAT.size :])
                 case _Kind.NODES | _Kind.ROWS:
                     found = _records_in(body)
                     self._counts[kind is _Kind.ROWS] += len(found)
                 case _Kind.END:
                     if list(_COUNTS.unpack(body)) != self._counts:
-                        raise SnapshotError("records are missing")
+                        raise SnapshotError(
+                            "records are missing: the snapshot has other counts than its last"
+                            " chunk says"
+                        )
         except struct_error as error:
-            raise SnapshotError(f"chunk {self._next_number} is malformed") from error
+            raise SnapshotError(
+                f"chunk {self._next_number} of the snapshot is malformed"
+            ) from error
         self._kind = kind
         self._next_number += 1
         return ([], found) if kind is _Kind.ROWS else (found, [])
 
     def _opened(self, chunk: bytes) -> tuple[_Kind, bytes]:
         if len(chunk) < _FRAME.size:
-            raise SnapshotError("a chunk is too short")
+            raise SnapshotError("a chunk of the snapshot is too short for its header")
         checksum, number, kind = _FRAME.unpack_from(chunk)
         if checksum != crc32(memoryview(chunk)[_NUMBER_AT:]):
-            raise SnapshotError(f"chunk {self._next_number} is damaged")
+            raise SnapshotError(
+                f"chunk {self._next_number} of the snapshot is damaged: its checksum is wrong"
+            )
         if number != self._next_number:
-            raise SnapshotError(f"chunk {number} came where {self._next_number} was due")
+            raise SnapshotError(
+                f"chunk {number} of the snapshot came where chunk {self._next_number} was due"
+            )
         if kind not in _NEXT_KINDS[self._kind]:
-            raise SnapshotError(f"chunk {number} is of a kind that cannot come next")
+            raise SnapshotError(
+                f"chunk {number} of the snapshot is of a kind that cannot follow the chunk before"
+                " it"
+            )
         return _Kind(kind), chunk[_FRAME.size :]
 
 
@@ -267,7 +285,9 @@ class SnapshotWriter(ChunkReader):
 
     def finish(self, checkpoint: Checkpoint | None = None) -> Checkpoint:
         """Make the tree durable, and close it. A caller that used `put` passes the checkpoint."""
-        assert checkpoint is not None or self.is_complete, "the last chunk has not come"
+        assert checkpoint is not None or self.is_complete, (
+            "a snapshot must not be finished before its last chunk has come"
+        )
         checkpoint = checkpoint or self.checkpoint
         transaction = self._environment.write()
         with self._environment.failing():
@@ -291,7 +311,9 @@ class SnapshotWriter(ChunkReader):
             raise self._environment.failure(error) from error
         if added != len(records):
             transaction.abort()
-            raise SnapshotError(f"the records from {records[0][0].hex()} on are not in order")
+            raise SnapshotError(
+                f"the snapshot's records from the key {records[0][0].hex()} on are not in order"
+            )
         self._environment.commit(transaction)
 
 
@@ -306,6 +328,6 @@ def _records_in(body: bytes) -> Records:
         stored = body[at : at + value_length]
         at += value_length
         if at > len(body) or verified(key, stored) is None:
-            raise SnapshotError(f"the record with the key {key.hex()} is damaged")
+            raise SnapshotError(f"the snapshot's record with the key {key.hex()} is damaged")
         records.append((key, stored))
     return records

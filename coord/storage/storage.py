@@ -115,7 +115,7 @@ class Storage:
 
     def discard(self, name: str) -> None:
         """Remove a received tree that is not needed."""
-        assert name != self.log.tree, "the log names it"
+        assert name != self.log.tree, "the tree that the log names as valid must not be discarded"
         self.folder.remove_tree(name)
 
     def install(self) -> None:

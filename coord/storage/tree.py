@@ -301,9 +301,15 @@ class TreeStore(Store):
 
         This takes constant time. Run the returned writer to its end, then call `finish`.
         """
-        assert self._flush is None, "one checkpoint at a time"
-        assert point.index >= self.point.index, "a tree never goes back"
-        assert self.file.scrub is None, "the scrub is not done"
+        assert self._flush is None, (
+            "a checkpoint must not begin before the previous one has finished"
+        )
+        assert point.index >= self.point.index, (
+            "a checkpoint must not be older than the previous one"
+        )
+        assert self.file.scrub is None, (
+            "a checkpoint must not begin before the tree's scrub is done"
+        )
         self._frozen, self._active = self._active, Memtable()
         self._frozen_records = self._frozen.records
         return self._begin_writer(Checkpoint(point, configuration), has_journal=False)
@@ -314,8 +320,8 @@ class TreeStore(Store):
 
     def finish(self, writer: CheckpointWriter) -> None:
         """Finish a written checkpoint: its changes are read from LMDB from now on."""
-        assert writer is self._flush, "not the checkpoint that was begun"
-        assert writer.is_done, "not all is written"
+        assert writer is self._flush, "only the checkpoint that was begun can be finished"
+        assert writer.is_done, "a checkpoint must be completely written before it is finished"
         self._view.release()
         self._view = TreeView(self.file)
         self._bounds = NameBounds(self._view.transaction, self.file.nodes)
@@ -364,7 +370,7 @@ class TreeStore(Store):
 
     def _key_paths(self, row: bytes) -> None:
         secret = row[_CHECKSUM_SPACE:]
-        assert self._path_key in (None, secret), "the path key never changes"
+        assert self._path_key in (None, secret), "the tree's path key must never change"
         self._path_key = secret
         self.file.keys = PathKeys(secret)
 

@@ -194,7 +194,7 @@ class TreeView:
             return None
         value = verified(key, stored)
         if value is None:
-            raise DamagedTree(f"the znode {shown(path)} is damaged")
+            raise DamagedTree(f"the stored record of the znode {shown(path)} is damaged")
         return record_in(key, value)
 
     def names(self, path: bytes, changed: dict[bytes, bool]) -> Generator[bytes, None, None]:
@@ -300,7 +300,7 @@ class NameBounds:
 def _verified_child(parent: bytes, key: bytes, stored: bytes) -> bytes:
     value = verified(key, stored)
     if value is None:
-        raise DamagedTree(f"a child of {shown(parent)} is damaged")
+        raise DamagedTree(f"the stored record of a child of the znode {shown(parent)} is damaged")
     return value
 
 
@@ -308,7 +308,7 @@ def verified_row(row: bytes, stored: bytes) -> bytes:
     """Return a row's value without its checksum; raises DamagedTree."""
     value = verified(row, stored)
     if value is None:
-        raise DamagedTree(f"a row of the table {Table(row[0]).name} is damaged")
+        raise DamagedTree(f"a row of the tree's table {Table(row[0]).name} is damaged")
     return value
 
 

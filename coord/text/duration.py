@@ -15,5 +15,5 @@ def seconds_of(text: str, unit: str = "s") -> float:
         written += unit
     parts = _PART.findall(written)
     if not parts or _PART.sub("", written):
-        raise ValueError(f'{text[:40]!r} is no time: write "10s", "250ms", "2h" or "30d"')
+        raise ValueError(f'{text[:40]!r} is not a duration: write "10s", "250ms", "2h" or "30d"')
     return sum(float(number) * SECONDS_OF[of] for number, of in parts)

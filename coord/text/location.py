@@ -15,7 +15,7 @@ _VARIABLE: Final = re.compile(r"\$(\$|\w+|\{[^}]*\})")
 def located(text: str) -> Path:
     """Return the expanded path; raises ValueError."""
     if not text.strip() or "\0" in text:
-        raise ValueError(f"{text!r} is not the name of a file or folder")
+        raise ValueError(f"a path must not be blank or hold a zero byte, but it is {text!r}")
     path = os.path.expanduser(_VARIABLE.sub(_value, text))
     if path.startswith("~"):
         user = path.partition("/")[0]
@@ -23,7 +23,10 @@ def located(text: str) -> Path:
     literal = Path(text).absolute()
     # an older release did not expand, and may have data there
     if path != text and literal.exists():
-        raise ValueError(f"{text!r} means {path}, but {literal} is there: move it, or remove it")
+        raise ValueError(
+            f"{text!r} expands to {path}, but {literal} exists too, and may hold data of an older"
+            " release: move it there, or remove it"
+        )
     return Path(path)
 
 
@@ -33,5 +36,7 @@ def _value(found: re.Match[str]) -> str:
         return name
     value = os.environ.get(name, "")
     if not value:
-        raise ValueError(f"{found.string!r}: the variable {name} is not set")
+        raise ValueError(
+            f"{found.string!r}: the variable {name} is not set; set it, or write the whole path"
+        )
     return value

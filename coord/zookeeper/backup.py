@@ -41,7 +41,7 @@ def converted(
     ):
         _put_all(store, znodes, algorithms)
         backup = Backup.begin(store, znodes.time_ms)
-        assert backup is not None, "all was flushed"
+        assert backup is not None, "a completely flushed tree must allow a backup"
         yield releasing(store, backup, every=32)
         backup.close()
 

@@ -71,7 +71,7 @@ def _znodes(store: TreeStore) -> Iterator[tuple[bytes, bytes]]:
             waiting.pop()
             continue
         stored = store.get(path)
-        assert stored is not None, "its parent names it"
+        assert stored is not None, "a znode that its parent lists must be in the tree"
         if stored[KIND_AT] != NodeKind.EPHEMERAL:
             yield path, stored
             if znode.children_of(stored):

@@ -63,11 +63,14 @@ def newest_snapshot(tree: ZnodeTree, folder: Path, advance: Advance) -> list[str
         try:
             read_snapshot(tree, path, zxid, advance)
         except DamagedFile as error:
-            damaged.append(f"{error}; an older one is used")
+            damaged.append(f"{error}; an older snapshot is used")
         else:
             return damaged
     if damaged:
-        raise MissingFiles(f"{folder} holds no whole snapshot: {damaged[0].partition(';')[0]}")
+        raise MissingFiles(
+            f"{folder} holds no intact snapshot: {damaged[0].partition(';')[0]}. Import another"
+            " server's dataDir"
+        )
     tree.begin_as_new_server()
     return damaged
 
@@ -91,8 +94,8 @@ def follow_logs(tree: ZnodeTree, folder: Path, advance: Advance) -> None:
                     tree.apply(transaction)
                 except jute.DecodeError as error:
                     raise DamagedFile(
-                        f"{path} holds a transaction, 0x{zxid:x}, that no server from 3.4 to 3.9"
-                        " writes"
+                        f"{path} holds a transaction, 0x{zxid:x}, that no ZooKeeper from 3.4 to"
+                        " 3.9 writes; import another server's files, or use `coord migrate`"
                     ) from error
             if number % _TOLD_EVERY == 0:
                 advance(transaction.end, size)

@@ -68,7 +68,9 @@ class _SnapshotStream:
     def buffer(self) -> bytes | None:
         length = self.number()
         if not -1 <= length <= _LENGTH_MAX:
-            raise ValueError("no buffer has that length")
+            raise ValueError(
+                f"the snapshot is damaged: a field claims the impossible length {length}"
+            )
         return None if length < 0 else self.take(length)
 
     def acl(self) -> bytes:
@@ -141,7 +143,7 @@ def _read_znodes(tree: ZnodeTree, stream: _SnapshotStream, tell: Callable[[], No
             known_number, acl = number, tree.numbered_acl(number) or SEALED_ACL
         if path and (parent := path.rpartition(b"/")[0]) != known_parent:
             if not path.startswith(b"/") or not tree.has(parent):
-                raise ValueError("a znode comes before its parent")
+                raise ValueError("the snapshot is damaged: a znode comes before its parent")
             known_parent = parent
         tree.put(path, StoredZnode(data, acl, *stat))
         count += 1

@@ -147,12 +147,16 @@ def transactions_in(path: Path) -> Iterator[LoggedTransaction]:
         if not head.strip(b"\0"):
             return  # the server crashed before it wrote anything
         if not head.startswith(MAGIC):
-            raise DamagedFile(f"{path} is not a ZooKeeper log")
+            raise DamagedFile(
+                f"{path} is not a ZooKeeper log: move it away, or import another server's files"
+            )
         while data := _next(file, path):
             try:
                 header, at = jute.decode(Header, data)
             except jute.DecodeError as error:
-                raise DamagedFile(f"{path} holds a transaction without a header") from error
+                raise DamagedFile(
+                    f"{path} is damaged: a transaction has no header. Import another server's files"
+                ) from error
             yield LoggedTransaction(header, data[at:], file.tell())
 
 
@@ -166,7 +170,7 @@ def _next(file: BinaryIO, path: Path) -> bytes:
         return data
     file.seek(start + 12 + length)
     if length > _LENGTH_MAX or (length and _holds_more(file)):
-        raise DamagedFile(f"{path} is damaged from byte {start} on")
+        raise DamagedFile(f"{path} is damaged from byte {start} on: import another server's files")
     return b""
 
 

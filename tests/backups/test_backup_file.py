@@ -152,15 +152,15 @@ def test_a_backup_that_is_cut_short_changed_or_goes_on_at_any_place_is_refused(b
     for each in damaged(backup):
         with pytest.raises(BackupError):
             whole(each)
-    with pytest.raises(BackupError, match="behind its end"):
+    with pytest.raises(BackupError, match="after the end of the backup"):
         whole(backup + backup[-40:])
 
 
 def test_a_file_of_something_else_and_one_of_a_newer_coord_are_named(backup):
     for other in (b"", b"PK\3\4 a zip file", b"\n" * 100, bytes(100)):
-        with pytest.raises(BackupError, match="no backup of coord"):
+        with pytest.raises(BackupError, match="not begin as a backup of coord"):
             whole(other)
-    with pytest.raises(BackupError, match="format 2, of a newer coord"):
+    with pytest.raises(BackupError, match="format 2, from a newer coord"):
         whole(backup.replace(b"coord backup 1 ", b"coord backup 2 ", 1))
 
 
@@ -234,7 +234,10 @@ def test_of_a_replica_that_was_just_founded_there_is_a_backup_if_it_is_the_only_
         StoredReplica(tmp_path / name, voters=voters).storage.close()
     with stopped_backup(tmp_path / "alone", print) as pieces:
         whole(b"".join(pieces))
-    with pytest.raises(DataFolderError, match="whether"), stopped_backup(tmp_path / "old", print):
+    with (
+        pytest.raises(DataFolderError, match="do not show that any write was committed"),
+        stopped_backup(tmp_path / "old", print),
+    ):
         pass
 
 
@@ -289,7 +292,7 @@ def test_a_backup_whose_records_do_not_have_its_digest_is_refused(replica):
     reading = BackupReader()
     for part in parts:
         reading.take(part)
-    with pytest.raises(BackupError, match=r"its digest is \w+, and should be 0{16}"):
+    with pytest.raises(BackupError, match=r"the digest \w+, but its header says 0{16}"):
         reading.take(end)
 
 
@@ -320,7 +323,7 @@ def test_a_backup_whose_counters_rotted_in_memory_is_refused(replica):
     row = tree.row(Table.META, STATE_KEY)
     tree.put_row(Table.META, STATE_KEY, row[:4] + b"\1" + row[5:])
     replica.flush()
-    with pytest.raises(BackupError, match="its counts are damaged"):
+    with pytest.raises(BackupError, match="counters is damaged"):
         list(read(io.BytesIO(b"".join(Backup.begin(tree, TIME_MS)))))
 
 
@@ -331,7 +334,7 @@ def test_a_rehearsal_finds_a_znode_that_no_parent_lists(replica, tmp_path, monke
     tree.save()
     replica.flush()
     backup = b"".join(Backup.begin(replica.storage.tree, TIME_MS))
-    with pytest.raises(DamagedTree, match="do not have the digest"):
+    with pytest.raises(DamagedTree, match="do not match the backup's digest"):
         rehearse_file(io.BytesIO(backup), print)
 
 
@@ -386,7 +389,7 @@ def test_a_restore_warns_if_its_passwords_need_another_algorithm(tmp_path, named
 
 
 def test_a_backup_whose_format_is_no_number_is_damaged(backup):
-    with pytest.raises(BackupError, match="its first line is damaged"):
+    with pytest.raises(BackupError, match="the header, is damaged"):
         whole(backup.replace(b" 1 ", b" ? ", 1))
 
 

@@ -144,7 +144,7 @@ def test_the_operations_of_an_entry_that_is_cut_share_its_budget(followed):
 
 def test_a_moment_that_it_lacks_is_refused_and_the_folder_stays_empty(followed):
     newest = followed.replica.server.machine.zxid
-    with pytest.raises(ArchiveError, match=f"between 0x{newest:x} and 0x{newest + 1:x}"):
+    with pytest.raises(ArchiveError, match=f"between zxid 0x{newest:x} and 0x{newest + 1:x}"):
         followed.at(zxid=newest + 1)
     with pytest.raises(ArchiveError, match="no state that is so old"):
         followed.at(zxid=1)
@@ -184,7 +184,7 @@ def test_where_entries_are_missing_another_backup_has_to_come_first(followed):
     assert followed.at() == "8"
     assert [s.until_ms - TIME_MS for s in stretches_in(followed.archive.folder)] == [5000, 8000]
     for moment in ({"zxid": last + 1}, {"time_ms": TIME_MS + 6500}):
-        with pytest.raises(ArchiveError, match="does not know"):
+        with pytest.raises(ArchiveError, match="lacks the writes"):
             followed.at(**moment)
     log = max(followed.archive.folder.glob("*.log"))
     for rotate in (partial(log.write_bytes, b""), log.unlink):  # as if it told events
@@ -229,11 +229,11 @@ def test_what_an_ensemble_founded_by_mistake_wrote_does_not_hide_the_old_one(fol
     assert followed.at() == "newer"
     assert followed.at(zxid=newest) == followed.at(time_ms=TIME_MS + 59_000) == "5"
     both = logged.zxid
-    with pytest.raises(ArchiveError, match="more than one ensemble: name with --at"):
+    with pytest.raises(ArchiveError, match="more than one ensemble: add --at"):
         followed.at(zxid=both)
     assert followed.at(zxid=both, time_ms=TIME_MS + 5000) == "1"
     assert followed.at(zxid=both, time_ms=TIME_MS + 60_000) == "newer"
-    with pytest.raises(ArchiveError, match=f"between 0x{newest:x} and 0x{newest + 9:x}"):
+    with pytest.raises(ArchiveError, match=f"between zxid 0x{newest:x} and 0x{newest + 9:x}"):
         followed.at(zxid=newest + 9)
 
 
@@ -280,7 +280,7 @@ def test_where_a_clock_was_wrong_a_moment_has_no_time(followed, wrong_s, wanted_
         followed.replica.server.time_ms += 1000 * seconds
         followed.replica.run(f"set /a {value}")
     followed.add_log()
-    with pytest.raises(ArchiveError, match="a clock of the ensemble was wrong"):
+    with pytest.raises(ArchiveError, match="a replica's clock was wrong"):
         followed.at(time_ms=TIME_MS + 1000 * wanted_s)
 
 
@@ -294,7 +294,7 @@ def test_a_moment_that_the_clock_showed_twice_is_asked_for(followed, backed_up):
     followed.add_log()
     assert [followed.at(time_ms=TIME_MS + 1000 * s) for s in (5, 39)] == ["5", "59"]
     for seconds in (12, 20, 27):
-        with pytest.raises(ArchiveError, match="a clock of the ensemble was wrong"):
+        with pytest.raises(ArchiveError, match="a replica's clock was wrong"):
             followed.at(time_ms=TIME_MS + 1000 * seconds)
 
 

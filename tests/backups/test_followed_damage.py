@@ -197,7 +197,7 @@ def test_the_backup_before_a_damaged_one_takes_its_place(either):
     flip(either.backups[1], either.backups[1].stat().st_size - 50)
     value, said = either.restore()
     assert value == 9
-    assert f"{either.backups[1]} is no whole backup" in said
+    assert f"{either.backups[1]} is not an intact backup" in said
     assert either.check().exit_code == 1
 
 

@@ -59,17 +59,17 @@ def test_quorums_are_written_out_over_the_voters(tmp_path):
     ("good", "bad", "expected"),
     [
         ("id = 2\n", "id = 9\n", "id = 9 is not among the replicas"),
-        ("id = 2\n", 'id = "two"\n', "id: 'two' is not a whole number"),
+        ("id = 2\n", 'id = "two"\n', "id: must be a whole number, not 'two'"),
         ("id = 2\n", "", "id: is missing"),
         ("id = 1\n", "id = 3\n", "id 3 appears 2 times"),
-        ("id = 1\n", "id = 256\n", "replicas.[0]: id = 256 is not between 1 and 255"),
+        ("id = 1\n", "id = 256\n", "replicas.[0]: id must be between 1 and 255, not 256"),
         ('"127.0.0.1:2181"', '"127.0.0.1"', "replicas.[0].client: '127.0.0.1' is not an add"),
         ("[::1]:2890", "::1", "replicas.[2].peer: '::1' is not an address: an IPv6"),
         ("2182", "2181", "127.0.0.1:2181 appears more than once"),
         ('"majority"', '"simple L=1 R=1"', "quorums = 'simple L=1 R=1': "),
         ('"majority"', '"grid [[1,2],[3,4]]"', "replica 3 is not among the voters"),
         ('"majority"', f'"{"x" * 9999}"', f"quorums = '{'x' * 37}..."),
-        ('"observer"', '"witness"', "role = 'witness' is neither"),
+        ('"observer"', '"witness"', 'role must be "voter" or "observer", not'),
     ],
 )
 def test_a_fault_is_named_with_its_key(tmp_path, good, bad, expected):
@@ -83,31 +83,35 @@ def test_a_fault_is_named_with_its_key(tmp_path, good, bad, expected):
 )
 def test_who_writes_the_replicas_otherwise_is_told_how(tmp_path, members):
     (fault,) = faults_of(tmp_path, f"id = 1\ndata_dir = 'd'\n{members}")
-    assert fault.startswith("replicas: each one is a table of its own")
+    assert fault.startswith("replicas: must be one table for each replica")
 
 
 @pytest.mark.parametrize(
     ("lines", "expected"),
     [
-        ('admin_address = "127.0.0.1:2182"', "127.0.0.1:2182 is the address of something else"),
+        ('admin_address = "127.0.0.1:2182"', "127.0.0.1:2182 is also the address of another"),
         ('admin_address = "8181"', "admin_address: '8181' is not"),
-        ('peer_address = "127.0.0.1:2182"', "127.0.0.1:2182 is the address of something else"),
-        ("tick = 5", "tick: unknown key; known are id, data_dir"),
-        ('tick_ms = "soon"', "tick_ms: 'soon' is no time: write"),
-        ("election_ms = 150", "election_ms = 150 is less than twice heartbeat_ms"),
-        ('session_max_ms = "1m"\nsession_min_ms = "2m"', "less than session_min_ms = 120000"),
-        ('four_letter_words = "ruok"', "four_letter_words: 'ruok' is not a list of strings"),
-        ('super_users = ["bob"]', '\'bob\' begins with neither "x509:" nor "sasl:"'),
+        ('peer_address = "127.0.0.1:2182"', "127.0.0.1:2182 is also the address of another"),
+        ("tick = 5", "tick: unknown key; did you mean tick_ms?"),
+        ("colour = 5", "colour: unknown key; the known keys are id, data_dir"),
+        ('tick_ms = "soon"', "tick_ms: 'soon' is not a duration: write"),
+        ("election_ms = 150", "at least twice heartbeat_ms (100), not 150"),
+        ('session_max_ms = "1m"\nsession_min_ms = "2m"', "at least session_min_ms (120000)"),
+        ('four_letter_words = "ruok"', "four_letter_words: must be a list of strings, not 'ruok'"),
+        ('super_users = ["bob"]', 'must begin with "x509:", "sasl:" or "digest:", but'),
         ('super_users = ["digest:super:secret"]', "the base64 of a hash"),
         ('digest_algorithm = "MD2"', "digest_algorithm: 'MD2' is none of SHA-1, SHA3-256, "),
-        ('require_auth = ["ip"]', '\'ip\' is none of "sasl", "digest", "x509"'),
-        ('metrics_address = "127.0.0.1:2888"', "127.0.0.1:2888 is the address of something else"),
-        ('metrics_address = "a:1"\nadmin_address = "a:1"', "a:1 is the address of something else"),
-        ('four_letter_words = ["*", "ruok", "rock"]', "there is no 'rock'"),
-        ('sasl_users = "bob"', "sasl_users: is not a table"),
-        ('sasl_users = {bob = 1, eve = "x"}', "sasl_users.[bob]: 1 is not a string"),
+        ('require_auth = ["ip"]', 'must be "sasl", "digest" or "x509", not \'ip\''),
+        ('metrics_address = "127.0.0.1:2888"', "127.0.0.1:2888 is also the address of another"),
+        ('metrics_address = "a:1"\nadmin_address = "a:1"', "a:1 is also the address of another"),
+        ('four_letter_words = ["*", "ruok", "rock"]', "'rock' is unknown"),
+        ('sasl_users = "bob"', "sasl_users: must be a table"),
+        (
+            'sasl_users = {bob = 1, eve = "x"}',
+            "sasl_users.[bob]: must be a string in quotes, not 1",
+        ),
         ('sasl_keytab = "/nowhere"', "sasl_keytab: "),
-        ('sasl_names = "bob"', "= 'bob' is none of \"name/host@REALM\", "),
+        ('sasl_names = "bob"', 'must be "name/host@REALM", '),
     ],
 )
 def test_a_key_that_is_wrong_is_named_first(tmp_path, lines, expected):
@@ -173,28 +177,33 @@ tls_key = "{key}"
     authority = f'tls_authority = "{tmp_path / "authority.pem"}"\n'
     assert loaded(tmp_path, authority + tls + GOOD).has_tls_peers
     wanted = f'tls_peers = "want"\n{tls}{GOOD}'
-    assert faults_of(tmp_path, wanted) == ['tls_authority: missing, with tls_peers = "want"']
+    assert faults_of(tmp_path, wanted) == [
+        'tls_authority: is missing, but is needed with tls_peers = "want"; add it'
+    ]
 
 
-TAKEN = "127.0.0.1:2281 is the address of something else"
-PAIR = "tls_certificate, tls_key: missing"
+TAKEN = "127.0.0.1:2281 is also the address of another"
+PAIR = "tls_certificate, tls_key: is missing"
 
 
 @pytest.mark.parametrize(
     ("keys", "expected"),
     [
-        ("tls_client_address", [f"{PAIR}, with tls_client_address"]),
-        ("tls_certificate tls_authority", ["tls_key: missing, with tls_certificate, tls_auth"]),
+        ("tls_client_address", [f"{PAIR}, but is needed with tls_client_address"]),
+        (
+            "tls_certificate tls_authority",
+            ["tls_key: is missing, but is needed with tls_certificate, tls_auth"],
+        ),
         (
             "tls_certificate tls_key",
             [
-                "tls_certificate is used for nothing: it needs tls_client_address",
+                "tls_certificate has no effect: add tls_client_address",
                 "tls_certificate = /no: cannot be read: No such file or directory",
                 "tls_key = /no: cannot be read: No such file or directory",
             ],
         ),
-        ("tls_client_auth", ["tls_client_auth = '/no' is none of"]),
-        ("tls_peers", ["tls_peers = '/no' is none of"]),
+        ("tls_client_auth", ["tls_client_auth must be "]),
+        ("tls_peers", ["tls_peers must be "]),
         ("client_address tls_client_address", [f"tls_client_address = {TAKEN}", PAIR]),
         ("admin_address tls_client_address", [f"admin_address = {TAKEN}", PAIR]),
     ],
@@ -215,7 +224,7 @@ def test_users_are_named_by_what_they_have(tmp_path):
 
 
 def test_what_is_no_toml_and_what_is_not_there_is_said_in_one_line(tmp_path):
-    assert "not TOML" in faults_of(tmp_path, "id = ")[0]
+    assert "not valid TOML" in faults_of(tmp_path, "id = ")[0]
     with pytest.raises(ConfigError, match="No such file"):
         load(tmp_path / "missing.toml")
 
@@ -256,7 +265,9 @@ def test_a_size_that_releases_ignored_is_still_ignored_with_a_warning(
 
 def test_an_ensemble_needs_a_voter(tmp_path):
     observers = GOOD.replace('client = "127', 'role = "observer"\nclient = "127')
-    assert faults_of(tmp_path, observers) == ['replicas: none is a "voter"; at least one must be']
+    assert faults_of(tmp_path, observers) == [
+        'replicas: at least one replica must have role = "voter", but none has'
+    ]
 
 
 @pytest.mark.parametrize(

@@ -54,10 +54,15 @@ def files(folder, names, client_auth="need"):
             "tls_key = foreign.key: is not the key of the first certificate in good.pem",
         ),
         ("good junk", "tls_key = junk.key: holds no key in PEM that can be read"),
-        ("good locked", "tls_key = locked.key: has a password: `openssl pkey` takes it off"),
+        (
+            "good locked",
+            "tls_key = locked.key: has a password, which coord cannot ask for; remove it with"
+            " `openssl pkey -in FILE -out NEW_FILE`",
+        ),
         (
             "junk missing missing",
-            "tls_certificate = junk.pem: holds no certificate in PEM\n"
+            "tls_certificate = junk.pem: holds no certificate in PEM format; name a file with"
+            " a line BEGIN CERTIFICATE\n"
             "tls_key = missing.key: cannot be read: No such file or directory\n"
             "tls_authority = missing.pem: cannot be read: No such file or directory",
         ),

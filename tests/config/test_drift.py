@@ -23,20 +23,25 @@ def test_each_difference_names_the_key_and_both_values():
     added = {"id": 4, "peer": "h4:2888", "client": "h4:2181"}
     raw = {"id": 1, "data_dir": "/d", "replicas": [*moved, added], "ttl": True}
     assert drift(structure({**raw, "quorums": "simple L=2 R=1"}), RULING) == (
-        'quorums = "simple L=2 R=1" here, "majority" in the ensemble',
-        'replica 1: role = "observer" here, "voter" in the ensemble',
-        'replica 2: peer = "new:2888" here, "h2:2888" in the ensemble',
-        "replica 3 is a member, but is not listed here",
-        "replica 4 is listed here, but is not a member",
-        "ttl = true here, false in the ensemble",
+        'quorums = "simple L=2 R=1" in the file, "majority" in the ensemble',
+        'replica 1: role = "observer" in the file, "voter" in the ensemble',
+        'replica 2: peer = "new:2888" in the file, "h2:2888" in the ensemble',
+        "replica 3 is a member, but is not listed in the file",
+        "replica 4 is listed in the file, but is not a member",
+        "ttl = true in the file, false in the ensemble",
     )
 
 
 def test_hashes_of_passwords_are_not_told_and_what_another_replica_has_said_is_quoted():
     config = attrs.evolve(FILE, super_digest="super:c2VjcmV0")
-    assert drift(config, RULING) == ("super_digest: the ensemble has none",)
+    assert drift(config, RULING) == (
+        "super_digest: the ensemble has no super user; set one with"
+        " `coord settings --super-password`",
+    )
     (line,) = drift(FILE, attrs.evolve(RULING, quorums='majority"\n2026 INFO forged'))
-    assert line == 'quorums = "majority" here, "majority\\"\\n2026 INFO forged" in the ensemble'
+    assert (
+        line == 'quorums = "majority" in the file, "majority\\"\\n2026 INFO forged" in the ensemble'
+    )
 
 
 def test_a_file_need_not_hold_the_super_user_nor_know_who_votes_later():
@@ -51,5 +56,5 @@ def test_a_file_with_another_algorithm_or_super_password_is_told_what_rules():
     settings = Settings(8, b"", b"", super_digest="super:b2xk", ttl_nodes=FILE.ttl)
     config = attrs.evolve(FILE, super_digest="super:bmV3", digest_algorithm="sha3-256")
     algorithm, password = drift(config, attrs.evolve(RULING, settings=jute.encode(settings)))
-    assert algorithm == 'digest_algorithm = "SHA3-256" here, "SHA-1" in the ensemble'
+    assert algorithm == 'digest_algorithm = "SHA3-256" in the file, "SHA-1" in the ensemble'
     assert "A forgotten super password" in password

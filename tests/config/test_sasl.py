@@ -57,11 +57,11 @@ def test_our_own_client_proves_the_same():
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
-        (lambda asked: asking("bob", "guess").process(asked), "user 'bob' is unknown, or has"),
-        (lambda asked: asking("eve", "secret").process(asked), "user 'eve' is unknown, or has"),
-        (lambda asked: asking("bob", "secret", "host").process(asked), "another digest-uri"),
+        (lambda asked: asking("bob", "guess").process(asked), "user 'bob' is unknown, or the"),
+        (lambda asked: asking("eve", "secret").process(asked), "user 'eve' is unknown, or the"),
+        (lambda asked: asking("bob", "secret", "host").process(asked), "a wrong digest-uri"),
         (lambda _: asking("bob", "secret").process(DigestLogin({}, "old").step(b"")[0]), "nonce"),
-        (lambda _: b"", "another realm and nonce"),
+        (lambda _: b"", "a wrong realm and nonce"),
         (lambda _: b"`\x82\x02", "not DIGEST-MD5"),
     ],
 )
@@ -97,7 +97,7 @@ def test_a_ticket_needs_to_be_valid_and_to_ask_for_no_security_layer(monkeypatch
     errors = SimpleNamespace(GSSError=RefusedTicketError)
     monkeypatch.setitem(sys.modules, "gssapi", SimpleNamespace(exceptions=errors))
     login = TicketLogin(AcceptingContext(), "name@REALM")
-    with pytest.raises(AuthFailed, match="a ticket that is refused: it has expired"):
+    with pytest.raises(AuthFailed, match="Kerberos ticket is refused: it has expired"):
         login.step(b"old")
     assert [login.step(b"ticket"), login.step(b"")] == [(b"proof", None), (UNPROTECTED, None)]
     with pytest.raises(AuthFailed, match="use TLS"):
@@ -117,7 +117,7 @@ def test_a_proof_is_good_for_its_own_login_only():
     proof = asking("bob", "secret").process(first.step(b"")[0])
     assert first.step(proof)[1] == "bob"
     second.step(b"")
-    with pytest.raises(AuthFailed, match="another nonce"):
+    with pytest.raises(AuthFailed, match="a wrong nonce"):
         second.step(proof)
 
 

@@ -76,7 +76,7 @@ def test_the_file_of_an_ensemble_in_containers_is_taken(read, tmp_path, caplog):
     (record,) = caplog.records
     assert record.levelno == logging.WARNING
     unused = "autopurge.purgeInterval, dataLogDir, initLimit, syncLimit"
-    assert record.getMessage().endswith(f"ignored keys: {unused}")
+    assert record.getMessage().endswith(f"does not use these keys: {unused}")
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_hard_quotas_are_always_enforced(read, caplog):
     read(f"{CLASSIC}enforceQuota=true")
     assert "enforceQuota" not in caplog.text
     read(f"{CLASSIC}enforceQuota=false")
-    assert "ignored keys: enforceQuota" in caplog.text
+    assert "does not use these keys: enforceQuota" in caplog.text
 
 
 def test_where_others_take_clients_is_unknown_where_the_file_does_not_say_it(read):
@@ -216,7 +216,7 @@ def test_jute_maxbuffer_is_found_where_people_set_it(
     [
         (f"{BUFFER}=50000000", 16 << 20, "=50000000 is lowered to 16777216"),
         (f"{BUFFER}=4096", 0xFFFFF, "=4096 is raised to 1048575"),
-        (f"{BUFFER}=10M", 0xFFFFF, "=10M is ignored: it is no number of bytes"),
+        (f"{BUFFER}=10M", 0xFFFFF, "=10M is ignored: it is not a plain number of bytes"),
         (f"{BUFFER}=$NOT_SET_HERE", 0xFFFFF, "=$NOT_SET_HERE is ignored"),
         (f"{BUFFER}=3000000 {BUFFER}=2000000", 2_000_000, "=3000000 is overridden"),
     ],
@@ -269,24 +269,24 @@ def test_the_members_may_stand_in_a_file_of_their_own(read, tmp_path):
         (f"{CLASSIC}DigestAuthenticationProvider.enabled=false", r"Digest.*enabled: coord always"),
         (f"{CLASSIC}server.4=a:2888:3888;2181;2281", r"the secure port of server\.4: coord has"),
         (f"{CLASSIC}server.4=a:2888:3888;;a:2281", r"the secure port of server\.4: coord has"),
-        (f"{CLASSIC}weight.1=much", r"weight\.1 = 'much': numbers are expected"),
+        (f"{CLASSIC}weight.1=much", r"weight\.1 must be numbers .*, not 'much'"),
         (f"{CLASSIC}server.0=a:2888:3888", r"server\.0: .* from 1 to 255; give this server"),
-        (f"{CLASSIC}server.4=host", r"server\.4 = 'host': write host:port:port:role;port"),
-        (f"{CLASSIC}server.4=a:2888:3888:observr", r"server\.4 = 'a:2888:3888:observr': write"),
+        (f"{CLASSIC}server.4=host", r"server\.4 must be HOST:PEER_PORT.*, not 'host'"),
+        (f"{CLASSIC}server.4=a:2888:3888:observr", r"server\.4 must be .*observr"),
         ("clientPort=2181", "dataDir: is missing"),
         ("dataDir={folder}", "clientPort: is missing"),
         (CLASSIC.replace("{folder}", "/none"), "/none/myid is missing: write the number of this s"),
     ],
 )
 def test_what_cannot_be_used_or_left_out_is_refused_with_its_key(read, text, reason):
-    with pytest.raises(ConfigError, match=f"a configuration file of ZooKeeper: {reason}"):
+    with pytest.raises(ConfigError, match=f"read as a zoo.cfg of ZooKeeper: {reason}"):
         read(text)
 
 
 def test_a_file_of_coord_with_a_key_of_zookeeper_is_one_of_coord(tmp_path):
     file = tmp_path / "replica.toml"
     file.write_text('id = 1\ndata_dir = "/data"\nclientPort = 2181\n')
-    with pytest.raises(ConfigError, match="clientPort: unknown key; known are"):
+    with pytest.raises(ConfigError, match="clientPort: unknown key; "):
         load(file)
 
 
@@ -299,8 +299,8 @@ def test_weights_with_an_even_sum_need_more_than_half_and_a_comment_is_not_conti
 @pytest.mark.parametrize(
     ("line", "own", "fault"),
     [
-        ("maxClientCnxns=many", "2", "maxClientCnxns = 'many' is no number"),
-        ("", "two", "myid: 'two' is no number of a server"),
+        ("maxClientCnxns=many", "2", "maxClientCnxns must be a whole number, not 'many'"),
+        ("", "two", "myid must hold this server's number, as in server.1, not 'two'"),
     ],
 )
 def test_what_is_no_number_is_named(read, line, own, fault):

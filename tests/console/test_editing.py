@@ -83,10 +83,10 @@ def test_a_delete_is_bounded_and_notices_a_znode_that_was_created_again(monkeypa
 @pytest.mark.parametrize(
     ("keys", "fault"),
     [
-        ({"console_editors": ["ann:secret"]}, 'console_editors: write "digest:"'),
-        ({"console_editors": [ANN], "admin_address": None}, "admin_address: missing"),
-        ({"console_history": "/backups"}, "console_editors: missing"),
-        ({"console_hosts": ["https://ops.example"]}, "is no host name"),
+        ({"console_editors": ["ann:secret"]}, "console_editors: an editor must be"),
+        ({"console_editors": [ANN], "admin_address": None}, "admin_address: is missing"),
+        ({"console_history": "/backups"}, "console_editors: is missing"),
+        ({"console_hosts": ["https://ops.example"]}, "is not a host name"),
     ],
 )
 def test_a_file_that_cannot_work_is_refused(keys, fault):

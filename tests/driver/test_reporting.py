@@ -24,7 +24,7 @@ from tests.support.episodes import twice
 CHANGED = "the certificates have changed: new connections are made with them"
 DIFFERS = (
     "the configuration file differs from the ensemble's configuration:"
-    ' quorums = "simple L=2 R=1" here, "majority" in the ensemble'
+    ' quorums = "simple L=2 R=1" in the file, "majority" in the ensemble'
 )
 
 

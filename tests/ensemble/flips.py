@@ -153,7 +153,7 @@ class Flipping:
             self.outcomes["tree fetched anew"] += 1
         elif "does not stand for election" in output:
             self.outcomes["entries mended"] += 1
-        elif "begins anew" in output:
+        elif "the log restarts" in output:
             self.outcomes["log begun anew at the tree"] += 1
         elif "held no entry" in output:
             self.outcomes["a frame without entries"] += 1

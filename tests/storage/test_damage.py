@@ -74,7 +74,7 @@ def test_damage_that_the_tree_covers_is_dropped_with_all_before_it(path, start):
     assert storage.log.base == position_after(ENTRIES[3])
     assert storage.log.configuration == b"members"
     assert storage.log.read(5, 10, 1 << 20) == ENTRIES[4:]
-    assert "begins anew after entry 4" in storage.warnings[0]
+    assert "restarts after entry 4" in storage.warnings[0]
 
 
 def test_a_log_is_trimmed_past_damage_that_the_tree_covers(path, start, monkeypatch):

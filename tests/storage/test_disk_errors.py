@@ -62,11 +62,11 @@ def test_a_truncated_file_that_cannot_be_extended(tmp_path, monkeypatch):
     environment.database(b"state")
     environment.close()
     os.truncate(tmp_path / DATA, 2 * environment.page_bytes)
-    with pytest.raises(DamagedTree, match="it cannot have"):
+    with pytest.raises(DamagedTree, match="an impossible size"):
         opened(tmp_path, map_bytes=environment.page_bytes)
     with monkeypatch.context() as patch:
         patch.setattr(os, "truncate", failing_with(errno.EIO))
-        with pytest.raises(StorageFailed, match="cannot lengthen"):
+        with pytest.raises(StorageFailed, match="cannot extend"):
             opened(tmp_path)
     opened(tmp_path).close()  # LMDB refuses a file that this process still has open
 
@@ -97,7 +97,7 @@ def test_a_file_system_without_locks_is_not_called_in_use(tmp_path, monkeypatch)
 def test_a_tree_that_cannot_be_removed(start):
     folder = start().folder
     folder.tree_path("tree.7").touch()
-    with pytest.raises(StorageFailed, match=r"cannot remove tree\.7"):
+    with pytest.raises(StorageFailed, match=r"cannot remove the unused tree .*tree\.7"):
         folder.remove_tree("tree.7")
 
 
@@ -146,7 +146,7 @@ def test_an_entry_never_overwrites_one_that_the_log_did_not_know_of(open_log):
     log = open_log()
     log.write([persist(*ENTRIES)])
     log._state.last_index = 2
-    with pytest.raises(DamagedLog, match="holds entries above its last, 2"):
+    with pytest.raises(DamagedLog, match="holds entries after its last entry, 2"):
         log.stage([persist(ENTRIES[2])])
 
 

@@ -104,7 +104,7 @@ def test_names_of_trees_are_never_used_twice_at_a_time(tmp_path):
     folder.remove_tree("tree.2")
     folder.remove_tree("tree.2")
     assert folder.new_tree() == "tree.4"
-    with pytest.raises(ValueError, match="not the name of a tree"):
+    with pytest.raises(ValueError, match="name of a tree's folder"):
         folder.tree_path("../elsewhere")
     folder.close()
 

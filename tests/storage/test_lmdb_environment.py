@@ -37,7 +37,7 @@ def test_a_full_disk_is_told_from_one_that_fails(code, tmp_path, monkeypatch):
     assert type(failure(broken, tmp_path)) is StorageFailed
     monkeypatch.setattr("coord.storage.lmdb_environment.volume_bytes", lambda _: (1 << 40, 1 << 20))
     assert type(failure(broken, tmp_path)) is DiskFull  # with so little room, it is for lack of it
-    with pytest.raises(StorageFailed, match="cannot sync the folder"):
+    with pytest.raises(StorageFailed, match="cannot flush the folder"):
         sync_folder(tmp_path / "nowhere")
     sync_folder(Path("/proc/self"))  # one of a file system that syncs none
 
@@ -77,7 +77,7 @@ def test_a_whole_file_of_another_format_is_not_called_damaged(tmp_path):
     DataFolder(tmp_path, 1).close()
     other: Any = {"lib_version": 1}
     lmdb.open(str(tmp_path / "log"), **other).close()
-    with pytest.raises(DataFolderError, match="has the format of LMDB 1, and coord reads"):
+    with pytest.raises(DataFolderError, match="has the format of LMDB 1, but coord reads"):
         Storage.open(tmp_path, 1)
 
 

@@ -46,7 +46,7 @@ def test_without_the_number_of_the_last_flush_such_a_state_is_damage(file):
     """As in a folder of the first release, which waited twice: there nothing is torn."""
     (file.parent / FLUSHED).unlink()
     renumber(file, min, 2)
-    with pytest.raises(DamagedLog, match="pages of another one"):
+    with pytest.raises(DamagedLog, match="pages of another transaction"):
         recovery.open_log(file.parent)
 
 
@@ -81,7 +81,7 @@ def was_found(file):
 @pytest.mark.parametrize("name", [b"birth", b"hard", b"start"])
 def test_a_renamed_record_is_not_taken_for_a_missing_one(file, name):
     file.write_bytes(file.read_bytes().replace(name, name[:-1] + b"\xff"))
-    with pytest.raises(DamagedLog, match=r"is not what was written|out of order"):
+    with pytest.raises(DamagedLog, match=r"has a wrong checksum|out of order"):
         recovery.open_log(file.parent)
 
 
@@ -90,7 +90,7 @@ def test_entries_that_are_not_in_a_row_are_a_damaged_log(file):
     size = b"\x08\x00"  # of the key, before the key
     renamed = data.replace(size + (10).to_bytes(8, "big"), size + (42).to_bytes(8, "big"))
     file.write_bytes(renamed)
-    with pytest.raises(DamagedLog, match=r"are 10$"):
+    with pytest.raises(DamagedLog, match=r"holds 10 entries$"):
         recovery.open_log(file.parent)
 
 
@@ -99,7 +99,7 @@ def test_a_page_that_is_neither_used_nor_free_is_damage(file):
     last_page_at = numbers(data).index(max(numbers(data))) * PAGE + NUMBER_AT - 8
     data[last_page_at] += 1
     file.write_bytes(data + bytes(PAGE))
-    with pytest.raises(DamagedLog, match="neither in use nor free"):
+    with pytest.raises(DamagedLog, match="neither in use nor listed as free"):
         recovery.open_log(file.parent)
 
 

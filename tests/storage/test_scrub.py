@@ -53,7 +53,7 @@ def test_it_is_served_from_the_start_and_flushed_and_sent_when_all_was_looked_at
     assert everything(tree) == made[1]
     assert tree.get(b"/parent1/nobody") is None
     assert SnapshotReader.begin(tree) is Backup.begin(tree, 0) is None
-    with pytest.raises(AssertionError, match="the scrub is not done"):
+    with pytest.raises(AssertionError, match="before the tree's scrub is done"):
         tree.freeze(LogPosition(5, 1, 35), b"")
     slices = 1
     while tree.scrub(0.0):

@@ -102,7 +102,7 @@ def test_a_transfer_may_take_any_time_but_ends_when_nobody_goes_on_with_it(tree)
         now[0] += snapshots.IDLE_SECONDS_MAX
         next(export)
     now[0] += snapshots.IDLE_SECONDS_MAX + 1
-    with pytest.raises(TransferExpired, match="nobody went on with the transfer for 300 s"):
+    with pytest.raises(TransferExpired, match="asked for no more data for 300 s"):
         next(export)
 
 
@@ -117,7 +117,7 @@ def test_a_transfer_ends_before_a_disk_is_full(tree, monkeypatch, room, least, f
     free[0] = least
     next(export)
     free[0] = least - 1
-    with pytest.raises(TransferExpired, match="of the room on the disk"):
+    with pytest.raises(TransferExpired, match="of the disk's free space"):
         next(export)
     assert tree._view._holders == 1
 
@@ -130,7 +130,7 @@ def test_a_transfer_ends_when_its_tree_is_replaced(tree):
     next(current)
     tree.close()
     for export in (older, current):
-        with pytest.raises(TransferExpired, match="was replaced"):
+        with pytest.raises(TransferExpired, match="replaced its tree"):
             next(export)
         export.close()
 
@@ -193,7 +193,7 @@ def test_chunks_come_in_the_order_head_nodes_rows_end(target, kinds):
     *right, wrong = (framed(number, kind, bodies[kind]) for number, kind in enumerate(kinds))
     for chunk in right:
         target.feed(chunk)
-    with pytest.raises(SnapshotError, match="cannot come next"):
+    with pytest.raises(SnapshotError, match="cannot follow the chunk before"):
         target.feed(wrong)
 
 
@@ -201,7 +201,7 @@ def test_a_snapshot_of_another_format_is_refused(tree, target, monkeypatch):
     monkeypatch.setattr(snapshots, "FORMAT", 2)
     first = next(SnapshotReader.begin(tree))
     monkeypatch.undo()
-    with pytest.raises(SnapshotError, match="of another format"):
+    with pytest.raises(SnapshotError, match="has a format that"):
         target.feed(first)
 
 

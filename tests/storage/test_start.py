@@ -73,7 +73,7 @@ def test_a_tree_may_stand_anywhere_in_the_log_and_nowhere_else(storage, index, f
     storage.log.write([persist(*entries[:6])])
     flush_at(storage, entries[index - 1])
     storage.log.write([], trim_to=3)
-    said = f"stands at entry {index}, but the log begins after 3"
+    said = f"stands at entry {index}, but the log begins after entry 3"
     with pytest.raises(fault, match=said) if fault else nullcontext():
         assert start(may_lack_tree=fault is DamagedLog).applied_index() == index
 
@@ -138,7 +138,7 @@ def test_a_tree_that_came_meanwhile_stays_until_the_log_names_it(storage, leader
         assert everything(storage.tree) == everything(leader.tree)
     storage.discard(receive(storage, leader)[0])
     assert storage.folder.trees() == [name]
-    with pytest.raises(AssertionError, match="the log names it"):
+    with pytest.raises(AssertionError, match="the log names as valid"):
         storage.discard(name)
 
 
@@ -179,7 +179,7 @@ def test_a_replica_with_a_damaged_tree_starts_with_its_log_and_an_empty_tree(sto
     storage.folder.remove_tree("tree.1")
     storage = start(may_lack_tree=True)
     assert storage.lacks_tree
-    assert "tree.1, which is not there" in storage.log.distrust
+    assert "tree.1, which is not in the data folder" in storage.log.distrust
     assert (storage.tree.point, storage.applied_index()) == (ORIGIN, 0)
     assert storage.hard_state() == HardState(3, 2, 5)
     assert storage.log.read(1, 6, 10**6) == ENTRIES
@@ -220,7 +220,7 @@ def test_a_trimmed_log_is_whole_without_its_tree_if_it_knows_who_counts(storage,
     flush_at(storage, ENTRIES[4], known)
     storage.log.write([], trim_to=3, configuration=storage.tree.configuration)
     storage.folder.remove_tree("tree.1")
-    with nullcontext() if known else pytest.raises(DamagedTree, match="not there"):
+    with nullcontext() if known else pytest.raises(DamagedTree, match="the tree is missing"):
         storage = start(may_lack_tree=True)
         assert (storage.applied_index(), storage.configuration()) == (3, known)
         assert storage.hard_state().commit_index == 6

@@ -174,13 +174,13 @@ def test_a_damaged_znode_is_found_and_named(tree, open_tree, tmp_path, at):
         (b"rows", b"\x017"),
     ):
         flip_bit(tmp_path / "tree.1", database, key, at)
-    with pytest.raises(DamagedTree, match="a row of the table SESSIONS is damaged"):
+    with pytest.raises(DamagedTree, match="a row of the tree's table SESSIONS is damaged"):
         tree.row(Table.SESSIONS, b"7")
     assert next(tree.rows(Table.SESSIONS)) == (b"6", b"session")  # it reads no more than it gives
     assert tree.get(b"/parent") == b"p"
     with pytest.raises(DamagedTree, match="znode '/parent/child' is damaged"):
         tree.get(b"/parent/child")
-    with pytest.raises(DamagedTree, match="a child of '/parent' is damaged"):
+    with pytest.raises(DamagedTree, match="a child of the znode '/parent' is damaged"):
         tree.children(b"/parent")
 
 

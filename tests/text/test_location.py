@@ -34,8 +34,8 @@ def test_a_path_is_expanded_as_in_a_shell(monkeypatch, text, path):
         ("${EMPTY}/coord", "the variable EMPTY is not set"),
         ("${DATA:-/srv}/coord", "the variable DATA:-/srv is not set"),
         ("~nobody-of-that-name/coord", "no home folder is known for ~nobody-of-that-name"),
-        ("", "is not the name of a file"),
-        ("a\0b", "is not the name of a file"),
+        ("", "a path must not be blank"),
+        ("a\0b", "a path must not be blank"),
     ],
 )
 def test_what_is_not_known_is_refused_by_its_name(monkeypatch, text, reason):
@@ -48,5 +48,5 @@ def test_what_is_not_known_is_refused_by_its_name(monkeypatch, text, reason):
 def test_a_folder_of_the_very_name_is_not_left_behind(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "~" / "coord").mkdir(parents=True)
-    with pytest.raises(ValueError, match="/~/coord is there: move it"):
+    with pytest.raises(ValueError, match="/~/coord exists too"):
         located("~/coord")

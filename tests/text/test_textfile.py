@@ -63,6 +63,6 @@ def test_a_line_is_there_before_the_next_one_is_written():
 def test_what_nobody_can_see_in_an_editor_is_named(tmp_path, text, sentence):
     file = tmp_path / "text"
     file.write_text(text)
-    with pytest.raises(ValueError, match=r"^not TOML: .*(at line 2|at end)") as caught:
+    with pytest.raises(ValueError, match=r"^not valid TOML: .*(at line 2|at end)") as caught:
         read_toml(file)
     assert str(caught.value).endswith(sentence)

@@ -134,7 +134,7 @@ DAMAGED = {
 def test_a_damaged_snapshot_is_passed_over_only_for_an_older_one(tmp_path, suffix, data, why):
     (tmp_path / f"snapshot.9{suffix}").write_bytes(data)
     with scratch_tree(tmp_path) as tree:
-        with pytest.raises(MissingFiles, match=f"holds no whole snapshot: .*{why}[^;]*$"):
+        with pytest.raises(MissingFiles, match=f"holds no intact snapshot: .*{why}[^;]*$"):
             newest_snapshot(tree, tmp_path, print)
         (tmp_path / "snapshot.5").write_bytes(WHOLE)
         (told,) = newest_snapshot(tree, tmp_path, print)

@@ -157,10 +157,10 @@ def test_a_long_snappy_literal_has_its_size_in_further_bytes(size, told):
 @pytest.mark.parametrize(
     ("block", "why"),
     [
-        (b"\x03\x04ab", "has 2 bytes, and should have 3"),
-        (b"\x07\x04ab\x12\x03\x00", "repeats what is not there"),
-        (b"\x07\x04ab\x12\x00\x00", "repeats what is not there"),
-        (b"\x80" * 5 + b"\0", "has no length"),
+        (b"\x03\x04ab", "expands to 2 bytes, but its header says 3"),
+        (b"\x07\x04ab\x12\x03\x00", "refers to data before its start"),
+        (b"\x07\x04ab\x12\x00\x00", "refers to data before its start"),
+        (b"\x80" * 5 + b"\0", "a valid length"),
     ],
 )
 def test_a_damaged_snappy_block_is_refused(block, why):
@@ -206,7 +206,7 @@ def test_a_log_that_was_never_written_is_empty(tree, tmp_path):
     ("data", "why"),
     [
         (b"ZKSN" + bytes(100), "is not a ZooKeeper log"),
-        (b"ZKLG" + bytes(12) + adler32(b"x").to_bytes(8) + b"\0\0\0\1xB", "without a header"),
+        (b"ZKLG" + bytes(12) + adler32(b"x").to_bytes(8) + b"\0\0\0\1xB", "has no header"),
     ],
 )
 def test_a_file_that_is_no_log_is_refused(tree, tmp_path, data, why):
@@ -217,7 +217,7 @@ def test_a_file_that_is_no_log_is_refused(tree, tmp_path, data, why):
 
 def test_a_transaction_that_cannot_be_read_is_named(tree, tmp_path):
     write_log(tmp_path, {1: (OpCode.CREATE, b"\0")})
-    with pytest.raises(DamagedFile, match="a transaction, 0x1, that no server"):
+    with pytest.raises(DamagedFile, match="a transaction, 0x1, that no ZooKeeper"):
         replayed(tree, tmp_path)
 
 

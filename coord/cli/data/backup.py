@@ -17,7 +17,7 @@ from coord.backups.followed_files import MISSING, Damage
 from coord.backups.followed_scrub import ArchiveScrub
 from coord.backups.offline import stopped_backup
 from coord.backups.rehearsal import note_rehearsal, rehearse_file, rehearse_folder, rehearsed_s
-from coord.cli.connecting import client_config, hosts_option, run_connected, shown
+from coord.cli.connecting import client_config, hosts_option, no_answer, run_connected
 from coord.cli.data.backup_file import copy, described, opened, report, source, write
 from coord.cli.data.backup_follow import Following
 from coord.cli.options import FOLDER, PATH, DefaultGroup, duration_option, flag, json_option, option
@@ -72,25 +72,38 @@ def take(file: str, hosts: str, data: Path | None) -> None:
 
 def _ends(file: str, hosts: str) -> Ends:
     another = (
-        "the server offers no backups: it is not coord, or an older release. Stop an older replica,"
-        " and read its data folder with --data"
+        "the server offers no backups: it is not coord, or an older release. To back up an older"
+        " replica, stop it and name its data folder with --data"
     )
     no_super = (
         "the backup is refused: take it as the super user, with COORD_AUTH=digest:super:PASSWORD;"
         " `coord settings` says whether there is one. If the password is lost, see"
         ' "A forgotten super password" in docs/operating/changing.md'
     )
-    stuck = "the server has no state to send: see `coord status`, or retry to reach another server"
+    stuck = (
+        "the server has no data to back up yet: see `coord status`, or retry to reach another"
+        " server"
+    )
     return {
-        trio.TooSlowError: (UNAVAILABLE, f"no server of {shown(hosts)} answers"),
+        trio.TooSlowError: (UNAVAILABLE, no_answer(hosts)),
         NoAuth: (REFUSED, no_super),
         Unimplemented: (REFUSED, another),
         OperationTimeout: (UNAVAILABLE, stuck),
         ZooKeeperError: (
             UNAVAILABLE,
-            lambda error: with_reasons(f"the backup failed: {type(error).__name__}", error),
+            lambda error: with_reasons(
+                f"the backup failed with {type(error).__name__}: see `coord status`, then try"
+                " again",
+                error,
+            ),
         ),
-        OSError: (REFUSED, lambda error: f"{file} cannot be written: {error.strerror}"),
+        OSError: (
+            REFUSED,
+            lambda error: (
+                f"{file} cannot be written: {error.strerror}; free some space, or name another"
+                " place"
+            ),
+        ),
         (DataFolderError, ValueError): (WRONG, str),
         StorageError: (REFUSED, str),
     }
@@ -101,7 +114,9 @@ def _ends(file: str, hosts: str) -> Ends:
 @hosts_option
 @duration_option("--every", "every_s", default="1d", help="The time between backups: 12h, 1d.")
 @option("--keep", default=7, type=click.IntRange(min=1), help="How many backups to keep.")
-@option("--hook", metavar="COMMAND", help="Copies FOLDER elsewhere; runs at most once a minute.")
+@option(
+    "--hook", metavar="COMMAND", help="Run COMMAND to copy FOLDER elsewhere, at most once a minute."
+)
 def follow(folder: Path, hosts: str, **options: Any) -> None:
     """Keep backups in FOLDER, with every write between them, until stopped.
 
@@ -132,7 +147,12 @@ def check(file: Path, *, as_json: bool, rehearse: bool) -> None:
     Exit status 1: the backup is damaged, or the rehearsal fails.
     """
     ends: Ends = {
-        BackupError: (REFUSED, lambda error: f"{file} is no whole backup: {error}"),
+        BackupError: (
+            REFUSED,
+            lambda error: (
+                f"{file} is not an intact backup: {error}. Use another backup, or take a new one"
+            ),
+        ),
         (StorageError, NewerReleaseError): (REFUSED, lambda e: f"the rehearsal has failed: {e}"),
         OSError: (REFUSED, lambda e: f"{e.filename or file} cannot be used: {e.strerror}"),
     }
@@ -168,7 +188,11 @@ def _check_folder(folder: Path, *, as_json: bool, rehearse: bool) -> None:
     if not _report_damage(found, stretches):
         sys.exit(REFUSED)
     if not stretches:
-        give_up(f"{folder} holds no backup", REFUSED)
+        give_up(
+            f"{folder} holds no backup: name a backup file, or the folder of `coord backup"
+            " --follow`",
+            REFUSED,
+        )
     said = sys.stderr if as_json else sys.stdout
     if rehearse:
         with progress("rehearsal") as advance:
@@ -179,14 +203,17 @@ def _check_folder(folder: Path, *, as_json: bool, rehearse: bool) -> None:
         except OSError as error:
             warn(f"the rehearsal is not recorded: {folder} cannot be written: {error.strerror}")
     elif last_s := rehearsed_s(folder):
-        print(f"its restore was last rehearsed {shown_time(1000 * last_s)}", file=said)
+        print(
+            f"a restore from this folder was last rehearsed at {shown_time(1000 * last_s)}",
+            file=said,
+        )
 
 
 def _report_damage(found: list[Damage], stretches: list[Stretch]) -> bool:
     """Report all damage in a folder. Return True if none of it costs data."""
     losses = {each.loss: each for each in stretches if each.loss is not None}
     for loss, stretch in losses.items():
-        warn(f"{loss}. The last good moment before that is {shown_time(stretch.until_ms)}")
+        warn(f"{loss}. The last good moment before that damage is {shown_time(stretch.until_ms)}")
     is_whole = not losses
     for damage in found:
         if damage in losses:
@@ -195,7 +222,10 @@ def _report_damage(found: list[Damage], stretches: list[Stretch]) -> bool:
             is_whole = False
             warn(str(damage))
         elif damage.is_torn_end:
-            warn(f"{damage}, as when `--follow` is stopped during a write. That is no damage")
+            warn(
+                f"{damage}, as when `--follow` is stopped during a write. That is no damage, and"
+                " needs no action"
+            )
         else:
             warn(f"{damage}. The periods listed can be restored without it")
     return is_whole

@@ -115,9 +115,12 @@ class Following:
         for stretch in cut:
             said = f"{stretch.loss}. What was written after {shown_time(stretch.until_ms)}"
             if (entries := await self._entries_after(stretch)) is None:
-                warn(f"{said} cannot be restored up to the next backup: the ensemble lacks it")
+                warn(
+                    f"{said} cannot be restored up to the next backup, because the ensemble no"
+                    " longer has those entries"
+                )
             elif entries:
-                warn(f"{said} is fetched again")
+                warn(f"{said} is fetched again from the ensemble, so nothing is lost")
                 archive.go_on_at(stretch.end)
                 return
         # Only a new backup gets past the damage, or proves that the damage hides no write.
@@ -190,6 +193,9 @@ class Following:
             self._has_hook_run = True
             done = await trio.run_process(self._hook, shell=True, check=False)
             if done.returncode:
-                warn(f"the hook ended with status {done.returncode}")
+                warn(
+                    f"the hook ended with status {done.returncode}, so the folder may not have"
+                    " been copied; check the command of --hook"
+                )
                 self._has_hook_run = False
             await trio.sleep(HOOK_EVERY_S)

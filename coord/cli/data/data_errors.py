@@ -6,7 +6,7 @@ from coord.backups.backup_file import BackupError
 from coord.backups.followed_backup import ArchiveError
 from coord.cli.output import REFUSED, WRONG, Ends, explained
 from coord.state.genesis import NewerReleaseError
-from coord.storage.errors import DataFolderError, StorageError
+from coord.storage.errors import DamagedTree, DataFolderError, StorageError
 
 
 def data_errors(
@@ -19,9 +19,13 @@ def data_errors(
     """
     named = place or source
     shared: Ends = {
-        BackupError: (REFUSED, lambda error: f"{source} is no whole backup: {error}"),
+        BackupError: (
+            REFUSED,
+            lambda error: f"{source} is not an intact backup: {error}. Use another backup",
+        ),
         ArchiveError: (WRONG, str),
         DataFolderError: (unusable, str),
+        DamagedTree: (REFUSED, lambda error: f"{error}. Use another replica's data, or a backup"),
         (StorageError, NewerReleaseError): (REFUSED, str),
         ValueError: (unusable, str),
         OSError: (unusable, lambda e: f"{e.filename or named} cannot be used: {e.strerror or e}"),

@@ -32,18 +32,23 @@ def export(file: BinaryIO, folder: Path) -> None:
     errors = data_errors(file.name, unusable=REFUSED, place=folder)
     with errors, new_folder(folder / VERSION) as inner:
         if any(not path.name.startswith(".") for path in inner.iterdir()):
-            give_up(f"{inner} has data already: name a new folder", WRONG)
+            give_up(f"{inner} has data already, and is not overwritten: name a new folder", WRONG)
         with progress("backup") as advance, state_in(file, inner, advance) as store:
             snapshot = inner / f"snapshot.{DataTree(store).zxid:x}"
             with whole_file(snapshot, is_large=True) as target, progress("snapshot") as done:
                 count, longest = write_snapshot(target, store, done)
             algorithms = settings_of(DataTree(store)).digest_algorithms
-    print(f"{snapshot}: {count} znodes. Give each server of ZooKeeper a copy of {folder}")
+    print(
+        f"{snapshot}: {count} znodes. Give each ZooKeeper server a copy of {folder} as its dataDir"
+    )
     if algorithms != DEFAULT_ALGORITHMS:
         print(_digest_advice(algorithms))
     if longest > FRAME_BYTES_MAX:
         allowed = longest + FRAME_BYTES_MAX
-        print(f"A znode has {longest} bytes: start them with -Djute.maxbuffer={allowed}")
+        print(
+            f"The largest znode has {longest} bytes: start the ZooKeeper servers with"
+            f" -Djute.maxbuffer={allowed}"
+        )
 
 
 def _digest_advice(algorithms: Algorithms) -> str:

@@ -31,7 +31,7 @@ def import_(folder: Path, file: str, logs: Path | None, digest_algorithm: Algori
     """Convert FOLDER, a ZooKeeper server's dataDir, into the backup FILE (- for standard output).
 
     FILE gets the newest state in FOLDER: all znodes with their data, Stats, ACLs, sequence numbers
-    and times to live. `coord restore` founds an ensemble with it. FOLDER is only read, and may be a
+    and times to live. `coord restore` makes an ensemble from it. FOLDER is only read, and may be a
     copy. The leader's folder has every acknowledged write.
 
     Exit status: 0 done; 1 a log is damaged, or FILE cannot be written; 2 FOLDER has no ZooKeeper
@@ -60,10 +60,11 @@ def _algorithms(znodes: ZnodeTree, named: Algorithms) -> Algorithms:
         warn(warning)
     elif not named and found != DEFAULT_ALGORITHMS:
         warn(
-            f"the ACLs hold hashes of {' or '.join(found)}; ZooKeeper's files do not name"
-            " the algorithm. The restored ensemble accepts each of these, so every password works."
-            " To keep one, give ZooKeeper's DigestAuthenticationProvider.digestAlg with"
-            " --digest-algorithm, here or later to `coord settings`"
+            f"the ACLs hold hashes of {' or '.join(found)}; ZooKeeper's files do not name the"
+            " algorithm. The restored ensemble accepts each of these, so every password works. To"
+            " accept only one, give the value of ZooKeeper's"
+            " DigestAuthenticationProvider.digestAlg with --digest-algorithm, here or later to"
+            " `coord settings`"
         )
     return found
 
@@ -82,6 +83,7 @@ def _read(znodes: ZnodeTree, folder: Path, logs: Path) -> None:
         follow_logs(znodes, logs, advance)
     if znodes.newest_zxid > znodes.zxid:
         warn(
-            f"the snapshot has some of the writes up to 0x{znodes.newest_zxid:x}, and"
-            f" the logs end at 0x{znodes.zxid:x}: supply all logs, or some changes are partial"
+            f"the snapshot has some of the writes up to 0x{znodes.newest_zxid:x}, and the logs end"
+            f" at 0x{znodes.zxid:x}: the backup holds only a part of the writes between them."
+            " Import again with all of the server's logs"
         )

@@ -41,7 +41,10 @@ IN_CLEAR: Final = (
     "the relay works without TLS: name addresses at which both ensembles accept plain connections,"
     " and unset COORD_TLS_CA and the other TLS variables"
 )
-NO_CHROOT: Final = "name hosts and ports alone: programs keep their own chroots"
+NO_CHROOT: Final = (
+    "--from and --hosts must be hosts and ports, without a chroot or an SRV name; programs keep"
+    " their own chroots"
+)
 
 
 @click.command()
@@ -65,12 +68,19 @@ def migrate(source: str, listen: str, hosts: str) -> None:
     Exit status: 0 stopped after the switch; 1 refused; 2 an address or the new ensemble cannot be
     used; 69 no server answers; 130 stopped before the switch, and ZooKeeper is unchanged.
     """
-    no_answer = f"no server of {shown(source)}, or of {shown(hosts)}, answers"
-    no_super = "be the super user of both ensembles"
+    no_answer = (
+        f"no server of {shown(source)}, or of {shown(hosts)}, answers: check --from and --hosts,"
+        " and that both ensembles run"
+    )
+    no_super = "log in as the super user of both ensembles, with COORD_AUTH and COORD_FROM_AUTH"
     own: Ends = {
         trio.TooSlowError: (UNAVAILABLE, no_answer),
         NoAuth: (REFUSED, lambda error: f"refused ({error}): {no_super}"),
-        Unimplemented: (REFUSED, f"{shown(hosts)} is not coord, or an older release"),
+        Unimplemented: (
+            REFUSED,
+            f"{shown(hosts)} is not coord, or an older release: --hosts must name an ensemble that"
+            " runs this release",
+        ),
         ZooKeeperError: (REFUSED, lambda e: f"the migration failed: {type(e).__name__} {e}"),
         sockets.ListenError: (WRONG, str),
     }
@@ -84,7 +94,10 @@ def migrate(source: str, listen: str, hosts: str) -> None:
             if each.chroot or is_service(each.addresses[0][0]):
                 raise ValueError(f"{each}: {NO_CHROOT}")
         if set(theirs.hosts.addresses) & set(ours.hosts.addresses):
-            raise ValueError(f"--from and --hosts are one ensemble: {shown(hosts)}")
+            raise ValueError(
+                f"--from and --hosts name the same ensemble, {shown(hosts)}: give ZooKeeper's"
+                " servers with --from, and coord's with --hosts"
+            )
         trio.run(say_if_guessed)
         sys.exit(trio.run(lambda: Migration(theirs, ours, advance).run(address)))
 
@@ -128,9 +141,12 @@ class Migration:
                 if number != unix.SIGUSR1:
                     return
                 if self._has_switched:
-                    _say("switched already")
+                    _say("switched already: the relay leads to coord, so this SIGUSR1 does nothing")
                 elif self._mover is None:
-                    _say("not switched: the first copy is not complete")
+                    _say(
+                        "not switched: the first copy is not complete; send SIGUSR1 again when it"
+                        " is"
+                    )
                 else:
                     self._mover.run_sync_soon(lambda: self._asked.set())
 
@@ -142,13 +158,16 @@ class Migration:
                 continue
             here = self._relay.connections
             if self._has_switched:
-                now = f"{here} clients are still connected here"
+                now = (
+                    f"{here} clients are still connected here; point them at coord, then stop this"
+                    " command"
+                )
             else:
                 now = f"{self._copy.behind} operations behind; {here} clients use the relay"
                 if self._copy.fault:
                     now += f"; {self._copy.fault}"
             if self._relay.take_found_nobody():
-                now += "; others were dropped because no server accepts them"
+                now += "; other clients were disconnected, because no server accepts them"
             if now != told:
                 _say(now)
             told = now
@@ -179,13 +198,16 @@ class Migration:
             if others := set(await target.get_children("/")) - {"zookeeper"}:
                 found = f"/{min(others)}"
                 raise ValueError(
-                    f"the new ensemble is not empty: it has {found}. If a run that never"
-                    f" switched has left it, delete it: coord shell -- deleteall {found}"
+                    f"the new ensemble is not empty: it has {found}. If an earlier `coord migrate`"
+                    " left that znode and never switched, delete it: coord shell -- deleteall"
+                    f" {found}"
                 )
             probed = await probed_algorithms(self._source)
             await copy.look()
             if hidden := copy.hidden():
-                raise NoAuth(f"{hidden[0]} cannot be read in full in the old ensemble")
+                raise NoAuth(
+                    f"{hidden[0]} cannot be read in full in the old ensemble, because of its ACL"
+                )
             await _hash_alike(target, probed, copy)
             self._copy, self._mover = copy, trio.lowlevel.current_trio_token()
             _say(f"{len(copy.znodes)} znodes are there. To switch: kill -USR1 {os.getpid()}")
@@ -211,11 +233,14 @@ class Migration:
             return
         self._has_switched = True
         moved = len(self._relay.moved)
-        _say(f"switched in {took_s:.1f} s, with {moved} sessions and what they hold.")
+        _say(f"switched in {took_s:.1f} s, with {moved} sessions and their ephemeral znodes.")
         _say("Stop ZooKeeper, and give your programs the addresses of coord.")
         # Clients that only read, or rarely write, may still be connected to ZooKeeper.
         if (left := await bypassers.census()).connections:
-            _say(f"These still work with ZooKeeper: {'; '.join(left.described())}")
+            _say(
+                "These still work with ZooKeeper, and must be pointed at coord:"
+                f" {'; '.join(left.described())}"
+            )
 
 
 async def _hash_alike(target: Client, probed: Algorithms | None, copy: Copy) -> None:

@@ -21,7 +21,7 @@ from coord.wire.address import Address
 @click.argument("folder", type=PATH)
 @flag("--yes", help="Do not ask for confirmation.")
 def rescue(folder: Path, *, yes: bool) -> None:
-    """Found a new ensemble from the data in FOLDER, after a quorum is lost for good.
+    """Create a new ensemble from the data in FOLDER, after a quorum is lost for good.
 
     FOLDER is the data folder of a stopped replica. Writes that this replica never received are
     lost. Keep other survivors running: this command asks them whether they hold more. Afterwards,
@@ -33,7 +33,10 @@ def rescue(folder: Path, *, yes: bool) -> None:
     """
 
     def damaged(fault: DamagedLog) -> str:
-        return f"{fault}. If others survive, rescue the folder of one; else {way_out(folder)}"
+        return (
+            f"{fault}. If other replicas survive, rescue the folder of one of them; else"
+            f" {way_out(folder)}"
+        )
 
     errors = data_errors(folder, unusable=WRONG, own={DamagedLog: (REFUSED, damaged)})
     with errors, closing(Rescue(folder, may_lack_entries=True)) as found:
@@ -42,24 +45,24 @@ def rescue(folder: Path, *, yes: bool) -> None:
             give_up(reason, REFUSED)
         print(*_consequences(survivor), sep="\n")
         if not yes:
-            click.confirm("Found a new ensemble with this state?", abort=True)
+            click.confirm("Create a new ensemble from this replica's data?", abort=True)
         kept = found.carry_out()
     others = [str(m.id) for m in survivor.configuration.members if m.id != survivor.replica]
     print(f"done; the old data are kept in {kept}")
     print(f"start replica {survivor.replica} now")
     if others:
-        print(f"then the others ({', '.join(others)}), each with an empty data folder")
+        print(f"then start the others ({', '.join(others)}), each with an empty data folder")
 
 
 def _consequences(survivor: Survivor) -> Iterator[str]:
     last, committed = survivor.last_index, survivor.commit_index
     yield (
-        f"replica {survivor.replica} holds zxid 0x{survivor.zxid:x}, of"
+        f"replica {survivor.replica} holds zxid 0x{survivor.zxid:x}, written at"
         f" {shown_time(survivor.time_ms)} (entry {last} of the log)"
     )
     if survivor.damaged_index is not None:
         yield f"lost: entry {survivor.damaged_index}, which is damaged, and all that follows it"
-    yield "lost: whatever the other replicas acknowledged after that"
+    yield "lost: any later write that only the other replicas have, even if it was acknowledged"
     if last > committed:
         yield f"kept, though it may never have been acknowledged: entries {committed + 1} to {last}"
     yield (
@@ -86,8 +89,11 @@ def objection(survivor: Survivor, told: Mapping[str, str]) -> str:
     if told.get("coord_ensemble") != shown_number(survivor.configuration.ensemble):
         return ""
     if told.get("coord_serving") == "1":
-        return "serves: start this replica, and it follows"
+        return "serves, so no rescue is needed: start this replica, and it catches up"
     epoch, last = (int(told.get(f"coord_{name}", 0)) for name in ("adopted_epoch", "durable_index"))
     if (epoch, last) > (survivor.epoch, survivor.last_index):
-        return "holds more of what was written: stop that one, and rescue its folder"
+        return (
+            "holds more of what was written than this folder: stop that replica, and rescue its"
+            " folder instead"
+        )
     return ""

@@ -30,7 +30,11 @@ def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
     )
     is_folder = Path(file).is_dir()
     if not is_folder and moment != WantedState():
-        give_up("--at and --zxid need a folder of `coord backup --follow`", WRONG)
+        give_up(
+            "--at and --zxid need a folder of `coord backup --follow`, not a single backup: name"
+            " that folder, or leave these options out",
+            WRONG,
+        )
     with progress("restore") as advance:
         if not is_folder:
             with source(file) as backup:
@@ -45,11 +49,11 @@ def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
 
 def _warn_of(replay: Replay, moment: WantedState) -> None:
     for damage in replay.passed_over:
-        warn(f"{damage}. {replay.path.name} and the logs were taken instead")
+        warn(f"{damage}. The restore has used {replay.path.name} and the logs after it instead")
     last_ms = replay.summary.taken_ms
     if replay.is_at_end and moment.zxid is None and (moment.time_ms or 0) > last_ms:
         warn(
-            f"the last write in the folder is of {shown_time(last_ms)}, before the time of"
+            f"the last write in the folder was made at {shown_time(last_ms)}, before the time of"
             " --at. If `--follow` had stopped by then, later writes are not restored"
         )
 
@@ -65,8 +69,9 @@ def refuse_beside(config: Config) -> None:
                 print(NOT_KNOWN.format(other.id, other.client), file=sys.stderr)
             if told and told.get("coord_serving") == "1":
                 give_up(
-                    f"replica {other.id} at {other.client} serves: start this one with its empty"
-                    " folder, and it follows. To go back to the backup, stop all others first",
+                    f"replica {other.id} at {other.client} serves, so nothing was restored: start"
+                    " this replica with its empty folder, and it catches up. To go back to the"
+                    " backup, stop all other replicas first",
                     REFUSED,
                 )
 
@@ -74,17 +79,23 @@ def refuse_beside(config: Config) -> None:
 @click.command()
 @click.argument("file")
 @click.argument("config", type=PATH)
-@option("--at", callback=parsed(epoch_ms), help="Restore this time: 2026-12-20T10:30, in UTC.")
-@option("--zxid", callback=parsed(_zxid), help="Restore the state right after this write.")
+@option(
+    "--at",
+    callback=parsed(epoch_ms),
+    help="Restore the state at this time: 2026-12-20T10:30, in UTC.",
+)
+@option(
+    "--zxid", callback=parsed(_zxid), help="Restore the state right after the write with this zxid."
+)
 def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
-    """Found a new ensemble from the backup in FILE (- for standard input).
+    """Create a new ensemble from the backup in FILE (- for standard input).
 
     FILE may be a folder of `coord backup --follow`. Its newest state is restored, unless --at or
     --zxid selects another.
 
     CONFIG configures one replica, whose data folder must be empty. Start that replica with `coord
     serve`. Then start the others with empty folders: they fetch the state, and then vote. Restore
-    on one host only, because each restore founds a separate ensemble.
+    on one host only, because each restore creates a separate ensemble.
 
     Exit status: 0 done; 1 FILE is damaged, the disk fails, or another replica of CONFIG serves; 2
     CONFIG or the data folder cannot be used, or FILE lacks that moment, as after a damaged log.
@@ -98,4 +109,4 @@ def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
     others = [str(member.id) for member in found.members if member.id != found.id]
     print(f"start replica {found.id} now: coord serve {config}")
     if others:
-        print(f"then the others ({', '.join(others)}), each with an empty data folder")
+        print(f"then start the others ({', '.join(others)}), each with an empty data folder")

@@ -134,7 +134,10 @@ def add(
     when it has caught up.
     """
     if quorums and (observer or no_wait):
-        raise click.UsageError("--quorums cannot be combined with --observer or --no-wait")
+        raise click.UsageError(
+            "--quorums cannot be combined with --observer or --no-wait: change the quorums"
+            " afterwards with `coord quorum set`"
+        )
     role = OBSERVER if observer else VOTER
     first = new.line(OBSERVER if quorums else role)
 
@@ -197,7 +200,9 @@ async def move(reconfig: ReconfigClient, new: NewMember) -> None:
     line = new.line(_member((await reconfig.look()).before, new.id).role)
     await require_running(reconfig, new)
     await reconfig.show_and_change(line)
-    print(f"replica {new.id} is known at {new.peer} and {new.client}")
+    print(
+        f"replica {new.id} now has the peer address {new.peer} and the client address {new.client}"
+    )
 
 
 @member.command()
@@ -209,7 +214,10 @@ async def role(reconfig: ReconfigClient, replica: int, new_role: str, quorums: s
     """Make REPLICA a voter, or an observer, which serves clients but does not vote."""
     found = _member((await reconfig.look()).before, replica)
     if not found.client_address:
-        raise ReconfigError(f"replica {replica} has no client address: use `coord member move`")
+        raise ReconfigError(
+            f"replica {replica} has no client address: give it one with `coord member move`, then"
+            " try again"
+        )
     places = (Address.parse(found.peer_address), Address.parse(found.client_address))
     changed = NewMember(replica, *places)
     joining = f"{changed.line(new_role)}\n{_line_of(quorums)}"
@@ -229,7 +237,9 @@ async def readmit(reconfig: ReconfigClient, replica: int) -> None:
     The ensemble does this by itself, unless the leader has readmit = "manual".
     """
     if _member((await reconfig.look()).before, replica).is_whole:
-        raise ReconfigError(f"replica {replica} votes, and has its original disk")
+        raise ReconfigError(
+            f"replica {replica} needs no readmission: it votes, and has its original disk"
+        )
     await reconfig.show_and_change(f"server.{replica}.disk=new")
     print(f"replica {replica} votes again")
 
@@ -255,7 +265,7 @@ def _member(told: EnsembleTold, replica: int) -> MemberTold:
     for found in told.members:
         if found.id == replica:
             return found
-    raise ReconfigError(f"replica {replica} is not a member")
+    raise ReconfigError(f"replica {replica} is not a member; `coord member list` shows the members")
 
 
 def _require_free(told: EnsembleTold, new: NewMember) -> None:
@@ -264,8 +274,8 @@ def _require_free(told: EnsembleTold, new: NewMember) -> None:
         is_begun = found.role != VOTER and found.peer_address == str(new.peer)
         if found.id == new.id and not is_begun:
             raise ReconfigError(
-                f"replica {found.id} is a {found.role} already, at {found.peer_address}: no id is"
-                " used twice"
+                f"replica {found.id} is already a member ({found.role}, at {found.peer_address}):"
+                " give the new replica an id that was never used"
             )
 
 
@@ -277,8 +287,13 @@ def _foreseen(told: EnsembleTold, new: MemberTold, quorums: str, leaving: int = 
     try:
         voters_of(after)
     except QuorumError as error:
-        hint = "" if quorums else "; give others with --quorums"
-        raise ReconfigError(f"refused: {after.quorums}: {error}{hint}") from None
+        hint = (
+            "" if quorums else ("; give a quorum system that fits the new members with --quorums")
+        )
+        raise ReconfigError(
+            f"refused: the quorum system {after.quorums} does not fit the voters after the change:"
+            f" {error}{hint}"
+        ) from None
     return after
 
 
@@ -316,8 +331,15 @@ async def require_running(reconfig: ReconfigClient, new: NewMember) -> None:
             " first, or use --no-check"
         )
     if said.get("coord_replica") != str(replica):
-        who = f"replica {said['coord_replica']}" if "coord_replica" in said else "no replica"
-        raise ReconfigError(f"{place} is {who}, and not replica {replica}")
+        who = (
+            f"replica {said['coord_replica']}"
+            if "coord_replica" in said
+            else ("not a replica of coord")
+        )
+        raise ReconfigError(
+            f"{place} is {who}, but replica {replica} was expected there: check the id and the"
+            " client address"
+        )
     ensemble = said.get("coord_ensemble", UNFOUNDED)
     if ensemble not in (UNFOUNDED, await _ensemble(reconfig, replica)):
         raise ReconfigError(

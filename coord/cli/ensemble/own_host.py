@@ -34,7 +34,7 @@ def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
                 tls = files.context()
         running |= _answering([_local_address(config)], tls)
     if len({row.get("coord_ensemble") for row in running.values()}) > 1:
-        warn(f"{NOT_SET}, and several ensembles run here: {', '.join(running)}")
+        warn(f"{NOT_SET}, and several ensembles run here: {', '.join(running)}. Name one")
         return DEFAULT_HOSTS, tls
     members = members_of(list(running.values()))
     if not members and configs:  # the replica is stopped, or its ensemble is not founded
@@ -57,7 +57,7 @@ def _answering(places: list[Address], tls: ssl.SSLContext | None) -> dict[str, d
 def _local_address(config: Config) -> Address:
     """Return where a client on the same host reaches a replica."""
     place = config.listen or config.tls_client_address
-    assert place is not None, "a replica listens for clients"
+    assert place is not None, "a valid configuration must have an address for clients"
     if not place.is_wildcard:
         return place
     told = config.own.client

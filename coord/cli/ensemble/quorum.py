@@ -101,7 +101,10 @@ def check(text: str, replicas: int | None, *, as_json: bool, **given: Any) -> No
     try:
         analysis = analyse(system, assumptions)
     except TooLargeError:
-        print(f"accepted: {system.text} over {len(system.members)} replicas, too many for figures")
+        print(
+            f"accepted: {system.text} over {len(system.members)} replicas; it is safe, but has too"
+            " many quorums for figures"
+        )
         return
     except ValueError as error:
         raise click.UsageError(str(error)) from None
@@ -132,7 +135,8 @@ def plan_command(
     assumptions = _assumptions(**given)
     if assumptions.delays is not None and assumptions.delays.count != replicas:
         raise click.UsageError(
-            f"--delays has {assumptions.delays.count} rows, for {replicas} replicas"
+            f"--delays has {assumptions.delays.count} rows, but needs one for each of the"
+            f" {replicas} replicas"
         )
     found = plan(replicas, assumptions, Objective(objective))
     if as_json:
@@ -193,7 +197,9 @@ def _delays_of(line: str, number: int) -> tuple[float, ...]:
         try:
             found.append(float(cell))
         except ValueError:
-            raise ValueError(f"line {number}: {excerpt(cell)} is not a number of ms") from None
+            raise ValueError(
+                f"line {number}: a delay must be a number of ms, not {excerpt(cell)}"
+            ) from None
     return tuple(found)
 
 
@@ -240,7 +246,9 @@ def migrate(
 
 def _read_ids(down: str) -> frozenset[int]:
     if not re.fullmatch(r"\s*|\d{1,3}(\s*,\s*\d{1,3})*", down):
-        raise click.UsageError(f"--down {excerpt(down)}: write ids with commas between: 2,5")
+        raise click.UsageError(
+            f"--down must be replica ids with commas between them, such as 2,5, not {excerpt(down)}"
+        )
     return frozenset(map(int, re.findall(r"\d+", down)))
 
 
@@ -249,7 +257,7 @@ def _print_steps(first: QuorumSystem, steps: Sequence[Step], gone: frozenset[int
     now = tolerance(LiveVoters(first, frozenset(first.members) - gone))
     print(f"{voters}, {first.text}: {now}")
     if not steps:
-        print("nothing is to be changed")
+        print("nothing is to be changed: OLD and NEW are the same quorum system")
     for number, step in enumerate(steps, 1):
         print(f"{number}. {_command(step)}")
         print(f"   during: {step.obstacle or step.during}")
@@ -297,7 +305,11 @@ def explain(file: Path, *, as_json: bool) -> None:
         print(json.dumps({name: table_record(states, tables[name]) for name in tables}, indent=2))
     else:
         for name, table in tables.items():
-            print("by the registers:" if name == "contents" else "for a client that read them:")
+            print(
+                "what the registers decide:"
+                if name == "contents"
+                else ("what a client that read them may conclude:")
+            )
             print_scene(states, table)
             print(outcome(table))
     sys.exit(1 if len(decided(tables["contents"])) > 1 else 0)

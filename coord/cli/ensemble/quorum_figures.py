@@ -17,13 +17,14 @@ from coord.quorums.text import Counting
 
 SETS_SHOWN = 4
 _NOTES = (
-    "may fail: how many replicas, whichever they are, while commits / elections still work",
+    "may fail: how many replicas, whichever they are, may be down while commits / elections still"
+    " work",
     "F: the size of a fast quorum, which commits without the leader (all voters: All Aboard)",
 )
 _MODEL_NOTES = (
-    "x: multiples of a reply's mean delay, with random delays; give yours with --delays FILE",
+    "x: times are multiples of a reply's mean delay; for ms, give your delays with --delays FILE",
     *_NOTES,
-    "a fast quorum pays between distant sites: --delays FILE shows where, and how much",
+    "a fast quorum speeds up writes between distant sites: --delays FILE shows by how much",
 )
 _MEASURED_NOTES = (
     *_NOTES,
@@ -50,21 +51,26 @@ def print_analysis(system: QuorumSystem, analysis: Analysis, assumptions: Assump
     table.add_row("smallest", *(str(side.smallest) for side in sides))
     table.add_row("failures tolerated", *(str(side.resilience) for side in sides))
     table.add_row("stops when these are down", *(examples(side.dual()) for side in expressions))
-    table.add_row("load of the busiest", *(f"{side.load:.3f}" for side in sides))
+    table.add_row("load of the busiest replica", *(f"{side.load:.3f}" for side in sides))
     table.add_row("capacity", *(f"{side.capacity:.2f}" for side in sides))
     table.add_row(f"unavailable, p={assumptions.p:g}", *(f"{s.unavailable:.2g}" for s in sides))
     console = table_console()
     console.print(table)
     unit = "mean reply delays" if assumptions.delays is None else "ms"
     console.print(f"copies at commit: {analysis.copies}")
-    console.print(f"slack: {analysis.slack} (quorums still meet if so many disks lose data)")
+    console.print(
+        f"slack: {analysis.slack} (this many disks may lose their data, and the quorums still"
+        " overlap)"
+    )
     for line in _without_leader(system, analysis):
         console.print(line)
-    failover = f"a new leader {analysis.failover_wait:.3g} {unit} after the election timeout"
+    failover = (
+        f"a new leader takes over {analysis.failover_wait:.3g} {unit} after the election timeout"
+    )
     if isinf(analysis.failover_wait):
         failover = "some leaders cannot be replaced while they are down"
     console.print(f"commit waits {analysis.commit_wait:.3g} {unit}, {failover}")
-    console.print(f"without service {analysis.downtime_min:.3g} minutes a year")
+    console.print(f"without service {analysis.downtime_min:.3g} minutes a year, on average")
 
 
 def print_plan(found: Sequence[Analysis], total: int, assumptions: Assumptions) -> None:
@@ -80,7 +86,7 @@ def print_plan(found: Sequence[Analysis], total: int, assumptions: Assumptions) 
     console = table_console()
     console.print(table)
     if len(found) < total:
-        console.print(f"{total - len(found)} more with --all")
+        console.print(f"{total - len(found)} more quorum systems are shown with --all")
     console.print(*(_MEASURED_NOTES if is_measured else _MODEL_NOTES), sep="\n")
 
 
@@ -124,7 +130,7 @@ def print_outlook(outlook: Outlook) -> None:
         table.add_row(name, "yes" if is_possible else f"no, it needs {missing}")
     console.print(table)
     if not outlook.next_failures:
-        console.print("one more failure stops nothing else")
+        console.print("one more failure stops nothing that still works")
     for failure in outlook.next_failures:
         console.print(f"if {failure.replica} fails too, this stops: {', '.join(failure.stops)}")
 
@@ -153,8 +159,8 @@ def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
         )
     if analysis.client_wait is None or analysis.fast_wait is None:
         yield (
-            "committing without the leader pays between distant sites, if writes rarely "
-            "collide and R is 3 or more; --delays FILE computes it"
+            "committing without the leader is faster between distant sites, if writes rarely"
+            " collide and the replication quorum R is 3 or more; --delays FILE computes the gain"
         )
     else:
         does_pay = analysis.fast_wait < analysis.client_wait
@@ -165,7 +171,7 @@ def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
         )
         if does_pay and isinstance(system, Counting) and fast is None:
             sizes = f"L={system.election} R={system.replication} F={analysis.fast}"
-            yield f'for that give the ensemble "simple {sizes}"'
+            yield f'to commit without the leader, run: coord quorum set "simple {sizes}"'
     if fast is not None and _needs_every_voter(system.members, fast):
         yield (
             "a voter that dies while writes collide may stop all writes until it is back: a larger "

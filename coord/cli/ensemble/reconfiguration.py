@@ -34,7 +34,10 @@ ASK_AGAIN_S: Final = 0.2
 VOTER: Final = "voter"
 OBSERVER: Final = "observer"
 
-dry_run_option = flag("--dry-run", help="Only show what may fail before, during and after.")
+dry_run_option = flag(
+    "--dry-run",
+    help="Change nothing; show how many replicas may fail before, during and after the change.",
+)
 
 
 class ReconfigError(Exception):
@@ -102,7 +105,7 @@ class ReconfigClient:
                 if not reply.is_busy:
                     is_kept = "quorums=" not in (wanted.joining or "")
                     misfits = is_kept and reply.refusal.startswith("quorums = ")
-                    hint = ": name others with --quorums" if misfits else ""
+                    hint = "; give a quorum system that fits with --quorums" if misfits else ""
                     raise ReconfigError(f"refused: {reply.refusal}{hint}")
                 failure = ReconfigError(NOT_OVER, NOT_YET)
                 await trio.sleep(ASK_AGAIN_S)
@@ -119,12 +122,22 @@ def run_reconfig(
 ) -> None:
     """Connect and run `work`. An error exits with one line."""
     no_answer = f"no server of {shown(hosts)} serves: `coord status` says why"
-    lost = "the connection was lost: `coord member list` says what was done"
+    lost = (
+        "the connection was lost, so the change may or may not have happened: check with `coord"
+        " member list` or `coord settings`"
+    )
     ends: Ends = {
         trio.TooSlowError: (UNAVAILABLE, no_answer),
-        Unimplemented: (REFUSED, "the server lacks this command: it is not coord, or too old"),
+        Unimplemented: (
+            REFUSED,
+            "the server lacks this command: it is not coord, or an older release. Check --hosts,"
+            " or upgrade the replicas",
+        ),
         ConnectionLoss: (UNAVAILABLE, lost),
-        ZooKeeperError: (REFUSED, lambda e: with_reasons(f"refused: {type(e).__name__}", e)),
+        ZooKeeperError: (
+            REFUSED,
+            lambda e: with_reasons(f"refused: the server answered {type(e).__name__}", e),
+        ),
         ValueError: (WRONG, str),
     }
     with explained(ends), suppress(_DryRunOver):
@@ -169,12 +182,15 @@ def _shape(reply: AlterReply) -> object:
 NO_LEADER: Final = (
     f"no leader has answered for {PATIENCE_S:g} s: `coord status` says what is missing"
 )
-NOT_OVER: Final = f"another change is still in progress after {PATIENCE_S:g} s: see the log"
+NOT_OVER: Final = (
+    f"another change is still in progress after {PATIENCE_S:g} s: see the leader's log for what it"
+    " waits for, and try again later"
+)
 ONLY_SHA1: Final = "the leader runs a release that knows only SHA-1: upgrade every replica first"
 NOT_ALLOWED: Final = (
-    "only the super user may change the ensemble: COORD_AUTH=digest:super:PASSWORD. If the password"
-    ' is lost, add super_users = ["digest:super:HASH"] to the file of one replica, restart it, and'
-    ' run `coord settings --super-password` there: see "A forgotten super password" in'
+    "only the super user may change the ensemble: set COORD_AUTH=digest:super:PASSWORD. If the"
+    ' password is lost, add super_users = ["digest:super:HASH"] to the file of one replica, restart'
+    ' it, and run `coord settings --super-password` there: see "A forgotten super password" in'
     " docs/operating/changing.md"
 )
 NOBODY_ALLOWED: Final = (

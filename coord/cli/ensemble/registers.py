@@ -40,16 +40,21 @@ def read_scene(path: Path) -> tuple[tuple[Registers, ...], QuorumTable, frozense
     except (OSError, ValueError) as error:
         raise UsageError(f"{path}: {error}") from None
     if unknown := set(raw) - {"registers", "quorums", "owned"}:
-        raise UsageError(f"{excerpt(min(unknown))}: the keys are registers, quorums and owned")
+        raise UsageError(
+            f"{excerpt(min(unknown))} is an unknown key: the file's keys are registers, quorums"
+            " and owned"
+        )
     rows, starts = raw.get("registers"), raw.get("quorums")
     if not isinstance(rows, dict) or not isinstance(starts, dict) or not rows:
-        raise UsageError('[registers] and [quorums] are needed, each with R0 = "..."')
+        raise UsageError(
+            'the file needs the tables [registers] and [quorums], each with a line R0 = "..."'
+        )
     states = [_row(name, number, text) for number, (name, text) in enumerate(rows.items())]
     if len({len(row) for row in states}) > 1 or len(states) > SETS_MAX:
         raise UsageError(f"registers: each row needs one word per server; at most {SETS_MAX} rows")
     quorums, owned = _quorum_table(starts, len(states[0])), raw.get("owned", [])
     if not isinstance(owned, list):
-        raise UsageError('owned: a list is expected, such as ["R1", "R2"]')
+        raise UsageError(f'owned must be a list, such as ["R1", "R2"], not {owned!r}')
     return tuple(states), quorums, frozenset(_number(str(name)) for name in owned)
 
 
@@ -57,8 +62,8 @@ def _row(name: str, number: int, text: object) -> dict[int, str]:
     words = text.split() if isinstance(text, str) else []
     if name != f"R{number}" or not 1 <= len(words) <= SERVERS_MAX:
         raise UsageError(
-            f'registers: R{number} = "- A _ ?" is expected, a word for each of up to '
-            f"{SERVERS_MAX} servers, not {excerpt(name)}"
+            f'registers: the row {excerpt(name)} must have the form R{number} = "- A _ ?", with'
+            f" one word for each of up to {SERVERS_MAX} servers"
         )
     return dict(enumerate(words))
 
@@ -75,9 +80,13 @@ def _quorum_table(starts: Mapping[str, object], servers: int) -> QuorumTable:
         except QuorumError as error:
             raise UsageError(f"quorums: {name}: {error}") from None
         except TooManyQuorumsError:
-            raise UsageError(f"quorums: {name}: these are too many to list") from None
+            raise UsageError(
+                f"quorums: {name} has too many quorums to list; write a smaller quorum system"
+            ) from None
         if expression.support >> servers:
-            raise UsageError(f"quorums: {name} names a server after S{servers - 1}")
+            raise UsageError(
+                f"quorums: {name} names a server after S{servers - 1}, the last one in [registers]"
+            )
         found.append((_number(name), quorums))
     if not found or min(found)[0] != 0:
         raise UsageError("quorums: the table must begin with R0")
@@ -118,7 +127,10 @@ def outcome(table: DecisionTable) -> str:
     """Say what is decided, or what may be written next."""
     values = decided(table)
     if len(values) > 1:
-        return f"{' and '.join(values)} are decided: a rule was broken"
+        return (
+            f"{' and '.join(values)} are decided: a rule was broken, because only one value may be"
+            " decided"
+        )
     if values:
         return f"decided: {values[0]}"
     found = verdict(table, len(table))
@@ -126,7 +138,10 @@ def outcome(table: DecisionTable) -> str:
         return "nothing is decided, and nothing can be: any value may be written next"
     if found.values:
         return f"only {' or '.join(found.values)} can be decided: it may be written next"
-    return "more than one value can still be decided: nothing may be written before more is read"
+    return (
+        "more than one value can still be decided: nothing may be written before more registers are"
+        " read"
+    )
 
 
 def table_record(states: Sequence[Registers], table: DecisionTable) -> dict[str, object]:

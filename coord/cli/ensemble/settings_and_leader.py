@@ -23,8 +23,12 @@ from coord.wire.requests import AlterReply
 
 
 @click.command()
-@option("--ttl/--no-ttl", default=None, help="Whether znodes may have a time to live.")
-@option("--super-digest", metavar="TEXT", help='Set the super user to "super:HASH"; "" removes it.')
+@option("--ttl/--no-ttl", default=None, help="Permit or forbid znodes with a time to live.")
+@option(
+    "--super-digest",
+    metavar="TEXT",
+    help='Set the super user\'s password by its hash, "super:HASH"; "" removes the super user.',
+)
 @flag("--super-password", help="Prompt for the super user's new password.")
 @algorithm_option("The hash for passwords, such as SHA3-256. Separate several with commas.")
 @json_option()
@@ -46,7 +50,9 @@ def settings(  # noqa: PLR0913 - one for each option
     another change is in progress.
     """
     if super_password and super_digest is not None:
-        raise click.UsageError("--super-password and --super-digest exclude each other")
+        raise click.UsageError(
+            "--super-password and --super-digest exclude each other: give only one"
+        )
     password = None
     if super_password:
         password = click.prompt("New password", hide_input=True, confirmation_prompt=True, err=True)
@@ -74,8 +80,8 @@ def settings(  # noqa: PLR0913 - one for each option
 def _warn_of_dropped(before: Algorithms, after: Algorithms) -> None:
     if dropped := [name for name in before if name not in after]:
         warn(
-            "with this setting no password fits ACL entries hashed with"
-            f" {' or '.join(dropped)}. If there are any, keep them with --digest-algorithm"
+            "with this setting, no password matches ACL entries that were hashed with"
+            f" {' or '.join(dropped)}. If there are any, keep them working with --digest-algorithm"
             f" {','.join((*after, *dropped))}"
         )
 
@@ -98,7 +104,7 @@ TAKEN_OVER_WITHIN_S: Final = 10.0
 
 @click.group()
 def leader() -> None:
-    """Choose the leader."""
+    """Change which replica leads the ensemble. For your own programs, see `coord elect`."""
 
 
 @leader.command()
@@ -128,7 +134,9 @@ async def _await_leader(reconfig: ReconfigClient, replica: int) -> None:
             await trio.sleep(ASK_AGAIN_S)
             leads = (await reconfig.look()).leader
         return
-    raise ReconfigError(f"replica {leads} leads, and not replica {replica}: try again", NOT_YET)
+    raise ReconfigError(
+        f"replica {leads} became the leader instead of replica {replica}: try again", NOT_YET
+    )
 
 
 @click.command(name="set")

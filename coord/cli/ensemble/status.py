@@ -34,7 +34,10 @@ HEADINGS: Final = ("replica", "address", "role", "epoch", "zxid", "applied", "la
 @click.command()
 @hosts_option
 @json_option()
-@flag("--explain", help="Show what may become of uncommitted entries.")
+@flag(
+    "--explain",
+    help="Show the log's uncommitted entries, and which of them can still be committed.",
+)
 @flag("--strict", help="Let the exit status cover the ensemble, even if one replica is asked.")
 def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
     """Show every replica, and say what is wrong, what still works, and what to do.

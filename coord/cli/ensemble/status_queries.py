@@ -100,4 +100,4 @@ def _answer(name: Address, ip: str, tls: ssl.SSLContext | None) -> Row:
     if "server_state" in row:
         return row
     hint = "" if tls else "; if it uses TLS, set COORD_TLS_CA"
-    return {"fault": f"it reports no status{hint}"}
+    return {"fault": f"it accepts connections, but reports no status{hint}"}

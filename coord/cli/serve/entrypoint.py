@@ -35,7 +35,11 @@ _UNREADABLE: Final[Ends] = {
 
 
 @click.command(context_settings={"allow_interspersed_args": False})
-@option("--health", metavar="URL", help="Check the replica; at URL, unless it replaces ZooKeeper.")
+@option(
+    "--health",
+    metavar="URL",
+    help="Only check the replica's health: at URL, or with srvr if it replaces ZooKeeper.",
+)
 @click.argument("words", nargs=-1, type=click.UNPROCESSED)
 def entrypoint(health: str | None, words: tuple[str, ...]) -> None:
     """Start a container: serve /etc/coord/coord.toml, or else take ZooKeeper's place.
@@ -62,20 +66,31 @@ def entrypoint(health: str | None, words: tuple[str, ...]) -> None:
     try:
         os.execvp(words[0], words)
     except OSError as error:
-        give_up(f"{words[0]} is no command of coord, and cannot be run: {error.strerror}", WRONG)
+        give_up(
+            f"{words[0]} is neither a command of coord nor a program that can be run"
+            f" ({error.strerror}); see `coord --help`",
+            WRONG,
+        )
 
 
 def _zk_server(*words: str) -> NoReturn:
     if words[:1] == ("status",):
         sys.exit(_status(*map(Path, words[1:2])))
     if words[:1] != ("start-foreground",):
-        give_up("of zkServer.sh this image has only start-foreground and status", WRONG)
+        give_up(
+            "this image supports only `zkServer.sh start-foreground` and `zkServer.sh status`",
+            WRONG,
+        )
     if OWN_FILE.exists():
         _become(OWN_USER)
         _run_coord("serve", str(OWN_FILE))
     with suppress(OSError):
         if any(OWN_VOLUME.glob("identity.json")) or any(OWN_VOLUME.glob("*/identity.json")):
-            give_up(f"{OWN_VOLUME} holds a replica's data, but {OWN_FILE} is missing", WRONG)
+            give_up(
+                f"{OWN_VOLUME} holds a replica's data, but {OWN_FILE} is missing: mount the"
+                " replica's configuration there",
+                WRONG,
+            )
     _replace_zookeeper(_image(*map(Path, words[1:2])))
 
 
@@ -101,7 +116,10 @@ def _replace_zookeeper(image: ZooImage) -> NoReturn:
     if faults := image.faults():
         give_up("; ".join(faults), WRONG)
     if ignored := image.ignored():
-        warn(f"ignored variables: {', '.join(ignored)}")
+        warn(
+            "coord does not use these environment variables, and ignores them:"
+            f" {', '.join(ignored)}"
+        )
     home = image.data / HOME
     file = home / "zoo.cfg"
     # `coord serve` looks for Java's flags beside its own file, and in this variable.
@@ -149,8 +167,8 @@ def _become(user: int) -> None:
         subprocess.run(trial, user=user, group=user, extra_groups=groups, check=True)
     except (OSError, subprocess.CalledProcessError) as error:
         warn(
-            f"staying root, because user {user} cannot run coord ({error}). A container without the"
-            f" capabilities SETUID and SETGID needs --user {user}:{user}"
+            f"coord keeps running as root, because user {user} cannot run coord ({error}). A"
+            f" container without the capabilities SETUID and SETGID needs --user {user}:{user}"
         )
         return
     unix.setgroups(groups)
@@ -186,6 +204,6 @@ def _ask(url: str) -> int:
     """Return 0 if the URL answers with success. Docker sets http_proxy in every container."""
     from urllib.request import ProxyHandler, build_opener
 
-    with explained({OSError: (1, lambda error: f"{url}: {error}")}):
+    with explained({OSError: (1, lambda error: f"the health check at {url} failed: {error}")}):
         build_opener(ProxyHandler({})).open(url, timeout=ANSWER_S).close()
     return 0

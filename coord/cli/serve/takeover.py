@@ -55,8 +55,8 @@ def take_over(data: Path, logs: Path, config: Config, file: Path) -> None:
                 _record(record, found)
     elif is_founded:
         raise ValueError(
-            f"{config.data_dir} holds coord's data, and {places} ZooKeeper's: move away those that"
-            " you do not want to serve"
+            f"{config.data_dir} holds coord's data, and {places} holds ZooKeeper's: move away the"
+            " data that you do not want to serve"
         )
     elif not config.is_alone:
         backup = file.with_name("zookeeper.backup")

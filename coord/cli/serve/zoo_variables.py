@@ -96,8 +96,8 @@ class ZooImage:
         found = []
         if asking:
             found.append(
-                f"{', '.join(asking)}: this asks for logins or TLS, and without them coord would"
-                " let in clients that ZooKeeper keeps out. Mount a TOML file at"
+                f"{', '.join(asking)}: coord cannot translate these variables for logins or TLS,"
+                " and would let in clients that ZooKeeper keeps out. Mount a TOML file at"
                 " /etc/coord/coord.toml, with tls_client_address, tls_certificate, tls_key and"
                 " tls_authority, or sasl_users and require_auth"
             )

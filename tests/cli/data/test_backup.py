@@ -22,9 +22,9 @@ def test_a_backup_that_cannot_be_read_or_is_damaged_is_named(tmp_path):
     """Nor is a folder without one taken for a whole one."""
     file = tmp_path / "0000000001.backup"
     for change, said in (
-        (lambda: None, f"{tmp_path} holds no backup\n"),
+        (lambda: None, f"{tmp_path} holds no backup: "),
         (file.mkdir, f"{file} cannot be used: Is a directory\n"),
-        (lambda: (file.rmdir(), file.touch()), f"{file} is no whole backup: "),
+        (lambda: (file.rmdir(), file.touch()), f"{file} is not an intact backup: "),
     ):
         change()
         done = CliRunner().invoke(backup, ["check", str(tmp_path)])
@@ -62,7 +62,7 @@ def test_the_periods_of_a_folder_as_json(kept):
     ("error", "status", "words"),
     [
         (trio.TooSlowError, 69, "no server of zk://a:1 answers"),
-        (OperationTimeout, 69, "has no state to send"),
+        (OperationTimeout, 69, "has no data to back up"),
         (NoAuth, 1, "take it as the super user"),
     ],
 )
@@ -91,7 +91,7 @@ def test_a_rehearsal_needs_room_to_restore_but_none_in_the_folder(kept, tmp_path
 
 def test_a_check_gives_the_time_of_the_last_rehearsal(kept):
     note_rehearsal(kept.folder, 1_700_000_000)
-    assert "last rehearsed 2023-11-1" in kept.check().stdout
+    assert "last rehearsed at 2023-11-1" in kept.check().stdout
 
 
 def test_no_period_begins_at_a_backup_whose_end_is_damaged(kept):
@@ -106,7 +106,7 @@ def test_no_period_begins_at_a_backup_whose_end_is_damaged(kept):
         ("1.backup", "is damaged", False, False, "is damaged"),
         ("1.backup", MISSING, False, True, "can be restored without it"),
         ("1.log", "is damaged", False, True, "can be restored without it"),
-        ("1.log", "ends within a record", True, True, "That is no damage"),
+        ("1.log", "ends within a record", True, True, "no damage, and needs no action"),
     ],
 )
 def test_a_check_says_what_a_fault_costs(capsys, name, fault, is_torn_end, is_whole, ending):

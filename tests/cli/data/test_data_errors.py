@@ -24,14 +24,24 @@ client = "127.0.0.1:2181"
 @pytest.mark.parametrize(
     ("command", "arguments", "status", "line"),
     [
-        (export, "junk out", 1, "junk is no whole backup: it is no backup of coord"),
+        (
+            export,
+            "junk out",
+            1,
+            "junk is not an intact backup: the file does not begin as a backup of coord does",
+        ),
         (export, "junk junk/out", 1, "cannot be used: Not a directory"),
         (import_, ". out", 2, "snapshot"),
-        (restore, "junk c.toml", 1, "junk is no whole backup: it is no backup of coord"),
+        (
+            restore,
+            "junk c.toml",
+            1,
+            "junk is not an intact backup: the file does not begin as a backup of coord does",
+        ),
         (restore, "gone c.toml", 2, "gone cannot be used: No such file or directory"),
         (restore, ". c.toml", 2, "holds no backup"),
         (restore, "junk junk", 2, "junk: "),
-        (migrate, "--from 127.0.0.1:1 --hosts 127.0.0.1:1", 2, "are one ensemble"),
+        (migrate, "--from 127.0.0.1:1 --hosts 127.0.0.1:1", 2, "name the same ensemble"),
     ],
 )
 def test_an_error_is_one_line(tmp_path, monkeypatch, command, arguments, status, line):

@@ -25,7 +25,7 @@ def test_export_names_what_zookeeper_must_be_configured_with(tmp_path, monkeypat
     CliRunner().invoke(import_, ". backup --digest-algorithm SHA3-256")
     said = CliRunner().invoke(export, "backup out").stdout
     assert "digestAlg=SHA3-256 into each zoo.cfg" in said
-    assert "start them with -Djute.maxbuffer=" in said
+    assert "start the ZooKeeper servers with -Djute.maxbuffer=" in said
 
 
 def test_an_export_reports_its_progress_up_to_the_end(tmp_path, monkeypatch):

@@ -43,14 +43,14 @@ def test_one_ensemble_does_not_take_the_place_of_itself():
     """Whoever is told to empty the new one would lose all."""
     done = CliRunner().invoke(migrate, ["--from", "a,b", "--hosts", "b:2181"])
     assert done.exit_code == 2
-    assert "are one ensemble: b:2181" in done.output
+    assert "name the same ensemble, b:2181" in done.output
 
 
 @pytest.mark.parametrize(
     ("error", "status", "words"),
     [
-        (trio.TooSlowError(), 69, "no server of a, or of b, answers"),
-        (NoAuth("/x"), 1, "refused (/x): be the super user of both ensembles"),
+        (trio.TooSlowError(), 69, "no server of a, or of b, answers: check"),
+        (NoAuth("/x"), 1, "refused (/x): log in as the super user of both ensembles"),
         (Unimplemented(), 1, "b is not coord, or an older release"),
         (QuotaExceeded("/x"), 1, "the migration failed: QuotaExceeded /x"),
         (ListenError("in use"), 2, "in use"),
@@ -62,7 +62,8 @@ def test_an_error_is_one_line(monkeypatch, error, status, words):
 
     monkeypatch.setattr(Migration, "run", fail)
     done = CliRunner().invoke(migrate, ["--from", "a", "--hosts", "b"])
-    assert (done.exit_code, done.stderr) == (status, f"coord: {words}\n")
+    assert (done.exit_code, done.stderr.count("\n")) == (status, 1)
+    assert done.stderr.startswith(f"coord: {words}")
 
 
 @pytest.mark.parametrize("theirs", [None, "digest:super:old"])
@@ -126,7 +127,8 @@ async def test_the_switch_comes_on_request_after_the_first_copy_and_once(moving)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(migration._handle_signals)
         nursery.start_soon(migration._report)
-        assert await moving.after(6, SIGUSR1) == "not switched: the first copy is not complete"
+        said = await moving.after(6, SIGUSR1)
+        assert said.startswith("not switched: the first copy is not complete")
         nursery.start_soon(migration._move)
         said = await moving.after(6)
         assert f"znodes are there. To switch: kill -USR1 {os.getpid()}" in said
@@ -146,8 +148,8 @@ async def test_the_switch_comes_on_request_after_the_first_copy_and_once(moving)
 
         said = await moving.after(10, SIGUSR1)
         assert said.index("now hashes passwords with SHA-1 and ") < said.index("switched in ")
-        assert said.endswith("addresses of coord.\n0 clients are still connected here")
-        assert await moving.after(1, SIGUSR1) == "switched already"
+        assert "addresses of coord.\n0 clients are still connected here; " in said
+        assert (await moving.after(1, SIGUSR1)).startswith("switched already: ")
         await source.set("/app", b"3")
         assert "still writes to the old ensemble: it changed /app" in await moving.after(5)
         assert (await target.get("/app")).data == b"2"
@@ -195,7 +197,10 @@ async def test_a_report_names_a_fault_of_the_copy_and_dropped_clients(moving, mo
     with trio.move_on_after(11):
         await moving.migration._report()
     line = "3 operations behind; 0 clients use the relay; /a is too long"
-    assert moving.lines == [f"{line}; others were dropped because no server accepts them", line]
+    assert moving.lines == [
+        f"{line}; other clients were disconnected, because no server accepts them",
+        line,
+    ]
 
 
 async def test_sigterm_ends_the_command(moving):

@@ -15,7 +15,7 @@ from tests.cli.others import others_say, run
 from tests.storage.samples import spoil
 
 __all__ = ["survivor"]
-OTHERS = "then the others ({}), each with an empty data folder"
+OTHERS = "then start the others ({}), each with an empty data folder"
 
 
 def ensemble_of(folder):
@@ -31,7 +31,7 @@ def ensemble_of(folder):
         (None, "n\n", 1, "ended: 2 sessions, and with them 2 ephemeral znodes"),
         ({}, "", 0, "cannot tell whether replica 3 serves"),
         ({"coord_serving": "0"}, "", 0, "start replica 1 now"),
-        ({"coord_serving": "1"}, "", 1, "serves: start this replica, and it follows"),
+        ({"coord_serving": "1"}, "", 1, "serves, so no rescue is needed"),
     ],
 )
 def test_a_rescue_needs_consent_and_no_objection(survivor, monkeypatch, told, typed, status, words):

@@ -22,7 +22,7 @@ from tests.storage.survivors import StoredReplica
 __all__ = ["kept"]
 
 SECOND = '[[replicas]]\nid = 2\npeer = "127.0.0.1:2889"\nclient = "127.0.0.1:2182"\n'
-OTHERS = "then the others ({}), each with an empty data folder"
+OTHERS = "then start the others ({}), each with an empty data folder"
 
 
 @pytest.mark.parametrize(
@@ -31,7 +31,7 @@ OTHERS = "then the others ({}), each with an empty data folder"
         (None, 0, ""),
         ({"coord_serving": "0"}, 0, ""),
         ({}, 0, "cannot tell whether replica 2 serves: 127.0.0.1:2182 accepts"),
-        ({"coord_serving": "1"}, 1, "coord: replica 2 at 127.0.0.1:2182 serves: "),
+        ({"coord_serving": "1"}, 1, "coord: replica 2 at 127.0.0.1:2182 serves, "),
     ],
 )
 def test_a_restore_is_refused_beside_a_replica_that_serves(

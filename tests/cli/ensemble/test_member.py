@@ -33,7 +33,12 @@ UNCHANGED = "1 voter, 2 voter, 3 voter: majority"
         (member, "role 3 observer --quorums 'simple L=2 R=1'", "and serves", "L=2 R=1"),
         (member, f"add 4 {AT} --observer", "replica 4 follows and serves", "4 observer: "),
         (member, f"add 4 {AT} --no-wait", "votes when it has caught up", "4 learner: "),
-        (member, f"move 3 {AT} --no-check", "replica 3 is known at d:2888 and d:2181", UNCHANGED),
+        (
+            member,
+            f"move 3 {AT} --no-check",
+            "replica 3 now has the peer address d:2888 and the client address d:2181",
+            UNCHANGED,
+        ),
         (quorum, "set 'simple L=3 R=1'", "quorums: simple L=3 R=1", "L=3 R=1"),
     ],
 )
@@ -49,17 +54,17 @@ def test_a_change_is_shown_and_then_made_unless_it_is_a_dry_run(
 @pytest.mark.parametrize(
     ("words", "status", "last_line", "members"),
     [
-        (f"add 3 {AT}", 1, "no id is used twice", UNCHANGED),
-        (f"add 5 {AT}", 1, "d:2181 is replica 4, and not replica 5", UNCHANGED),
-        (f"move 3 {AT}", 1, "d:2181 is replica 4, and not replica 3", UNCHANGED),
-        (f"replace 1 5 {AT}", 1, "d:2181 is replica 4, and not replica 5", UNCHANGED),
-        (f"replace 1 2 {AT}", 1, "no id is used twice", UNCHANGED),
+        (f"add 3 {AT}", 1, "an id that was never used", UNCHANGED),
+        (f"add 5 {AT}", 1, "d:2181 is replica 4, but replica 5", UNCHANGED),
+        (f"move 3 {AT}", 1, "d:2181 is replica 4, but replica 3", UNCHANGED),
+        (f"replace 1 5 {AT}", 1, "d:2181 is replica 4, but replica 5", UNCHANGED),
+        (f"replace 1 2 {AT}", 1, "an id that was never used", UNCHANGED),
         (f"replace 9 4 {AT}", 1, "replica 9 is not a member", UNCHANGED),
         (f"add 5 {AT} --dry-run", 0, "after:  voters 1, 2, 3 and 5, majority", UNCHANGED),
         (f"replace 1 4 {AT} --dry-run", 0, "after:  voters 2, 3 and 4, majority", UNCHANGED),
-        (f"add 4 {AT} --quorums 'simple L=2 R=2'", 1, "refused: simple L=2 R=2: ", UNCHANGED),
+        (f"add 4 {AT} --quorums 'simple L=2 R=2'", 1, "simple L=2 R=2 does not fit", UNCHANGED),
         (f"add 4 {AT} --quorums majority --no-wait", 2, "cannot be combined", None),
-        ("readmit 2", 1, "replica 2 votes, and has its original disk", UNCHANGED),
+        ("readmit 2", 1, "replica 2 needs no readmission", UNCHANGED),
         (f"add 4 {AT} --quorums majority --observer", 2, "cannot be combined", None),
         (f"add 4 {AT}", 75, "has followed no leader for 1 s", "4 learner: majority"),
         (f"add 4 {AT} --quorums 'simple L=3 R=2'", 75, "no leader", "4 observer: majority"),
@@ -75,15 +80,15 @@ def test_a_change_goes_only_as_far_as_it_is_safe(kit, words, status, last_line, 
 @pytest.mark.parametrize(
     ("words", "hint"),
     [
-        (f"add 4 {AT}", "; give others with --quorums"),
-        ("remove 3", ": name others with --quorums"),
+        (f"add 4 {AT}", "that fits the new members with --quorums"),
+        ("remove 3", "that fits with --quorums"),
         ("remove 3 --quorums 'simple L=3 R=1'", None),
     ],
 )
 def test_quorums_that_no_longer_fit_come_with_a_hint(kit, words, hint):
     kit.preparations = [lambda zk: ReconfigClient(zk).change("quorums=simple L=3 R=1")]
     status, [line] = kit.run(member, words)
-    assert (status, line.endswith("others with --quorums")) == (1, hint is not None), line
+    assert (status, line.endswith(" with --quorums")) == (1, hint is not None), line
 
 
 def test_the_list_names_the_leader_and_who_is_away(kit):
@@ -119,7 +124,7 @@ def test_the_state_of_a_member(role, is_whole, is_level, state):
         (trio.TooSlowError, 69, "no server of a:1 serves"),
         (ConnectionLoss, 69, "the connection was lost"),
         (Unimplemented, 1, "it is not coord"),
-        (BadArguments, 1, "refused: BadArguments"),
+        (BadArguments, 1, "refused: the server answered BadArguments"),
     ],
 )
 def test_an_error_of_the_client_is_one_line(kit, monkeypatch, error, status, words):
@@ -190,7 +195,7 @@ FOUR = {"coord_replica": "4"}
         ([FOUR | {"coord_ensemble": "0" * 16}], ""),
         ([FOUR | {"coord_ensemble": "2e"}], "has data of another ensemble"),
         ([None], "nobody answers at d:2181 within 30 s"),
-        ([{}], "d:2181 is no replica"),
+        ([{}], "d:2181 is not a replica"),
     ],
 )
 async def test_a_new_member_must_run_without_foreign_data(
@@ -308,5 +313,5 @@ def test_only_an_interrupted_change_may_use_an_id_again():
     _require_free(SimpleNamespace(members=[new.told("observer")]), new)
     elsewhere = NewMember(4, Address("e", 2888), Address("e", 2181))
     for found in (new.told("voter"), elsewhere.told("observer")):
-        with pytest.raises(ReconfigError, match="no id is used twice"):
+        with pytest.raises(ReconfigError, match="an id that was never used"):
             _require_free(SimpleNamespace(members=[found]), new)

@@ -68,7 +68,7 @@ def test_the_number_of_voters_is_read_off_a_text_that_names_them(text, count):
 
 def test_figures_of_too_many_different_replicas_are_left_out():
     weights = " ".join(f"{replica}={replica}" for replica in range(1, 40))
-    assert "too many for figures" in run("check", f"weighted {weights} R=400")
+    assert "too many quorums for figures" in run("check", f"weighted {weights} R=400")
 
 
 def test_a_plan_is_a_table_or_json_sorted_by_the_objective():
@@ -89,12 +89,12 @@ def test_a_check_says_when_it_would_pay_to_commit_without_the_leader(tmp_path):
     assert "such as {2,3,4,5}, committed without it: that pays" in said
     # With three, a follower's disk and the leader's are a quorum, and the follower sees it.
     assert "does not pay" in run("check", "majority", "--delays", str(three))
-    assert "give the ensemble" not in run("check", "majority", "--delays", str(three))
+    assert "coord quorum set" not in run("check", "majority", "--delays", str(three))
     found = told("check", "majority", "--delays", str(three))
     assert (found["fast"], found["client_wait"], found["fast_wait"]) == (3, 50, 50)
     assert "its wait with a fast quorum" in run("plan", "--replicas", "3", "--delays", str(three))
     advice = run("check", "majority", "--replicas", "5", "--delays", str(five))
-    assert 'give the ensemble "simple L=3 R=3 F=4"' in advice
+    assert 'coord quorum set "simple L=3 R=3 F=4"' in advice
 
 
 def test_a_check_names_the_fast_quorums_and_what_they_risk():
@@ -118,10 +118,10 @@ def test_delays_are_a_matrix_in_a_file(tmp_path):
     ("arguments", "complaint"),
     [
         (("plan", "--replicas", "13"), "13"),
-        (("plan", "--replicas", "3", "--mttf", "soon"), "'soon' is no time: write"),
+        (("plan", "--replicas", "3", "--mttf", "soon"), "'soon' is not a duration: write"),
         (("plan", "--replicas", "3", "--p", "1"), "1"),
         (("plan", "--replicas", "3", "--mttr", "0"), "0 is not a usable duration"),
-        (("whatif", "majority", "--down", "two"), "write ids"),
+        (("whatif", "majority", "--down", "two"), "must be replica ids"),
         (("check", "majority", "--replicas", "0"), "0"),
         (("whatif", "majority", "--down", "9"), "not among the voters"),
     ],
@@ -137,9 +137,9 @@ def test_what_if_says_what_goes_on_and_what_the_next_failure_stops():
     said = run("whatif", "grid [[1,2],[3,4]]", "--down", "3,4", exit_code=1)
     assert "no, it needs 3 or 4" in said
     assert said.splitlines()[0].endswith(", down: 3, 4")
-    assert "one more failure stops nothing else" not in said
+    assert "one more failure stops nothing that" not in said
     said = run("whatif", "majority", "--replicas", "5", "--down", "1")
-    assert "one more failure stops nothing else" in said
+    assert "one more failure stops nothing that" in said
     found = told("whatif", "majority", "--down", "1")
     assert found["now"] == {"commits": True, "reads": True, "elects": True}
 
@@ -162,8 +162,8 @@ def test_a_matrix_may_come_from_a_spreadsheet(tmp_path, content):
     ("content", "complaint"),
     [
         ("1 2\n", "as long as"),
-        ("a b\nc d\n", "line 1: 'a' is no"),
-        ("0,5;0,2\n0,2;0,5\n", "line 1: '0,5' is not a number of ms"),
+        ("a b\nc d\n", "line 1: a delay must be a number of ms, not 'a'"),
+        ("0,5;0,2\n0,2;0,5\n", "line 1: a delay must be a number of ms, not '0,5'"),
         ("-1", "0 or"),
     ],
 )
@@ -216,7 +216,9 @@ def test_the_steps_of_a_migration_as_json_and_when_there_are_none():
     [step] = told("migrate", "majority", "majority", "--replicas", "4", "--new-replicas", "3")
     assert (step["command"], step["quorums"]) == ("coord member remove 4", "majority")
     assert not step["obstacle"]
-    assert run("migrate", "majority", "majority").endswith("nothing is to be changed\n")
+    assert run("migrate", "majority", "majority").endswith(
+        "OLD and NEW are the same quorum system\n"
+    )
 
 
 @pytest.mark.parametrize("command", [("plan",), ("check", "majority")])
@@ -228,8 +230,8 @@ def test_delays_must_have_a_row_for_each_replica(tmp_path, command):
 def test_a_plan_says_how_many_rows_it_leaves_out(monkeypatch):
     monkeypatch.setattr("coord.cli.ensemble.quorum.ROWS", 1)
     more = len(told("plan", "--replicas", "4")) - 1
-    assert f"\n{more} more with --all\n" in run("plan", "--replicas", "4")
-    assert "more with --all" not in run("plan", "--replicas", "4", "--all")
+    assert f"\n{more} more quorum systems are shown with --all\n" in run("plan", "--replicas", "4")
+    assert "more quorum systems are shown with --all" not in run("plan", "--replicas", "4", "--all")
 
 
 def test_a_check_shows_election_and_replication_side_by_side():

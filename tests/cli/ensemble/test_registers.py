@@ -44,7 +44,7 @@ def test_what_a_reader_may_conclude_is_shown_where_registers_have_owners(tmp_pat
 @pytest.mark.parametrize(
     ("content", "complaint"),
     [
-        ("", "[registers] and [quorums] are needed"),
+        ("", "needs the tables [registers] and [quorums]"),
         ("[registers", "Expected"),
         (written(("A A", "A"), {"R0": "0"}), "one word per server"),
         (written(("A A",), {"R0": "0*2"}), "names a server after S1"),
@@ -53,11 +53,11 @@ def test_what_a_reader_may_conclude_is_shown_where_registers_have_owners(tmp_pat
         (written(("A A",), {"R1": "0"}), "must begin with R0"),
         (written(("A A",), {"0": "0"}), "'0' is not a register set"),
         (written(("A A",), {"Rx": "0"}), "'Rx' is not a register set"),
-        ('[registers]\n[quorums]\nR0 = "0"', "[registers] and [quorums] are needed"),
+        ('[registers]\n[quorums]\nR0 = "0"', "needs the tables [registers] and [quorums]"),
         ('[registers]\nR0 = "A A"\n[quorums]', "must begin with R0"),
         (written(("A A",), {"R0": "0"}).replace('R0 = "A', 'X0 = "A'), "R0 = "),
-        ("colour = 1\n" + written(("A A",), {"R0": "0"}), "'colour': the keys are"),
-        ("owned = 1\n" + written(("A A",), {"R0": "0"}), "a list is expected"),
+        ("colour = 1\n" + written(("A A",), {"R0": "0"}), "'colour' is an unknown key"),
+        ("owned = 1\n" + written(("A A",), {"R0": "0"}), "owned must be a list"),
         (written(("A " * 99,), {"R0": "0"}), "up to 64 servers"),
         (written(("A " * 40,), {"R0": f"choose(20,{','.join(map(str, range(40)))})"}), "too many"),
     ],

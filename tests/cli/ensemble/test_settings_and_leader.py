@@ -39,7 +39,7 @@ def test_another_leader_than_the_wanted_one_is_a_temporary_failure(kit, monkeypa
     wanted = json.loads("".join(kit.run(member, "list --json")[1]))["leader"] % 3 + 1
     monkeypatch.setattr(ReconfigClient, "change", ReconfigClient.preview)
     status, lines = kit.run(leader, f"move {wanted}")
-    assert (status, lines[-1].endswith(f"and not replica {wanted}: try again")) == (75, True)
+    assert (status, lines[-1].endswith(f"instead of replica {wanted}: try again")) == (75, True)
 
 
 @pytest.mark.parametrize(

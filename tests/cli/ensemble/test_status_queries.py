@@ -61,7 +61,10 @@ def replying(*answers):
     ("answer", "fault"),
     [
         (TimeoutError("OpenSSL's words"), "no answer within 2 s"),
-        (ConnectionResetError(), "it reports no status; if it uses TLS, set COORD_TLS_CA"),
+        (
+            ConnectionResetError(),
+            "it accepts connections, but reports no status; if it uses TLS, set COORD_TLS_CA",
+        ),
         (ConnectionRefusedError(111, "Connection refused"), "Connection refused"),
         ({"server_state": "leader"}, None),
     ],

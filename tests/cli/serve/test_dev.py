@@ -45,7 +45,7 @@ def test_dev_reports_each_exit_once_and_returns_after_the_last(tmp_path, monkeyp
     assert capsys.readouterr().out.splitlines() == ended
 
 
-@pytest.mark.parametrize(("status", "words"), [(2, "ended with status 2"), (None, "did not serve")])
+@pytest.mark.parametrize(("status", "words"), [(2, "ended with status 2"), (None, "did not begin")])
 def test_dev_gives_up_on_replicas_that_do_not_serve(tmp_path, monkeypatch, capsys, status, words):
     monkeypatch.setattr(subprocess, "Popen", lambda *_, **__: NotedChild(status))
     monkeypatch.setattr(dev, "_prctl", print)  # no guardian is needed
@@ -89,4 +89,4 @@ def test_dev_takes_a_port_whose_last_connection_still_lingers():
         socket.create_connection((place.host, port)),
     ):
         listener.accept()[0].close()  # the side that closes first lingers
-    assert dev._free_addresses(place, 0, 1) == [place]
+    assert dev._is_free(place)

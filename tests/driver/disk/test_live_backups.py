@@ -381,7 +381,7 @@ async def test_writes_that_the_ensemble_lacks_too_are_named_and_their_log_is_kep
         damaged = log.read_bytes()
         await mending.until(lambda: len(backups_in(mending.folder)) == 2)
         await mending.write(archive)
-    assert "the ensemble lacks it" in capsys.readouterr().err
+    assert "the ensemble no longer has" in capsys.readouterr().err
     assert log.read_bytes().startswith(damaged)
     assert [each.loss is None for each in stretches_in(mending.folder)] == [False, True]
     assert mending.check().exit_code == 1

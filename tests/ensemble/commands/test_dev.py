@@ -7,7 +7,7 @@ import socket
 from contextlib import contextmanager
 from http.client import HTTPConnection
 
-from tests.support.commands import CONSOLE_OFFSET, coord_here, dev_port, run_coord, start_coord
+from tests.support.commands import CONSOLE_OFFSET, coord_here, dev_port, run, run_coord, start_coord
 from tests.support.processes import PATIENCE_S
 from tests.support.servers import kazoo
 
@@ -90,3 +90,11 @@ def test_a_busy_client_port_is_answered_with_the_same_command_at_other_ports():
     assert int(found[1]) != port
     rest = ["--replicas", "1", "--ttl", "--super-password", "PASSWORD", "--", "echo", "a b"]
     assert shlex.split(found[2]) == rest
+
+
+def test_the_printed_lines_work_at_other_ports_in_another_folder_and_without_a_path(tmp_path):
+    with dev(dev_port(1)) as lines:
+        lock, elect, setting = (line for line in lines if line.startswith("  "))
+        script = f"{lock} && {elect} && {setting} --once"
+        done = run("/bin/sh", "-c", script, folder=tmp_path, PATH="/bin")
+    assert done.stdout.splitlines() == ["I hold the lock", "I am the leader", "5"], done.stderr

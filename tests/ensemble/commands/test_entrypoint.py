@@ -135,7 +135,7 @@ def test_later_starts_keep_new_writes_and_refuse_files_that_have_changed(written
     with container.client() as zk:
         assert zk.get("/app/rate")[0] == b"8"
     (tmp_path / "data/coord/taken-over.json").unlink()
-    assert "move away those that you do not want" in container.refusal()
+    assert "move away the data that you do not want" in container.refusal()
 
 
 @pytest.mark.zookeeper
@@ -183,8 +183,8 @@ def test_a_mounted_file_and_the_flags_beside_it_count(tmp_path):
         assert "tickTime=15000" in zk.command(b"conf")
         user = os.stat(f"/proc/{container.process.pid}").st_uid
     log = (tmp_path / "log").read_text()
-    assert "ignored variables: ZOO_ENABLE_AUTH, ZOO_LOG4J_PROP" in log
-    assert user == (os.geteuid() or (0 if "staying root" in log else 1000))
+    assert "ignores them: ZOO_ENABLE_AUTH, ZOO_LOG4J_PROP" in log
+    assert user == (os.geteuid() or (0 if "keeps running as root" in log else 1000))
 
 
 @pytest.mark.parametrize(

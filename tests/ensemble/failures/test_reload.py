@@ -147,7 +147,7 @@ def test_a_single_replica_takes_a_later_start_by_itself_but_ends_without_its_tre
         process.start()
         wait_for(lambda: not process.running, "it ends")
         assert process.status == 1
-        assert process.output.count("coord: the log names tree.1, which is not there") == 1
+        assert process.output.count("coord: the tree is missing: the log names") == 1
         assert "Traceback" not in process.output
 
 
@@ -175,5 +175,5 @@ def test_a_single_voter_does_without_a_damaged_entry_that_its_tree_covers(tmp_pa
         ensemble.restart(1)
         ensemble.restart(2)
         ensemble.agree()
-        line = f"the log begins anew after entry {last}"
+        line = f"the log restarts after entry {last}"
         wait_for(lambda: line in ensemble.processes[1].output, line)

@@ -74,7 +74,7 @@ def value_at(folder, config, zxid):
     shutil.rmtree(data, ignore_errors=True)
     done = coord_here("restore", str(folder), str(config), "--zxid", hex(zxid))
     if done.returncode:
-        assert "does not know what came between" in done.stderr
+        assert "lacks the writes between" in done.stderr
         return None
     storage = Storage.open(data, 1)
     found = storage.tree.get(b"/a")

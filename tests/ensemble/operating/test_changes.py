@@ -59,7 +59,7 @@ def test_what_cannot_be_is_refused_and_changes_nothing(ensemble, monkeypatch):
     ensemble.estrange(6)
     ensemble.restart(6)  # until it has founded its own ensemble, it could be added
     assert "data of another ensemble" in refused("member", "add", *places(ensemble, 6))
-    assert "and not replica 5" in refused("member", "add", "5", *places(ensemble, 6)[1:])
+    assert "but replica 5" in refused("member", "add", "5", *places(ensemble, 6)[1:])
     ensemble.kill(6)
     assert "replica 3 is a voter already" in refused("member", "add", *places(ensemble, 3))
     assert "no voter is left" in refused("member", "remove", "1,2,3")
@@ -85,7 +85,7 @@ def test_members_and_quorums_change_and_sessions_go_on(ensemble):
         wait_until_in_step(ensemble, voters)
         assert done("leader", "move", "5") == "replica 5 leads"
         wait_until_in_step(ensemble, voters)
-        assert "name others with --quorums" in refused("member", "remove", "4,5")
+        assert "that fits with --quorums" in refused("member", "remove", "4,5")
         assert done("member", "remove", "4", "--quorums", "majority") == "removed: replica 4"
         assert client.retry(client.exists, "/mine")
     wait_until_in_step(ensemble, voters - {4})

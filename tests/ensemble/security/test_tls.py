@@ -125,7 +125,7 @@ def test_nothing_is_restored_beside_replicas_that_speak_tls_alone(secure, capsys
     members = tuple(attrs.evolve(each, client=at[each.id]) for each in own.replicas)
     with pytest.raises(SystemExit):
         refuse_beside(attrs.evolve(own, replicas=members))
-    assert "serves: start this one with its empty folder" in capsys.readouterr().err
+    assert "start this replica with its empty folder" in capsys.readouterr().err
 
 
 def test_kazoo_reads_and_writes_over_tls_and_is_who_its_certificate_says(secure, alice):
