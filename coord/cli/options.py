@@ -39,6 +39,20 @@ class DefaultGroup(click.Group):
         return super().parse_args(context, args)
 
 
+class WithChild(click.Command):
+    """A command that runs a child command, whose options belong behind `--`."""
+
+    def parse_args(self, context: click.Context, args: list[str]) -> list[str]:
+        """Remind of the `--` if an option is unknown."""
+        has_dashes = "--" in args
+        try:
+            return super().parse_args(context, args)
+        except click.NoSuchOption as error:
+            if has_dashes:
+                raise
+            context.fail(f"{error.format_message()} If it is COMMAND's, write -- before COMMAND.")
+
+
 def combined(*decorators: Decorator) -> Decorator:
     """Return one decorator that adds all these options and arguments, in this order."""
     return lambda command: reduce(lambda inner, add: add(inner), reversed(decorators), command)
@@ -94,7 +108,10 @@ def epoch_ms(text: str) -> int:
     if time.tzinfo is None:
         time = time.replace(tzinfo=UTC)
     if time > datetime.now(UTC):
-        raise ValueError(f"{text} is in the future. Times are UTC unless you write 10:30+02:00")
+        raise ValueError(
+            f"{text} is in the future. Times are UTC unless they name a zone, as in"
+            " 2026-12-20T10:30+02:00"
+        )
     return (time - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)
 
 
@@ -103,7 +120,9 @@ def duration_option(*names: str, unit: str = "s", **settings: Any) -> Decorator:
 
     def seconds(text: str) -> float:
         if not 0 < (found := seconds_of(text, unit)) < SECONDS_MAX:
-            raise ValueError(f"{text} is not a usable duration: write 30s or 12h")
+            raise ValueError(
+                f"{text} is not a usable duration: write one above 0, such as 30s or 12h"
+            )
         return found
 
     return option(*names, metavar="TIME", callback=parsed(seconds), **settings)

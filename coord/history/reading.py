@@ -60,7 +60,10 @@ class ZnodeHistory:
         }
         named = f"version {number}" if zxid is None else f"version with zxid 0x{zxid:x}"
         if not fitting:
-            raise NoSuchVersion(f"the history of {self.path} has no {named}")
+            raise NoSuchVersion(
+                f"the history of {self.path} has no {named}: `coord history PATH` lists its"
+                " versions"
+            )
         if len(fitting) > 1:
             zxids = ", ".join(f"0x{mzxid:x}" for mzxid, _time in list(fitting)[-10:])
             raise NoSuchVersion(
@@ -86,7 +89,7 @@ def read_history(
     """
     encoded = path.encode(errors="surrogateescape")
     if not is_path(encoded):
-        raise ValueError(f"{path!r} is no path of a znode: write it as /app/config")
+        raise ValueError(f"{path!r} is not a valid znode path: write it as /app/config")
     reader = FolderReader(ArchiveFiles(folder), encoded, advance, is_recursive=is_recursive)
     events = [each for each in reader.events(since) if is_within(each, since, until)]
     return ZnodeHistory(path, events, reader.states.get(encoded))
@@ -163,7 +166,9 @@ class FolderReader:
         try:
             file = self._files.path(backup.number, "backup").open("rb")
         except FileNotFoundError:
-            raise BackupError("the follower has removed it meanwhile") from None
+            raise BackupError(
+                "`coord backup --follow` has removed the file meanwhile: run this command again"
+            ) from None
         with file:
             for passes in count(1):
                 file.seek(0)
@@ -214,5 +219,5 @@ def _reason_of_gap(before: str, after: str, faults: list[str]) -> str:
     if not before:
         return "the folder begins with this backup"
     if before != after:
-        return "another ensemble took the place of the first, as after a restore"
-    return "the follower was away"
+        return "the ensemble was replaced by another, as after a restore"
+    return "`coord backup --follow` or the recording replica was stopped or cut off"

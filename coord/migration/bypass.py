@@ -62,7 +62,7 @@ class Census:
         ]
         if self.silent:
             lines.append(
-                f"no list of clients from {', '.join(self.silent)}: to see their addresses, add"
+                f"cannot list the clients of {', '.join(self.silent)}: to see their addresses, add"
                 " cons to 4lw.commands.whitelist there"
             )
         return lines
@@ -94,7 +94,10 @@ class Bypassers:
             found = await self.census()
             now = {each.session for each in found.connections}, found.silent
             if now != told:
-                self._say("; ".join(found.described()) or "no client is left past the relay")
+                self._say(
+                    "; ".join(found.described())
+                    or "no client is left past the relay: all connect through it"
+                )
             told = now
             await trio.sleep(ASKED_EVERY_S)
 

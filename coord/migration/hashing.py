@@ -41,7 +41,7 @@ async def probed_algorithms(source: ClientConfig) -> Algorithms | None:
     if not found:
         raise ValueError(
             "the old ensemble hashes passwords with an algorithm that coord lacks, so no password"
-            f" would match its ACLs: its digestAlg is none of {', '.join(ALGORITHMS)}"
+            f" would match its ACLs: its digestAlg must be one of {', '.join(ALGORITHMS)}"
         )
     return found
 
@@ -67,7 +67,8 @@ async def hash_alike(target: Client, probed: Algorithms | None, sizes: Collectio
     names = " and ".join(wanted)
     if reply.refusal:
         raise ValueError(
-            f"the old ensemble's passwords need {names}, and the new one refuses that:"
+            f"the old ensemble's passwords need {names}, and the new ensemble refuses that"
+            " algorithm:"
             f" {reply.refusal if reply.is_busy else 'upgrade every replica of it first'}"
         )
     reason = "as the old one does" if probed else "because the old one's ACLs hold such hashes"

@@ -299,7 +299,9 @@ class ClientRelay:
 async def _frame(stream: trio.abc.Stream) -> bytes:
     length = int.from_bytes(await _exactly(stream, 4))
     if length > HANDSHAKE_BYTES_MAX:
-        raise FrameError(f"a handshake of {length} bytes")
+        raise FrameError(
+            f"a client's handshake has {length} bytes; the limit is {HANDSHAKE_BYTES_MAX}"
+        )
     return await _exactly(stream, length)
 
 

@@ -89,8 +89,8 @@ class Switch:
         await copy.look()
         if hidden := copy.hidden():
             raise NotYet(
-                f"{len(hidden)} znodes cannot be read in full, such as {hidden[0]}: be the super"
-                " user of the old ensemble"
+                f"{len(hidden)} znodes cannot be read in full, such as {hidden[0]}: log in as the"
+                " old ensemble's super user, with COORD_FROM_AUTH"
             )
         if copy.fault:
             raise NotYet(copy.fault)
@@ -122,7 +122,8 @@ class Switch:
                         told |= late
                         await tell(
                             f"a client still writes to the old ensemble: {_written(late)} after the"
-                            " switch, and the new ensemble lacks that"
+                            " switch, and the new ensemble lacks that. Give the client coord's"
+                            " addresses, and repeat its writes there"
                         )
                         await trio.sleep(LATE_PAUSE_S)
 
@@ -137,14 +138,20 @@ class Switch:
 
     def _require_in_time(self) -> None:
         if self._is_late:
-            raise NotYet("the new ensemble did not answer in time")
+            raise NotYet(
+                "the new ensemble did not answer in time: check it with `coord status`, then try"
+                " again"
+            )
 
     async def _take_over(self) -> None:
         try:
             await self._wait_until_quiet()
             await self._move_sessions()
         except NobodyAnswers:
-            raise NotYet("no server of the new ensemble opens global sessions") from None
+            raise NotYet(
+                "no server of the new ensemble opens global sessions, so the clients' sessions"
+                " cannot move: check it with `coord status`"
+            ) from None
         if self._copy.fault:
             raise NotYet(self._copy.fault)
         await self._move_quotas()
@@ -156,7 +163,10 @@ class Switch:
         await trio.sleep(min([SHUT_S_MAX, *(timeout_s / 2 for timeout_s in timeouts_s)]))
         self._is_late = True
         await self._relay.open(to_target=False)
-        self._say("the switch takes too long: all clients stay with the old ensemble")
+        self._say(
+            "the switch takes too long and is cancelled: all clients stay with the old ensemble."
+            " Try again"
+        )
 
     async def _undo(self) -> None:
         self._relay.moved.clear()
@@ -178,7 +188,8 @@ class Switch:
                 return
             changed.update(copy.last_changed)
         raise Bypassed(
-            f"a client still writes to the old ensemble past the relay: {_written(changed)}"
+            f"a client still writes to the old ensemble past the relay: {_written(changed)}. Give"
+            " it the relay's address, then try again"
         )
 
     async def _move_sessions(self) -> None:
@@ -186,7 +197,8 @@ class Switch:
         for owner, path in owners.items():
             if owner not in known:
                 raise Bypassed(
-                    f"the session 0x{owner:x} owns {path}, and is not connected through the relay",
+                    f"the session 0x{owner:x} owns {path}, and is not connected through the relay."
+                    " Give its client the relay's address, then try again",
                     owner,
                 )
         await self._copy.adopt(await results_of(self._relay.move, owners))

@@ -52,7 +52,8 @@ def plan_apply(local: Mapping[str, LocalZnode], live: LiveSubtree, *, deletes: b
     for path, wanted in sorted(local.items()):
         if path in live.left_alone:
             raise PublishError(
-                f"{wanted.place} stands for {path}, which is {live.left_alone[path]}"
+                f"{wanted.place} cannot be applied to {path}, which is {live.left_alone[path]}:"
+                " take it out of the folder"
             )
         found = live.znodes.get(path)
         if found is not None and found.data and wanted.data is None and not deletes:
@@ -86,7 +87,10 @@ def _guards(
 def require_as_compared(plan: ApplyPlan, again: ApplyPlan) -> None:
     """Raise ChangedMeanwhile if a new comparison, before the writes, finds other znodes."""
     if moved := {*plan.compared.items()} ^ {*again.compared.items()}:
-        raise ChangedMeanwhile(f"somebody has changed {min(dict(moved))} meanwhile")
+        raise ChangedMeanwhile(
+            f"somebody has changed {min(dict(moved))} meanwhile: run the command again to see the"
+            " new diff"
+        )
 
 
 def require_applied(plan: ApplyPlan, again: ApplyPlan) -> None:
@@ -94,7 +98,8 @@ def require_applied(plan: ApplyPlan, again: ApplyPlan) -> None:
     added = again.compared.keys() - plan.compared.keys() - {edit.path for edit in plan.edits}
     if paths := added | {edit.path for edit in again.edits}:
         raise ChangedMeanwhile(
-            f"somebody has changed {min(paths)} meanwhile, so the znodes are a mixture: apply again"
+            f"somebody has changed {min(paths)} meanwhile, so the znodes differ from the folder:"
+            " apply again"
         )
 
 
@@ -108,14 +113,16 @@ def require_publishable(
             continue
         if edit.request_bytes > FRAME_BYTES_MAX:
             raise PublishError(
-                f"{file.file} has {len(file.data):,} bytes; a znode holds a little less than 1 MiB"
+                f"{file.file} has {len(file.data):,} bytes; a znode holds a little less than 1 MiB:"
+                " split the file, or take it out of the folder"
             )
         if checks_json and file.file.suffix.lower() == ".json":
             try:
                 from_json(file.data)
             except (ValueError, RecursionError) as error:
                 raise PublishError(
-                    f"{file.file} is no JSON: {error}. --no-check takes it as it is"
+                    f"{file.file} is not valid JSON: {error}. Correct it, or add --no-check to"
+                    " publish it as it is"
                 ) from None
 
 
@@ -159,8 +166,8 @@ async def _inheritable(zk: Client, path: str) -> Sequence[Acl]:
     acl, _stat = await zk.get_acls(path)
     if any(each.id.scheme == "digest" and (each.id.id or "").endswith(":x") for each in acl):
         raise PublishError(
-            f"new znodes get the ACL of {path}, which only its admins may read in full: log in as"
-            " one, or name an ACL with --acl"
+            f"new znodes get the ACL of {path}, whose password hashes you may not read: log in as a"
+            " user with the ADMIN permission on it, or name an ACL with --acl"
         )
     return acl
 

@@ -76,7 +76,10 @@ async def require_unchanged(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
     async def compare(edit: ZnodeEdit) -> None:
         now = await zk.exists(edit.path)
         if (now and writing(now)) != (edit.before and writing(edit.before.stat)):
-            raise ChangedMeanwhile(f"somebody has changed {edit.path} meanwhile")
+            raise ChangedMeanwhile(
+                f"somebody has changed {edit.path} meanwhile: run the command again to see the new"
+                " diff"
+            )
 
     await zk.sync()
     await for_each(compare, edits)
@@ -98,10 +101,13 @@ async def commit(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
     try:
         results = await transaction.commit()
     except (BadVersion, NodeExists, NoNode, NotEmpty) as error:
-        raise ChangedMeanwhile(f"somebody has changed a znode meanwhile: {error!r}") from error
+        raise ChangedMeanwhile(
+            f"somebody has changed a znode meanwhile ({error!r}): run the command again to see the"
+            " new diff"
+        ) from error
     for edit, result in zip(edits, results, strict=True):
         if edit.before and isinstance(result, Stat) and result.czxid != edit.before.stat.czxid:
             raise PublishError(
                 f"{edit.path} was deleted and created again between the last check and the write,"
-                " which has replaced its new data: see `coord history`"
+                " so this command has overwritten another client's data: `coord history` shows them"
             )

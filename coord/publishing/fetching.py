@@ -32,7 +32,7 @@ class FileEdit:
     def file(self) -> Path:
         """The file that it writes or removes; for a directory without data, the directory."""
         local = self.after or self.before
-        assert local is not None, "one side exists"
+        assert local is not None, "a file edit must have a file before or after it"
         return local.place if local.data is None else local.file
 
     @property
@@ -97,9 +97,14 @@ def _parents(live: LiveSubtree) -> set[str]:
     """Return the znodes that are directories. Raise PublishError if the subtree is not whole."""
     for path, reason in live.left_alone.items():
         if reason == UNREADABLE or path == live.root:
-            raise PublishError(f"{path} is {reason}")
+            raise PublishError(
+                f"{path} is {reason}, so it cannot be fetched: name another PATH, or log in with"
+                " COORD_AUTH"
+            )
     if not live.znodes:
-        raise PublishError(f"{live.root} does not exist")
+        raise PublishError(
+            f"{live.root} does not exist, so there is nothing to fetch: check PATH with `coord ls`"
+        )
     return {live.root, *(parent_of(path) for path in live.znodes if path != live.root)}
 
 
@@ -143,7 +148,9 @@ def carry_out(plan: FetchPlan) -> None:
     for edit in plan.edits:
         file, seen = (edit.before.file, edit.before.data) if edit.before else (edit.file, None)
         if (file.read_bytes() if file.is_file() else None) != seen:
-            raise ChangedMeanwhile(f"somebody has changed {file} meanwhile")
+            raise ChangedMeanwhile(
+                f"somebody has changed {file} meanwhile: run the command again to see the new diff"
+            )
     for edit in plan.edits:
         if edit.after is not None:
             _write(edit.after)

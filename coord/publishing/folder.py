@@ -58,7 +58,10 @@ def read_folder(folder: Path, root: str) -> dict[str, LocalZnode]:
     waiting = [(root, folder)]
     for path, place in waiting:
         if path in found:
-            raise PublishError(f"{found[path].place} and {place} both stand for {path}")
+            raise PublishError(
+                f"{found[path].place} and {place} both stand for the znode {path}: rename or remove"
+                " one"
+            )
         if place != folder:
             _require_readable(place, top)
         if not place.is_dir():
@@ -79,11 +82,19 @@ def _require_readable(place: Path, top: Path) -> None:
     if place.is_symlink():
         target = Path(os.path.realpath(place))
         if not target.is_relative_to(top) or ".git" in target.relative_to(top).parts:
-            raise PublishError(f"the link {place} leads out of the folder: copy its target in")
+            raise PublishError(
+                f"the link {place} leads out of the folder: replace it with a copy of its target"
+            )
         if any(target == above.resolve() for above in place.absolute().parents):
-            raise PublishError(f"the link {place} leads to a directory that contains it")
+            raise PublishError(
+                f"the link {place} leads to a directory that contains it, which is an endless loop:"
+                " remove the link"
+            )
     if not place.is_file() and not place.is_dir():
-        raise PublishError(f"{place} is neither a file nor a directory, nor a link to one")
+        raise PublishError(
+            f"{place} is neither a file nor a directory, nor a link to one: take it out of the"
+            " folder"
+        )
 
 
 def _znode_name(place: Path) -> str:
@@ -108,7 +119,10 @@ def file_name(name: str, taken: Collection[str]) -> str:
             break
         if folded(found) not in taken:
             return found
-    raise PublishError(f"the name {name} is too long for a file: {NAME_BYTES_MAX} bytes at most")
+    raise PublishError(
+        f"the znode name {name} is too long for a file, whose name has {NAME_BYTES_MAX} bytes at"
+        " most: rename the znode"
+    )
 
 
 def folded(name: str) -> str:

@@ -102,7 +102,10 @@ class FolderFollower:
         folder = self.folder
         files = files_for(folder.link, live)
         if live.is_empty and not self.allows_empty:
-            raise PublishError(f"{self.path} is empty; --allow-empty permits that")
+            raise PublishError(
+                f"{self.path} is empty, so the old files stay. To follow an empty subtree too, add"
+                " --allow-empty"
+            )
         if not await trio.to_thread.run_sync(folder.holds, digest, files):
             if not self.deletes:
                 folder.require_no_strays(files)
@@ -116,7 +119,7 @@ class FolderFollower:
                 raise
         if not folder.is_reloaded:
             if self.reload and (failure := await self._run(self.reload, folder.link, None)):
-                raise PublishError(f"the files are in place, but the reload {failure}")
+                raise PublishError(f"the files are in place, but the --reload command {failure}")
             folder.note_reload()
 
     async def _check(self, new: Path) -> None:
@@ -125,7 +128,7 @@ class FolderFollower:
                 if failure := await self._run(self.check, new, output):
                     output.seek(max(0, output.seek(0, os.SEEK_END) - SAID_BYTES_MAX))
                     said = output.read(SAID_BYTES_MAX).decode(errors="replace").strip()
-                    raise PublishError(f"the check {failure}\n{said}".strip())
+                    raise PublishError(f"the --check command {failure}\n{said}".strip())
 
     async def _run(self, command: str, place: Path, output: IO[bytes] | None) -> str:
         """Run a command of the shell in a folder; return how it has failed, or ""."""

@@ -14,9 +14,9 @@ from coord.client.znodes import child_of, is_mark, parent_of
 from coord.frozen import frozen
 
 EPHEMERAL = "ephemeral"
-RESERVED = "the ensemble's own"
+RESERVED = "reserved for the servers"
 UNREADABLE = "not readable for you"
-REPORTED = "the reports of readers"
+REPORTED = "reserved for the reports of readers"
 
 
 @frozen

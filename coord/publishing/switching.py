@@ -44,7 +44,10 @@ class SwitchedFolder:
     def __init__(self, folder: Path) -> None:
         self.link = Path(os.path.abspath(folder))
         if os.path.ismount(self.link):
-            raise PublishError(f"{folder} is a mount point: name a folder inside it")
+            raise PublishError(
+                f"{folder} is a mount point, which cannot be replaced by a link: name a folder"
+                " inside it"
+            )
         self._store = self.link.with_name(f".{self.link.name}.releases")
         self._reloaded = self._store / "reloaded"
 
@@ -58,7 +61,9 @@ class SwitchedFolder:
             try:
                 unix.flock(descriptor, unix.LOCK_EX | unix.LOCK_NB)
             except BlockingIOError:
-                raise PublishError(f"another `fetch --follow` writes {self.link}") from None
+                raise PublishError(
+                    f"another `fetch --follow` writes {self.link}: stop it, or name another folder"
+                ) from None
             yield
 
     @property

@@ -78,7 +78,10 @@ class Threshold:
 
     def __attrs_post_init__(self) -> None:
         if not 1 <= self.need <= sum(self.weights) or min(self.weights) < 1:
-            raise ValueError(f"{self.need} of {self.weights} is no threshold")
+            raise ValueError(
+                f"need must be 1 to {sum(self.weights)}, and each weight at least 1, not"
+                f" {self.need} with the weights {self.weights}"
+            )
         support = 0
         for part in self.parts:
             support |= part.support

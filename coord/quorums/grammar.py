@@ -28,14 +28,19 @@ class Tokens:
 
     def __init__(self, text: str) -> None:
         if len(text) > TEXT_MAX:
-            raise QuorumError(f"the text has {len(text)} characters; the limit is {TEXT_MAX}")
+            raise QuorumError(
+                f"the quorum text has {len(text)} characters; the limit is {TEXT_MAX}"
+            )
         self.all: list[str] = []
         self._place = 0
         end, text = 0, text.rstrip()
         while end < len(text):
             match = _TOKEN.match(text, end)
             if match is None:
-                raise QuorumError(f"{excerpt(text[end:].lstrip())} is not understood")
+                raise QuorumError(
+                    f"{excerpt(text[end:].lstrip())} is not understood: write a quorum system such"
+                    " as 'majority' or 'simple L=4 R=2'"
+                )
             self.all.append(match[1])
             end = match.end()
 
@@ -60,16 +65,18 @@ class Tokens:
     def expect(self, token: str) -> None:
         """Consume this token; raise QuorumError if it is not next."""
         if not self.accept(token):
-            raise QuorumError(f"{token!r} is expected, not {self.found()}")
+            raise QuorumError(f"{token!r} is expected in the quorum text, not {self.found()}")
 
     def number(self, meaning: str) -> int:
         """Consume a number; raise QuorumError if none is next, or if it is too large."""
         token = self.next
         if not token.isdecimal():
-            raise QuorumError(f"{meaning} is expected, not {self.found()}")
+            raise QuorumError(f"{meaning} is expected in the quorum text, not {self.found()}")
         self._place += 1
         if len(token) > len(str(NUMBER_MAX)) or int(token) > NUMBER_MAX:
-            raise QuorumError(f"{excerpt(token)} is too large: {NUMBER_MAX} is the greatest number")
+            raise QuorumError(
+                f"{excerpt(token)} is too large: a number in a quorum text is at most {NUMBER_MAX}"
+            )
         return int(token)
 
     def found(self) -> str:
@@ -101,7 +108,9 @@ def excerpt(text: str) -> str:
 def read_expression(tokens: Tokens, depth: int = 0) -> Expression:
     """Read an expression; raise QuorumError if none is next."""
     if depth > DEPTH_MAX:
-        raise QuorumError(f"brackets are nested more than {DEPTH_MAX} deep")
+        raise QuorumError(
+            f"brackets are nested more than {DEPTH_MAX} deep in the quorum text: simplify it"
+        )
     products = [_read_product(tokens, depth)]
     while tokens.accept("+"):
         products.append(_read_product(tokens, depth))
@@ -124,13 +133,15 @@ def _read_part(tokens: Tokens, depth: int) -> Expression:
         return _read_choice(tokens, depth)
     replica = tokens.number("a replica's id, 'choose' or '('")
     if replica > REPLICA_MAX:
-        raise QuorumError(f"replica {replica} is not among the voters")
+        raise QuorumError(
+            f"replica {replica} is not among the voters: an id is at most {REPLICA_MAX}"
+        )
     return Single(replica)
 
 
 def _read_choice(tokens: Tokens, depth: int) -> Expression:
     tokens.expect("(")
-    need = tokens.number("how many to choose")
+    need = tokens.number("the number of parts to choose")
     parts, weights = [], []
     while tokens.accept(","):
         parts.append(read_expression(tokens, depth + 1))
@@ -138,7 +149,10 @@ def _read_choice(tokens: Tokens, depth: int) -> Expression:
     tokens.expect(")")
     total = sum(weights)
     if not 1 <= need <= total or 0 in weights:
-        raise QuorumError(f"choose({need}, ...) must choose 1 to {total}, with weights above 0")
+        raise QuorumError(
+            f"choose({need}, ...) must choose 1 to {total}, the sum of its weights, and each weight"
+            " must be above 0"
+        )
     if total == len(parts):
         return choose(need, parts)
     return Threshold(need, tuple(parts), tuple(weights))

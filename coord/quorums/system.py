@@ -95,7 +95,8 @@ class QuorumSystem:
             if expression is not None and (strangers := expression.support & ~voters):
                 names = ", ".join(map(str, replicas_of(strangers)[:5]))
                 raise QuorumError(
-                    f"replica {names} is not among the voters ({', '.join(map(str, self.members))})"
+                    f"the quorums name replica {names}, which is not among the voters"
+                    f" ({', '.join(map(str, self.members))})"
                 )
 
     def _check_intersection(self, rules: tuple[str, str]) -> None:
@@ -103,7 +104,7 @@ class QuorumSystem:
             if pair := missing_pair(self.elects, self.replicates):
                 raise QuorumError(
                     f"unsafe: election quorum {listed(pair[0])} and replication quorum "
-                    f"{listed(pair[1])} miss each other{rules[0]}"
+                    f"{listed(pair[1])} share no voter{rules[0]}"
                 )
             fast = self.replicates_fast
             if fast is not None and (triple := missing_triple(self.elects, fast)):
@@ -114,7 +115,7 @@ class QuorumSystem:
                 )
         except TooManyQuorumsError:
             raise QuorumError(
-                "there are too many quorums to check that they all meet; "
+                "there are too many quorums to check that they all intersect; "
                 "omit election=, and coord derives a safe one"
             ) from None
 

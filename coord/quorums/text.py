@@ -48,7 +48,9 @@ class Counting(QuorumSystem):
             raise QuorumError("a quorum system needs at least one voter")
         for name, size in (("L", election), ("R", replication), ("F", fast)):
             if size is not None and not 1 <= size <= count:
-                raise QuorumError(f"{name}={size} must be between 1 and {count}, the voters")
+                raise QuorumError(
+                    f"{name}={size} must be between 1 and {count}, the number of voters"
+                )
         self.election = election
         self.replication = replication
         self.fast = fast
@@ -59,8 +61,9 @@ class Counting(QuorumSystem):
             replicates=count_of(replication, voters),
             fast=None if fast is None else count_of(fast, voters),
             rules=(
-                f"; L={election} + R={replication} must be more than {count}, the voters",
-                f"; L={election} + 2 x F={fast} must be more than {2 * count}, twice the voters",
+                f"; L={election} + R={replication} must be more than {count}, the number of voters",
+                f"; L={election} + 2 x F={fast} must be more than {2 * count}, twice the number of"
+                " voters",
             ),
         )
 
@@ -92,7 +95,7 @@ def read_majority(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     if not tokens.next:
         return Counting(voters, election=half, replication=half, text="majority")
     if not tokens.accept("even") or tokens.next:
-        raise QuorumError(f"majority takes nothing or 'even', not {tokens.found()}")
+        raise QuorumError(f"only 'even' may follow 'majority', not {tokens.found()}")
     if count % 2:
         raise QuorumError(f"'majority even' needs an even number of voters, not {count}")
     return Counting(voters, election=half, replication=count // 2, text="majority even")
@@ -109,11 +112,13 @@ def _read_sizes(tokens: Tokens, kind: str, whole: int) -> dict[str, int]:
 
     An omitted L or R becomes the smallest size that is safe with the other.
     """
-    rule = f"{kind} takes L= and R= and F= with a number each, once, not {{}}"
+    rule = f"'{kind}' takes only the sizes L=, R= and F=, each at most once, not {{}}"
     names = _names(tokens, ("L", "R", "F", *IGNORED_SIZES), rule)
     sizes = {name: tokens.number(f"a number for {name}") for name in names}
     if "L" not in sizes and "R" not in sizes:
-        raise QuorumError(f"{kind} needs L= or R=")
+        raise QuorumError(
+            f"'{kind}' needs L= (the size of an election quorum) or R= (of a replication quorum)"
+        )
     sizes.setdefault("L", whole + 1 - sizes.get("R", 0))
     sizes.setdefault("R", whole + 1 - sizes["L"])
     return sizes
@@ -136,7 +141,9 @@ def read_weighted(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     sizes = _read_sizes(tokens, "weighted", total)
     for name, size in sizes.items():
         if not 1 <= size <= total:
-            raise QuorumError(f"{name}={size} must be between 1 and {total}, the whole weight")
+            raise QuorumError(
+                f"{name}={size} must be between 1 and {total}, the sum of the weights"
+            )
     elects, replicates, fast = sizes["L"], sizes["R"], sizes.get("F")
     listed = [f"{replica}={weight}" for replica, weight in sorted(weights.items())]
     listed += [f"{name}={sizes[name]}" for name in "LRF" if name in sizes]
@@ -147,8 +154,9 @@ def read_weighted(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
         replicates=weighing(replicates, weights),
         fast=None if fast is None else weighing(fast, weights),
         rules=(
-            f"; L={elects} + R={replicates} is safe above {total}, the whole weight",
-            f"; L={elects} + 2 x F={fast} is safe above {2 * total}, twice the weight",
+            f"; L={elects} + R={replicates} is safe if above {total}, the sum of the weights",
+            f"; L={elects} + 2 x F={fast} is safe if above {2 * total}, twice the sum of the"
+            " weights",
         ),
     )
 
@@ -159,11 +167,17 @@ def _read_weights(tokens: Tokens, voters: tuple[int, ...]) -> dict[int, int]:
         replica = tokens.number("a replica's id")
         tokens.expect("=")
         if replica in weights or replica not in voters:
-            why = "has two weights" if replica in weights else "is not among the voters"
+            why = (
+                "has two weights: give it one"
+                if replica in weights
+                else "is not among the voters: remove its weight"
+            )
             raise QuorumError(f"replica {replica} {why}")
         weights[replica] = tokens.number("a weight")
     if without := [voter for voter in voters if voter not in weights]:
-        raise QuorumError(f"replica {without[0]} has no weight; write {without[0]}=0 for none")
+        raise QuorumError(
+            f"replica {without[0]} has no weight; give each voter one, even if it is {without[0]}=0"
+        )
     return weights
 
 
@@ -186,13 +200,15 @@ def read_hierarchical(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     groups = _read_groups(tokens, voters)
     heavy = [group for group in groups if any(group.values())]
     if not heavy:
-        raise QuorumError("no group has any weight")
-    rule = "hierarchical takes groups= and members= after the groups, once"
+        raise QuorumError("no group has any weight: give at least one replica a weight above 0")
+    rule = "only groups= and members= may follow the groups, each at most once, not {}"
     names = _names(tokens, ("groups", "members"), rule)
     wanted = {name: tokens.number(f"a number of {name}") for name in names}
     need = wanted.get("groups", len(heavy) // 2 + 1)
     if not 1 <= need <= len(heavy):
-        raise QuorumError(f"groups={need} must be between 1 and {len(heavy)}, the groups")
+        raise QuorumError(
+            f"groups={need} must be between 1 and {len(heavy)}, the number of groups with a weight"
+        )
     replicates = choose(need, [_enough_of(group, wanted.get("members")) for group in heavy])
     listed = [*map(_group_text, groups), *(f"{name}={wanted[name]}" for name in sorted(wanted))]
     text = f"hierarchical {' '.join(listed)}"
@@ -217,14 +233,20 @@ def _read_groups(tokens: Tokens, voters: tuple[int, ...]) -> list[dict[int, int]
         for _ in _items(tokens):
             replica = tokens.number("a replica's id")
             if replica in seen:
-                raise QuorumError(f"replica {replica} is listed twice")
+                raise QuorumError(f"replica {replica} is listed twice: put it into one group only")
             seen.add(replica)
             groups[-1][replica] = tokens.number("a weight") if tokens.accept("=") else 1
     if not groups:
-        raise QuorumError("hierarchical needs groups: hierarchical [1,2,3] [4,5,6] [7,8,9]")
+        raise QuorumError(
+            "'hierarchical' needs groups, as in: hierarchical [1,2,3] [4,5,6] [7,8,9]"
+        )
     if seen != set(voters):
         strange = min(seen ^ set(voters))
-        why = "is not among the voters" if strange in seen else "is in no group"
+        why = (
+            "is not among the voters: take it out of its group"
+            if strange in seen
+            else "is in no group: put each voter into one"
+        )
         raise QuorumError(f"replica {strange} {why}")
     return groups
 
@@ -242,16 +264,20 @@ def read_grid(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     """
     rows = [[tokens.number("a replica's id") for _ in _items(tokens)] for _ in _items(tokens)]
     if tokens.next:
-        raise QuorumError(f"nothing may follow the rows of a grid, but {tokens.found()} does")
+        raise QuorumError(f"nothing may follow the rows of a grid: remove {tokens.found()}")
     if len({len(row) for row in rows}) > 1:
-        raise QuorumError("the rows of a grid must be equally long")
+        raise QuorumError(
+            f"the rows of a grid must be equally long, not of {[*map(len, rows)]} replicas"
+        )
     cells = [replica for row in rows for replica in row]
     for replica in cells:
         if cells.count(replica) > 1 or replica not in voters:
             why = "is listed twice" if replica in voters else "is not among the voters"
-            raise QuorumError(f"replica {replica} {why}")
+            raise QuorumError(f"replica {replica} {why}: the grid must name each voter once")
     if absent := [voter for voter in voters if voter not in cells]:
-        raise QuorumError(f"replica {absent[0]} is not in the grid")
+        raise QuorumError(
+            f"replica {absent[0]} is not in the grid, which must name each voter once"
+        )
     columns = list(zip(*rows, strict=True))
     replicates = any_of([all_of([Single(replica) for replica in column]) for column in columns])
     text = ",".join(f"[{','.join(map(str, row))}]" for row in rows)
@@ -264,13 +290,13 @@ def read_explicit(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     If one of the first two is omitted, it is the dual of the other. A voter that no expression
     names stores every entry, but no quorum waits for it.
     """
-    rule = "replication=, election= and fast= may each appear once, not {}"
+    rule = "the quorum text takes only replication=, election= and fast=, each at most once, not {}"
     sides = {name: read_expression(tokens) for name in _names(tokens, SIDES, rule)}
     replicates = sides.get("replication")
     elects = sides.get("election")
     if replicates is None:
         if elects is None:
-            raise QuorumError("replication= or election= is needed beside fast=")
+            raise QuorumError("fast= alone is no quorum system: add replication= or election=")
         replicates = elects.dual()
     return QuorumSystem(
         " ".join(f"{name}={sides[name]}" for name in SIDES if name in sides),

@@ -23,7 +23,7 @@ from coord.quorums.system import Joint, QuorumSystem, lack
 
 TRIED_MAX: Final = 4096
 """The sets that are tried for one answer: a few milliseconds. Answers are cached."""
-RESCUE: Final = "or found a new ensemble with `coord rescue` if that is lost for good"
+RESCUE: Final = "or, if that data is lost for good, create a new ensemble with `coord rescue`"
 HALF_WAY: Final = "; the previous quorums are needed too until the change is over"
 READMIT: Final = "`coord member readmit`"
 NAMED_MAX: Final = 3
@@ -116,7 +116,7 @@ def _spare(expression: Expression, up: int) -> int:
             expression.holds(up & ~mask_of(gone)) for gone in combinations(replicas_of(up), size)
         ):
             return size - 1
-    raise AssertionError("an empty set is no quorum")
+    raise AssertionError("the quorum expression holds without any replica, which must never be")
 
 
 def _ways(found: list[tuple[int, ...]], down: tuple[int, ...]) -> str:

@@ -120,7 +120,7 @@ def test_a_log_that_names_an_unsafe_system_is_not_followed():
     members = tuple(attrs.evolve(MEMBERS[0], id=number) for number in range(1, 8))
     settings = NodeSettings(id=1, disk_id=101, members=members, quorums="majority")
     Membership((Configuration(7, b"", "simple L=4 R=3", members[:6]),), settings)
-    with pytest.raises(QuorumError, match="miss each other"):
+    with pytest.raises(QuorumError, match="share no voter"):
         Membership((Configuration(7, b"", "simple L=4 R=3", members),), settings)
 
 

@@ -203,7 +203,7 @@ def test_another_ensemble_begins_behind_a_gap(night, tmp_path, more):
         patch.setattr(survivors, "configuration", of_another_ensemble)
         night.__init__(tmp_path, f"wait 9; {more} create /app new")
     assert night.told("/app") == [FIRST, "set 1 a", "set 2 b", "found in a backup 0 new"]
-    assert "another ensemble" in read_history(night.folder, "/app").events[-2].reason
+    assert "replaced by another" in read_history(night.folder, "/app").events[-2].reason
     last = night.changes("/app")[2]
     assert last in night.changes("/app", since=WantedState(last.zxid))
 
@@ -282,7 +282,11 @@ def test_later_backups_are_passed_and_a_gap_is_told(night):
     gaps = [each for each in read_history(night.folder, "/app").events if isinstance(each, Gap)]
     assert gaps == [
         Gap(None, TIME_MS, "the folder begins with this backup"),
-        Gap(TIME_MS + 2000, TIME_MS + 4000, "the follower was away"),
+        Gap(
+            TIME_MS + 2000,
+            TIME_MS + 4000,
+            "`coord backup --follow` or the recording replica was stopped or cut off",
+        ),
     ]
     within = WantedState(time_ms=TIME_MS + 2500)
     assert read_history(night.folder, "/app", since=within, until=within).events == gaps[1:]
@@ -380,7 +384,7 @@ def test_no_write_is_skipped_if_any_may_change_what_is_asked_for(path, is_recurs
 
 
 def test_what_is_no_path_is_refused(night):
-    with pytest.raises(ValueError, match="'app' is no path of a znode"):
+    with pytest.raises(ValueError, match="'app' is not a valid znode path"):
         read_history(night.folder, "app")
 
 
@@ -390,7 +394,7 @@ def test_a_backup_that_the_follower_removes_meanwhile_is_a_gap(night):
     reader = FolderReader(ArchiveFiles(night.folder), b"/app", print, is_recursive=False)
     min(night.folder.glob("*.backup")).unlink()
     gap, found = reader.events(WantedState())
-    assert ("has removed it meanwhile" in gap.reason, found.after.data) == (True, b"a")
+    assert ("has removed the file meanwhile" in gap.reason, found.after.data) == (True, b"a")
 
 
 def test_a_pass_that_is_given_up_early_loses_no_change(night, monkeypatch):

@@ -31,7 +31,7 @@ def test_owners_and_writers_are_told_from_other_clients_and_from_those_of_the_re
 async def test_a_server_that_does_not_tell_is_named():
     (port,) = reserve_ports(1)
     (line,) = (await take_census([("127.0.0.1", port)])).described()
-    assert line.startswith(f"no list of clients from 127.0.0.1:{port}")
+    assert line.startswith(f"cannot list the clients of 127.0.0.1:{port}")
 
 
 async def test_each_change_of_the_census_is_told_once(monkeypatch, autojump_clock):
@@ -52,7 +52,7 @@ async def test_each_change_of_the_census_is_told_once(monkeypatch, autojump_cloc
     nobody = "no client is left past the relay"
     assert [line.partition(":")[0] for line in said] == [
         nobody,
-        "no list of clients from 127.0.0.1",
+        "cannot list the clients of 127.0.0.1",
         nobody,
         "writing past the relay",
         "writing past the relay",

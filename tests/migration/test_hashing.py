@@ -46,8 +46,8 @@ async def test_a_trial_changes_no_algorithm(autojump_clock):
     ("busy", "refusal", "said"),
     [
         (2, "", "now hashes passwords with SHA3-256, as the old one does"),
-        (2, "unknown key", "refuses that: upgrade every replica"),
-        (hashing.ATTEMPTS, "", "refuses that: another change"),
+        (2, "unknown key", "refuses that algorithm: upgrade every replica"),
+        (hashing.ATTEMPTS, "", "refuses that algorithm: another change"),
     ],
 )
 async def test_a_busy_ensemble_is_asked_again(monkeypatch, autojump_clock, busy, refusal, said):

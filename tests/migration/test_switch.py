@@ -83,7 +83,10 @@ async def test_clients_go_on_with_the_old_ensemble_when_the_new_one_does_not_ans
     relay: Any = door
     with pytest.raises(NotYet, match="did not answer in time"):
         await Switch(old, old, copy, relay, said.append).carry_out()
-    assert said == ["the switch takes too long: all clients stay with the old ensemble"]
+    assert said == [
+        "the switch takes too long and is cancelled: all clients stay with the old ensemble. Try"
+        " again"
+    ]
     told = [(round(at_s - began), what) for at_s, what in door.told]
     assert told == [(0, "shut"), (5, "old"), (60, "old")]
     assert door.moved == {}

@@ -230,8 +230,8 @@ async def test_a_large_tree_takes_several_transactions(zk, tmp_path):
 @pytest.mark.parametrize(
     ("files", "why"),
     [
-        ({"a.json": b'{"a": 1,}'}, "no JSON"),
-        ({"A.JSON": b"{"}, "no JSON"),
+        ({"a.json": b'{"a": 1,}'}, "not valid JSON"),
+        ({"A.JSON": b"{"}, "not valid JSON"),
         ({"a": bytes(1 << 20)}, "1 MiB"),
         ({"a" * 200: bytes(FRAME_BYTES_MAX - 200)}, "1 MiB"),
         ({"a%2Fb": b""}, "cannot be a znode"),

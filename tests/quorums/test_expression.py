@@ -77,7 +77,7 @@ def test_brackets_and_weights_stand_where_they_are_needed(text):
 
 def test_a_threshold_that_nothing_or_everything_fulfils_cannot_be_made():
     for need in (0, 3):
-        with pytest.raises(ValueError, match="no threshold"):
+        with pytest.raises(ValueError, match="need must be 1 to"):
             Threshold(need, (Single(1), Single(2)), (1, 1))
 
 

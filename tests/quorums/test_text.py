@@ -40,7 +40,7 @@ def test_a_system_is_accepted_exactly_when_its_quorums_meet(drawn_text):
     text, count = drawn_text
     complaint = refusal(count, text)
     if complaint:
-        if "miss each other" in complaint:
+        if "share no voter" in complaint:
             elects, replicates = named_quorums(complaint)
             assert not elects & replicates
         return
@@ -164,13 +164,13 @@ def test_spaces_order_and_needless_brackets_do_not_matter(text, copied):
     ("text", "complaint"),
     [
         ("", "unknown quorum system"),
-        ("majority odd", "majority takes"),
-        ("simple", "needs L= or R="),
-        ("simple L=2 R=2", "{1, 2} and replication quorum {3, 4} miss each other"),
+        ("majority odd", "only 'even' may follow"),
+        ("simple", "needs L= (the size"),
+        ("simple L=2 R=2", "{1, 2} and replication quorum {3, 4} share no voter"),
         ("simple L=5 R=2", "L=5 must be between 1 and 4"),
         ("simple L=4 R=0", "R=0 must be between 1 and 4"),
         ("simple L=2 L=2", "once, not 'L'"),
-        ("simple L=two", "a number for L is expected, not 'two'"),
+        ("simple L=two", "a number for L is expected in the quorum text, not 'two'"),
         ("simple L=3 R=2 F=2", "L=3 + 2 x F=2 must be more than 8"),
         ("simple L=4 R=2 F=5", "F=5 must be"),
         ("grid [[1,2],[3]]", "equally long"),
@@ -178,13 +178,13 @@ def test_spaces_order_and_needless_brackets_do_not_matter(text, copied):
         ("grid [[1,2],[3,5]]", "replica 5 is not among the voters"),
         ("grid [[1,2],[3,3]]", "replica 3 is listed twice"),
         ("grid [[1,2],[3,4]] R=2", "nothing may follow"),
-        ("grid [1,2]", "'[' is expected, not '1'"),
-        ("weighted 1=1 2=1 3=1 R=2", "replica 4 has no weight; write 4=0"),
+        ("grid [1,2]", "'[' is expected in the quorum text, not '1'"),
+        ("weighted 1=1 2=1 3=1 R=2", "replica 4 has no weight; give each voter one"),
         ("weighted 1=1 2=1 3=1 4=1 4=1 R=2", "replica 4 has two weights"),
         ("weighted 1=1 2=1 3=1 4=1 5=1 R=2", "replica 5 is not among the voters"),
-        ("weighted 1=1 2=1 3=1 4=1", "weighted needs L= or R="),
+        ("weighted 1=1 2=1 3=1 4=1", "'weighted' needs L="),
         ("weighted 1=0 2=0 3=0 4=0 R=1", "R=1 must be between 1 and 0"),
-        ("weighted 1=1 2=1 3=1 4=1 L=2 R=2", "miss each other; L=2 + R=2 is safe above 4"),
+        ("weighted 1=1 2=1 3=1 4=1 L=2 R=2", "share no voter; L=2 + R=2 is safe if above 4"),
         ("weighted 1=1 2=1 3=1 4=1 L=3 R=2 F=2", "share no voter"),
         ("hierarchical [1,2] [3]", "replica 4 is in no group"),
         ("hierarchical [1,2] [3,4] [5]", "replica 5 is not among the voters"),
@@ -192,19 +192,19 @@ def test_spaces_order_and_needless_brackets_do_not_matter(text, copied):
         ("hierarchical [1=0,2=0] [3=0,4=0]", "no group has any weight"),
         ("hierarchical [1,2] [3,4] groups=3", "groups=3 must be between 1 and 2"),
         ("hierarchical [1,2] [3,4] members=3", "members=3 must be between 1 and the weight"),
-        ("hierarchical", "hierarchical needs groups"),
-        ("replication=1*2 election=3*4", "{3, 4} and replication quorum {1, 2} miss each other"),
-        ("hierarchical [1,2] [3,4] rows=1", "takes groups= and members="),
-        ("hierarchical [1,2] [3,4] groups=1 groups=1", "takes groups= and members="),
+        ("hierarchical", "'hierarchical' needs groups"),
+        ("replication=1*2 election=3*4", "{3, 4} and replication quorum {1, 2} share no voter"),
+        ("hierarchical [1,2] [3,4] rows=1", "only groups= and members="),
+        ("hierarchical [1,2] [3,4] groups=1 groups=1", "only groups= and members="),
         ("replication=256", "replica 256 is not among the voters"),
-        ("replication=1*5", "replica 5 is not among the voters (1, 2, 3, 4)"),
-        ("replication=1+", "is expected, not the end"),
-        ("replication=(1+2", "')' is expected, not the end"),
+        ("replication=1*5", "replica 5, which is not among the voters (1, 2, 3, 4)"),
+        ("replication=1+", "is expected in the quorum text, not the end"),
+        ("replication=(1+2", "')' is expected in the quorum text, not the end"),
         ("replication=choose(3, 1, 2)", "choose(3, ...) must choose 1 to 2"),
-        ("replication=choose(0, 1, 2)", "with weights above 0"),
-        ("replication=choose(1, 1=0, 2)", "with weights above 0"),
-        ("replication=1 replication=2", "may each appear once"),
-        ("fast=1", "needed beside fast="),
+        ("replication=choose(0, 1, 2)", "each weight must be above 0"),
+        ("replication=choose(1, 1=0, 2)", "each weight must be above 0"),
+        ("replication=1 replication=2", "each at most once"),
+        ("fast=1", "fast= alone is no quorum system"),
         ("election=choose(3,1,2,3,4) fast=choose(2,1,2,3,4)", "share no voter"),
         ("majority; rm -rf", "'; rm -rf' is not understood"),
         ("simple L=-1 R=2", "'-1 R=2' is not understood"),
@@ -275,10 +275,10 @@ def test_a_weighted_system_keeps_its_fast_quorums_in_its_text():
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
-        ("replication=choose(2, 1+2, 3, 4) election=choose(2, 1+2, 3, 4)", "miss each other"),
-        ("replication=choose(3, 1=3, 2, 3) election=choose(3, 1, 2, 3=3)", "miss each other"),
-        ("replication=choose(2, 1, 2, 3) election=choose(2, 2, 3, 4)", "miss each other"),
-        ("replication=1 fast=1*5", "replica 5 is not among the voters"),
+        ("replication=choose(2, 1+2, 3, 4) election=choose(2, 1+2, 3, 4)", "share no voter"),
+        ("replication=choose(3, 1=3, 2, 3) election=choose(3, 1, 2, 3=3)", "share no voter"),
+        ("replication=choose(2, 1, 2, 3) election=choose(2, 2, 3, 4)", "share no voter"),
+        ("replication=1 fast=1*5", "replica 5, which is not among the voters"),
     ],
 )
 def test_every_part_of_every_side_is_checked(text, cause):

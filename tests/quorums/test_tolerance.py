@@ -95,8 +95,8 @@ def test_to_start_a_replica_that_runs_without_its_disk_is_no_remedy():
     three = parse("majority", range(1, 4))
     assert remedy(three, {1}, voteless={2}) == "start replica 3"
     assert remedy(three, {1}, voteless={2, 3}) == (
-        "bring replica 2 or 3 back with the old data folder, or found a new ensemble with"
-        " `coord rescue` if that is lost for good"
+        "bring replica 2 or 3 back with the old data folder, or, if that data is lost for good,"
+        " create a new ensemble with `coord rescue`"
     )
     five = parse(FLEX, FIVE)
     assert "bring 2 of replicas 1, 3 and 4" in shortage(five, {2, 5}, {1, 3, 4}, has_leader=False)

@@ -84,7 +84,7 @@ def _ask(
     while True:
         answered, _zxid, error = struct.unpack_from(">iqi", reply := _frame(replies))
         if error:
-            raise ValueError(f"error {error}")
+            raise ValueError(f"the server refused request {opcode} with the error code {error}")
         if answered == xid:  # else it is an event
             return reply[16:]
 

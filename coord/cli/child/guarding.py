@@ -21,7 +21,7 @@ if sys.platform != "win32" and (TYPE_CHECKING or unix.IS_HERE):
 if TYPE_CHECKING:
     from coord.cli.child.farewell import Farewell
 
-_LOSSES: Final = {0: None, 1: "no server confirmed in time that it is held"}
+_LOSSES: Final = {0: None, 1: "no server confirmed in time that it is still held"}
 """Maps the guardian's exit status to the reason why the hold counts as lost."""
 
 
@@ -107,7 +107,9 @@ class GuardianProcess(AbstractContextManager["GuardianProcess"]):
         self.tell("done")
         with suppress(OSError):
             self._input.close()
-        return _LOSSES.get(self._process.wait(), "its guardian ended")
+        return _LOSSES.get(
+            self._process.wait(), "the guardian process, which supervises the command, has ended"
+        )
 
 
 if sys.platform != "win32":

@@ -164,7 +164,9 @@ class GuardedChild(GroupChild):
         if (number := self._reported.get(b"failed")) is not None:
             raise OSError(number, os.strerror(number))
         if b"started" not in self._reported:
-            raise ChildProcessError(errno.ECHILD, "its guardian ended")
+            raise ChildProcessError(
+                errno.ECHILD, "the guardian process ended before it could start the command"
+            )
         os.set_blocking(reports, False)
         self._begin(self._reported[b"started"], may_read=True)
 

@@ -99,7 +99,7 @@ class JobChild(AbstractContextManager["JobChild"]):
         stdin: IO[bytes] | None = None,
         prepare: Callable[[], object] | None = None,
     ) -> None:
-        assert prepare is None, "only a fork can call it"
+        assert prepare is None, "`prepare` must be None on Windows, which has no fork"
         self._process = subprocess.Popen(
             [shutil.which(command[0]) or command[0], *command[1:]],  # Popen finds only .exe
             env={**os.environ, **environment},

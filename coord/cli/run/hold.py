@@ -99,7 +99,11 @@ class Holding(Running):
             waiting.cancel()
         self._own.clear()
         if self._ended is not None:
-            self._give_up(f"{self.path} was lost: {self._ended}", UNAVAILABLE)
+            self._give_up(
+                f"{self.path} was lost: {self._ended}. The command was stopped, and may be"
+                " unfinished",
+                UNAVAILABLE,
+            )
 
     async def _tell_of_wait(self, zk: Client, waiting: trio.CancelScope) -> None:
         with waiting:
@@ -191,7 +195,10 @@ class Holding(Running):
                 await trio.sleep(LEFT_POLL_S)
                 if not child.has_left_some:
                     return
-        warn(f"a process of {self.command[0]} runs on after SIGKILL, perhaps as another user")
+        warn(
+            f"a process of {self.command[0]} still runs after SIGKILL, perhaps as another user: end"
+            " it by hand"
+        )
         await child.wait()
 
 

@@ -7,7 +7,7 @@ from typing import Any, Final, Literal
 import click
 
 from coord.cli.connecting import hosts_option
-from coord.cli.options import combined, command_argument, duration_option, option, parsed
+from coord.cli.options import WithChild, combined, command_argument, duration_option, option, parsed
 from coord.cli.output import NOT_YET
 from coord.lazy import lasting_imports
 from coord.text.duration import seconds_of
@@ -42,13 +42,16 @@ _options = combined(
         "--data",
         default=lambda: f"{socket.gethostname()}:{os.getpid()}",
         show_default="HOST:PID",
-        help="The text by which other clients see who holds PATH.",
+        help="The holder's name, as `coord locks` and other clients show it.",
     ),
     option(
         "--layout",
         default="coord",
         type=click.Choice(LAYOUTS),
-        help="Name the znodes as this library does, to share PATH with programs that use it.",
+        help=(
+            "Name the znodes only as this library does; zk is go-zookeeper. The default also"
+            " excludes kazoo's and Curator's clients."
+        ),
     ),
     click.argument("path"),
     command_argument(required=True, metavar="-- COMMAND..."),
@@ -57,17 +60,20 @@ _options = combined(
 
 def _hold(what: Literal["lock", "lead"], options: dict[str, Any]) -> None:
     if options["timeout"] and not options["wait"]:
-        raise click.UsageError("--no-wait and --timeout exclude each other")
+        raise click.UsageError("--no-wait and --timeout exclude each other: give only one of them")
     with lasting_imports():
         from coord.cli.run.hold import Holding
 
     Holding(what=what, **options).main()
 
 
-@click.command()
+@click.command(cls=WithChild)
 @_options
 def lock(**options: Any) -> None:
     """Run COMMAND while holding the lock PATH.
+
+    \b
+      coord lock /locks/backup --no-wait -- ./backup.sh
 
     COMMAND's environment has COORD_LOCK_TOKEN (the fencing token), COORD_LOCK_PATH,
     COORD_LOCK_ZNODE (the znode that a transaction should check) and COORD_HOSTS. COMMAND runs in
@@ -84,10 +90,16 @@ def lock(**options: Any) -> None:
     _hold("lock", options)
 
 
-@click.command()
+@click.command(cls=WithChild)
 @_options
 def elect(**options: Any) -> None:
-    """Run COMMAND while being the leader of the election at PATH. Observers of PATH see --data.
+    """Wait to become the leader of the election at PATH, then run COMMAND.
+
+    \b
+      coord elect /leaders/web -- ./serve.sh
+
+    Start it on several hosts: one runs COMMAND, and the next takes over when that one ends or
+    fails. `coord locks PATH` shows who leads.
 
     COMMAND's environment has COORD_TERM_TOKEN (greater than that of every earlier leader),
     COORD_TERM_PATH, COORD_TERM_ZNODE (the znode that a transaction should check) and COORD_HOSTS.

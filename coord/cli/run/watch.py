@@ -11,7 +11,15 @@ import click
 from coord.cli.child.running import Child, Running
 from coord.cli.child.start_failures import start_failure
 from coord.cli.connecting import hosts_option
-from coord.cli.options import command_argument, flag, json_option, option, parsed, path_argument
+from coord.cli.options import (
+    WithChild,
+    command_argument,
+    flag,
+    json_option,
+    option,
+    parsed,
+    path_argument,
+)
 from coord.cli.output import REFUSED, warn
 from coord.cli.znode_format import for_terminal, print_line, record
 from coord.client import Changed, ChangeSet, Client, EventType, StartTooOld, Znode
@@ -32,17 +40,21 @@ def _zxid(text: str) -> int:
         raise ValueError(f"{text} is not a zxid: write 0x1f or 31") from None
 
 
-@click.command()
+@click.command(cls=WithChild)
 @hosts_option
 @json_option(help="Print each state as a line of JSON.")
 @flag("--recursive", "-r", help="Show every change at and below PATH, write by write.")
 @option("--since", metavar="ZXID", callback=parsed(_zxid), help="Show every change after ZXID.")
 @flag("--once", help="Exit after the first state or write.")
-@flag("--fail", help="Exit when COMMAND fails.")
+@flag("--fail", help="Exit when COMMAND fails, instead of waiting for the next change.")
 @path_argument()
 @command_argument(metavar="[-- COMMAND...]")
 def watch(hosts: str, path: str, command: tuple[str, ...], **flags: Any) -> None:
     """Print the data of the znode PATH now and after each change, or run COMMAND each time.
+
+    \b
+      coord watch /config/rate
+      coord watch /config/app -- sh -c 'cat > app.json && ./reload'
 
     If changes come faster than they are handled, some are skipped, but never the last. A missing
     znode counts as a state too.
@@ -130,7 +142,13 @@ class Watching(Running):
             print_line(b"%b %b" % (heading, for_terminal(data)) if data else heading)
 
     async def _follow_states(self, zk: Client) -> None:
+        is_first = True
         async for state in zk.watch(self.path):
+            if is_first and state and not state.data and state.stat.num_children:
+                warn(
+                    f"{visible(self.path)} is empty. To watch the znodes below it, add --recursive"
+                )
+            is_first = False
             if self.command:
                 await self._handle(state)
             elif self._as_json:
@@ -143,6 +161,11 @@ class Watching(Running):
                 return
 
     async def _handle(self, state: Znode | None) -> None:
+        if state is None:
+            warn(
+                f"{visible(self.path)} does not exist, so {self.command[0]} gets empty input and"
+                " COORD_WATCH_EXISTS=0"
+            )
         variables = {
             "COORD_WATCH_EXISTS": "0" if state is None else "1",
             "COORD_WATCH_VERSION": "" if state is None else str(state.stat.version),
@@ -170,4 +193,7 @@ class Watching(Running):
                 self._child = None
                 self._own.clear()
         if self._status and not self._signal:
-            warn(f"{self.command[0]} ended with status {self._status}")
+            warn(
+                f"{self.command[0]} ended with status {self._status}, and is not run again for this"
+                " change"
+            )

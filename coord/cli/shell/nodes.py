@@ -114,7 +114,9 @@ async def set_data(shell: Shell, given: Arguments) -> None:
         try:
             content = b64decode(content, validate=True)
         except ValueError:
-            raise UsageError(f"{data[:40]} is not base64") from None
+            raise UsageError(
+                f"{data[:40]} is not base64: encode the data, or leave out -b"
+            ) from None
     content, zk = _checked(content, given), await shell.zk()
     if "-dry-run" in given.flags:
         found = await zk.get(path)
@@ -169,7 +171,7 @@ async def delete(shell: Shell, given: Arguments) -> None:
 async def delete_all(shell: Shell, given: Arguments) -> None:
     """Delete a znode and its descendants, BATCH per transaction."""
     if (batch := given.number("b", BATCH)) < 1:
-        raise UsageError("a batch holds at least one znode")
+        raise UsageError(f"-b must be at least 1, not {batch}")
     await walks.delete_all(await shell.zk(), given.path, batch, shell.output.bar)
     shell.output.show({"deleted": given.path}, [])
 
@@ -208,7 +210,9 @@ def parse_acl(text: str) -> tuple[Acl, ...]:
     try:
         return acl_of_text(text)
     except ValueError:
-        raise UsageError(f"an ACL is written scheme:id:cdrwa,…, not {text!r}") from None
+        raise UsageError(
+            f"an ACL must be written scheme:id:cdrwa,…, such as world:anyone:r, not {text!r}"
+        ) from None
 
 
 @command("getAcl [-s] PATH", "s")

@@ -39,12 +39,12 @@ def _text(quota: dict[str, int]) -> str:
 async def set_quota(shell: Shell, given: Arguments) -> None:
     """Limit a subtree's znodes (-n) or bytes (-b); -N and -B refuse writes over the limit."""
     if len(given.values) != 1:
-        raise UsageError("write: setquota -n|-b|-N|-B VALUE PATH")
+        raise UsageError("give exactly one limit; write: setquota -n|-b|-N|-B LIMIT PATH")
     ((option, text),) = given.values.items()
     limit = {FIELDS[option]: whole(text, "a limit")}
     path, zk = given.path, await shell.zk()
     if path == ROOT or path.startswith(f"{ROOT}/") or path == "/":
-        raise UsageError(f"{path} cannot have a quota")
+        raise UsageError(f"{path} cannot have a quota: name a path below / and outside {ROOT}")
     if await zk.exists(path) is None:
         raise NoNode(path)
     await _check_neighbours(zk, path, shell.output.bar)

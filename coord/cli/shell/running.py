@@ -75,7 +75,7 @@ async def run_script(opened: Shell, script: BinaryIO, *, stop_on_error: bool = F
                 return
             await opened.run_line(line)
     except UnknownEncoding as error:
-        opened.refuse(f"the script: {error}")
+        opened.refuse(f"cannot read the script: {error}")
 
 
 def _is_file(script: BinaryIO) -> bool:

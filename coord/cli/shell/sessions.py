@@ -26,7 +26,7 @@ async def show_help(shell: Shell, given: Arguments) -> None:
     """List the commands, or explain one."""
     names = given.words or tuple(sorted(shell.commands, key=str.lower))
     if names[0] not in shell.commands:
-        raise UsageError(f"unknown command {names[0]!r}")
+        raise UsageError(f"unknown command {names[0]!r}: `help` lists the commands")
     rows = {name: shell.commands[name] for name in names}
     width = 0 if given.words else max(len(r.usage) for r in rows.values() if len(r.usage) < 50)
     lines = []
@@ -78,10 +78,10 @@ async def redo(shell: Shell, given: Arguments) -> None:
     """Run a line of the history again."""
     number = whole(given.words[0], "a line's number")
     if not 0 <= number < len(shell.history) - 1:
-        raise UsageError(f"there is no line {number}")
+        raise UsageError(f"the history has no line {number}: `history` lists the lines")
     line = shell.history[number]
     if split(line)[0][0] == "redo":  # a failed `redo` stays in the history, and could loop
-        raise UsageError(f"line {number} is a redo itself")
+        raise UsageError(f"line {number} is a redo itself: name the line that it repeats")
     shell.history.pop()  # as in zkCli.sh, the history gets the repeated line instead of `redo`
     await shell.run_line(line)
 
@@ -91,7 +91,7 @@ async def add_watch(shell: Shell, given: Arguments) -> None:
     """Print every event of PATH, and of its descendants unless -m PERSISTENT."""
     mode = given.values.get("m", "PERSISTENT_RECURSIVE")
     if mode not in MODES:
-        raise UsageError(f"a mode is {' or '.join(MODES)}, not {mode!r}")
+        raise UsageError(f"-m must be {' or '.join(MODES)}, not {mode!r}")
     await shell.watches.add(await shell.zk(), given.path, recursive=MODES[mode])
     shell.output.show({"watched": given.path, "mode": mode}, [])
 
@@ -110,7 +110,7 @@ async def print_watches(shell: Shell, given: Arguments) -> None:
     """Show or set whether events are printed."""
     if given.words:
         if given.words[0] not in ("on", "off"):
-            raise UsageError("write: printwatches on|off")
+            raise UsageError(f"printwatches takes on or off, not {given.words[0]!r}")
         shell.watches.are_printed = given.words[0] == "on"
     word = "on" if shell.watches.are_printed else "off"
     shell.output.show({"printwatches": word}, [f"printwatches is {word}"])
@@ -139,9 +139,9 @@ async def reconfig(shell: Shell, given: Arguments) -> None:
     values = given.values
     whole = {"file", "members"} & values.keys()
     if len(whole) > 1 or (whole and {"add", "remove"} & values.keys()):
-        raise UsageError("-file, -members, and -add with -remove exclude each other")
+        raise UsageError("give only one of -file, -members, or -add and -remove")
     if not whole and not {"add", "remove"} & values.keys():
-        raise UsageError("name the change with -add, -remove, -members or -file")
+        raise UsageError("reconfig needs a change: name it with -add, -remove, -members or -file")
     members = values.get("members")
     if "file" in values:
         written = map(str.strip, read_text(Path(values["file"])).splitlines())

@@ -67,7 +67,7 @@ class ShellCommand:
                 break
             if f"{letters}:" in known:
                 if not waiting:
-                    raise UsageError(f"write: {self.usage}")
+                    raise UsageError(f"{word} needs a value; write: {self.usage}")
                 values[letters] = waiting.pop(0)
             elif word.startswith("--") and f"{letters.partition('=')[0]}:" in known:
                 name, _, value = letters.partition("=")
@@ -80,7 +80,7 @@ class ShellCommand:
                 plain.append(word)
         least, greatest = self.words
         if not least <= len(plain) <= greatest:
-            raise UsageError(f"write: {self.usage}")
+            raise UsageError(f"wrong number of arguments; write: {self.usage}")
         return Arguments(tuple(plain), frozenset(flags), values)
 
 
@@ -126,4 +126,4 @@ def whole(text: str, what: str = "a version") -> int:
     try:
         return int(text)
     except ValueError:
-        raise UsageError(f"{what} is a whole number, not {text!r}") from None
+        raise UsageError(f"{what} must be a whole number, not {text!r}") from None

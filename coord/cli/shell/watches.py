@@ -98,7 +98,11 @@ class Watches:
                     pass  # the watch ends with its session
                 except ZooKeeperError as error:
                     name = type(error).__name__
-                    self._output.fault(name, f"the watch of {path} ends: {name}")
+                    self._output.fault(
+                        name,
+                        f"the watch of {path} has ended with the error {name}: set it again to see"
+                        " later changes",
+                    )
             if self._scopes.get((path, kind)) is scope:
                 self.remove(path, [kind])
 

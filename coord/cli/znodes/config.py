@@ -70,7 +70,9 @@ from coord.text.difference import difference, first_few, visible
 DIFFERS: Final = 1
 """The exit status of `diff`, as in diff(1)."""
 TIMEOUT_S: Final = 60.0
-_ERASES: Final = "{}, so this would erase {}; nothing was written. --allow-empty permits it"
+_ERASES: Final = (
+    "{}, so this would erase {}; nothing was written. If you want that, add --allow-empty"
+)
 ENDS: Final[Ends] = {
     ChangedMeanwhile: (REFUSED, lambda error: visible(f"{error}; nothing was written")),
     (PublishError, UsageError, ValueError, OSError): (WRONG, error_text),
@@ -88,10 +90,10 @@ def config() -> None:
 
 _path = combined(click.argument("path"), hosts_option)
 _values = combined(
-    flag("--hide-values", help="Show no data in the diff."),
+    flag("--hide-values", help="Show only the paths in the diff, and no values."),
     flag("--show-values", help="Also show the data of znodes that not everybody may read."),
 )
-_allow_empty = flag("--allow-empty", help="Let a source without any file delete everything.")
+_allow_empty = flag("--allow-empty", help="Let an empty folder or subtree erase the other side.")
 _comparison = combined(
     click.argument("folder", type=EXISTING_FOLDER),
     _path,
@@ -116,15 +118,27 @@ def diff(folder: Path, path: str, hosts: str, **flags: bool) -> None:
 
 @config.command()
 @_comparison
-@option("--plan", "approved", help="Write without asking, if `diff` still prints this plan.")
+@option(
+    "--plan",
+    "approved",
+    metavar="WORD",
+    help="Write without asking, if nothing has changed since `diff` printed this plan id.",
+)
 @option(
     "--acl",
     help="The ACL of new znodes: scheme:id:cdrwa,...  [default: COORD_DEFAULT_ACL or the parent's]",
 )
 @_allow_empty
-@flag("--wait", help="Then wait until all named readers use the release; fail if one does not.")
+@flag(
+    "--wait",
+    help="After writing, wait until all programs that report as readers of PATH use the new data.",
+)
 @duration_option("--timeout", help="How long --wait waits.  [default: 60s]")
-@option("--readers", type=click.IntRange(0), help="The fewest readers that --wait accepts.")
+@option(
+    "--readers",
+    type=click.IntRange(0),
+    help="With --wait, fail unless at least this many readers report.",
+)
 @review_options
 def apply(
     folder: Path, path: str, hosts: str, approved: str | None, acl: str | None, **flags: Any
@@ -144,7 +158,11 @@ def apply(
     if flags["dry_run"] or not (plan.edits or flags["wait"]):
         return
     if plan.edits and approved not in (None, plan.fingerprint):
-        give_up(f"files or znodes have changed since plan {approved}; nothing was written", REFUSED)
+        give_up(
+            f"files or znodes have changed since plan {approved}; nothing was written. Run `coord"
+            " config diff` again, and review the new plan",
+            REFUSED,
+        )
     erases = any(edit.before and edit.after in (None, b"") for edit in plan.edits)
     if erases and all(each.data is None for each in local.values()) and not flags["allow_empty"]:
         give_up(_ERASES.format(f"{visible(str(folder))} has no files", visible(path)), REFUSED)
@@ -172,7 +190,7 @@ def apply(
 @_path
 @json_option(help="Print one JSON object for each reader.")
 def status(path: str, hosts: str, *, as_json: bool) -> None:
-    """List the named readers of PATH: the release that each uses, and one that it has refused.
+    """List the programs that report as readers of PATH, and the release that each uses or refuses.
 
     Exit status: 0 listed; 1 the servers refuse; 2 PATH cannot be used; 69 no server answers.
     """
@@ -195,10 +213,21 @@ def status(path: str, hosts: str, *, as_json: bool) -> None:
 @_values
 @review_options
 @flag("--follow", help="Keep FOLDER current until stopped, without asking.")
-@option("--check", metavar="COMMAND", help="Refuse a release for which this command fails.")
-@option("--reload", metavar="COMMAND", help="Run this command after each switch to a release.")
-@option("--name", help="The name in `coord config status`.  [default: HOST:FOLDER]")
-@duration_option("--timeout", help="How long each COMMAND may run.  [default: 60s]")
+@option(
+    "--check",
+    metavar="COMMAND",
+    help="With --follow, test each release with this command; keep the old files if it fails.",
+)
+@option(
+    "--reload",
+    metavar="COMMAND",
+    help="With --follow, run this command after the files have changed.",
+)
+@option(
+    "--name",
+    help="With --follow, this reader's name in `coord config status`.  [default: HOST:FOLDER]",
+)
+@duration_option("--timeout", help="How long --check and --reload may each run.  [default: 60s]")
 def fetch(folder: Path, path: str, hosts: str, **flags: Any) -> None:
     """Write the znodes at and below PATH to the files of FOLDER, after showing the diff and asking.
 
@@ -219,12 +248,16 @@ def fetch(folder: Path, path: str, hosts: str, **flags: Any) -> None:
 def _refuse_without(needed: str, flags: Mapping[str, Any], *names: str) -> None:
     for name in names:
         if flags[name] is not None and not flags[needed]:
-            raise click.UsageError(f"--{name} needs --{needed}")
+            raise click.UsageError(
+                f"--{name} needs --{needed}: add --{needed}, or leave out --{name}"
+            )
 
 
 def _follow(folder: Path, path: str, hosts: str, **flags: Any) -> None:
     if flags["dry_run"] or not unix.IS_HERE:
-        raise click.UsageError("--follow needs Linux, macOS or BSD, and excludes --dry-run")
+        raise click.UsageError(
+            "--follow needs Linux, macOS or BSD, and cannot be used with --dry-run"
+        )
 
     async def follow() -> None:
         async with connect(client_config(hosts)) as zk:  # it waits for the servers without a limit
@@ -339,12 +372,15 @@ def _shown_plan(
     _show(changes, plan.kept, live.left_alone)
     files = [local[edit.path].file for edit in plan.edits if edit.path in local]
     if strays := ignored(local[path].place, files):
-        show(f"to be written, although git ignores it: {first_few([*map(str, strays)])}")
+        show(
+            "these files will be written, although git ignores them:"
+            f" {first_few([*map(str, strays)])}"
+        )
     if plan.edits:
         print(f"plan {plan.fingerprint}")
     if count > 1:
         print(f"this takes {count} transactions: clients may see the states between them")
-        print("the release is not whole: one transaction holds 1,000 changes and 1 MiB")
+        print("the release is not atomic: a transaction holds at most 1,000 changes and 1 MiB")
     return plan
 
 
@@ -361,7 +397,7 @@ def _show(
         old, new = (getattr(side, "data", side) for side in (before, after))
         show(f"{verb} {name}", [HIDDEN] if is_hidden and (old or new) else difference(old, new))
     if kept:
-        show(f"kept, though the other side lacks it: {first_few(kept)}")
+        show(f"kept, though the other side lacks it: {first_few(kept)} (--delete removes it)")
     for reason in dict.fromkeys(left_alone.values()):
         paths = [path for path, its in left_alone.items() if its == reason]
         show(f"left alone, {reason}: {first_few(paths)}")

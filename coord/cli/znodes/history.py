@@ -91,11 +91,20 @@ _first = parsed(_time_or_zxid, WantedState())
 _last = parsed(_last_time_or_zxid, WantedState())
 _source_options = combined(
     click.argument("path"),
-    option("--from", "folder", type=EXISTING_FOLDER, help="Read this `--follow` folder instead."),
+    option(
+        "--from",
+        "folder",
+        type=EXISTING_FOLDER,
+        help="Read this folder of `coord backup --follow`, instead of asking a replica.",
+    ),
     hosts_option,
-    flag("--recursive", "-r", "is_recursive", help="Take the znodes below PATH, too."),
-    option("--since", callback=_first, help="The first time (1h; 2026-12-20T10:30, UTC) or zxid."),
-    option("--until", callback=_last, help="The last time or zxid."),
+    flag("--recursive", "-r", "is_recursive", help="Include the znodes below PATH."),
+    option(
+        "--since",
+        callback=_first,
+        help="Begin at this time (1h ago: 1h; in UTC: 2026-12-20T10:30) or zxid (0x1f).",
+    ),
+    option("--until", callback=_last, help="End at this time or zxid."),
 )
 
 
@@ -111,7 +120,12 @@ def history() -> None:
 @history.command("list")
 @_source_options
 @option("--version", callback=parsed(_version), help="Print only the data of this version or zxid.")
-@option("--audit", multiple=True, type=EXISTING_FILE, help="A replica's audit log; repeatable.")
+@option(
+    "--audit",
+    multiple=True,
+    type=EXISTING_FILE,
+    help="Take users and addresses from this audit log of a replica. May be repeated.",
+)
 @json_option(help="Print one line of JSON per change.")
 def list_(version: Any, audit: Sequence[Path], *, as_json: bool, **source: Any) -> None:
     """Show each version of PATH, oldest first, with its time, author and diff.
@@ -138,20 +152,31 @@ def list_(version: Any, audit: Sequence[Path], *, as_json: bool, **source: Any) 
         else:
             show(_heading(event), _lines(event))
     if found.closed_zxid >= 0:
-        warn("versions that you may not read are left out")
+        warn("versions that you may not read are left out. To log in, set COORD_AUTH")
     elif all(isinstance(event, Gap) for event in found.events):
         is_limited = any(source[bound] != WantedState() for bound in ("since", "until"))
         if not is_limited:
             give_up(
-                f"{source['folder'] or 'the history'} knows no znode {visible(found.path)}", REFUSED
+                f"{source['folder'] or 'the history'} knows no znode {visible(found.path)}: check"
+                " the path, which must have existed while the history was kept",
+                REFUSED,
             )
-        warn(f"no change of {visible(found.path)} is known in that time")
+        warn(
+            f"no change of {visible(found.path)} is known in that time: try an earlier --since, or"
+            " a later --until"
+        )
 
 
 @history.command()
 @_source_options
-@option("--to", callback=parsed(_version), help="The version, or its zxid: 0x1f.")
-@option("--if-version", type=int, help="Replace this version, even if the folder lacks it.")
+@option(
+    "--to", callback=parsed(_version), help="The version to go back to (3), or its zxid (0x1f)."
+)
+@option(
+    "--if-version",
+    type=int,
+    help="Write only if the znode has this version now, even if the history lacks it.",
+)
 @flag("--show-values", help="With --recursive, also show data that not everybody may read.")
 @review_options
 def revert(
@@ -175,11 +200,17 @@ def revert(
             settings = attrs.evolve(settings, hosts=attrs.evolve(settings.hosts, chroot=""))
     if source["is_recursive"]:
         if if_version is not None or source["until"] != WantedState():
-            raise click.UsageError("--recursive takes neither --if-version nor --until")
+            raise click.UsageError(
+                "--recursive cannot be used with --if-version or --until: name the state with --to"
+                " ZXID"
+            )
         _revert_subtree(settings, to, source, show_values=show_values, dry_run=dry_run, yes=yes)
         return
     if to is None:
-        raise click.UsageError("Missing option '--to'.")
+        raise click.UsageError(
+            "Missing option '--to': name the version to go back to. `coord history PATH` lists"
+            " them."
+        )
     with explained(ENDS):
         past = _read(**source)
         path, wanted = past.path, past.version(**to)
@@ -232,7 +263,10 @@ def _revert_subtree(
     spare = len(settings.hosts.chroot.encode())
     first, *later = transactions_of(edits, spare)
     if later:
-        warn(f"this takes {1 + len(later)} transactions, so readers will see it in parts")
+        warn(
+            f"the revert needs {1 + len(later)} transactions, so readers may see the states between"
+            " them"
+        )
     if flags["dry_run"]:
         return
     if not flags["yes"]:
@@ -253,7 +287,7 @@ def _read(folder: Path | None, path: str, hosts: str, **options: Any) -> ZnodeHi
         with progress("history") as advance:
             return read_history(folder, path, advance=advance, **options)
     if not is_path(path.encode(errors="surrogateescape")):
-        raise ValueError(f"{path!r} is no path of a znode: write it as /app/config")
+        raise ValueError(f"{path!r} is not a valid znode path: write it as /app/config")
     settings = client_config(hosts)
     request = request_for((settings.hosts.chroot + path).rstrip("/") or "/", **options)
     answer = in_session(hosts, settings, lambda zk: kept_history(zk, request))
@@ -272,9 +306,12 @@ async def _current(zk: Client, path: str, wanted: ZnodeVersion) -> Znode | None:
     with suppress(NoNode):
         return await zk.get(path)
     if wanted.kind == NodeKind.EPHEMERAL:
-        raise PublishError(f"{path} was ephemeral: only its owner can bring it back")
+        raise PublishError(
+            f"{path} was ephemeral, so it cannot be reverted: only the program that owned it can"
+            " create it again"
+        )
     if await zk.exists(parent_of(path)) is None:
-        raise PublishError(f"{parent_of(path)} is gone, too: revert or create it first")
+        raise PublishError(f"the parent {parent_of(path)} is gone, too: revert or create it first")
     return None
 
 
@@ -283,11 +320,16 @@ def _require_expected(past: ZnodeHistory, live: Znode | None, if_version: int | 
     version, last = live and live.stat.version, past.latest
     if if_version is not None:
         if version != if_version:
-            give_up(f"the znode is not at version {if_version}; nothing was written", REFUSED)
+            give_up(
+                f"{visible(past.path)} is not at version {if_version}; nothing was written. `coord"
+                " get --json` shows its version",
+                REFUSED,
+            )
     elif (live and writing(live.stat)) != (last and (last.czxid, last.mzxid, last.mtime_ms)):
         way_out = "" if live is None else f", or replace that change with --if-version {version}"
         give_up(
-            f"somebody has changed {visible(past.path)} since the last write in the folder; nothing"
+            f"somebody has changed {visible(past.path)} since the last write in the history;"
+            " nothing"
             f" was written. Read the history again{way_out}",
             REFUSED,
         )

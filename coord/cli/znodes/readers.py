@@ -30,7 +30,11 @@ def summary(rows: Sequence[ReaderRow]) -> str:
     """Count the readers."""
     counts = Counter(row.standing for row in rows)
     told = ", ".join(f"{counts[each]:,} {word}" for each, word in _WORDS.items() if counts[each])
-    return f"{len(rows):,} reader{'s' * (len(rows) != 1)}: {told}" if rows else "no reader reports"
+    return (
+        f"{len(rows):,} reader{'s' * (len(rows) != 1)}: {told}"
+        if rows
+        else "no program reports as a reader"
+    )
 
 
 def print_json(rows: Sequence[ReaderRow]) -> None:
@@ -49,6 +53,14 @@ def require_taken(rows: Sequence[ReaderRow], at_least: int) -> None:
     print(summary(rows), flush=True)
     if failed:
         names = visible(first_few([row.report.name for row in failed]))
-        give_up(f"the release is written, but not taken by {names}: mend or revert it", NOT_TAKEN)
+        give_up(
+            f"the release is written, but these readers do not use it: {names}. Correct the files"
+            " and apply again, or run `coord history revert -r`",
+            NOT_TAKEN,
+        )
     if len(rows) < at_least:
-        give_up(f"the release is written, but fewer than {at_least} readers report", NOT_TAKEN)
+        give_up(
+            f"the release is written, but only {len(rows)} of at least {at_least} readers report."
+            " Check that the others run, and have a reader's name",
+            NOT_TAKEN,
+        )

@@ -52,7 +52,9 @@ def before_last_release(past: ZnodeHistory) -> int:
     """Return the zxid just before the last write that changed a release."""
     zxids = [each.zxid for each in _changes_of(past) if _data(each.before) != _data(each.after)]
     if not zxids:
-        raise NoSuchVersion(f"the history has no change at or below {past.path}")
+        raise NoSuchVersion(
+            f"the history has no change at or below {past.path}, so there is nothing to undo"
+        )
     return max(zxids) - 1
 
 
@@ -64,12 +66,15 @@ def undone_since(past: ZnodeHistory, zxid: int) -> list[Undone]:
     if past.closed_zxid > zxid:
         raise NoSuchVersion(
             f"znodes that you may not read have changed since zxid {zxid:#x}: log in as a user who"
-            " may read all of the release"
+            " may read the whole subtree"
         )
     later = [each for each in _changes_of(past) if each.zxid > zxid]
     first = {each.path: each.before for each in reversed(later)}
     if first.get(past.path, past.latest) is None:
-        raise NoSuchVersion(f"{past.path} did not exist at zxid {zxid:#x}: no release came before")
+        raise NoSuchVersion(
+            f"{past.path} did not exist at zxid {zxid:#x}, so there is no earlier state to go back"
+            " to. To delete it, use `coord rm -r`"
+        )
     found = []
     for path, change in sorted({each.path: each for each in later}.items()):
         wanted, newest = first[path], change.after or change.before
@@ -84,8 +89,8 @@ def acl_to_restore(path: str, version: ZnodeVersion) -> Sequence[Acl]:
     """Return the ACL for a znode that comes back; raises PublishError if its hashes are masked."""
     if any(e.id.scheme == "digest" and (e.id.id or "").endswith(":x") for e in version.acl):
         raise PublishError(
-            f"{path} comes back with its last ACL, which only its admins may read in full: log in"
-            " as one"
+            f"{path} comes back with its last ACL, whose password hashes you may not read: log in"
+            " as a user with the ADMIN permission on it"
         )
     return version.acl
 
@@ -114,7 +119,7 @@ async def edits_for(
     if changed:
         raise ChangedMeanwhile(
             f"somebody has changed {changed[0]} since the last write in the history; nothing was"
-            " written"
+            " written. Run the command again"
         )
     edits = []
     for each in undone:

@@ -8,10 +8,11 @@ from typing import Final
 import click
 import trio
 
-from coord.cli.connecting import Result, run_connected, shown
+from coord.cli.connecting import Result, no_answer, run_connected
 from coord.cli.options import combined, flag
 from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, Ends, explained, give_up, with_reasons
-from coord.client import Client, ClientConfig, ConnectionLoss, ZooKeeperError
+from coord.cli.refusals import refusal_text
+from coord.client import Client, ClientConfig, ConnectionLoss, NoAuth, QuotaExceeded, ZooKeeperError
 from coord.publishing.edits import ChangedMeanwhile, PublishError
 from coord.text.difference import visible
 
@@ -37,6 +38,8 @@ def show(heading: str, lines: Iterable[str] = ()) -> None:
 def error_text(error: Exception) -> str:
     """Describe an error whose file name or path may hold control characters."""
     sentence = str(error)
+    if isinstance(error, NoAuth | QuotaExceeded):
+        return refusal_text(error, "")
     if isinstance(error, ZooKeeperError):
         sentence = f"{type(error).__name__}: {Exception.__str__(error)}"
     elif isinstance(error, OSError) and error.filename:
@@ -53,7 +56,11 @@ def confirm(question: str) -> None:
     if not answer.endswith("\n") or not sys.stdin.isatty():
         print(file=sys.stderr)
     if answer.strip().lower() not in ("y", "yes"):
-        give_up("nothing was written" + ("" if answer else "; a script needs --yes"), REFUSED)
+        give_up(
+            "nothing was written"
+            + ("" if answer else ": nobody answered the question. In a script, add --yes"),
+            REFUSED,
+        )
 
 
 def in_session(
@@ -67,7 +74,7 @@ def in_session(
     An error exits with one line. `refused` is the exit status if the servers refuse.
     """
     ends: Ends = {
-        trio.TooSlowError: (UNAVAILABLE, f"no server of {shown(hosts)} answers"),
+        trio.TooSlowError: (UNAVAILABLE, no_answer(hosts)),
         ConnectionLoss: (UNAVAILABLE, error_text),
         (ZooKeeperError, ChangedMeanwhile): (refused, error_text),
         (PublishError, ValueError): (WRONG, error_text),

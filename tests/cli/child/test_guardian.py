@@ -116,4 +116,5 @@ def test_only_a_guardian_that_is_dismissed_reports_no_loss():
     with GuardianProcess() as guard:
         guard._process.kill()
         guard._process.wait()
-        assert (guard.tell(77), guard.finish()) == (False, "its guardian ended")
+        loss = "the guardian process, which supervises the command, has ended"
+    assert (guard.tell(77), guard.finish()) == (False, loss)

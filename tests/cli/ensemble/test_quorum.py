@@ -37,7 +37,7 @@ def test_an_unsafe_system_is_refused_with_the_witness():
     unsafe = ("check", "simple L=7 R=3", "--replicas", "10")
     witness = "election quorum {1, 2, 3, 4, 5, 6, 7} and replication quorum {8, 9, 10}"
     assert witness in run(*unsafe, exit_code=1)
-    assert "miss each other" in told(*unsafe, exit_code=1)["reason"]
+    assert "share no voter" in told(*unsafe, exit_code=1)["reason"]
 
 
 def test_a_legal_system_is_accepted_with_its_figures():

@@ -48,7 +48,7 @@ def test_what_a_reader_may_conclude_is_shown_where_registers_have_owners(tmp_pat
         ("[registers", "Expected"),
         (written(("A A", "A"), {"R0": "0"}), "one word per server"),
         (written(("A A",), {"R0": "0*2"}), "names a server after S1"),
-        (written(("A A",), {"R0": "0*"}), "is expected, not the end"),
+        (written(("A A",), {"R0": "0*"}), "in the quorum text, not the end"),
         (written(("A A",), {"R0": "0)"}), "unexpected ')'"),
         (written(("A A",), {"R1": "0"}), "must begin with R0"),
         (written(("A A",), {"0": "0"}), "'0' is not a register set"),

@@ -43,3 +43,8 @@ def test_a_timeout_is_a_time_and_may_be_zero_or_less(monkeypatch, options, limit
     monkeypatch.setattr(Holding, "main", lambda self: made.append(self.timeout))
     done = CliRunner().invoke(lock, f"{options} /l -- job")
     assert (made, done.exit_code) == (limits, 0 if limits else 2)
+
+
+def test_an_option_of_the_command_needs_two_dashes_before_it():
+    done = CliRunner().invoke(lock, "/a ls -l")
+    assert (done.exit_code, "write -- before COMMAND" in done.output) == (2, True)

@@ -95,3 +95,12 @@ async def test_a_recursive_watch_prints_every_change_since_a_zxid(stage, capfd):
         f"{zxid:#x} created /a/b",
         f"{zxid:#x} deleted /a/b",
     ]
+
+
+async def test_watch_says_why_it_has_no_data(stage, capsys):
+    stage.children.append(ScriptedChild(0))
+    await status_of(watching("job", once=True))
+    assert "/a does not exist, so job gets empty input" in capsys.readouterr().err
+    await stage.zk.put("/a/b", b"1")
+    await status_of(watching(once=True))
+    assert "/a is empty. To watch the znodes below it, add --recursive" in capsys.readouterr().err

@@ -60,7 +60,9 @@ async def test_nothing_is_done_of_a_file_in_an_unknown_encoding(shell, capfd):
     await run_script(shell, io.BytesIO(b"create /a\nset /a Zo\xeb\n"))
     names, fault = await outcome(shell, capfd, "ls /")
     assert names == "zookeeper"
-    assert fault.startswith("coord: the script: line 2 is not in UTF-8: it has the byte 0xeb")
+    assert fault.startswith(
+        "coord: cannot read the script: line 2 is not in UTF-8: it has the byte 0xeb"
+    )
 
 
 async def test_a_script_runs_from_where_its_file_stands_up_to_quit(shell, capfd):

@@ -16,7 +16,10 @@ async def test_a_failed_connect_is_forgotten_with_its_session(shell, capfd):
 
 async def test_a_failed_redo_is_not_done_again(shell, capfd):
     said = await outcome(shell, capfd, "redo 0", "redo 0")
-    assert said == ["coord: there is no line 0", "coord: line 0 is a redo itself"]
+    assert said == [
+        "coord: the history has no line 0: `history` lists the lines",
+        "coord: line 0 is a redo itself: name the line that it repeats",
+    ]
 
 
 async def test_reconfig_passes_its_options_on(shell, capfd, monkeypatch, tmp_path):

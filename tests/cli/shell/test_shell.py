@@ -78,12 +78,12 @@ create /a | /a
 set -b /a /wBoZWxsbw==
 get -b /a | /wBoZWxsbw==
 get -x /a | 00000000  ff 00 68 65 6c 6c 6f                             ..hello
-set -b /a one! | coord: one! is not base64
+set -b /a one! | coord: one! is not base64: *
 """,
     "permissions": """
 create /a x world:anyone:cdrr,digest:ann:7RJfAeI=:w,x509:CN=a,O=b:r | /a
 getAcl /a | world:anyone:cdr | digest:ann:x:w | x509:CN=a,O=b:r
-create /b x anyone | coord: an ACL is written scheme:id:cdrwa,*
+create /b x anyone | coord: an ACL must be written scheme:id:cdrwa,*
 whoami | Auth scheme: User | ip: 127.0.0.1
 """,
     "quotas are znodes as zkCli.sh writes them": """
@@ -109,19 +109,19 @@ create -c -e /a | coord: a container cannot be *
 create -c -s /a | coord: a container cannot be *
 create -t 5 -e /a | coord: a TTL znode cannot be *
 create -t 5 -c /a | coord: a TTL znode cannot be *
-deleteall -b 0 /q | coord: a batch holds at least one znode
+deleteall -b 0 /q | coord: -b must be at least 1, not 0
 ls -w /none | coord: ls: NoNode: -w /none
 stat /none | coord: stat: NoNode: /none
-help frob | coord: unknown command 'frob'
-addWatch -m OTHER /q | coord: a mode is PERSISTENT or PERSISTENT_RECURSIVE, not 'OTHER'
-printwatches maybe | coord: write: printwatches on|off
-reconfig | coord: name the change with *
-reconfig -members a -file b | coord: * exclude each other
-reconfig -members a -remove 1 | coord: * exclude each other
-setquota /q | coord: write: setquota *
-setquota -n 1 -b 1 /q | coord: write: setquota *
-setquota -n 1 / | coord: / cannot have a quota
-setquota -n 1 /zookeeper/quota | coord: /zookeeper/quota cannot have a quota
+help frob | coord: unknown command 'frob': *
+addWatch -m OTHER /q | coord: -m must be PERSISTENT or PERSISTENT_RECURSIVE, not 'OTHER'
+printwatches maybe | coord: printwatches takes on or off, not 'maybe'
+reconfig | coord: reconfig needs a change: *
+reconfig -members a -file b | coord: give only one of *
+reconfig -members a -remove 1 | coord: give only one of *
+setquota /q | coord: *; write: setquota *
+setquota -n 1 -b 1 /q | coord: *; write: setquota *
+setquota -n 1 / | coord: / cannot have a quota: *
+setquota -n 1 /zookeeper/quota | coord: /zookeeper/quota cannot have a quota: *
 setquota -n 1 /none | coord: setquota: NoNode: *
 listquota /none | coord: listquota: NoNode: /none
 delquota /q | coord: quota for /q does not exist
@@ -144,7 +144,7 @@ version | coord CLI version: ?*
 create -s /a/ x | coord: create: NoNode: -s /a/ x
 create -s /b x | /b0000000000
 redo 1 | /b0000000001
-redo 7 | coord: there is no line 7
+redo 7 | coord: the history has no line 7: *
 history | 0 - create -s /a/ x | 1 - create -s /b x | 2 - create -s /b x | 3 - redo 7 | 4 - history
 """,
     "without a session": """

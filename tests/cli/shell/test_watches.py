@@ -87,7 +87,9 @@ class Forbidding:
 
 async def test_a_watch_that_may_not_go_on_is_told_and_ends_alone(shell, capfd):
     await shell.watches.read(cast("Client", Forbidding()), "/a", or_creation=True)
-    assert await outcome(shell, capfd) == ["coord: the watch of /a ends: NoAuth"]
+    assert await outcome(shell, capfd) == [
+        "coord: the watch of /a has ended with the error NoAuth: set it again to see later changes"
+    ]
     assert not shell.watches.remove("/a", ["data"])
     assert shell.status == 0
 

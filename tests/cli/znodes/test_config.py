@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 import trio
 
-from coord.cli.connecting import client_config
+from coord.cli.connecting import client_config, no_answer
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.znodes import config as module
 from coord.cli.znodes.config import _show, config
@@ -56,13 +56,13 @@ def kit(monkeypatch, tmp_path):
     [
         ("diff", "", 1, "plan ", BEFORE),
         ("apply --dry-run --yes", "", 0, "plan ", BEFORE),
-        ("apply", "", 1, "a script needs --yes", BEFORE),
+        ("apply", "", 1, "In a script, add --yes", BEFORE),
         ("apply", "n\n", 1, "nothing was written", BEFORE),
         ("apply", "y\n", 0, "applied", AFTER),
         ("apply --yes", "", 0, "applied", AFTER),
         ("apply --yes --delete", "", 0, "applied", {"new": b"n", "port": b"2"}),
         ("apply --yes --plan 0123", "", 1, "have changed since plan 0123", BEFORE),
-        ("apply --yes --acl anyone", "", 2, "an ACL is written", None),
+        ("apply --yes --acl anyone", "", 2, "an ACL must be written", None),
     ],
 )
 def test_apply_writes_only_after_approval(kit, words, typed, status, last_line, znodes):
@@ -72,7 +72,7 @@ def test_apply_writes_only_after_approval(kit, words, typed, status, last_line, 
 
 def test_the_plan_of_diff_approves_apply(kit):
     *_, kept, summary, plan = kit.run(config, "diff app /app")[1]
-    assert (kept.endswith("lacks it: /app/kept"), summary) == (True, "1 to create, 1 to change")
+    assert ("lacks it: /app/kept " in kept, summary) == (True, "1 to create, 1 to change")
     assert (kit.run(config, f"apply app /app --{plan}")[0], kit.found) == (0, AFTER)
 
 
@@ -112,9 +112,15 @@ def test_a_fetched_folder_has_no_difference(kit):
 @pytest.mark.parametrize(
     ("error", "of_diff", "of_apply", "words"),
     [
-        (trio.TooSlowError(), 69, 69, "no server of a:1 answers"),
+        (trio.TooSlowError(), 69, 69, no_answer("a:1")),
         (ConnectionLoss("/a"), 69, 69, "ConnectionLoss: /a"),
-        (NoAuth("/\x1b"), 2, 1, r"NoAuth: /\x1b"),
+        (
+            NoAuth("/\x1b"),
+            2,
+            1,
+            r"NoAuth: /\x1b: an ACL does not allow this."
+            " To log in, set COORD_AUTH=digest:USER:PASSWORD",
+        ),
         (ChangedMeanwhile("changed"), 2, 1, "changed"),
         (PublishError("unusable"), 2, 2, "unusable"),
         (PermissionError(13, "denied", "a\nb"), 2, 2, r"a\nb: denied"),
@@ -142,7 +148,7 @@ def test_several_transactions_begin_only_if_no_znode_has_changed(kit):
     kit.preparations = [prepare, change_meanwhile]
     status, lines = kit.run(config, "apply app /app --yes")
     assert "this takes 2 transactions: clients may see the states between them" in lines
-    assert any(line.startswith("the release is not whole") for line in lines)
+    assert any(line.startswith("the release is not atomic") for line in lines)
     assert (status, kit.found) == (1, BEFORE | {"port": b"9"})
 
 
@@ -213,7 +219,7 @@ def test_the_announced_transactions_count_the_acls_of_new_znodes(kit, tmp_path, 
 def test_the_plan_names_what_git_ignores_and_shows_no_control_character(kit, monkeypatch):
     monkeypatch.setattr(module, "ignored", lambda _folder, files: [f"{files[0]}\x1b"])
     assert (
-        r"to be written, although git ignores it: app/new\x1b"
+        r"these files will be written, although git ignores them: app/new\x1b"
         in kit.run(config, "diff app /app")[1]
     )
 
@@ -351,14 +357,14 @@ def test_new_znodes_get_the_default_acl_and_their_values_are_hidden(kit, monkeyp
 @pytest.mark.parametrize(
     ("options", "status", "last_line"),
     [
-        ("--wait", 0, "no reader reports"),
-        ("--wait --readers 1", 3, "fewer than 1 readers report"),
+        ("--wait", 0, "no program reports as a reader"),
+        ("--wait --readers 1", 3, "only 0 of at least 1 readers report"),
         ("--timeout 5s", 2, "--timeout needs --wait"),
     ],
 )
 def test_a_wait_without_readers_says_so(kit, options, status, last_line):
     ended, lines = kit.run(config, f"apply app /app --yes {options}")
-    assert (ended, lines[-1].endswith(last_line)) == (status, True), lines
+    assert (ended, last_line in lines[-1]) == (status, True), lines
 
 
 @pytest.mark.parametrize("answer", ["", "\n", "n\n", "yikes\n"])

@@ -104,7 +104,7 @@ def test_commands_for_a_running_ensemble_say_in_one_line_why_they_fail(coord):
         (1, "NoNode", "get", "/missing"),
         (2, "unknown command", "frobnicate"),
         (2, "write: get [-s] [-w] [-b|-x] PATH", "get"),
-        (2, "a version is a whole number", "set", "/zookeeper", "x", "seven"),
+        (2, "a version must be a whole number", "set", "/zookeeper", "x", "seven"),
         (1, "NoAuth", "set", "/zookeeper/config", "x"),
     ):
         done = coord_here("shell", "--hosts", coord.hosts, "--", *arguments)

@@ -65,7 +65,7 @@ def test_a_bad_missing_empty_or_closed_release_leaves_the_old_files(host):
     host.follow()
     host.reports("uses")
     host.publish("bad")
-    host.reports("refuses", "the check ended with status 1\nbad")
+    host.reports("refuses", "the --check command ended with status 1\nbad")
     with host.zk.transaction() as emptying:
         for name in ("cert", "tls/key", "tls"):
             emptying.delete(f"{host.path}/{name}")
@@ -113,7 +113,7 @@ def test_it_outlasts_an_outage_and_starts_in_one_without_a_needless_reload(ensem
 def test_a_failed_reload_is_reported_and_repeated_also_after_a_crash(host):
     works = f"test -e {host.place}/works"
     first = host.follow(then=works)
-    host.reports("refuses", "the files are in place, but the reload ended with status 1")
+    host.reports("refuses", "the files are in place, but the --reload command ended with status 1")
     first.kill()
     first.wait()
     host.follow("--name", "second", then=works)

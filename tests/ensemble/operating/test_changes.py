@@ -64,7 +64,7 @@ def test_what_cannot_be_is_refused_and_changes_nothing(ensemble, monkeypatch):
     assert "replica 3 is a voter already" in refused("member", "add", *places(ensemble, 3))
     assert "no voter is left" in refused("member", "remove", "1,2,3")
     assert "replica 9 is no member" in refused("member", "remove", "9")
-    assert "miss each other" in refused("quorum", "set", "simple L=1 R=1")
+    assert "share no voter" in refused("quorum", "set", "simple L=1 R=1")
     assert coord_here("member", "list").stdout == before
 
 
