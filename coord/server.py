@@ -51,7 +51,7 @@ from coord.replica.messages import MemberAddresses
 from coord.replica.peers.divergence import StateDiffersError
 from coord.replica.peers.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
 from coord.replica.replica import Replica
-from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES, NewerReleaseError, Settings
+from coord.state.genesis import FORMAT_LEVEL, WRITE_AHEAD_LEVEL, NewerReleaseError, Settings
 from coord.state.store import Store
 from coord.status.event_log import Level, Line
 from coord.status.quorums import is_spare
@@ -264,7 +264,7 @@ class Server:
             await trio.sleep(wait_s)
             wait_s = min(2 * wait_s, 10)
             level = self.replica.machine.settings.format_level
-            if self.replica.applied.index and level >= SEVENTH_RULES:
+            if self.replica.applied.index and level >= WRITE_AHEAD_LEVEL:
                 with suppress(StorageError):  # on a full disk the log works without the file
                     await trio.to_thread.run_sync(self._storage.write_ahead)
                     return

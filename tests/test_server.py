@@ -22,7 +22,7 @@ from coord.replica.clients.origin import OvertakenError
 from coord.replica.peers.divergence import StateDiffersError
 from coord.replica.peers.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
 from coord.server import RELOADS_MAX, STARTS_SKIPPED, Server, StartError, StopError
-from coord.state.genesis import SEVENTH_RULES, NewerReleaseError, Settings
+from coord.state.genesis import WRITE_AHEAD_LEVEL, NewerReleaseError, Settings
 from coord.status.admin_pages import AdminRequest
 from coord.status.four_letter_words import refusal
 from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, DataFolderError, DiskFull
@@ -369,7 +369,7 @@ def test_each_key_of_the_file_reaches_its_setting(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("applied", "level", "calls"), [(0, SEVENTH_RULES, 0), (1, 1, 0), (1, SEVENTH_RULES, 2)]
+    ("applied", "level", "calls"), [(0, WRITE_AHEAD_LEVEL, 0), (1, 1, 0), (1, WRITE_AHEAD_LEVEL, 2)]
 )
 async def test_the_write_ahead_file_waits_for_its_level_and_for_room(
     autojump_clock, monkeypatch, applied, level, calls

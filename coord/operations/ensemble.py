@@ -9,7 +9,7 @@ from coord.operations.context import Caller, ReadView
 from coord.operations.layout import BODY_AT, RequestLayout, decoded
 from coord.operations.queries import readable
 from coord.operations.reconfiguration import is_readable, usual_election_port
-from coord.state.genesis import CONFIG_PATH, SEVENTH_RULES, Settings, configuration_version
+from coord.state.genesis import CONFIG_PATH, ELECTION_PORTS_LEVEL, Settings, configuration_version
 from coord.state.permissions import SUPER, masked_acl, permits
 from coord.wire.errors import BadArguments, BadVersion, NoAuth, NoNode, Unimplemented
 from coord.wire.numbers import Permission
@@ -116,7 +116,7 @@ def configuration_text(configuration: Configuration, version: int, settings: Set
     """
     text, ports = "", settings.election_port_of
     for member in configuration.members:
-        if settings.format_level >= SEVENTH_RULES:
+        if settings.format_level >= ELECTION_PORTS_LEVEL:
             line = server_line(member, ports.get(member.id, 0))
         else:
             port = member.peer_address.rpartition(":")[2]

@@ -32,7 +32,14 @@ from coord.operations.sessions import finish_touched
 from coord.operations.slices import BUDGET, Budget, Slices
 from coord.operations.table import ANSWERS, APPLIES, LAYOUTS, NEED_NO_SESSION
 from coord.state import genesis, reaping
-from coord.state.genesis import SEVENTH_RULES, TENTH_RULES, Settings
+from coord.state.genesis import (
+    LEADERS_TIME_LEVEL,
+    LOCAL_SESSIONS_LEVEL,
+    LONG_WRITES_LEVEL,
+    PLACE_LEVEL,
+    QUOTAS_LEVEL,
+    Settings,
+)
 from coord.state.permissions import READ_ACL
 from coord.state.recent import RecentChanges
 from coord.state.remains import Remains
@@ -119,7 +126,7 @@ class StateMachine:
             genesis.put_settings(tree, settings)
         before = self._view.settings.format_level
         self._view.settings = self._context.settings = genesis.settings_of(tree)
-        if before < SEVENTH_RULES:
+        if before < QUOTAS_LEVEL:
             self._context.counted = 0
             quotas.count_all(self._context)
         text = configuration_text(configuration, tree.zxid, settings)
@@ -140,7 +147,7 @@ class StateMachine:
         if not goes_on:
             context.deleted = context.counted = 0
         time_ms = batch.time_of(payload)
-        if time_ms > tree.time_ms or context.settings.format_level >= SEVENTH_RULES:
+        if time_ms > tree.time_ms or context.settings.format_level >= LEADERS_TIME_LEVEL:
             tree.time_ms = time_ms
         context.audience = audience
         for bundle in batch.bundles_of(payload):
@@ -197,7 +204,7 @@ class StateMachine:
         """Raise SessionMoved or SessionExpired, unless the writer is a local session (rule 5)."""
         if session in self._sessions.attachments:
             raise SessionMoved
-        knows_local = self.settings.format_level >= SEVENTH_RULES
+        knows_local = self.settings.format_level >= LOCAL_SESSIONS_LEVEL
         if attachment or opcode == _CLOSE_SESSION or not knows_local:
             raise SessionExpired
 
@@ -206,14 +213,14 @@ class StateMachine:
     def check(self, opcode: int, frame: bytes) -> None:
         """Raise the error of a write that must not be proposed (rule 2)."""
         layout = _LAYOUTS.get(opcode)
-        if layout is None or (opcode == _PLACE and self.settings.format_level < SEVENTH_RULES):
+        if layout is None or (opcode == _PLACE and self.settings.format_level < PLACE_LEVEL):
             raise Unimplemented
         if len(frame) > LONG_WRITE_BYTES:
             self._check_long(layout, frame)
         layout.end(frame, BODY_AT)
 
     def _check_long(self, layout: RequestLayout, frame: bytes) -> None:
-        if self.settings.format_level < TENTH_RULES:
+        if self.settings.format_level < LONG_WRITES_LEVEL:
             raise BadArguments(
                 f"a write may have {LONG_WRITE_BYTES} bytes at most until all members are upgraded"
             )

@@ -11,7 +11,7 @@ from typing import Final
 from coord.operations.context import Apply, Change, Context
 from coord.operations.layout import Fields
 from coord.operations.nodes import DEFERRABLE
-from coord.state.genesis import EIGHTH_RULES
+from coord.state.genesis import BOUNDED_ENTRIES_LEVEL
 from coord.wire.errors import MarshallingError, RuntimeInconsistency, ZooKeeperError
 from coord.wire.numbers import OpCode
 
@@ -35,7 +35,7 @@ def applying(parts: Mapping[int, tuple[Apply, int]]) -> Apply:
     def multi(context: Context, _needs: int, fields: Fields) -> bytes:
         """Apply all parts or none. A failure is in the results; the reply has no error."""
         undo_log = context.tree.begin()
-        is_bounded = context.settings.format_level >= EIGHTH_RULES
+        is_bounded = context.settings.format_level >= BOUNDED_ENTRIES_LEVEL
         held: list[Change] = []
         context.held = held
         results = []

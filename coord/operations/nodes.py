@@ -13,7 +13,7 @@ from coord.operations import quotas
 from coord.operations.context import Context
 from coord.operations.layout import Fields
 from coord.state import record as znode
-from coord.state.genesis import QUOTA_PATH, SEVENTH_RULES, SPECIAL_PATHS
+from coord.state.genesis import LEADERS_TIME_LEVEL, QUOTA_PATH, SASL_ACLS_LEVEL, SPECIAL_PATHS
 from coord.state.paths import ROOT, is_name, is_path, last_slash, parent_of
 from coord.state.permissions import fixed_acl, identities_of
 from coord.state.reaping import is_reapable
@@ -183,7 +183,7 @@ def _place(
 
 
 def _fixed(context: Context, acl: bytes) -> bytes:
-    knows_sasl = context.settings.format_level >= SEVENTH_RULES
+    knows_sasl = context.settings.format_level >= SASL_ACLS_LEVEL
     return fixed_acl(acl, identities_of(context.identities), knows_sasl=knows_sasl)
 
 
@@ -248,7 +248,7 @@ def reap(context: Context, _needs: int, fields: Fields) -> bytes:
     path, mzxid, pzxid = fields
     record = context.tree.node(path)
     # Above format level 1, the leader has judged the age by a monotonic clock.
-    time_ms = context.tree.time_ms if context.settings.format_level < SEVENTH_RULES else None
+    time_ms = context.tree.time_ms if context.settings.format_level < LEADERS_TIME_LEVEL else None
     if record is not None and is_reapable(record, (mzxid, pzxid), time_ms):
         if context.tree.is_kept(record):
             context.tree.keep(path, record)

@@ -32,7 +32,7 @@ from coord.operations.context import Context
 from coord.operations.layout import Fields
 from coord.operations.slices import descend, tally, work_of
 from coord.state import record as znode
-from coord.state.genesis import EIGHTH_RULES, QUOTA_PATH, SEVENTH_RULES
+from coord.state.genesis import BOUNDED_ENTRIES_LEVEL, QUOTA_PATH, QUOTAS_LEVEL
 from coord.state.rows import path_key
 from coord.state.store import Table
 from coord.state.tree import DataTree
@@ -52,7 +52,7 @@ _WORDS: Final = (("znodes", b"count", b"countHardLimit"), ("bytes", b"bytes", b"
 
 def begin(tree: DataTree, level: int) -> None:
     """Load the quotas of a tree that was just opened."""
-    if level >= SEVENTH_RULES and tree.node_count:
+    if level >= QUOTAS_LEVEL and tree.node_count:
         for path in _limited(tree):
             tree.limit(path, is_limited=True)
 
@@ -109,7 +109,7 @@ def _used(context: Context, counter: bytes) -> tuple[int, int] | None:
 
 def created(context: Context, path: bytes) -> None:
     """Handle a create below /zookeeper/quota, which may begin a quota (rules 1 and 2)."""
-    if context.settings.format_level < SEVENTH_RULES:
+    if context.settings.format_level < QUOTAS_LEVEL:
         return
     tree = context.tree
     limited, _, name = path[len(QUOTA_PATH) :].rpartition(b"/")
@@ -158,7 +158,7 @@ def _look_at_all(context: Context, limited: bytes, below: int) -> tuple[int, int
     neither the result nor the remaining budget may depend on the order.
     """
     store, most = context.tree.store, context.budget.counted
-    is_bounded = context.settings.format_level >= EIGHTH_RULES
+    is_bounded = context.settings.format_level >= BOUNDED_ENTRIES_LEVEL
     nodes = size = 0
     with closing(descend(store, limited)) as found:
         for path, record in found:
@@ -202,7 +202,7 @@ def counted(context: Context, _needs: int, fields: Fields) -> bytes:
 
 
 def _numbers_in(context: Context, record: bytes) -> dict[bytes, int]:
-    is_bounded = context.settings.format_level >= EIGHTH_RULES
+    is_bounded = context.settings.format_level >= BOUNDED_ENTRIES_LEVEL
     return _numbers(znode.data_of(record, TEXT_BYTES_MAX if is_bounded else len(record)))
 
 

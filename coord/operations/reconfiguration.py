@@ -25,7 +25,7 @@ from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
 from coord.consensus.epochs import REPLICA_MAX
 from coord.quorums import QuorumError, parse
-from coord.state.genesis import EIGHTH_RULES, SEVENTH_RULES, Settings
+from coord.state.genesis import ELECTION_PORTS_LEVEL, HASH_ALGORITHMS_LEVEL, Settings
 from coord.state.passwords import DEFAULT_ALGORITHMS, algorithms_in, guessed, hash_size
 from coord.wire.address import Address
 from coord.wire.requests import ReconfigRequest
@@ -169,7 +169,7 @@ def _settings(encoded: bytes, key: str, value: str) -> bytes:
     else:
         algorithms = guessed([hash_size(value)]) or DEFAULT_ALGORITHMS
         changed = attrs.evolve(settings, super_digest=value or None)
-    if algorithms != DEFAULT_ALGORITHMS and settings.format_level < EIGHTH_RULES:
+    if algorithms != DEFAULT_ALGORITHMS and settings.format_level < HASH_ALGORITHMS_LEVEL:
         raise WrongChangeError(
             f"{key}: older releases know only SHA-1; upgrade every replica first"
         )
@@ -186,7 +186,7 @@ def _with_election_port(encoded: bytes, member: EnsembleMember, port: int) -> by
     settings = jute.decode_all(Settings, encoded)
     peer_port = int(member.peer_address.rpartition(":")[2])
     is_told = port not in (peer_port, usual_election_port(peer_port)) and 0 < port < 1 << 16
-    is_kept = is_told and settings.format_level >= SEVENTH_RULES
+    is_kept = is_told and settings.format_level >= ELECTION_PORTS_LEVEL
     return jute.encode(settings.with_election_port(member.id, port if is_kept else None))
 
 

@@ -31,7 +31,11 @@ from coord.operations.layout import Fields
 from coord.operations.nodes import remove
 from coord.operations.slices import UNBOUNDED, work_of
 from coord.operations.touching import write_touches
-from coord.state.genesis import EIGHTH_RULES, SEVENTH_RULES, TENTH_RULES
+from coord.state.genesis import (
+    ATOMIC_SESSION_END_LEVEL,
+    BOUNDED_ENTRIES_LEVEL,
+    LOCAL_SESSIONS_LEVEL,
+)
 from coord.state.remains import Remains
 from coord.state.sessions import BARRED, LOCAL_IDS, PASSWORD_SIZE, password_of, path_in
 from coord.wire.errors import SessionExpired
@@ -145,7 +149,7 @@ def _bar(context: Context, session_id: int, timeout_ms: int) -> None:
 
     Writes from its old replica may still be in flight, and must fail.
     """
-    if context.settings.format_level >= SEVENTH_RULES:
+    if context.settings.format_level >= LOCAL_SESSIONS_LEVEL:
         context.sessions.bar(session_id, timeout_ms)
         context.audience.session_attached(session_id, BARRED)
 
@@ -191,7 +195,7 @@ def sweep(context: Context, _needs: int, fields: Fields) -> bytes:
 
 def finish_touched(context: Context, opcode: int, fields: Fields) -> None:
     """Before a write, delete the rest of each partly deleted session that it touches (rule 4)."""
-    if context.settings.format_level < TENTH_RULES:
+    if context.settings.format_level < ATOMIC_SESSION_END_LEVEL:
         return
     partial = context.sessions.partial
     context.tree.write_deferred()
@@ -211,10 +215,10 @@ def _sweep(context: Context, session_id: int) -> None:
     room = budget.entry if is_large else budget.session
     if context.deleted >= budget.entry:
         room = 0
-    if level < EIGHTH_RULES:
+    if level < BOUNDED_ENTRIES_LEVEL:
         room = UNBOUNDED.session
     paths, last = _next_paths(context, session_id, room)
-    if last and not is_large and level >= TENTH_RULES:
+    if last and not is_large and level >= ATOMIC_SESSION_END_LEVEL:
         context.sessions.announce(session_id)
     else:
         _delete(context, session_id, paths, last)

@@ -64,7 +64,7 @@ from coord.replica.session_reports import SessionTracker
 from coord.replica.writes.forwarding import decode_forward
 from coord.replica.writes.long_steps import LongSteps
 from coord.replica.writes.write_path import WritePath
-from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES
+from coord.state.genesis import COUNTED_COMMITS_LEVEL, FAST_PATH_LEVEL, FORMAT_LEVEL
 from coord.state.store import Store
 from coord.state.watches import WatchTable
 
@@ -260,7 +260,7 @@ class Replica:
         if self._leader == self.id:
             if level < FORMAT_LEVEL:
                 self.changes.raise_level()
-            if level >= SEVENTH_RULES:
+            if level >= FAST_PATH_LEVEL:
                 self.node.allow_windows()
             self._long_steps.count(self.machine)
             self.changes.tick(now_ms, level)
@@ -304,7 +304,7 @@ class Replica:
             self._peer_lost(link.peer)
         self.sessions.link_renewed(link.peer)
         self.idleness.link_changed(link.peer, self.now_ms)
-        counts = link.level >= SEVENTH_RULES
+        counts = link.level >= COUNTED_COMMITS_LEVEL
         self.node.connected(link.peer, link.disk_id, counts=counts, belongs=link.belongs)
         self.transfers.peer_linked(link.peer)
 

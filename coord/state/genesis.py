@@ -30,35 +30,50 @@ Replicas compare their states, so the whole ensemble changes its rules at one en
 leader appends that entry when all members know the new level: see
 `coord.replica.peers.reconfiguration`.
 """
-SEVENTH_RULES: Final = 7
-"""Differs from level 1, the first release's, in these rules:
 
-- /zookeeper/config names two ports for each server, and the settings store election ports.
-- Znodes get the leader's time of day, even after its clock was set back. The leader alone judges
-  when a container or TTL node is due.
-- Quotas count, ACLs may name SASL users, and a migration may write znodes with their Stats.
-- Local sessions may write, until a client tries to resume them at another replica.
-- Replicas understand changes of members and quorums, and the fast path.
-- A replica may use its write-ahead file, which the first release would not read.
-"""
-EIGHTH_RULES: Final = 8
-"""Adds these rules:
+# What each level has added. Each name is the first level at which its rule applies.
+RECONFIGURATION_LEVEL: Final = 7
+"""Replicas understand changes of members, quorums and the level. The first release has level 1."""
+FAST_PATH_LEVEL: Final = 7
+"""Replicas understand the fast path."""
+COUNTED_COMMITS_LEVEL: Final = 7
+"""A follower may count acknowledgements, and so find a commit without the leader's word."""
+WRITE_AHEAD_LEVEL: Final = 7
+"""A replica may use its write-ahead file, which the first release would not read."""
+ELECTION_PORTS_LEVEL: Final = 7
+"""/zookeeper/config names two ports for each server, and the settings store election ports."""
+LEADERS_TIME_LEVEL: Final = 7
+"""Znodes get the leader's time of day, even after its clock was set back. The leader alone judges
+when a container or TTL node is due."""
+QUOTAS_LEVEL: Final = 7
+"""Quotas count."""
+SASL_ACLS_LEVEL: Final = 7
+"""ACLs may name SASL users."""
+PLACE_LEVEL: Final = 7
+"""A migration may write znodes with their Stats."""
+LOCAL_SESSIONS_LEVEL: Final = 7
+"""Local sessions may write, until a client tries to resume them at another replica."""
 
-- Replicas answer a Ping: see `coord.replica.peers.silent_links`.
-- The settings name the hash algorithms for passwords: see `coord.state.passwords`.
-- The work of one entry is limited: ending a large session or counting a large quota takes several.
-- A multi changes at most 256 MiB.
-- The tree counts descendants for its upper levels only: see `coord.state.tree`.
-"""
-NINTH_RULES: Final = 9
+PINGS_LEVEL: Final = 8
+"""Replicas answer a Ping: see `coord.replica.peers.silent_links`."""
+HASH_ALGORITHMS_LEVEL: Final = 8
+"""The settings name the hash algorithms for passwords: see `coord.state.passwords`."""
+BOUNDED_ENTRIES_LEVEL: Final = 8
+"""The work of one entry is limited: ending a large session or counting a large quota takes several,
+and a multi changes at most 256 MiB."""
+UPPER_COUNTS_LEVEL: Final = 8
+"""The tree counts descendants for its upper levels only: see `coord.state.tree`."""
+
+ROWS_BY_NAME_LEVEL: Final = 9
 """New rows of EPHEMERALS and REAPABLE sort by parent and name: see `coord.state.rows`."""
-TENTH_RULES: Final = 10
-"""Adds these rules:
 
-- The end of a session is one moment for every client: see `coord.operations.sessions`.
-- A container stays while it holds data from a setData.
-- A write may be longer than 4 MiB: older followers may depose their leader while it arrives.
-"""
+ATOMIC_SESSION_END_LEVEL: Final = 10
+"""The end of a session is one moment for every client: see `coord.operations.sessions`."""
+KEPT_CONTAINERS_LEVEL: Final = 10
+"""A container stays while it holds data from a setData."""
+LONG_WRITES_LEVEL: Final = 10
+"""A write may be longer than 4 MiB: older followers may depose their leader while it arrives."""
+
 _DIGEST: Final = "digest"
 
 
@@ -104,7 +119,7 @@ class Settings:
         return self._with(str(replica), str(port or ""))
 
     def with_digest_algorithms(self, algorithms: Algorithms) -> "Settings":
-        """Return the settings with other algorithms. This needs `EIGHTH_RULES`."""
+        """Return the settings with other algorithms. This needs `HASH_ALGORITHMS_LEVEL`."""
         return self._with(_DIGEST, "" if algorithms == DEFAULT_ALGORITHMS else ",".join(algorithms))
 
     @property
@@ -172,12 +187,12 @@ def configuration_version(tree: DataTree) -> int:
 def put_settings(tree: DataTree, settings: Settings) -> None:
     """Write the replicated settings."""
     tree.put_row(Table.META, SETTINGS_KEY, jute.encode(settings))
-    if settings.format_level >= EIGHTH_RULES:
+    if settings.format_level >= UPPER_COUNTS_LEVEL:
         tree.count_upper_levels()
-    if settings.format_level >= NINTH_RULES:
+    if settings.format_level >= ROWS_BY_NAME_LEVEL:
         tree.list_by_name()
-    if settings.format_level >= TENTH_RULES:
-        tree.begin_tenth_rules()
+    if settings.format_level >= KEPT_CONTAINERS_LEVEL:
+        tree.keep_containers()
 
 
 def settings_of(tree: DataTree) -> Settings:
@@ -191,7 +206,7 @@ def settings_of(tree: DataTree) -> Settings:
             f"the ensemble's data have format level {settings.format_level}, of a newer coord; "
             f"this one knows levels up to {FORMAT_LEVEL}: install the newer release"
         )
-    if 1 < settings.format_level < SEVENTH_RULES:
+    if 1 < settings.format_level < RECONFIGURATION_LEVEL:
         raise NewerReleaseError(
             f"the ensemble's data have format level {settings.format_level}, of an unreleased "
             "coord: run the previous release on them first, which raises the level"

@@ -40,7 +40,7 @@ from coord.state.store import Store, Table
 STATE_KEY: Final = b"state"
 DEPTH_KEY: Final = b"depth"
 BY_NAME_KEY: Final = b"by_name"
-TENTH_KEY: Final = b"tenth"
+KEPT_CONTAINERS_KEY: Final = b"tenth"
 COUNTED_DEPTH: Final = 16
 """The deepest level whose znodes have a count in DESCENDANTS."""
 CONTAINER_IDLE_MS: Final = 300_000
@@ -113,7 +113,7 @@ class DataTree:
         depth = self.row(Table.META, DEPTH_KEY)
         self._counted_depth = 0 if depth is None else depth[0]  # 0: all levels
         self._lists_by_name = self.row(Table.META, BY_NAME_KEY) is not None
-        self._keeps_containers = self.row(Table.META, TENTH_KEY) is not None
+        self._keeps_containers = self.row(Table.META, KEPT_CONTAINERS_KEY) is not None
         stored = self.row(Table.META, STATE_KEY)
         state = counts_in(stored or bytes(_STATE.size))
         self.zxid, self.time_ms, self.last_session = state.zxid, state.time_ms, state.last_session
@@ -297,16 +297,16 @@ class DataTree:
         self._lists_by_name = True
         self.put_row(Table.META, BY_NAME_KEY, b"")
 
-    def begin_tenth_rules(self) -> None:
+    def keep_containers(self) -> None:
         """From now on, keep containers with data. Note which sessions owned znodes before."""
         if not self._keeps_containers:
             self._keeps_containers = True
             newest = _COUNT.pack(self.last_session) if self.ephemeral_count else b""
-            self.put_row(Table.META, TENTH_KEY, newest)
+            self.put_row(Table.META, KEPT_CONTAINERS_KEY, newest)
 
     def may_have_hashed_keys(self, session_id: int) -> bool:
         """Tell whether a session may be so old that it has a `hashed_key` in EPHEMERALS."""
-        newest = self.row(Table.META, TENTH_KEY)
+        newest = self.row(Table.META, KEPT_CONTAINERS_KEY)
         if not newest:
             return newest is None
         # The id of a session that began as a local one does not tell its age.

@@ -20,7 +20,7 @@ from coord.operations.sessions import (
     UpgradeRequest,
 )
 from coord.operations.slices import BUDGET, FEW_NAMES, SLICE_NAMES, SLICE_PATHS, Budget
-from coord.state.genesis import EIGHTH_RULES, NINTH_RULES
+from coord.state.genesis import ATOMIC_SESSION_END_LEVEL, BOUNDED_ENTRIES_LEVEL, ROWS_BY_NAME_LEVEL
 from coord.state.reaping import ROWS_MAX
 from coord.state.remains import PARENTS_MAX
 from coord.state.store import Listing, Table
@@ -33,7 +33,7 @@ from tests.operations.shell import MachineShell, read
 from tests.state.trees import check
 
 SMALL = Budget(session=10, entry=4, counted=10)
-OLDER = attrs.evolve(SETTINGS, format_level=EIGHTH_RULES - 1)
+OLDER = attrs.evolve(SETTINGS, format_level=BOUNDED_ENTRIES_LEVEL - 1)
 QUOTA = "/zookeeper/quota/a"
 LIMITS, STATS = f"{QUOTA}/zookeeper_limits", f"{QUOTA}/zookeeper_stats"
 
@@ -194,7 +194,7 @@ def test_of_many_sessions_that_end_in_one_entry_each_loses_all_its_nodes_in_one_
 
 
 def test_before_level_10_a_large_session_loses_znodes_at_once_and_writes_meet_the_rest():
-    shell = owning(25, SMALL, attrs.evolve(SETTINGS, format_level=NINTH_RULES))
+    shell = owning(25, SMALL, attrs.evolve(SETTINGS, format_level=ATOMIC_SESSION_END_LEVEL - 1))
     shell.run("close")
     assert len(shell.deleted()) == 10
     assert shell.run("2: create /a/9") == "-110"
@@ -282,7 +282,7 @@ def test_siblings_are_swept_in_the_order_of_their_names_as_the_trees_file_has_th
     assert swept == sorted(f"/a/{n}" for n in range(25))
 
 
-@pytest.mark.parametrize("level", [EIGHTH_RULES - 1, NINTH_RULES - 1])
+@pytest.mark.parametrize("level", [BOUNDED_ENTRIES_LEVEL - 1, ROWS_BY_NAME_LEVEL - 1])
 def test_znodes_that_were_listed_by_older_rules_leave_their_lists_beside_newer_ones(level):
     shell = owning(12, SMALL, attrs.evolve(SETTINGS, format_level=level))
     shell.run("container /old; container /kept")
@@ -302,7 +302,7 @@ def test_znodes_that_were_listed_by_older_rules_leave_their_lists_beside_newer_o
 
 
 def test_a_container_with_data_from_before_level_10_is_kept_and_not_proposed_again():
-    shell = SlicingShell(SMALL, attrs.evolve(SETTINGS, format_level=NINTH_RULES))
+    shell = SlicingShell(SMALL, attrs.evolve(SETTINGS, format_level=ATOMIC_SESSION_END_LEVEL - 1))
     script = "container {0}; create {0}/a; set {0} x; delete {0}/a"
     assert shell.run(script.format("/gone") + "; reap; exists /gone") == "-101"
     shell.run(script.format("/c"))

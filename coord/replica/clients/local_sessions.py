@@ -28,7 +28,7 @@ from coord.operations.machine import StateMachine
 from coord.operations.sessions import Attached, Internal, UpgradeRequest
 from coord.replica.clients.connections import Connection, InFlightRequest
 from coord.replica.clients.origin import Origin
-from coord.state.genesis import SEVENTH_RULES
+from coord.state.genesis import LOCAL_SESSIONS_LEVEL
 from coord.state.sessions import LOCAL_IDS, password_of
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest
@@ -78,7 +78,7 @@ class LocalSessions:
         """Whether a client gets a new local session, or resumes one with the right password."""
         session_id, settings = request.session_id, state.settings
         if session_id == 0:
-            return self.mode != OFF and settings.format_level >= SEVENTH_RULES
+            return self.mode != OFF and settings.format_level >= LOCAL_SESSIONS_LEVEL
         return session_id in self._known and hmac.compare_digest(
             password_of(settings.password_key, session_id), request.password or b""
         )

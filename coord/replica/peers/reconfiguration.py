@@ -42,7 +42,7 @@ from coord.quorums import parse
 from coord.replica.driver_interface import ReplicaSettings
 from coord.replica.messages import ChangeReply, ChangeRequest, MemberAddresses
 from coord.replica.peers.links import Links
-from coord.state.genesis import FORMAT_LEVEL, SEVENTH_RULES, Settings
+from coord.state.genesis import FORMAT_LEVEL, RECONFIGURATION_LEVEL, Settings
 from coord.wire.errors import (
     BadArguments,
     BadVersion,
@@ -118,8 +118,10 @@ class Changes:
         if applied_index < self._newest.index <= self._node.commit_index:
             return  # apply the newest configuration first: requests are checked against its version
         version, levels = machine.configuration_version, {}
-        if machine.settings.format_level < SEVENTH_RULES:
-            levels = {n: level for n, level in self._levels().items() if level < SEVENTH_RULES}
+        if machine.settings.format_level < RECONFIGURATION_LEVEL:
+            levels = {
+                n: level for n, level in self._levels().items() if level < RECONFIGURATION_LEVEL
+            }
         while self._asked:
             replica, request, since_ms = self._asked[0]
             is_removed = self._node.has_stable_members and not self._node.membership.is_voter
@@ -277,7 +279,7 @@ class Changes:
             return
         self._looked_ms = now_ms
         self._note_disks(now_ms)
-        if level < SEVENTH_RULES or not self._node.may_change:
+        if level < RECONFIGURATION_LEVEL or not self._node.may_change:
             return
         steady = {
             replica: disk_id
@@ -308,7 +310,7 @@ class Changes:
             return
         settings = jute.decode_all(Settings, configuration.settings)
         level = min([FORMAT_LEVEL, *self._levels().values()])
-        if level >= SEVENTH_RULES and level > settings.format_level and node.want_log():
+        if level >= RECONFIGURATION_LEVEL and level > settings.format_level and node.want_log():
             newer = jute.encode(attrs.evolve(settings, format_level=level))
             with contextlib.suppress(ChangeRefusedError):  # a member is behind: retry later
                 node.change(attrs.evolve(configuration.alone, settings=newer))
@@ -326,7 +328,11 @@ class Changes:
         `own` includes this replica's address. A leader of the first release would understand none.
         """
         link = self._links.ready.get(leader)
-        if not leader or level < SEVENTH_RULES or (link is not None and link.level < SEVENTH_RULES):
+        if (
+            not leader
+            or level < RECONFIGURATION_LEVEL
+            or (link is not None and link.level < RECONFIGURATION_LEVEL)
+        ):
             return []
         current = self._node.configuration
         others = current and _missing_addresses(current, self._settings.node.members)

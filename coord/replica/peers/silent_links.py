@@ -23,7 +23,7 @@ from coord.consensus.messages import PreVote
 from coord.operations.machine import LONG_WRITE_BYTES
 from coord.replica.messages import Ping, Pong, encode
 from coord.replica.peers.links import Link, LinkedNode, Links
-from coord.state.genesis import EIGHTH_RULES
+from coord.state.genesis import PINGS_LEVEL
 
 SLOWEST_BYTES_PER_MS: Final = 16
 """The slowest network allowed for in rule 5: on a slower one, a snapshot may look like silence."""
@@ -62,7 +62,7 @@ class SilenceWatch:
         link.arriving_bytes = 0
         link.excuse(self._now_ms)
         is_due = self._now_ms - link.ponged_ms >= self._election_ms // 3
-        if is_due and link.level >= EIGHTH_RULES:
+        if is_due and link.level >= PINGS_LEVEL:
             link.ponged_ms = self._now_ms
             link.transport.send(encode(Pong()))
 
@@ -76,14 +76,14 @@ class SilenceWatch:
             link.on_silence(link)
 
     def _question(self, link: Link) -> Ping | PreVote:
-        if link.level >= EIGHTH_RULES:
+        if link.level >= PINGS_LEVEL:
             return Ping()
         # No pre-vote has the nonce 0: consensus ignores the reply.
         return PreVote(self._node.ensemble, self._node.disk[1], nonce=0, empty=True, succeeds=0)
 
     def _answer_ms(self, link: Link) -> int:
         """How long the answer may take (rules 2 and 5)."""
-        if link.level >= EIGHTH_RULES:
+        if link.level >= PINGS_LEVEL:
             return self._election_ms // 2
         # A voter needs no time for the transfer: if heartbeats are late, it sends pre-votes.
         votes = self._node.counts(link.peer, link.disk_id)

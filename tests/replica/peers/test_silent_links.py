@@ -4,7 +4,7 @@ from coord.consensus.messages import PreVote
 from coord.replica.messages import LinkRefusal, Ping, Pong, RefusalGround, encode
 from coord.replica.peers.links import Links
 from coord.replica.peers.silent_links import SilenceWatch
-from coord.state.genesis import EIGHTH_RULES
+from coord.state.genesis import PINGS_LEVEL
 from tests.replica.peers.test_links import FakeTransport, known
 
 ELECTION_MS, TICK_MS = 1000, 100
@@ -13,7 +13,7 @@ ELECTION_MS, TICK_MS = 1000, 100
 class Watched:
     """Replica 1 and its link to replica 2."""
 
-    def __init__(self, level=EIGHTH_RULES, disk_id=1002, serves=True):
+    def __init__(self, level=PINGS_LEVEL, disk_id=1002, serves=True):
         self.awaited = []
         node = known(1, serves=serves, await_message=self.awaited.append)
         self.links = Links(node, print)
@@ -81,7 +81,7 @@ def test_only_a_long_write_that_keeps_arriving_delays_an_election():
 
 
 def test_an_older_release_is_asked_what_it_knows():
-    watched = Watched(level=EIGHTH_RULES - 1, serves=False)
+    watched = Watched(level=PINGS_LEVEL - 1, serves=False)
     watched.link.arriving_bytes = 1 << 20
     watched.wait(5000)
     assert watched.sent == [PreVote(77, 1001, nonce=0, empty=True, succeeds=0)]
@@ -89,7 +89,7 @@ def test_an_older_release_is_asked_what_it_knows():
 
 
 def test_an_older_release_without_a_vote_has_time_for_a_snapshot():
-    watched = Watched(level=EIGHTH_RULES - 1, disk_id=5)
+    watched = Watched(level=PINGS_LEVEL - 1, disk_id=5)
     watched.link.unanswered_bytes = 1 << 20
     watched.wait(70_000)
     assert 60_000 < watched.silent_at[0] < 70_000
@@ -119,7 +119,7 @@ def test_a_link_is_idle_again_once_the_peer_has_answered():
 
 
 def test_an_older_release_gets_no_pong_for_a_long_frame():
-    watched = Watched(level=EIGHTH_RULES - 1, serves=False)
+    watched = Watched(level=PINGS_LEVEL - 1, serves=False)
     for _ in range(20):
         watched.link.arriving_bytes = 1 << 20
         watched.wait(TICK_MS)

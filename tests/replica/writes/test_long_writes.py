@@ -3,7 +3,7 @@
 import attrs
 
 from coord.operations.machine import LONG_MULTI_PARTS_MAX, LONG_WRITE_BYTES
-from coord.state.genesis import TENTH_RULES
+from coord.state.genesis import LONG_WRITES_LEVEL
 from coord.wire import requests as r
 from coord.wire.errors import BadArguments
 from coord.wire.multi import MultiOperation, MultiRequest
@@ -21,14 +21,18 @@ def errors_of(served: Served, client) -> list[int]:
 
 def test_a_long_write_is_refused_with_a_warning_until_all_members_are_upgraded():
     served = Served(request_bytes_max=10 << 20)
-    served.machine.configure(configuration(attrs.evolve(SETTINGS, format_level=TENTH_RULES - 1)), 0)
+    served.machine.configure(
+        configuration(attrs.evolve(SETTINGS, format_level=LONG_WRITES_LEVEL - 1)), 0
+    )
     client = served.attached()
     client.create("/fits", LONG[100:])
     assert errors_of(served, client) == [0]
     client.create("/long", LONG)
     assert errors_of(served, client) == [BadArguments.code]
     assert "until all members are upgraded" in served.warnings[-1]
-    served.machine.configure(configuration(attrs.evolve(SETTINGS, format_level=TENTH_RULES)), 0)
+    served.machine.configure(
+        configuration(attrs.evolve(SETTINGS, format_level=LONG_WRITES_LEVEL)), 0
+    )
     client.create("/long", LONG)
     assert errors_of(served, client) == [0]
 
