@@ -14,8 +14,8 @@ from coord.cli.znode_format import stat_text
 from coord.client import Stat, Znode
 from coord.client.recipes._locking import kazoo_lease as lease_holder
 from coord.config import credentials
-from tests.backups.test_followed_damage import FollowedFolder
-from tests.config.test_credentials import files
+from tests.pem_files import files
+from tests.storage.followed_folders import FollowedFolder
 from tests.support.certificates import Authority
 
 ZONES = {

@@ -1,77 +1,14 @@
 """Certificates: what is refused at the start and why, what they name, when they are read again."""
 
-import os
 import ssl
-import time
 from base64 import b64decode
-from datetime import UTC, datetime, timedelta
-from itertools import count, islice
-from types import SimpleNamespace
 
 import pytest
 
 from coord.config import credentials
-from coord.host import pem
-from coord.host.pem import Renewed
-from tests.support.certificates import LONG_AGO, Authority
-from tests.support.episodes import twice
+from tests.pem_files import files, folder
 
-
-@pytest.fixture(scope="module")
-def folder(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("certificates")
-    authority = Authority(folder)
-    authority.sign("good")
-    authority.sign("expired", not_after=LONG_AGO)
-    Authority(folder, "stranger").sign("foreign")
-    Authority(folder, "issuer", authority).sign("chain", not_after=datetime(3001, 1, 1, tzinfo=UTC))
-    (folder / "junk.pem").write_text("certificate")
-    (folder / "junk.key").write_text("-----BEGIN PRIVATE KEY-----\nAAAA\n")
-    (folder / "locked.key").write_text("-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n")
-    return folder
-
-
-def files(folder, names, client_auth="need"):
-    """Those of a certificate, a key and, where a third name stands, an authority."""
-    certificate, key, *rest = names.split()
-    authority = folder / f"{rest[0]}.pem" if rest else None
-    own = folder / f"{certificate}.pem", folder / f"{key}.key"
-    return credentials.CredentialFiles(*own, authority, client_auth)
-
-
-@pytest.mark.parametrize(
-    ("names", "fault"),
-    [
-        ("expired expired authority", "tls_certificate = expired.pem: certificate has expired"),
-        ("expired expired", "tls_certificate = expired.pem: certificate has expired"),
-        (
-            "foreign foreign authority",
-            "tls_certificate = foreign.pem: unable to get local issuer certificate: its issuer is"
-            " neither in this file nor in tls_authority",
-        ),
-        (
-            "good foreign authority",
-            "tls_key = foreign.key: is not the key of the first certificate in good.pem",
-        ),
-        ("good junk", "tls_key = junk.key: holds no key in PEM that can be read"),
-        (
-            "good locked",
-            "tls_key = locked.key: has a password, which coord cannot ask for; remove it with"
-            " `openssl pkey -in FILE -out NEW_FILE`",
-        ),
-        (
-            "junk missing missing",
-            "tls_certificate = junk.pem: holds no certificate in PEM format; name a file with"
-            " a line BEGIN CERTIFICATE\n"
-            "tls_key = missing.key: cannot be read: No such file or directory\n"
-            "tls_authority = missing.pem: cannot be read: No such file or directory",
-        ),
-    ],
-)
-def test_what_others_would_refuse_is_refused_here_with_its_key_all_at_once(folder, names, fault):
-    with pytest.raises(credentials.CredentialError) as caught:
-        credentials.contexts(files(folder, names))
-    assert "\n".join(caught.value.faults).replace(f"{folder}/", "") == fault
+__all__ = ["folder"]
 
 
 @pytest.mark.parametrize(
@@ -91,37 +28,6 @@ def test_clients_show_certificates_as_told_replicas_always(folder, names, client
     assert made.peer_dialer.check_hostname
     assert made.client_listener.verify_mode == mode
     assert made.peer_listener.verify_mode == (ssl.CERT_REQUIRED if names.count(" ") > 1 else 0)
-
-
-def test_files_that_change_are_read_again_and_bad_ones_change_nothing(tmp_path):
-    seconds = iter((0, 0, 0.5, 1, 1.5, 2))
-    authority = Authority(tmp_path)
-    own = authority.files("replica")
-    kept = Renewed(own.paths, lambda: credentials.contexts(own), print, lambda: next(seconds))
-    before = kept.newest
-    authority.sign("replica", not_after=LONG_AGO)
-    assert all(kept.newest is before for _ in range(3))
-    written = [(path, path.stat().st_mtime_ns) for path in tmp_path.iterdir()]
-    authority.sign("replica")
-    for path, at_ns in written:  # as if the old ones were of use now, by a clock that was slow
-        os.utime(path, ns=(at_ns, at_ns))
-    assert kept.newest is before
-    assert kept.newest is not before
-
-
-@pytest.mark.parametrize(("days", "said"), [(29, "tls_certificate = "), (31, "")])
-def test_a_certificate_that_ends_soon_is_told_while_it_opens_connections(tmp_path, days, said):
-    Authority(tmp_path).sign("replica", not_after=datetime.now(UTC) + timedelta(days))
-    for authorities in ("authority", ""):
-        found = credentials.trouble(files(tmp_path, f"replica replica {authorities}"), time.time())
-        assert bool(found) == bool(said)
-        assert said in found
-
-
-def test_so_is_one_of_who_signed_it_and_a_host_that_is_not_named(folder):
-    chain, then = files(folder, "chain chain authority"), datetime(2999, 12, 20, tzinfo=UTC)
-    assert "chain.pem ends" in credentials.trouble(chain, then.timestamp(), "127.0.0.1")
-    assert "does not name 10.0.0.1 in its" in credentials.trouble(chain, time.time(), "10.0.0.1")
 
 
 @pytest.mark.parametrize(
@@ -163,67 +69,3 @@ def test_a_subject_is_called_what_java_calls_it_and_what_releases_before_did():
     before = f"emailAddress=a@b,x500UniqueIdentifier=#02ff,{rest}"
     assert credentials.subjects_of(told, der) == (zookeepers, before)
     assert credentials.subjects_of({}, None) == ()
-
-
-def test_each_bad_renewal_is_logged_and_good_files_are_read_once(tmp_path):
-    file, warnings, reads, now = tmp_path / "file", [], [], [0]
-
-    def read():
-        reads.append(1)
-        return int(file.read_text())
-
-    def renew(kept):
-        for text in ("no number", "1"):
-            file.write_text(text)
-            now[0] += 10
-            os.utime(file, (now[0], now[0]))
-            assert kept.newest == kept.newest == 1
-
-    file.write_text("1")
-    kept = Renewed([file], read, warnings.append, lambda: now[0])
-    twice(kept, renew, may_differ={"_seen": "the time of the file"})
-    assert (len(warnings), len(reads)) == (2, 5)
-
-
-def test_a_certificate_of_ten_days_is_named_only_in_its_last_fifth(tmp_path):
-    now = datetime.now(UTC)
-    Authority(tmp_path).sign("replica", not_before=now - timedelta(1), not_after=now + timedelta(9))
-    own = files(tmp_path, "replica replica ")
-    found = [credentials.trouble(own, now.timestamp() + days * 86400) for days in (6.9, 7.1)]
-    assert [bool(each) for each in found] == [False, True]
-
-
-def test_on_request_unchanged_files_are_read_again_once(tmp_path):
-    reads = count()
-    kept = Renewed([tmp_path], reads.__next__, pytest.fail)
-    assert kept.newest == 0
-    pem.read_anew()
-    assert kept.newest == kept.newest == 1
-
-
-def test_openssls_own_reason_is_passed_on(folder, monkeypatch):
-    def refuse(*_arguments):
-        raise error
-
-    error = ssl.SSLError()
-    error.reason = "EE_KEY_TOO_SMALL"
-    for module in (credentials, pem):  # then the second look at the files finds the fault too
-        monkeypatch.setattr(module, "load_identity", refuse)
-        with pytest.raises(credentials.CredentialError, match=r"good\.pem: ee key too small$"):
-            credentials.contexts(files(folder, "good good"))
-
-
-def test_a_root_in_the_certificates_own_file_ends_the_chain(monkeypatch):
-    monkeypatch.setattr(credentials, "_authorities", lambda _path: [{"subject": 1, "issuer": 1}])
-    signers = credentials._signers(SimpleNamespace(certificate="own.pem", authority=None), 1)
-    assert [key for key, _path, _found in islice(signers, 2)] == ["tls_certificate"]
-
-
-def test_a_file_that_is_replaced_by_one_with_the_same_time_is_read_again(tmp_path):
-    file, new = tmp_path / "file", tmp_path / "new"
-    for path in (file, new):
-        path.write_text(path.name)
-        os.utime(path, (0, 0))
-    kept = Renewed([file], file.read_text, pytest.fail)
-    new.replace(file)
-    assert kept.newest == "new"

@@ -143,3 +143,21 @@ class ScriptedNode:
 
     def acknowledge(self, peer: int, index: int) -> None:
         self.hear(peer, m.Ack(self.node.epoch, peer, index, index))
+
+
+def voter() -> ScriptedNode:
+    one = ScriptedNode(3, "simple L=2 R=2 F=3")
+    one.heartbeat()
+    open_window(one)
+    assert one.node.window == 1
+    return one
+
+
+def open_window(one: ScriptedNode, window: int = 1, epoch: int = FIRST, sender: int = 2) -> None:
+    one.hear(sender, m.OpenWindow(epoch, window, one.node._log.end))
+
+
+def propose(one: ScriptedNode, size: int = 0) -> int:
+    index = one.node.propose(bytes(size))
+    one.run()
+    return index

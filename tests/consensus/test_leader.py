@@ -8,15 +8,8 @@ from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.epochs import make_epoch
 from coord.consensus.leader import BEHIND_MAX, ChangeRefusedError
 from coord.consensus.replication import Progress
-from coord.consensus.role import Flow
 from coord.consensus.settings import Limits
-from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, prefix
-
-
-def propose(one: ScriptedNode, size: int = 0) -> int:
-    index = one.node.propose(bytes(size))
-    one.run()
-    return index
+from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, prefix, propose
 
 
 def test_committed_entries_make_room_for_proposals():
@@ -113,24 +106,6 @@ def test_during_a_change_the_leader_serves_only_with_both_replication_quorums(an
     assert one.node.established == (3 in answering)
 
 
-def test_a_member_has_room_again_after_its_connection_was_lost():
-    progress = Progress(2, in_flight_max=100)
-    progress.begin(0, 1)
-    progress.sent(1, 100)
-    assert not progress.has_room
-    progress.pause()
-    progress.begin(0, 2)
-    assert progress.has_room
-
-
-def test_a_late_report_takes_nothing_back():
-    one = ScriptedNode().lead()
-    index = propose(one)
-    one.acknowledge(2, index)
-    one.acknowledge(2, index - 1)
-    assert one.node.peers[0].stored == index
-
-
 def test_a_change_is_refused_while_another_one_is_uncommitted():
     one = ScriptedNode().lead()
     one.node.change(attrs.evolve(one.configuration, settings=b"first"))
@@ -190,16 +165,6 @@ def test_a_read_is_not_confirmed_by_the_answer_to_an_earlier_heartbeat():
     assert one.confirmed == [(1, 2)]
 
 
-@pytest.mark.parametrize(("gathered", "resent"), [(2, [3]), (3, [])])
-def test_entries_are_sent_again_that_a_member_lacks_at_the_next_heartbeat(gathered, resent):
-    one = ScriptedNode().lead()
-    propose(one)
-    one.sent.clear()
-    one.beat()
-    one.answer([2], stored=gathered)
-    assert [entry.index for _, sent in one.take(m.Propose) for entry in sent.entries] == resent
-
-
 def test_an_heir_that_is_behind_is_asked_only_after_an_election_timeout():
     one = ScriptedNode().lead()
     propose(one)
@@ -220,31 +185,11 @@ def test_each_refusal_makes_the_leader_hold_one_pre_vote():
         assert one.node.established, "it stands only when the pre-vote is won"
 
 
-def test_the_answer_to_a_heartbeat_says_nothing_of_a_flow_that_began_after_it():
-    progress = Progress(2, in_flight_max=100)
-    progress.begin(after=5, current_round=1)
-    progress.mark(2)
-    progress.begin(after=3, current_round=2)
-    assert progress.needs_first_send
-    progress.sent(9, 10)
-    progress.answer(m.HeartbeatReply(FIRST, 2, 0, 2, -1, -1))
-    assert (progress.next, progress.in_flight_bytes) == (10, 10)
-
-
 def test_reads_fail_when_the_leader_is_deposed():
     one = ScriptedNode().lead()
     one.node.barrier(7)
     one.hear(3, m.Heartbeat(ENSEMBLE, make_epoch(9, 3), 1, 0, 2, 1, True, 3, 2))
     assert (one.confirmed, one.failed) == ([], [7])
-
-
-def test_entries_that_were_lost_on_the_way_leave_room_to_send_them_again():
-    progress = Progress(2, in_flight_max=100)
-    progress.begin(after=5, current_round=1)
-    progress.sent(9, 100)
-    progress.mark(2)
-    progress.answer(m.HeartbeatReply(FIRST, 2, 0, 2, 5, 5))
-    assert (progress.next, progress.has_room) == (6, True)
 
 
 def test_a_leader_that_was_removed_has_left_only_when_it_no_longer_leads():
@@ -348,26 +293,8 @@ def test_a_voter_that_no_longer_answers_is_not_asked_to_take_over():
     assert [peer for peer, _ in one.take(m.TimeoutNow)] == [3]
 
 
-def test_the_end_of_a_transfer_cancels_only_that_members_next_snapshot():
-    one = ScriptedNode().lead()
-    for peer in one.peers:
-        one.node.connected(peer, disk_id=99)
-        one.node.receive(peer, m.Promise(one.node.epoch, 0, 99, 0, 5, (m.LogPrefix(5, 1),), 0))
-    one.node.transfer_ended(2)
-    assert [each.peer for each in one.node.take_effects().snapshots] == [3]
-
-
 def test_a_late_answer_to_a_heartbeat_takes_no_contact_back():
     progress = Progress(2, in_flight_max=100)
     for number in 2, 1:
         progress.answer(m.HeartbeatReply(FIRST, number, 100 * number, 2, 5, 5))
     assert (progress.answered_round, progress.contact_ms) == (2, 200)
-
-
-def test_a_member_that_has_lost_the_history_that_it_gathered_gets_none_until_it_promises_again():
-    progress = Progress(2, in_flight_max=100)
-    progress.begin(after=5, current_round=1)
-    progress.sent(9, 10)
-    progress.mark(2)
-    progress.answer(m.HeartbeatReply(FIRST, 2, 0, 2, -1, -1))
-    assert progress.flow is Flow.UNKNOWN

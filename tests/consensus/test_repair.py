@@ -9,8 +9,8 @@ from coord.consensus.messages import FoundEntries, LogPrefix, Lost
 from coord.consensus.repair import LogRepair
 from coord.consensus.role import NodeState
 from coord.consensus.settings import NodeSettings
+from tests.consensus.journals import CONFIGURATION, Bench, chained
 from tests.consensus.scripted import prefix
-from tests.consensus.test_journal import CONFIGURATION, Bench, chained
 from tests.proofs.simulation.ensemble import SimulatedEnsemble
 
 

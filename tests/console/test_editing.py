@@ -9,7 +9,7 @@ from coord.console.answers import NotShownError
 from coord.console.editing import EditingRules, revision_of_all, subtree
 from coord.state.passwords import digest_id
 from coord.status.admin_pages import AdminRequest
-from tests.console.test_locks import QueueStage
+from tests.console.queues import QueueStage
 
 ANN = f"digest:{digest_id(b'ann:secret')}"
 RULES = EditingRules((ANN,), frozenset({"127.0.0.1", "zk1"}), frozenset({"ops.example"}))

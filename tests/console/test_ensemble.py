@@ -4,14 +4,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.console import timeline
 from coord.console.ensemble import OtherReplicas, row_of, without
 from coord.console.timeline import ReplicaTimeline
 from coord.quorums import parse
 from coord.status.event_log import EventLog
 from coord.status.four_letter_words import answer
 from coord.status.status import ServerFacts, Status
-from tests.console.test_pages import Visitor, console
+from tests.console.samples import sampled
+from tests.console.visitors import Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 
 SILENT = {"fault": "no answer within 2 s"}
@@ -78,47 +78,6 @@ def test_a_change_of_members_is_an_event_once(three):
     three.change(kept)
     lines = [line.text for _ in range(2) for line in log.look() if "members" in line.text]
     assert lines == [f"the members have changed: voters {kept[0]}, {kept[1]}; quorums majority"]
-
-
-def sampled(ensemble, past, seconds, each_second=lambda: None):
-    for _ in range(seconds):
-        each_second()
-        ensemble.run(1000)
-        past.look()
-    return past.samples()["samples"]
-
-
-def test_samples_count_their_own_writes_and_old_ones_go(monkeypatch):
-    monkeypatch.setattr(timeline, "KEPT_MS", 20_000)
-    ensemble = ServedEnsemble.led(1)
-    client, past = ensemble.client(1), ReplicaTimeline(ensemble[1].replica, ())
-    sampled(ensemble, past, 10, lambda: client.set("/", b""))
-    samples = sampled(ensemble, past, 40, lambda: client.get("/"))
-    assert len(samples) <= 4
-    assert {each[2:] for each in samples} == {(0, None, 0)}
-    *_, (_age_ms, length_ms, writes, latency_ms, _lag) = sampled(
-        ensemble, past, 15, lambda: client.set("/", b"")
-    )
-    assert writes == round(length_ms / 1000)
-    assert latency_ms is not None
-    ensemble.run(21_000)
-    assert past.samples()["samples"] == []
-
-
-def test_a_time_without_a_leader_has_no_sample(three):
-    leader = three.leader
-    past = ReplicaTimeline(three[leader].replica, ())
-    three.stop(*three.followers)
-    assert sampled(three, past, 12) == []
-
-
-def test_the_leader_keeps_the_greatest_lag_of_a_follower(three):
-    leader, slow = three.leader, three.followers[0]
-    client, past = three.client(leader), ReplicaTimeline(three[leader].replica, ())
-    with three.stuck_disk(slow):
-        samples = sampled(three, past, 6, lambda: client.set("/", b""))
-    assert samples[0][4] >= 4
-    assert sampled(three, past, 12, lambda: client.get("/"))[-1][4] == 0
 
 
 def test_a_replica_that_is_cut_off_shows_how_far_it_lags(three):

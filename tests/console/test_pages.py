@@ -1,94 +1,28 @@
 """What the console answers, and to whom: on an ensemble in memory."""
 
 import json
-import random
-from base64 import b64decode
-from urllib.parse import urlencode
 
 import attrs
 import pytest
 
-from coord.console.editing import EditingRules
 from coord.console.ensemble import OtherReplicas
-from coord.console.pages import FILES, Console
+from coord.console.pages import FILES
 from coord.console.sessions import Whereabouts
 from coord.replica.driver_interface import ClientLimits
-from coord.state.permissions import digest_id
-from coord.status.admin_pages import AdminRequest, Page
-from coord.status.status import Status
+from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.records import Acl, Id
 from coord.wire.requests import CreateRequest, DeleteRequest
 from tests.console.steps import ended
+from tests.console.visitors import Visitor, console, three, whole
 from tests.replica.ensemble import ServedEnsemble
 
-BOBS = (Acl(31, Id("digest", digest_id(b"bob:secret"))),)
-
-
-def console(ensemble, number, others=None):
-    replica = ensemble[number].replica
-    return Console(
-        replica,
-        lambda: Status(replica),
-        others or OtherReplicas(),
-        lambda name: name.encode(),
-        lambda seed: random.Random(seed).randint,
-        clocks=ensemble[number],
-        rules=EditingRules(),
-        events=(),
-    )
-
-
-def whole(asked, request):
-    answer = asked.page(request)
-    assert answer is not None
-    return answer if isinstance(answer, Page) else ended(answer)
-
-
-class Visitor:
-    def __init__(self, asked, authorization=b""):
-        self.console = asked
-        self.authorization = authorization
-
-    def get(self, place, **query):
-        request = AdminRequest(f"/console/{place}", urlencode(query), self.authorization)
-        page = whole(self.console, request)
-        return page.status, json.loads(page.body)
-
-    def told(self, place, **query):
-        status, answer = self.get(place, **query)
-        assert status == 200, answer
-        return answer
-
-
-@pytest.fixture(scope="module")
-def three():
-    """Three replicas with some znodes; no test changes them."""
-    ensemble = ServedEnsemble.led(3)
-    client = ensemble.client(ensemble.leader)
-    for path, data in {
-        "/a": b'{"name": "<script>"}',
-        "/a/<script>": b"",
-        "/a/deep": b"",
-        "/a/deep/Needle": b"",
-        "/locks": b"",
-    }.items():
-        client.create(path, data)
-    client.send(OpCode.CREATE, CreateRequest("/a/secret", b"hidden", BOBS, 0))
-    for _ in range(2):
-        client.create("/locks/" + "0" * 32 + "__lock__", b"host", flags=3)
-    ensemble.run(500)
-    return ensemble
+__all__ = ["three"]
 
 
 @pytest.fixture
 def anybody(three):
     return Visitor(console(three, three.leader))
-
-
-@pytest.fixture
-def bob(three):
-    return Visitor(console(three, three.leader), b"digest bob:secret")
 
 
 def test_the_page_runs_and_loads_nothing_but_its_own_files(anybody):
@@ -121,33 +55,6 @@ def test_where_one_is_gone_the_next_would_stop_the_writes():
     without = {member["id"]: member["without"] for member in members}
     assert without[gone] == "Its vote is missing already: nothing more would stop."
     assert without[other].startswith("Writes stop: start replica ")
-
-
-def test_a_znode_is_told_with_its_children(anybody):
-    told = anybody.told("znode", path="/a")
-    assert b64decode(told["data"]) == b'{"name": "<script>"}'
-    assert told["acl"] == [{"who": "world:anyone", "may": "rwcda"}]
-    assert [child["name"] for child in told["children"]] == ["<script>", "deep", "secret"]
-    rest = anybody.told("znode", path="/a", after="deep")
-    assert [child["name"] for child in rest["children"]] == ["secret"]
-
-
-def test_data_is_cut_off_except_for_the_editor_and_children_come_in_pages(anybody, monkeypatch):
-    monkeypatch.setattr("coord.console.tree.DATA_SHOWN", 2)
-    monkeypatch.setattr("coord.console.tree.CHILDREN_SHOWN", 2)
-    first = anybody.told("znode", path="/a")
-    second = anybody.told("znode", path="/a", after="<script>", whole="")
-    assert (len(b64decode(first["data"])), first["has_more"]) == (2, True)
-    assert (len(b64decode(second["data"])), second["has_more"]) == (first["bytes"], False)
-
-
-def test_what_an_acl_protects_takes_the_password(anybody, bob):
-    assert anybody.get("znode", path="/a/secret")[0] == 403
-    assert b64decode(bob.told("znode", path="/a/secret")["data"]) == b"hidden"
-    listed = {each["name"]: each["bytes"] for each in anybody.told("znode", path="/a")["children"]}
-    assert listed == {"<script>": 0, "deep": 0, "secret": None}
-    assert Visitor(anybody.console, b"digest bob:guess").get("znode", path="/a/secret")[0] == 403
-    assert Visitor(anybody.console, b"Basic Ym9i").get("znode", path="/a")[0] == 200
 
 
 def test_what_is_missing_bad_queries_and_what_is_not_below_the_console_are_refused(anybody):
@@ -194,53 +101,12 @@ def test_where_clients_must_show_who_they_are_so_must_who_reads_here():
     assert Visitor(shown, b"digest bob:secret").get("znode", path="/")[0] == 401
 
 
-def test_of_children_with_very_long_names_a_page_lists_some():
-    ensemble = ServedEnsemble.led(1)
-    client = ensemble.client(ensemble.leader)
-    for number in range(40):
-        client.create(f"/{number:0200000}")
-        ensemble.run(20)
-    told = Visitor(console(ensemble, ensemble.leader)).told("znode", path="/")
-    assert (len(told["children"]), told["has_all"]) == (16, False)
-
-
 def test_a_session_that_has_moved_here_is_not_shown_at_its_last_replica(three):
     (connection,) = three[three.leader].clients.connections
     outdated = {connection.session_id: Whereabouts(three.followers[0], "10.0.0.1:1", 0)}
     visitor = Visitor(console(three, three.leader, OtherReplicas(clients=outdated)))
     (session,) = visitor.told("sessions")["sessions"]
     assert (session["replica"], session["client"]) == (three.leader, "10.0.0.1:999")
-
-
-@pytest.mark.parametrize(
-    ("of_ensemble", "passwords"), [(None, ["file", "users"]), (b"super:own", ["own", "users"])]
-)
-def test_the_files_super_password_counts_only_if_the_ensemble_has_none(of_ensemble, passwords):
-    founded_with = {"super_digest": of_ensemble and digest_id(of_ensemble)}
-    ensemble = ServedEnsemble.led(1, founded_with=founded_with)
-    ensemble.client(1).send(OpCode.CREATE, CreateRequest("/secret", b"", BOBS, 0))
-    ensemble.run(100)
-    replica = ensemble[1].replica
-    replica.settings = attrs.evolve(
-        replica.settings,
-        super_digest=digest_id(b"super:file"),
-        super_users=frozenset({Id("digest", digest_id(b"super:users"))}),
-    )
-
-    def may_read(password):
-        visitor = Visitor(console(ensemble, 1), f"digest super:{password}".encode())
-        return visitor.get("znode", path="/secret")[0] == 200
-
-    assert [*filter(may_read, ("own", "file", "users"))] == passwords
-
-
-@pytest.mark.parametrize(("permissions", "sees_hash"), [(1, False), (15, False), (17, True)])
-def test_only_an_admin_of_a_znode_sees_the_hashes_in_its_acl(permissions, sees_hash):
-    ensemble, acl = ServedEnsemble.led(1), (*BOBS, Acl(permissions, Id("world", "anyone")))
-    ensemble.client(1).send(OpCode.CREATE, CreateRequest("/a", b"", acl, 0))
-    ensemble.run(100)
-    bobs, _ = Visitor(console(ensemble, 1)).told("znode", path="/a")["acl"]
-    assert bobs["who"] == f"digest:{BOBS[0].id.id if sees_hash else 'bob:x'}"
 
 
 def test_a_search_does_not_enter_what_is_closed_or_deleted_meanwhile(monkeypatch):

@@ -11,7 +11,7 @@ from coord.client.recipes._writes.exactly_once import PREFIX
 from coord.client.releases import Release
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest
-from tests.console.test_pages import BOBS, Visitor, console
+from tests.console.visitors import BOBS, Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 
 FILES = {"/": b"r", "/db": b"", "/db/\u00e9": b"1", "/db-a": b"2"}

@@ -8,7 +8,7 @@ from coord.console import search
 from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest
-from tests.console.test_pages import BOBS, Visitor, console
+from tests.console.visitors import BOBS, Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 
 NAMES = [f"n{number:04}" for number in range(6000)]

@@ -7,7 +7,7 @@ from coord.console.sessions import sessions
 from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
 from tests.console.steps import ended
-from tests.console.test_pages import Visitor, console
+from tests.console.visitors import Visitor, console
 from tests.replica.ensemble import ServedEnsemble
 
 

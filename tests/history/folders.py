@@ -2,7 +2,7 @@
 
 from coord.history.changes import ZnodeChange
 from coord.history.reading import read_history
-from tests.backups.test_followed_backup import Followed
+from tests.storage.followed import Followed
 
 
 class FollowedNight(Followed):
@@ -32,3 +32,9 @@ class FollowedNight(Followed):
     def close(self):
         self.archive.close()
         self.replica.storage.close()
+
+
+QUOTA = (
+    "create /zookeeper/quota/app; create /zookeeper/quota/app/zookeeper_limits countHardLimit=2;"
+    " create /zookeeper/quota/app/zookeeper_stats count=0,bytes=0"
+)

@@ -1,11 +1,13 @@
 """Both sides give a connection one name, unless something stands between them."""
 
 import os
+import socket
 import sys
 from types import SimpleNamespace
 
 import pytest
 
+from coord.driver.net.sockets import NOT_SENT_BYTES, limit_unsent
 from coord.host.tcp import ends_of
 from tests.support.systems.stubs import LIKE
 
@@ -40,3 +42,12 @@ def test_the_same_loopback_ends_in_another_network_have_another_name(monkeypatch
         patch.setattr(os, "stat", lambda _path: SimpleNamespace(st_ino=1))
         there = ends_of(*ends)
     assert here != there
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the number is Linux's")
+def test_unsent_bytes_are_limited_also_by_a_python_that_does_not_name_the_option(monkeypatch):
+    number = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+    monkeypatch.delattr(socket, "TCP_NOTSENT_LOWAT", raising=False)
+    with socket.socket() as sock:
+        limit_unsent(sock)
+        assert sock.getsockopt(socket.IPPROTO_TCP, number) == NOT_SENT_BYTES

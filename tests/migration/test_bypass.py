@@ -2,6 +2,7 @@
 
 from types import SimpleNamespace
 
+import pytest
 import trio
 from trio.testing import memory_stream_pair
 
@@ -83,3 +84,9 @@ async def test_a_census_outlasts_an_unknown_name_and_a_list_that_trickles_and_ne
     with trio.fail_after(bypass.ANSWERED_S + 1):
         found = await take_census([("127.0.0.1", 1), ("unknown", 1)])
     assert (len(found.connections), found.silent) == (4, ("unknown:1",))
+
+
+@pytest.mark.parametrize("last", ["CREA", "DELE", "SETD", "SETA", "MULT", "RECO", "GETD", "PING"])
+def test_each_kind_of_write_marks_a_client_as_writing(last):
+    (found,) = connections_in(f" /10.0.0.5:4100[1](queued=0,sid=0x1a,lop={last},est=1)\n")
+    assert found.has_written == (last not in ("GETD", "PING"))

@@ -19,6 +19,7 @@ from coord.wire.connection import Reply
 from coord.wire.numbers import OpCode
 from tests.client.fake import fake_ensemble
 from tests.migration.test_hashing import with_super_user
+from tests.support.episodes import twice_async
 
 __all__ = ["with_super_user"]
 
@@ -340,3 +341,47 @@ async def test_a_switch_that_fails_with_any_error_reopens_the_relay_to_the_old_e
     with pytest.raises(QuotaExceeded):
         await sides.switch.carry_out()
     assert (sides.relay._opened.is_set(), sides.relay._leads_to_target) == (True, False)
+
+
+class NotingTarget(Taking):
+    def __init__(self):
+        self.requests = []
+
+    async def exchange_all(self, requests):
+        self.requests += requests
+        await super().exchange_all(requests)
+
+    def take(self, opcode):
+        taken, self.requests = self.requests, []
+        return [each.request for each in taken if each.opcode == opcode]
+
+
+async def test_the_copy_deletes_children_first_and_forgets_them(servers):
+    async with servers.connect() as zk:
+        target = NotingTarget()
+        copy = Copy(zk, SimpleNamespace(_requests=target), lambda *_: None)
+        await copy.look()
+
+        async def create_and_delete(copy):
+            await zk.create("/a/b", makepath=True)
+            await copy.catch_up()
+            await zk.delete("/a", recursive=True)
+            await copy.catch_up()
+            return [each.path for each in target.take(OpCode.DELETE)]
+
+        world = dict.fromkeys(("_source", "_target", "_feed"), "the client has its own episodes")
+        latest = dict.fromkeys(("Copy.zxid", "last_changed"), "of the last transfer")
+        deleted = await twice_async(copy, create_and_delete, may_differ=latest, may_grow=world)
+        assert deleted == ["/a/b", "/a"]
+
+
+async def test_a_znode_that_is_created_again_is_copied_with_its_new_acl(servers):
+    async with servers.connect() as zk:
+        target, acl = NotingTarget(), Acl(Permission.READ, Id("world", "anyone"))
+        copy = Copy(zk, SimpleNamespace(_requests=target), lambda *_: None)
+        await zk.create("/a")
+        await copy.look()
+        await zk.delete("/a")
+        await zk.create("/a", acl=[acl])
+        await copy.catch_up()
+        assert [each.acl for each in target.take(OpCode.PLACE) if each.path == "/a"][-1] == (acl,)

@@ -16,6 +16,7 @@ from coord.migration.relay import ClientRelay, NobodyAnswers, OldSession
 from coord.migration.switch import STOPPED_S, NotYet, Switch
 from coord.wire.address import Address
 from coord.wire.records import ConnectRequest
+from tests.support.episodes import twice_async
 from tests.support.processes import reserve_ports
 
 OWNER = 7
@@ -175,3 +176,53 @@ async def test_clients_go_on_with_the_old_ensemble_when_the_copy_fails(nursery, 
             await program.send_all(b"ruok")
             async with await listener.accept() as server:
                 assert await server.receive_some() == b"ruok"
+
+
+class MovingDoor(NotingDoor):
+    async def open(self, *, to_target, zxid=0):
+        await super().open(to_target=to_target)
+
+    async def move(self, session):
+        self.moved[session] = 70
+        return 70
+
+
+class SlowCopy:
+    """Takes `delay_s` to copy the ephemeral znodes."""
+
+    source_zxid = target_zxid = behind = 0
+    fault, last_changed, adopted, delay_s = "", [], None, 60
+
+    async def look(self, *_):
+        """Everything is copied."""
+
+    come_close = catch_up = look
+
+    def hidden(self):
+        return []
+
+    def owners(self):
+        return {OWNER: "/lock"}
+
+    async def adopt(self, sessions):
+        self.adopted = sessions
+        await trio.sleep(self.delay_s)
+
+    async def disown(self):
+        self.adopted = None
+
+
+async def test_a_switch_that_was_refused_twice_leaves_nothing_and_then_succeeds(autojump_clock):
+    copy, relay = SlowCopy(), MovingDoor(moved={})
+    copy.adopted, copy.last_changed = None, []
+    switch = Switch(Old(), Old(), copy, relay, print)
+
+    async def refused(switch):
+        with pytest.raises(NotYet, match="in time"):
+            await switch.carry_out()
+
+    late = {"_is_late": "reset by each attempt"}
+    await twice_async(switch, refused, may_differ=late, may_grow={"told": "the test's"})
+    copy.delay_s = 0
+    await switch.carry_out()
+    assert (relay.told[-1][1], copy.adopted) == ("new", {OWNER: 70})

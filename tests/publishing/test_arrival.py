@@ -10,7 +10,7 @@ from coord.client._configuration.readers import reporting
 from coord.client.releases import Release
 from coord.publishing.arrival import OTHERS_S, await_readers, read_readers
 from coord.publishing.subtree import read_tree
-from tests.publishing.test_folders import apply, fetch, files_in, write
+from tests.publishing.folders import apply, fetch, files_in, write
 
 TIMEOUT_S = 60
 

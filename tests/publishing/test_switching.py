@@ -7,7 +7,7 @@ import pytest
 
 from coord.publishing.edits import PublishError
 from coord.publishing.switching import StraysError, SwitchedFolder
-from tests.publishing.test_folders import files_in, write
+from tests.publishing.folders import files_in, write
 
 
 def release(text):

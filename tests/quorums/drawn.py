@@ -87,3 +87,16 @@ def minimal(expression: Expression, count: int = REPLICAS_MAX) -> set[int]:
     """Every set that suffices while no smaller one within it does."""
     found = sufficient(expression, count)
     return {a for a in found if not any(b != a and b & a == b for b in found)}
+
+
+def over(count: int, text: str) -> QuorumSystem:
+    return parse(text, range(1, count + 1))
+
+
+def refusal(count: int, text: str) -> str:
+    """Why a text is refused; empty when it is not."""
+    try:
+        over(count, text)
+    except QuorumError as error:
+        return str(error)
+    return ""

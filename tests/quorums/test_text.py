@@ -1,76 +1,18 @@
 """Texts of quorum systems: what they mean, what is refused, and that they print themselves."""
 
-import time
-from itertools import product
-
 import pytest
 from hypothesis import given
-from hypothesis import strategies as st
 
-from coord.quorums import Counting, QuorumError, QuorumSystem, greatest_id, parse
+from coord.quorums import Counting, QuorumError, parse
 from coord.quorums.expression import mask_of
-from coord.quorums.grammar import TEXT_MAX
 from coord.quorums.intersection import minimal_quorums
 from tests.quorums import drawn
-
-SECONDS_MAX = 5.0
-"""Of CPU, for refusing a hostile text; it takes half a second at most on an idle machine."""
-
-
-def over(count: int, text: str) -> QuorumSystem:
-    return parse(text, range(1, count + 1))
-
-
-def refusal(count: int, text: str) -> str:
-    """Why a text is refused; empty when it is not."""
-    try:
-        over(count, text)
-    except QuorumError as error:
-        return str(error)
-    return ""
+from tests.quorums.drawn import over, refusal
 
 
 def quorums(*sets: str) -> set[int]:
     """Sets written as their digits: quorums("12", "34")."""
     return {mask_of(map(int, digits)) for digits in sets}
-
-
-@given(drawn.texts())
-def test_a_system_is_accepted_exactly_when_its_quorums_meet(drawn_text):
-    text, count = drawn_text
-    complaint = refusal(count, text)
-    if complaint:
-        if "share no voter" in complaint:
-            elects, replicates = named_quorums(complaint)
-            assert not elects & replicates
-        return
-    system = over(count, text)
-    everybody = [drawn.sufficient(side, count) for side in (system.elects, system.replicates)]
-    assert all(everybody)
-    assert all(one & other for one, other in product(*everybody))
-
-
-@given(drawn.expressions(5), drawn.expressions(5))
-def test_two_sides_are_refused_exactly_when_two_quorums_miss_each_other(elects, replicates):
-    misses = any(
-        not one & other
-        for one, other in product(drawn.sufficient(elects, 5), drawn.sufficient(replicates, 5))
-    )
-    complaint = refusal(5, f"replication={replicates} election={elects}")
-    assert bool(complaint) == misses
-    if misses:
-        one, other = named_quorums(complaint)
-        assert not one & other
-        assert one in drawn.minimal(elects, 5)
-        assert other in drawn.minimal(replicates, 5)
-
-
-@given(drawn.expressions(4), drawn.expressions(4))
-def test_a_fast_side_is_refused_exactly_when_three_quorums_share_nobody(elects, fast):
-    elections, quick = drawn.sufficient(elects, 4), drawn.sufficient(fast, 4)
-    misses = any(not one & a & b for one, a, b in product(elections, quick, quick))
-    complaint = refusal(4, f"election={elects} fast={fast}")
-    assert ("share no voter" in complaint) == misses == bool(complaint)
 
 
 @given(drawn.texts())
@@ -82,13 +24,6 @@ def test_what_is_read_prints_itself(drawn_text):
     again = over(count, system.text)
     assert again.text == system.text
     assert (again.elects, again.replicates) == (system.elects, system.replicates)
-
-
-def named_quorums(complaint: str) -> tuple[int, int]:
-    """The election and the replication quorum that a refusal names."""
-    sets = [part.partition("}")[0] for part in complaint.split("{")[1:]]
-    one, other = (mask_of(map(int, listed.split(", "))) for listed in sets)
-    return one, other
 
 
 @pytest.mark.parametrize(
@@ -142,22 +77,6 @@ def test_groups_are_zookeepers_hierarchical_quorums():
             for group in groups
         ]
         assert system.replicates.holds(chosen) == (sum(full) >= 2)
-
-
-@pytest.mark.parametrize(
-    ("text", "copied"),
-    [
-        ("  majority ", "majority"),
-        ("simple R=2", "simple L=3 R=2"),
-        ("grid [ [1, 2] ,[3,4]]", "grid [[1,2],[3,4]]"),
-        ("weighted 2=1 1=3 3=1 4=0 L=3", "weighted 1=3 2=1 3=1 4=0 L=3 R=3"),
-        ("hierarchical [1=1,2=2] [3 , 4] members=1", "hierarchical [1,2=2] [3,4] members=1"),
-        ("replication = (1+2) * (3+4)", "replication=(1+2)*(3+4)"),
-        ("election=1*2+3*4 replication=((1+2))*(3+4)", "replication=(1+2)*(3+4) election=1*2+3*4"),
-    ],
-)
-def test_spaces_order_and_needless_brackets_do_not_matter(text, copied):
-    assert over(4, text).text == copied
 
 
 @pytest.mark.parametrize(
@@ -220,82 +139,11 @@ def test_who_votes_matters_for_what_a_text_may_say():
     assert "at least one voter" in refusal(0, "majority")
 
 
-IDS = ",".join(map(str, range(1, 256)))
-HOSTILE = [
-    "x" * 1_000_000,
-    "simple L=" + "9" * 3000,
-    "replication=" + "(" * 3000,
-    "replication=" + "choose(1," * 300,
-    "replication=" + "9" * 3000,
-    "replication=choose(1000000, 1)",
-    "weighted " + "1=1 " * 900,
-    "grid " + "[" * 3000,
-    "hierarchical " + "[1]" * 1000,
-    "+" * 3999,
-    f"replication=choose(128,{IDS}) election=choose(128,{IDS[:-4]})",
-    f"replication=choose(9,{'1,2,3,' * 50}4) election=choose(9,{'5,6,7,8,' * 50}9)",
-    "election=" + "*".join(["(1+2+3+4+5+6+7+8)"] * 60) + " replication=choose(100,1=50,2=50,3)",
-    f"election=choose(200,{IDS}) fast=choose(200,{IDS})",
-]
-
-
-@pytest.mark.parametrize("text", HOSTILE, ids=lambda text: text[:30])
-def test_a_hostile_text_gets_a_short_answer_soon(text):
-    began = time.process_time()
-    assert len(refusal(255, text)) < TEXT_MAX
-    assert time.process_time() - began < SECONDS_MAX
-
-
-ANY = st.characters(exclude_categories=["Cs"])
-"""What UTF-8 can carry. Asked for by that name, it would take seconds to be made."""
-
-
-@given(st.text(ANY, max_size=60) | st.text("0123456789LRF=+*(),[] choesimplwgtdrajy", max_size=60))
-def test_any_text_is_read_or_refused_and_nothing_else(text):
-    assert refusal(3, text) or over(3, text).text
-
-
-@pytest.mark.parametrize(
-    ("text", "greatest"),
-    [("simple L=4 R=2", 0), ("replication=choose(3, 1=2, 2=2)", 2), ("weighted 1=9 2=1 R=9", 2)],
-)
-def test_sizes_and_weights_are_no_replica_ids(text, greatest):
-    assert greatest_id(text) == greatest
-
-
-def test_the_greatest_id_may_stand_in_an_expression():
-    assert parse("replication=255", (1, 255)).is_replication_quorum({255})
-
-
 def test_a_weighted_system_keeps_its_fast_quorums_in_its_text():
     text = "weighted 1=2 2=1 3=1 L=3 R=2 F=4"
     assert parse(text, (1, 2, 3)).text == text
 
 
-@pytest.mark.parametrize(
-    ("text", "cause"),
-    [
-        ("replication=choose(2, 1+2, 3, 4) election=choose(2, 1+2, 3, 4)", "share no voter"),
-        ("replication=choose(3, 1=3, 2, 3) election=choose(3, 1, 2, 3=3)", "share no voter"),
-        ("replication=choose(2, 1, 2, 3) election=choose(2, 2, 3, 4)", "share no voter"),
-        ("replication=1 fast=1*5", "replica 5, which is not among the voters"),
-    ],
-)
-def test_every_part_of_every_side_is_checked(text, cause):
-    with pytest.raises(QuorumError, match=cause):
-        parse(text, (1, 2, 3, 4))
-
-
 def test_a_counting_system_needs_a_voter():
     with pytest.raises(QuorumError, match="at least one voter"):
         Counting((), election=1, replication=1)
-
-
-def test_too_many_fast_quorums_are_refused_unchecked():
-    others = ",".join(map(str, range(1, 15)))
-    assert "too many quorums" in refusal(15, f"replication=15 fast=15*choose(7,{others})")
-
-
-@pytest.mark.parametrize("side", ["replication", "election", "fast"])
-def test_a_number_right_after_the_name_of_a_side_is_a_replica_id(side):
-    assert greatest_id(f"{side}=5*1") == 5

@@ -4,6 +4,8 @@ from typing import Any
 
 import attrs
 
+from coord.wire.opcodes import OpCode
+from coord.wire.requests import AuthRequest
 from tests.proofs.simulation.ensemble import SimulatedEnsemble
 from tests.proofs.simulation.life import Life
 from tests.replica.served import ServedClient
@@ -45,3 +47,10 @@ class ServedEnsemble(SimulatedEnsemble):
         self.run(200)
         assert client.received_frames()
         return client
+
+
+def superuser(ensemble, replica):
+    client = ensemble.client(replica)
+    client.send(OpCode.AUTH, AuthRequest(0, "digest", b"super:secret"), xid=-4)
+    assert client.replies() == [(-4, 0, b"")]
+    return client

@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 
 from coord import jute
+from coord.operations import batch
 from coord.operations.batch import encode_entry
 from coord.operations.machine import StateMachine
+from coord.operations.sessions import AttachRequest, Internal
 from coord.operations.slices import BUDGET, Budget
 from coord.replica.clients.connections import Connection
 from coord.replica.clients.leases import ReadBarriers, ReplicaLease
@@ -194,3 +196,12 @@ class Served:
         barriers.confirmed(barriers.ask(0), 5)
         for slot, body in barriers.passed(5):
             self.clients.barrier_passed(slot, body)
+
+
+def resume_elsewhere(client: ServedClient) -> bytes:
+    """Return a bundle of replica 2 that resumes a client's session."""
+    session = client.session
+    body = jute.encode(AttachRequest(session.session_id, session.password, session.timeout_ms))
+    head = batch.operation_head(session.session_id, 0, ())
+    operation = batch.encode_operation(head, batch.encode_request(Internal.ATTACH, body))
+    return batch.encode_bundle(2, 1, 1, [operation])

@@ -10,7 +10,8 @@ from coord.state.genesis import Settings
 from coord.state.passwords import digest_id
 from coord.wire.records import Id
 from coord.wire.requests import ReconfigRequest
-from tests.replica.peers.test_reconfiguration import alter, superuser
+from tests.replica.ensemble import superuser
+from tests.replica.peers.test_reconfiguration import alter
 
 
 @pytest.mark.parametrize(

@@ -309,31 +309,6 @@ def test_a_leader_whose_log_waits_for_a_checkpoint_leads_on_while_that_makes_pro
     assert len(client.xids()) == 60
 
 
-@pytest.mark.parametrize("lost", [Forward, BarrierRequest])
-def test_a_message_that_is_lost_without_a_sign_is_sent_again_after_two_elections(ensemble, lost):
-    client = ensemble.client(ensemble.followers[0])
-    receivers = ensemble[ensemble.leader].replica._receivers
-    for path in ("/a", "/b"):
-        receiver, receivers[lost] = receivers[lost], lambda _peer, _message: None
-        xid = client.create(path) if lost is Forward else client.sync()
-        ensemble.run(1900)
-        receivers[lost] = receiver
-        assert client.xids() == []
-        ensemble.run(600)
-        assert client.xids() == [xid]
-
-
-def test_a_deposed_leader_drops_the_writes_that_waited_for_an_entry(ensemble):
-    leader, peer = ensemble[ensemble.leader].replica, ensemble.followers[0]
-    leader.writes.proposals.forwarded(peer, Forward(encode_bundle(peer, 1, 1, [b"a write"])))
-    leader.writes.led_by(peer)
-    leader.writes.proposals.forwarded(peer, Forward(encode_bundle(peer, 1, 2, [b"a late write"])))
-    leader.writes.led_by(leader.id)
-    last_index = leader.node.last_index
-    leader.writes.go_on(leader.now_ms + 100, leader.applied.index)
-    assert leader.node.last_index == last_index
-
-
 def test_a_replica_serves_the_snapshot_that_includes_its_own_pending_write():
     ensemble = ServedEnsemble.led(3, flush_every=1)
     writer, behind = ensemble.client(ensemble.leader), ensemble[ensemble.followers[0]].replica
@@ -352,16 +327,6 @@ def test_a_replica_serves_the_snapshot_that_includes_its_own_pending_write():
     for path in ("/own", "/29"):
         reader.exists(path)
     assert [error for _xid, error, _body in reader.replies()] == [0, 0]
-
-
-def test_a_write_that_waits_on_a_busy_link_is_not_lost(ensemble):
-    follower = ensemble[ensemble.followers[0]].replica
-    follower.origin.add(b"a write", None)
-    for is_busy in (True, False):
-        follower.writes.send_again(0)
-        follower.links.is_busy = lambda _peer, is_busy=is_busy: is_busy
-        lost = [follower.writes.are_lost(now_ms, 2000) for now_ms in (0, 2000, 2001)]
-        assert lost == [False, False, not is_busy]
 
 
 def test_only_a_gap_of_an_election_timeout_counts_as_a_pause(ensemble):

@@ -2,12 +2,8 @@
 
 import pytest
 
-from coord import jute
-from coord.state.genesis import Settings
 from coord.state.passwords import algorithms_in, digest_id, guessed, hash_size, lockout
 from coord.state.permissions import SUPER, authenticate
-
-OLD = Settings(7, b"", b"", super_digest=None, ttl_nodes=False)
 
 
 @pytest.mark.parametrize(
@@ -26,14 +22,6 @@ def test_a_hash_alone_is_enough_to_accept_its_password_and_no_other(name):
 @pytest.mark.parametrize("digest", ["bob:secret", "bob:x", "bob", "", f"bob:{'a' * 27}"])
 def test_what_is_no_hash_suggests_no_algorithm(digest):
     assert hash_size(digest) == 0
-
-
-def test_settings_have_the_bytes_of_older_releases_unless_they_name_an_algorithm():
-    settings = OLD.with_election_port(10, 4).with_election_port(9, 5)
-    assert jute.encode(settings) == jute.encode(OLD) + b"9:5 10:4"
-    named = settings.with_digest_algorithms(("SHA3-256",)).with_election_port(9, None)
-    assert (named.election_port_of, named.digest_algorithms) == ({10: 4}, ("SHA3-256",))
-    assert named.with_digest_algorithms(("SHA-1",)).with_election_port(10, None) == OLD
 
 
 def test_an_algorithm_that_is_named_twice_counts_once():

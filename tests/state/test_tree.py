@@ -1,16 +1,9 @@
 """The tree keeps its counts, its indexes and its digest in step."""
 
-import pytest
-
-from coord.state import genesis
-from coord.state import record as znode
-from coord.state.dict_store import DictStore
-from coord.state.genesis import FORMAT_LEVEL, Settings
-from coord.state.permissions import READ_ACL
-from coord.state.record import OPEN_ACL, NodeKind
+from coord.state.record import NodeKind
 from coord.state.store import Table
-from coord.state.tree import DataTree, due_of
-from tests.state.trees import SETTINGS, check, create, delete, founded
+from coord.state.tree import due_of
+from tests.state.trees import check, create, delete, founded
 
 
 def test_a_tree_of_two_levels_keeps_no_rows_of_descendants():
@@ -64,33 +57,6 @@ def test_the_digest_covers_every_path_and_byte_and_the_counters():
     trees[0].zxid += 1
     trees[0].save()
     assert trees[0].digest != digests[0]
-
-
-def test_a_founded_tree_is_zookeepers_and_rows_that_are_not_there_may_be_deleted():
-    tree = founded()
-    tree.delete_row(Table.SESSIONS, b"none")
-    assert tree.node_count == 4
-    check(tree)
-    assert genesis.settings_of(tree) == SETTINGS
-    acls = {path: znode.acl_of(tree.store.get(path)) for path in genesis.SPECIAL_PATHS}
-    assert acls.pop(genesis.CONFIG_PATH) == READ_ACL
-    assert set(acls.values()) == {OPEN_ACL}
-
-
-@pytest.mark.parametrize("level", [2, 6])
-def test_settings_of_a_level_that_was_never_released_are_refused(level):
-    """By the rules of level 1, the log's writes of local sessions would fail at a restart."""
-    tree = DataTree(DictStore())
-    genesis.found(tree, Settings(level, b"", b"", None, ttl_nodes=False))
-    with pytest.raises(genesis.NewerReleaseError, match=f"level {level}, of an unreleased"):
-        genesis.settings_of(tree)
-
-
-def test_settings_of_a_newer_format_are_refused():
-    tree = DataTree(DictStore())
-    genesis.found(tree, Settings(FORMAT_LEVEL + 1, b"", b"", None, ttl_nodes=False))
-    with pytest.raises(ValueError, match="newer"):
-        genesis.settings_of(tree)
 
 
 def test_a_quota_that_is_set_or_removed_twice_counts_once():

@@ -10,7 +10,7 @@ from coord.backups.followed_scrub import ArchiveScrub
 from coord.backups.restore import Rescue
 from coord.storage.lmdb_environment import DATA, whole_file
 from coord.storage.log_file import FLUSHED
-from tests.backups.test_followed_backup import Followed
+from tests.storage.followed import Followed
 from tests.storage.samples import history, persist
 from tests.storage.survivors import StoredReplica
 

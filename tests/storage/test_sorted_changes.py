@@ -4,7 +4,7 @@ import pytest
 
 from coord.state.store import Table
 from coord.storage.checkpoint import CheckpointLimits, SortedChanges
-from coord.storage.memtable import TABLE_PREFIXES, SortedKeys
+from coord.storage.memtable import TABLE_PREFIXES
 from coord.storage.tree_file import NameBounds, PathKeys
 from tests.storage.samples import fill, flush_all
 
@@ -118,14 +118,6 @@ def test_the_loop_can_look_at_the_clock_after_every_run_and_every_few_puts(bound
     changes = SortedChanges({b"/n%d" % number: b"x" for number in range(100)}, KEYS, bounds, run=10)
     assert sum(1 for _ in changes.gather()) >= 10
     assert max(len(nodes) for _, nodes in changes.in_order(8)) <= 8
-
-
-def test_many_keys_are_found_in_order_from_any_key_on():
-    keys, found = [b"%06d" % n for n in range(0, 10**6, 300)], SortedKeys()
-    for key in sorted(keys, key=lambda key: key[::-1]):
-        found.add(key)
-    for least in (b"", b"1", b"34", b"9996", b"x"):
-        assert list(found.onward(least)) == [key for key in keys if key >= least]
 
 
 def test_the_bound_of_a_parent_is_looked_up_once_after_two_misses(open_tree):

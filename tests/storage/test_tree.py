@@ -9,37 +9,14 @@ from coord.state.record import STAT
 from coord.state.store import Table
 from coord.storage.checkpoint import CheckpointLimits
 from coord.storage.errors import DamagedTree
-from coord.storage.mapped_memory import releasing
-from coord.storage.memtable import MISSING, UNNAMED_MAX, Memtable, RecordCache
-from coord.storage.tree_file import NAME_MAX, PathKeys
+from coord.storage.memtable import UNNAMED_MAX, Memtable
+from coord.storage.tree_file import PathKeys
 from tests.storage.samples import begin_flush, everything, fill, flip_bit, flush_all, plant
 
 
 @pytest.fixture
 def tree(open_tree):
     return open_tree()
-
-
-@pytest.mark.parametrize("last", [b"b", b"x" * NAME_MAX, b"x" * 600, b"\xff"])
-def test_what_lies_behind_the_last_name_is_missing_until_it_is_flushed(tree, open_tree, last):
-    """After two looks in vain the tree knows where the names of a parent's children end."""
-    plant(tree)
-    there = {b"/parent", b"/parent/a", b"/parent/" + last, b"/parenu", b"/parenu/z"}
-    for path in there:
-        tree.put(path, b"record")
-    flush_all(tree, 1)
-    tree = open_tree()
-    missing = [b"/parent/" + last + b"%d" % number for number in range(4)]
-    assert [tree.get(path) for path in (b"//a", b"//b", *missing)] == [None] * 6
-    assert all(tree.get(path) == b"record" for path in there)
-    assert not any(tree.lacks(path, *path.rsplit(b"/", 1)) for path in there)
-    tree.put(missing[3], b"later")
-    flush_all(tree, 2)
-    assert [tree.get(path) for path in missing] == [None, None, None, b"later"]
-    tree.put(missing[3], b"changed")
-    tree.delete(missing[3])
-    flush_all(tree, 3)
-    assert tree.get(missing[3]) is None, "not what LMDB had"
 
 
 def test_a_listing_is_that_of_its_moment_whatever_changes_and_is_flushed_meanwhile(tree):
@@ -119,44 +96,6 @@ def test_listings_that_are_closed_let_go_of_what_they_read(tree):
     assert tree._view._holders == 1
 
 
-def test_the_old_generation_of_the_cache_forgets_too():
-    cache = RecordCache(2000)
-    cache.add(b"/a", b"old")
-    while b"/a" in cache.young:
-        cache.add(b"/%d" % len(cache.young), b"x")
-    cache.forget(b"/a")
-    assert cache.promoted(b"/a") is MISSING
-
-
-def test_the_cache_is_bounded_in_bytes(open_tree):
-    tree = open_tree(cache_bytes=20_000)
-    fill(tree, 500)
-    flush_all(tree, 1)
-    for _ in range(2):
-        for number in range(500):
-            assert tree.get(b"/parent%d/node%06d" % (number % 10, number))
-            assert tree.get(b"/absent%d" % number) is None
-    cache = tree._cache
-    assert 10 < len(cache.young) + len(cache._old) < 100
-
-
-def test_the_overlay_is_measured_in_bytes(tree):
-    plant(tree)
-    empty = tree.overlay_bytes
-    tree.put(b"/a", b"x" * 10_000)
-    assert empty + 10_000 < tree.overlay_bytes < empty + 10_800
-    tree.put(b"/a", b"x" * 100)
-    tree.add(b"/lock", b"x" * 1000)
-    tree.delete(b"/lock")  # before a flush: its path is left
-    assert empty + 100 < tree.overlay_bytes < empty + 900
-    full = tree.overlay_bytes
-    flush = tree.freeze(LogPosition(1, 1, 1), b"")
-    assert (tree.overlay_bytes, tree.unflushed_bytes) == (0, full)
-    flush.write()
-    tree.finish(flush)
-    assert tree.unflushed_bytes == 0
-
-
 @pytest.mark.parametrize("at", [0, 3, 4, -1])
 def test_a_damaged_znode_is_found_and_named(tree, open_tree, tmp_path, at):
     plant(tree)
@@ -195,18 +134,6 @@ def test_damage_in_the_trees_own_state_is_found(open_tree, tmp_path):
             open_tree()
         flip_bit(tmp_path / "tree.1", database, name, 5)
     assert len(everything(open_tree())[0]) == 31
-
-
-def test_pages_that_deletes_gave_back_are_known(tree):
-    fill(tree, 5000, value=b"v" * 500)
-    flush_all(tree, 1)
-    full = tree.file.reusable_bytes
-    length = tree.file.environment.pages_used
-    for number in range(5000):
-        tree.delete(b"/parent%d/node%06d" % (number % 10, number))
-    flush_all(tree, 2)
-    assert tree.file.reusable_bytes > full + 5000 * 500
-    assert tree.file.environment.pages_used < length * 1.2
 
 
 @pytest.mark.parametrize(
@@ -305,19 +232,6 @@ def test_a_listing_meets_no_names_that_have_come_and_gone_since_the_last_checkpo
     assert tree._names_changed(b"/lock") == {b"flushed": False}
 
 
-@pytest.mark.parametrize(("count", "length"), [(10_000, 5), (50, 100_000)])
-def test_the_cache_of_hashed_parents_is_bounded_in_count_and_bytes(count, length):
-    keys = PathKeys(b"secret")
-    for number in range(count):
-        keys.key_of(b"/%0*d/child" % (length, number))
-    assert 1 < len(keys._prefixes) <= min(4096, (1 << 20) // length)
-
-
-def test_a_tree_stays_readable_while_its_pages_are_released(tree):
-    held = everything(tree)[0]
-    assert {path: tree.get(path) for path in releasing(tree, held, every=7)} == held
-
-
 def test_a_subtree_that_is_closed_early_releases_its_view(tree):
     walk = tree.subtree(b"/parent1")
     next(walk)
@@ -349,37 +263,6 @@ def test_a_few_keys_are_right_in_every_order_of_changes_reads_and_checkpoints(tr
         else:
             writer.write()
             writer = tree.finish(writer)
-
-
-def test_a_replaced_value_counts_once_in_the_size_of_a_memtable():
-    memtable, sizes = Memtable(), set()
-    for _ in range(3):
-        memtable.change_node(b"/a", bytes(100))
-        memtable.change_row(Table.ORIGINS, b"row", bytes(100))
-        sizes.add(memtable.size)
-    assert len(sizes) == 1
-
-
-def test_each_generation_of_the_cache_has_half_of_its_bytes():
-    cache, sizes = RecordCache(2000), []
-    for number in range(100, 200):
-        cache.add(b"/%d" % number, b"x")
-        sizes.append(len(cache.young))
-    period = sizes.index(0) + 1
-    assert period > 1
-    assert sizes[period:] == sizes[:-period]
-
-
-def test_a_row_counts_with_its_key_in_the_size_of_a_memtable():
-    memtable = Memtable()
-    memtable.change_row(Table.SESSIONS, b"k" * 1000, None)
-    assert memtable.size > 1000
-
-
-def test_a_new_znode_counts_with_its_path_in_the_size_of_a_memtable():
-    memtable = Memtable()
-    memtable.add_node(b"/" + b"n" * 1000, b"")
-    assert memtable.size > 1000
 
 
 def test_a_listing_outside_a_checkpoint_is_that_of_its_moment_too(tree):

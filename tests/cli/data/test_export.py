@@ -7,7 +7,7 @@ from click.testing import CliRunner
 from coord.cli.data.export import export
 from coord.cli.data.importing import import_
 from coord.zookeeper.export import state_in
-from tests.zookeeper.test_folder import snapshot_of
+from tests.zookeeper.files import snapshot_of
 
 
 def test_a_second_export_does_not_touch_the_first(tmp_path, monkeypatch):

@@ -18,7 +18,7 @@ from coord.publishing.edits import ChangedMeanwhile, PublishError
 from coord.publishing.folder import read_folder
 from coord.publishing.subtree import read_subtree
 from tests.cli.in_memory import KitCommands
-from tests.publishing.test_folders import data_below, write
+from tests.publishing.folders import data_below, write
 
 BEFORE = {"kept": b"k", "port": b"1"}
 AFTER = {"kept": b"k", "new": b"n", "port": b"2"}

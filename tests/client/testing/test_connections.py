@@ -1,11 +1,14 @@
 """The test kit's network drops the requests and replies that a test names, and no others."""
 
 import struct
+from types import SimpleNamespace
 
 import pytest
+import trio
 import trio.testing
 
 from coord import client
+from coord.client.testing.connections import ClientStream, Mishap
 from coord.wire.frames import encode_frame
 from coord.wire.numbers import OpCode
 
@@ -71,3 +74,31 @@ async def test_closing_a_stream_wakes_its_reader(servers):
             readers.start_soon(read)
             await trio.sleep(0.1)
             await stream.aclose()
+
+
+def test_a_mishap_waits_for_its_own_client_and_lets_pings_pass():
+    ours, other = object(), object()
+    mishap = Mishap("ignore", ours, None)
+    assert mishap.meets(ours, OpCode.CREATE)
+    assert not mishap.meets(other, OpCode.CREATE)
+    assert not mishap.meets(ours, OpCode.PING)
+    assert Mishap("ignore", None, OpCode.PING).meets(other, OpCode.PING)
+
+
+async def test_a_stream_yields_all_its_data_before_its_end():
+    stream = ClientStream()
+    stream.arrived(b"abc")
+    stream.arrived(None)
+    assert [await stream.receive_some(2) for _ in range(3)] == [b"ab", b"c", b""]
+
+
+async def test_a_closed_stream_neither_sends_nor_receives():
+    stream, sent = ClientStream(), []
+    stream.up = SimpleNamespace(send=sent.append)
+    stream.arrived(b"abc")
+    await stream.aclose()
+    with pytest.raises(trio.ClosedResourceError):
+        await stream.send_all(b"d")
+    with pytest.raises(trio.ClosedResourceError):
+        await stream.receive_some()
+    assert sent == [None]

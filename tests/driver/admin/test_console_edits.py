@@ -1,6 +1,5 @@
 """What an editor's posts do to a replica in memory, and how they are refused."""
 
-import io
 import json
 import math
 import socket
@@ -8,32 +7,27 @@ import sys
 from base64 import b64encode
 from contextlib import ExitStack, closing
 from functools import partial
-from itertools import pairwise
-from types import SimpleNamespace
 
 import pytest
 import trio
 
 from coord import jute
 from coord.console.answers import NotShownError
-from coord.console.editing import EditingRules
 from coord.console.tree import revision_of
-from coord.driver.admin import console_edits, console_job
+from coord.driver.admin import console_edits
 from coord.driver.admin.console_edits import ConsoleEdits, ConsoleSession, PostedEdit
 from coord.driver.admin.console_job import history
 from coord.driver.admin.console_site import editing_rules
-from coord.driver.net.client_connections import ClientSocket
-from coord.driver.net.poller import Poller
 from coord.state import record as znode
 from coord.state.permissions import AclList, digest_id
-from coord.status.admin_pages import JSON, AdminRequest
 from coord.wire.numbers import OpCode
 from coord.wire.records import Acl, Id
-from coord.wire.requests import CreateRequest, DeleteRequest
-from tests.backups.test_backup_file import config
-from tests.console.test_pages import console
+from coord.wire.requests import DeleteRequest
+from tests.driver.editors import PostingEditor, jobs
 from tests.history.folders import FollowedNight
-from tests.replica.ensemble import ServedEnsemble
+from tests.storage.restores import config
+
+__all__ = ["jobs"]
 
 
 def posted(**fields):
@@ -71,74 +65,12 @@ BOB = Id("digest", digest_id(b"bob:secret"))
 READABLE = (Acl(1, Id("world", "anyone")),)
 
 
-class PostingEditor:
-    """Posts as bob to the console of a follower, while the ensemble and Trio's clock advance."""
-
-    def __init__(self, clock, history):
-        self.ensemble = ServedEnsemble.led(3)
-        self.life = self.ensemble[self.ensemble.followers[0]]
-        self.client = self.ensemble.client(self.ensemble.leader)
-        self.poller, self._clock = Poller(), clock
-        self.console = console(self.ensemble, self.life.replica.id)
-        self.console.rules = EditingRules(("*",))
-        self.admit = partial(ClientSocket, self.poller, self.life.clients)
-        self.edits = ConsoleEdits(self.console, self.admit, history)
-
-    def create(self, path, data=b"old", acl=None):
-        if acl is None:
-            self.client.create(path, data)
-        else:
-            self.client.send(OpCode.CREATE, CreateRequest(path, data, acl, 0))
-        self.ensemble.run(100)
-        return revision_of(self.record(path))
-
-    def record(self, path):
-        return self.life.replica.machine.store.get(path.encode())
-
-    async def _serve(self):
-        while True:
-            self.life.input(self.poller.serve, self.poller.wait(0))
-            self.life.host.wake_after(0)
-            self.ensemble.run(20)
-            self.poller.flush_all()
-            self._clock.jump(0.02)
-            await trio.lowlevel.checkpoint()
-
-    async def post(self, action, path="/a", data=None, **fields):
-        encoded = None if data is None else b64encode(data).decode()
-        body = json.dumps({"path": path, "data": encoded, **fields}).encode()
-        headers = {"content_type": JSON, "host": "localhost", "peer": "10.0.0.9:1"}
-        request = AdminRequest(f"/console/{action}", "", b"digest bob:secret", body=body, **headers)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._serve)
-            page = await self.edits.post(request)
-            nursery.cancel_scope.cancel()
-        return page.status, json.loads(page.body)
-
-    async def refusal(self, *arguments, **fields):
-        status, answer = await self.post(*arguments, **fields)
-        return f"{status} {answer.get('error')}"
-
-
 @pytest.fixture
 def editor(mock_clock, tmp_path):
     made = PostingEditor(mock_clock, tmp_path)
     yield made
     made.poller.close_sockets(kept=())
     made.poller.close()
-
-
-@pytest.fixture
-def jobs(monkeypatch):
-    """The jobs that were asked for. Each returns `jobs.result`, and starts no process."""
-
-    async def run(job, _turn):
-        asked.all.append(job)
-        return asked.result
-
-    asked = SimpleNamespace(all=[], result={})
-    monkeypatch.setattr(console_edits, "_run", run)
-    return asked
 
 
 async def test_a_save_writes_once_and_closes_its_session(editor):
@@ -246,12 +178,6 @@ async def test_a_deleted_znode_comes_back_with_its_acl_if_it_was_persistent(
         assert (await editor.post("save", data=b"", seen=revision_of(record)))[0] == 403
 
 
-async def test_a_preview_compares_the_present_data_with_the_new(editor, jobs):
-    await editor.post("preview-save", data=b"")
-    await editor.post("preview-save", data=b"new", seen=editor.create("/a"))
-    assert jobs.all == [{"sides": [None, ""]}, {"sides": ["b2xk", "bmV3"]}]
-
-
 @pytest.mark.parametrize("action", ["preview-save", "preview-delete"])
 async def test_a_preview_shows_nothing_that_the_editor_may_not_read(editor, jobs, action):
     editor.create("/a")
@@ -289,39 +215,6 @@ async def test_a_job_that_cannot_start_or_gets_no_turn_is_refused(autojump_clock
     async with turn:
         with pytest.raises(NotShownError, match="that takes over 50 s"):
             await console_edits._run({}, turn)
-
-
-def test_a_history_shows_a_changed_acl_and_the_newest_change_first(tmp_path, monkeypatch):
-    monkeypatch.setenv("TMPDIR", str(tmp_path))
-    with closing(FollowedNight(tmp_path)) as night:
-        night.run("set /app a; setacl /app :1")
-        events = history(str(night.folder), "/app", [["world", "anyone"]], None)["events"]
-    assert [each["difference"] for each in events[:2]] == [
-        ["- ACL world:anyone:cdrwa", "+ ACL world:anyone:r"],
-        ["- 0", "+ a"],
-    ]
-
-
-def test_a_history_hides_both_changes_that_touch_a_closed_version(tmp_path, monkeypatch):
-    def version(is_open):
-        acl = READABLE if is_open else (Acl(31, BOB),)
-        fields = {"data": b"", "version": 0, "mzxid": 1, "shown_acl": (), "kind": None}
-        return SimpleNamespace(encoded_acl=jute.encode(AclList(acl)), **fields)
-
-    class Change(SimpleNamespace):
-        action, time_ms, author = "set", 0, None
-
-    versions = [version(is_open) for is_open in (True, True, False, True, True)]
-    events = [Change(before=before, after=after) for before, after in pairwise(versions)]
-    monkeypatch.setattr("coord.history.changes.ZnodeChange", Change)
-    past = SimpleNamespace(events=events)
-    monkeypatch.setattr("coord.history.reading.read_history", lambda *_: past)
-    monkeypatch.setattr("coord.driver.admin.console_job.CHANGES_MAX", 3)
-    found = history(str(tmp_path), "/a", [["world", "anyone"]], None)
-    assert (found["older"], [each["zxid"] for each in found["events"]]) == (1, ["0x1", None, None])
-    past.version = lambda zxid: versions[zxid]
-    opened, closed = (history(str(tmp_path), "/a", [["world", "anyone"]], n) for n in (1, 2))
-    assert ("data" in opened, "data" in closed, closed.get("status")) == (True, False, 403)
 
 
 @pytest.mark.parametrize("change", ["set", "create", "create again"])
@@ -378,15 +271,3 @@ def test_an_old_version_is_given_out_by_the_last_acl_and_with_it(tmp_path, monke
         acl = b64encode(jute.encode(AclList(READABLE))).decode()
         assert first_of("/a") == {"data": "b2xk", "acl": acl, "was_ephemeral": False}
         assert (first_of("/e")["was_ephemeral"], first_of("/closed")["status"]) == (True, 403)
-
-
-def test_a_job_answers_for_an_empty_znode_and_an_empty_folder(tmp_path, monkeypatch, capsys):
-    def done(**job):
-        monkeypatch.setattr("sys.stdin", io.StringIO(json.dumps(job)))
-        console_job.main()
-        return json.loads(capsys.readouterr().out)
-
-    monkeypatch.setattr(console_job, "NICENESS", 0)
-    monkeypatch.setattr("signal.signal", lambda *_: None)
-    assert done(sides=["", "AA=="])["difference"][0].startswith("- (0 bytes")
-    assert done(folder=str(tmp_path), path="/a", identities=[], zxid=None)["status"] == 503

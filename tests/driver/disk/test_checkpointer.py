@@ -1,39 +1,24 @@
 """Trees that are received, flushed and sent, and how much of the log is kept beside them."""
 
-from contextlib import closing, contextmanager
-from operator import methodcaller
-from types import SimpleNamespace
+from contextlib import closing
 
 import pytest
 
 from coord.backups.catch_up import write_checkpoint
-from coord.consensus.log import HardState, LogPosition, VoteState, position_after
+from coord.consensus.log import HardState, VoteState, position_after
 from coord.driver.disk import log_retention as module
 from coord.driver.disk.checkpointer import CHECKPOINT_AFTER_MS, CHECKPOINT_BYTES, Checkpointer
-from coord.driver.disk.tree_transfers import TreeImport
-from coord.driver.disk.writer import Writer
-from coord.driver.net.poller import Poller
-from coord.replica.disk_reserve import MIB, DiskReserve, Space
+from coord.replica.disk_reserve import MIB, Space
 from coord.replica.peers.snapshot_transfers import TransferBrokenError
-from coord.storage.errors import DiskFull, TransferExpired
+from coord.storage.errors import TransferExpired
 from coord.storage.storage import Storage
-from coord.storage.tree_file import Checkpoint
-from tests.storage.samples import fill, history, persist, snapshot_named
+from tests.driver.checkpoints import advance, apply, checkpointing, finish, held, install_tree
+from tests.storage.samples import fill, history, persist
 from tests.support.episodes import twice
 
+__all__ = ["held"]
+
 GIB, LARGE = 1 << 30, 400 << 20
-
-
-@contextmanager
-def checkpointing(path):
-    """The checkpointer of the storage in a folder."""
-    with (
-        closing(Storage.open(path, 1)) as storage,
-        closing(Poller()) as poller,
-        closing(Writer(poller, "flusher")) as flusher,
-    ):
-        room = DiskReserve()
-        yield Checkpointer(storage, flusher, room=lambda: room)
 
 
 @pytest.fixture
@@ -41,33 +26,6 @@ def checkpointer(tmp_path, monkeypatch):
     monkeypatch.setattr(module, "volume_bytes", lambda _path: (GIB, GIB))
     with checkpointing(tmp_path) as made:
         yield made
-
-
-def install_tree(checkpointer):
-    """Receive and install a tree that stands at entry 50."""
-    storage, point = checkpointer._storage, LogPosition(50, 1, 7)
-    name, target = storage.begin_import()
-    target.finish(Checkpoint(point))
-    storage.log.write([persist(snapshot=snapshot_named(name, point))])
-    checkpointer.install()
-
-
-def folders(path):
-    return sorted(entry.name for entry in path.iterdir() if entry.name.startswith("tree."))
-
-
-def test_a_received_tree_that_is_given_up_leaves_nothing_behind(checkpointer, tmp_path):
-    target = checkpointer.receive()
-    assert folders(tmp_path) == ["tree.1", "tree.2"]
-    target.feed(b"not a chunk", lambda _whole: None)
-    target.abandon()
-    checkpointer._writer.run(lambda: None)
-    assert folders(tmp_path) == ["tree.1"]
-
-
-def test_a_tree_that_was_never_flushed_is_not_exported_and_not_held(checkpointer):
-    assert checkpointer.export(0) is None
-    assert checkpointer._storage.tree._view._holders == 1
 
 
 def test_who_reads_the_log_learns_at_once_that_a_received_tree_has_left_a_gap(checkpointer):
@@ -115,74 +73,6 @@ def test_where_the_disk_is_short_what_was_deleted_is_checkpointed_soon(checkpoin
     checkpointer.stop()
 
 
-@pytest.mark.parametrize(
-    ("size", "tree_size", "kept", "segment"),
-    [
-        (100, 0, module.LOG_KEPT_ENTRIES, module.SEGMENT_ENTRIES),
-        # A quarter of this tree is as much as the volume has.
-        (1 << 19, 4 * GIB, GIB // module.LOG_VOLUME_SHARE >> 19, module.SEGMENT_BYTES >> 19),
-        (1 << 17, 0, module.LOG_KEPT_BYTES >> 17, module.SEGMENT_BYTES >> 17),
-        # Of a large tree a share is kept, which is less to send than the tree.
-        (1 << 19, LARGE, int(LARGE * module.LOG_KEPT_SHARE) >> 19, module.SEGMENT_BYTES >> 19),
-        (100, LARGE, LARGE // module.ENTRY_WORTH_BYTES, module.SEGMENT_ENTRIES),
-        (2 * module.SEGMENT_BYTES, 0, module.LOG_KEPT_BYTES // (2 * module.SEGMENT_BYTES), 1),
-    ],
-)
-def test_the_log_is_trimmed_in_segments(checkpointer, size, tree_size, kept, segment):
-    # Nothing below is needed for a restart.
-    write_checkpoint(checkpointer._storage.tree, LogPosition(10**9, 1, 1), b"")
-    segments = []
-    for index in range(1, kept + 5 * segment + 1):
-        before = checkpointer.trim_to()
-        checkpointer.applied(index, size, tree_size)
-        assert index - checkpointer.trim_to() < kept + 2 * segment
-        if checkpointer.trim_to() > before:
-            segments.append(checkpointer.trim_to() - before)
-            assert index - checkpointer.trim_to() >= kept
-    assert checkpointer.applied_bytes == index * size
-    assert len(segments) >= 4
-    assert set(segments) == {segment}
-
-
-class HeldJobs(list):
-    """A tree writer that works only when the test lets it."""
-
-    def submit(self, job, done):
-        self.append((job, done))
-
-    def run(self, job=lambda: None):
-        while self:
-            waiting, done = self.pop(0)
-            done(waiting())
-        job()
-
-
-@pytest.fixture
-def held(tmp_path):
-    with closing(Storage.open(tmp_path, 1)) as storage:
-        room = DiskReserve()
-        made = Checkpointer(storage, HeldJobs(), room=lambda: room)
-        yield made
-        made.stop()
-
-
-def apply(checkpointer, size):
-    checkpointer.applied(checkpointer.applied_index + 1, size, 0)
-
-
-def advance(checkpointer, now_ms=0):
-    """Do one round, in which entry N is in log write N. Return whether a commit waits."""
-    index = checkpointer.applied_index
-    checkpointer.keep(now_ms, index, LogPosition(index, 1, 1), b"")
-    return bool(checkpointer._writer)
-
-
-def finish(checkpointer):
-    checkpointer.log_is_durable(checkpointer.applied_index)
-    while advance(checkpointer) or checkpointer._checkpoint is not None:
-        checkpointer._writer.run()
-
-
 RISING = dict.fromkeys(
     [
         *("applied_index", "applied_bytes", "_awaited_number", "_durable_number"),
@@ -228,23 +118,6 @@ def test_a_snapshot_that_would_be_too_old_causes_a_checkpoint_first(held):
             assert snapshot.point.index == index
 
 
-def test_the_log_is_kept_for_a_restart_and_for_a_transfer(held):
-    for _ in range(5):
-        apply(held, module.LOG_KEPT_BYTES)
-    assert held.trim_to() == 0
-    finish(held)
-    assert (held.trim_to(), held.trim_to(2), held.trim_to(5)) == (4, 2, 4)
-
-
-def test_the_exception_of_a_job_is_raised_in_the_loop():
-    with closing(Poller()) as poller, closing(Writer(poller, "writer")) as writer:
-        for _ in range(2):
-            writer.submit(lambda: 1 // 0, print)
-            with pytest.raises(ZeroDivisionError):
-                poller.serve(poller.wait(30))
-            assert not writer.busy
-
-
 def test_without_a_tree_nothing_is_trimmed_checkpointed_or_sent(held):
     for _ in range(3):
         apply(held, module.LOG_KEPT_BYTES)
@@ -288,27 +161,6 @@ def test_a_snapshot_that_had_to_give_up_the_tree_restarts(held, monkeypatch):
     assert lines == ["a snapshot to another replica restarts: the file has grown"]
 
 
-def test_a_received_tree_that_is_not_needed_is_removed(held, tmp_path):
-    name, target = held._storage.begin_import()
-    target.finish(Checkpoint(LogPosition(50, 1, 7)))
-    held.discard(name)
-    assert folders(tmp_path) == ["tree.1"]
-
-
-def test_a_closed_writer_leaves_the_poller():
-    with closing(Poller()) as poller:
-        Writer(poller, "writer").close()
-        assert not poller._handlers
-
-
-def test_the_result_of_a_job_is_delivered_in_the_loop():
-    with closing(Poller()) as poller, closing(Writer(poller, "writer")) as writer:
-        results = []
-        writer.submit(lambda: 7, results.append)
-        poller.serve(poller.wait(30))
-        assert results == [7]
-
-
 def test_a_large_memtable_causes_a_checkpoint_even_after_small_entries(held):
     apply(held, 1)
     held.log_is_durable(1)
@@ -326,28 +178,6 @@ def test_who_reads_the_log_gets_no_votes_in_place_of_applied_entries(held):
     assert held.entries(0, MIB) == entries[:1]
 
 
-def test_a_large_segment_that_was_given_up_no_longer_counts(checkpointer):
-    retention = checkpointer._retention
-    retention.add(1, module.LOG_KEPT_BYTES, 0)
-    for index in range(2, 2 + module.LOG_KEPT_BYTES // MIB):
-        retention.add(index, MIB, 0)
-    retention.add(100, 1, 0)
-    assert retention.given_up == 1
-
-
-@pytest.mark.parametrize("step", [methodcaller("feed", b"", print), methodcaller("finish", print)])
-def test_a_disk_error_during_a_transfer_is_not_taken_for_a_damaged_chunk(step):
-    """Else the transfer would restart for ever."""
-
-    def fail(*_chunk):
-        raise DiskFull("no room")
-
-    jobs = HeldJobs()
-    step(TreeImport("tree.2", SimpleNamespace(feed=fail, finish=fail), jobs, print))
-    with pytest.raises(DiskFull):
-        jobs.run()
-
-
 def test_a_large_memtable_holds_the_log_back_only_during_a_scrub_or_a_checkpoint(held):
     held._room().looked(Space(96 * MIB, 96 * MIB, 0, 0))
     fill(held._storage.tree, 5, value=bytes(MIB))
@@ -359,12 +189,6 @@ def test_a_large_memtable_holds_the_log_back_only_during_a_scrub_or_a_checkpoint
     held.log_is_durable(1)
     assert advance(held)
     assert held.overloaded
-
-
-def test_an_abandoned_import_ends_before_another_tree_is_installed(held):
-    held.receive().abandon()
-    install_tree(held)
-    assert held._writer == []
 
 
 def test_who_reads_the_log_gets_no_entry_that_may_be_uncommitted(held):

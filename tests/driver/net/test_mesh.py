@@ -1,16 +1,55 @@
 """Dials and probes that fail, each in its own way."""
 
+import ctypes
 import socket
+import struct
+from contextlib import asynccontextmanager
+from itertools import pairwise
 from types import SimpleNamespace
 
 import pytest
 import trio
+import trio.testing
 
 from coord.driver.net import mesh
-from coord.driver.net.peer_links import PeerSocket
+from coord.driver.net.mesh import DIAL_AGAIN_S, HELLO_S, SILENCE_MIN_MS
+from coord.driver.net.peer_links import (
+    FRAME_BYTES_MAX,
+    HELLO_BYTES_MAX,
+    LENGTH,
+    NO_FRAME,
+    PeerSocket,
+)
 from coord.driver.net.sockets import UnknownNameError
-from coord.driver.net.tls import HandshakeError, MuteError
-from tests.driver.net.test_listeners import dialled, opened
+from coord.driver.net.tls import HandshakeError, MuteError, TlsSocket
+from tests.driver.listening import (
+    ACCEPT,
+    NEED,
+    PLAIN,
+    STEPS,
+    WANT,
+    dial,
+    keys_of,
+    opened,
+    say_hello,
+)
+from tests.support.certificates import Authority
+from tests.support.processes import reserve_ports
+
+SO_ATTACH_FILTER = 26
+DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)  # return 0: nothing of a packet is accepted
+
+
+@asynccontextmanager
+async def dialled(listeners):
+    """Be replica 1, to which this one has opened its link; and accept others."""
+    with socket.create_server(listeners.peer) as listener:
+        listener.settimeout(30)
+        other, _ = await trio.to_thread.run_sync(listener.accept)
+        with other:
+            say_hello(other, receiver=2)
+            await listeners.serve_until(lambda: listeners.replica.links.ready, 30)
+            yield other, listener
 
 
 @pytest.mark.parametrize(
@@ -125,3 +164,181 @@ async def test_a_peer_that_resumes_gets_a_moment_to_answer_on_its_link(autojump_
     async with trio.open_nursery() as nursery:
         await mesh.Mesh._close_if_dead(links, link)
     assert closed == []
+
+
+def deafen(sock):
+    """Let the kernel drop what comes, as if the host had lost its power."""
+    program = ctypes.create_string_buffer(DROP_ALL, len(DROP_ALL))
+    where = struct.pack("HL", 1, ctypes.addressof(program))
+    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, where)
+
+
+@pytest.mark.parametrize("said", [b"", LENGTH.pack(1) + b"?"])
+async def test_who_opens_a_link_and_does_not_say_who_it_is_is_cut(autojump_clock, tmp_path, said):
+    async with opened(1, tmp_path) as listeners:
+        with listeners.connect() as silent, listeners.connect() as member:
+            silent.sendall(said)
+            say_hello(member, receiver=1)
+            replica = listeners.replica
+            await listeners.serve_until(lambda: replica.lost, HELLO_S + 1)
+            with pytest.raises(trio.TooSlowError):
+                await listeners.serve_until(lambda: replica.lost[1:], HELLO_S)
+            assert not replica.lost[0].ready
+            assert replica.links.ready[2].ready
+            silent.settimeout(30)
+            assert silent.recv(1) == b""
+            assert ("it is not a replica" in str(listeners.warnings)) == bool(said)
+
+
+async def test_only_who_has_said_who_it_is_may_leave_a_long_frame_unfinished(tmp_path):
+    async with opened(1, tmp_path) as listeners:
+        with listeners.connect() as stranger, listeners.connect() as member:
+            replica = listeners.replica
+            say_hello(member, receiver=1)
+            await listeners.serve_until(lambda: replica.links.ready, 30)
+            for sock in member, stranger:
+                sock.sendall(LENGTH.pack(FRAME_BYTES_MAX) + bytes(2 * HELLO_BYTES_MAX))
+            await listeners.serve_until(lambda: replica.lost, 30)
+            assert not replica.lost[0].ready
+            transport = replica.links.ready[2].transport
+            kept = 2 * HELLO_BYTES_MAX + LENGTH.size
+            await listeners.serve_until(lambda: transport._frames.held_bytes == kept, 30)
+
+
+@pytest.mark.parametrize("is_idle", [False, True])
+async def test_a_link_on_which_nothing_is_acknowledged_is_given_up(tmp_path, is_idle):
+    """Else it would hang for up to two minutes after the other host is back."""
+    async with opened(2, tmp_path) as listeners, dialled(listeners) as (other, _):
+        deafen(other)
+        if not is_idle:
+            listeners.replica.links.send(1, b"a frame")
+        await listeners.serve_until(lambda: listeners.replica.lost, 30)
+
+
+async def accepted(listener):
+    return (await trio.to_thread.run_sync(listener.accept))[0]
+
+
+def fall_silent(link):
+    link.is_silent = True
+    link.on_silence(link)
+
+
+async def test_a_silent_link_is_dialled_anew_once_its_peer_answers_a_probe(tmp_path):
+    async with (
+        opened(2, tmp_path, SILENCE_MIN_MS) as listeners,
+        dialled(listeners) as (_, listener),
+    ):
+        links = listeners.replica.links
+        before = links.ready[1]
+        kept_ms = before.transport._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
+        assert kept_ms == 10_000  # as long a process may be stopped, or wait for its disk
+        fall_silent(before)
+        for is_answered in False, True:
+            with await accepted(listener) as probe:
+                assert await trio.to_thread.run_sync(probe.recv, 9) == NO_FRAME
+                assert not listeners.replica.lost
+                if not is_answered:
+                    assert await trio.to_thread.run_sync(probe.recv, 9) == b""
+        with await accepted(listener) as second:
+            say_hello(second, receiver=2)
+            await listeners.serve_until(lambda: links.ready, 30)
+        assert listeners.replica.lost == [before]
+
+
+async def test_the_link_to_a_peer_that_was_only_paused_is_kept(tmp_path):
+    async with (
+        opened(2, tmp_path, SILENCE_MIN_MS) as listeners,
+        dialled(listeners) as (_, listener),
+    ):
+        links = listeners.replica.links
+        fall_silent(links.ready[1])
+        with await accepted(listener):
+            links.ready[1].hear(1)
+        with pytest.raises(trio.TooSlowError):
+            await listeners.serve_until(lambda: listeners.replica.lost, 5 * DIAL_AGAIN_S)
+
+
+async def test_a_probe_is_answered_without_a_line_in_the_log(tmp_path):
+    async with opened(1, tmp_path) as listeners:
+        with listeners.connect() as probe:
+            probe.sendall(NO_FRAME)
+            await listeners.serve_until(lambda: listeners.replica.lost, 30)
+            assert (probe.recv(1), listeners.warnings) == (b"", [])
+
+
+async def test_a_hello_without_an_answer_is_given_up_and_told_the_second_time(tmp_path):
+    async with opened(2, tmp_path) as listeners:
+        with socket.create_server(listeners.peer):
+            await listeners.serve_until(lambda: listeners.warnings, 30)
+            assert len(listeners.replica.lost) == 2
+            assert "the connection is accepted, but no replica answers" in listeners.warnings[0]
+            assert listeners.replica.links.mute == {1}
+
+
+@pytest.mark.parametrize(("lower", "higher"), [*pairwise(STEPS), *pairwise(STEPS[::-1])])
+async def test_tls_between_replicas_begins_and_ends_at_one_after_the_other(tmp_path, lower, higher):
+    """Whoever is to dial gets in at one that is a step ahead, or behind."""
+    files, ports = Authority(tmp_path).files("replica"), reserve_ports(4)
+    async with (
+        opened(1, tmp_path, ports=ports, **keys_of(files, lower)) as one,
+        opened(2, tmp_path, ports=ports, **keys_of(files, higher)) as two,
+    ):
+        async with trio.open_nursery() as nursery:
+            for each in one, two:
+                nursery.start_soon(each.serve_until, lambda at=each.replica.links: at.ready, 30)
+        link, is_encrypted = two.replica.links.ready[1], higher in (WANT, NEED)
+    assert (link.dialed, isinstance(link.transport._socket, TlsSocket)) == (True, is_encrypted)
+    for step, peer, told in (lower, 2, one.warnings), (higher, 1, two.warnings):
+        line = f'the link with replica {peer} is not encrypted, as tls_peers = "{step}" allows'
+        assert told == ([] if is_encrypted or step is PLAIN else [line])
+
+
+@pytest.mark.parametrize("step", [ACCEPT, WANT, NEED])
+async def test_a_foreign_certificate_is_refused_at_each_step(tmp_path, step):
+    """And a link in clear at the last one."""
+    ours = Authority(tmp_path)
+    stranger = ours.context(*Authority(tmp_path, "another").sign("stranger"))
+    async with opened(1, tmp_path, **keys_of(ours.files("replica"), step)) as listeners:
+        warnings = listeners.warnings
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(listeners.serve_until, lambda: warnings, 30)
+            (await trio.to_thread.run_sync(dial, listeners.peer, stranger)).close()
+        assert "its certificate is refused" in warnings[0]
+        with listeners.connect() as plain:
+            say_hello(plain, receiver=1)
+            await listeners.serve_until(lambda: warnings[1:], 30)
+        assert ("it does not speak TLS" in warnings[1]) == (step == NEED)
+
+
+async def test_a_member_that_is_removed_is_neither_dialled_nor_counted_as_mute(tmp_path):
+    async with opened(2, tmp_path) as served:
+        node, listeners, mute = served.replica.node, served.listeners, served.replica.links.mute
+        for _ in range(2):
+            task = listeners._mesh._dialing[1]
+            mute.add(1)
+            node.others = ()
+            listeners.follow_members()
+            assert (task.cancel_called, listeners._mesh._dialing, mute) == (True, {}, set())
+            node.others = (1,)
+            listeners.follow_members()
+
+
+async def test_a_mute_peer_that_answers_at_last_is_no_longer_counted_as_mute(tmp_path):
+    async with opened(2, tmp_path) as served, dialled(served):
+        served.replica.links.mute.add(1)
+        await served.serve_until(lambda: not served.replica.links.mute, 30)
+
+
+async def test_a_replica_that_was_alone_opens_its_peer_port_once_that_is_free(tmp_path):
+    ports = reserve_ports(4)
+    own = [{"id": 1, "peer": f"127.0.0.1:{ports[0]}", "client": f"127.0.0.1:{ports[1]}"}]
+    with socket.create_server(("127.0.0.1", ports[0])) as taken:
+        async with opened(1, tmp_path, ports=ports, replicas=own) as served:
+            served.listeners.follow_members()
+            taken.close()
+            for _ in range(2):
+                served.listeners.follow_members()
+            served.connect().close()
+            (warning,) = served.warnings
+    assert warning.startswith("peer: cannot listen on")

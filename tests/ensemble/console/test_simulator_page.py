@@ -11,7 +11,7 @@ import pytest
 
 from coord.console.site import VERSION, installed_pyodide
 from coord.console.stories import STORIES
-from tests.console.test_simulator import film_of
+from tests.console.films import film_of
 from tests.ensemble.operating.test_admin import AdminEnsemble
 from tests.support.browser import CHROMIUM, SCREENS, chromium
 from tests.support.processes import PATIENCE_S, wait_for

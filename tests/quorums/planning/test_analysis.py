@@ -75,3 +75,16 @@ def test_a_system_of_the_largest_size_has_figures_unless_too_many_replicas_diffe
 def test_delays_must_be_those_of_the_voters():
     with pytest.raises(ValueError, match="do not fit"):
         analyse(parse("majority", (1, 2, 3)), Assumptions(delays=Delays(((0.0,),))))
+
+
+def test_a_follower_that_counts_commits_waits_for_the_slower_of_the_two_disks():
+    delays = Delays(((30, 10), (10, 0)))
+    figures = analyse(parse("majority", (1, 2)), Assumptions(delays=delays))
+    at_the_leader, at_the_follower = (30, 50), (50, 50)
+    assert figures.client_wait == pytest.approx(sum(at_the_leader + at_the_follower) / 4)
+
+
+@pytest.mark.parametrize("rows", [(), ((0.0, 1.0),), ((0.0, 1.0), (1.0,))])
+def test_delays_are_a_square_of_at_least_one_row(rows):
+    with pytest.raises(ValueError, match="rows of delays must be as long as there are rows"):
+        Delays(rows)

@@ -21,3 +21,7 @@ def test_what_has_stopped_is_told_with_what_lacks_and_stops_no_more():
     assert not outlook.now.elects
     assert outlook.next_failures == ()
     assert outlook.missing_for_commits == outlook.missing_for_elections == "1 of 2, 3"
+
+
+def test_reads_stop_without_a_replication_quorum_even_if_no_election_is_possible():
+    assert not look_ahead(parse("simple L=3 R=2", (1, 2, 3)), down=(2, 3)).now.reads

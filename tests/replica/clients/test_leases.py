@@ -1,12 +1,10 @@
 """How long a lease holds, which answer a sync may rely on, and what reports list."""
 
-import attrs
 import pytest
 
 from coord.replica.clients.connections import InFlightRequest
 from coord.replica.clients.leases import ReadBarriers, ReplicaLease
-from coord.replica.messages import BarrierReply, BarrierRequest, Echo, Report, encode
-from coord.replica.session_reports import DIGESTS_KEPT
+from coord.replica.messages import BarrierReply, BarrierRequest, Echo, encode
 
 
 def test_a_lease_counts_from_the_newest_report_that_was_echoed():
@@ -62,31 +60,6 @@ def follower(ensemble):
     return ensemble[ensemble.followers[0]].replica
 
 
-def listed(replica, after_ms: int) -> tuple[int, ...]:
-    return replica.sessions.take_report(replica.machine, replica.now_ms + after_ms, 0).sessions
-
-
-def test_a_session_is_reported_until_a_report_with_it_is_echoed(follower):
-    now_ms = follower.now_ms
-    follower.clients.activity.heard.add(7)
-    assert listed(follower, 10) == (7,)
-    for echoed_ms, sessions in ((9, (7,)), (10, ())):
-        follower.sessions.echoed(Echo(now_ms + echoed_ms, 0, is_short=False), now_ms + 20)
-        assert listed(follower, 20) == sessions
-
-
-def test_a_new_leader_hears_of_all_sessions_and_gives_its_own_lease(ensemble, follower):
-    session_id = ensemble.client(follower.id).connection.session_id
-    ensemble.run(500)
-    assert listed(follower, 0) == ()
-    sessions, now_ms = follower.sessions, follower.now_ms + 1
-    assert sessions.has_lease(now_ms)
-    sessions.led_by(ensemble.leader, follower.machine, now_ms)
-    assert (listed(follower, 1), sessions.has_lease(now_ms)) == ((session_id,), False)
-    sessions.echoed(Echo(now_ms, 0, is_short=False), now_ms)
-    assert sessions.has_lease(now_ms)
-
-
 def test_only_the_leader_renews_a_lease_or_confirms_a_barrier(ensemble, follower):
     client = ensemble.client(follower.id)
     ensemble.network.hold(follower.id, ensemble.leader, 500_000)
@@ -98,54 +71,6 @@ def test_only_the_leader_renews_a_lease_or_confirms_a_barrier(ensemble, follower
     assert (follower.lease.echoed_ms, client.xids()) == (echoed_ms, [])
 
 
-def test_a_leader_that_no_quorum_has_answered_for_a_lease_echoes_nothing(ensemble):
-    leader = ensemble[ensemble.leader].replica
-    report = Report(0, (), 0, 0, is_short=False)
-    last_ms = leader.node.contact_ms + leader.lease.duration_ms
-    assert leader.sessions.reported(ensemble.followers[0], report, last_ms) is not None
-    assert leader.sessions.reported(ensemble.followers[0], report, last_ms + 1) is None
-
-
-@pytest.mark.parametrize("is_link_renewed", [False, True])
-def test_an_early_report_is_echoed_once_unless_its_link_was_replaced(ensemble, is_link_renewed):
-    leader, peer = ensemble[ensemble.leader].replica, ensemble.followers[0]
-    sessions, now_ms, index = leader.sessions, leader.now_ms, leader.applied.index + 1
-    own = sessions.take_report(leader.machine, now_ms, 0)
-    for sent_ms in (11, 12):
-        sessions.reported(peer, attrs.evolve(own, sent_ms=sent_ms, index=index), now_ms)
-    assert sessions.caught_up(now_ms) == []
-    if is_link_renewed:
-        sessions.link_renewed(peer)
-    sessions.applied(index, leader.machine, now_ms)
-    echoed = [(to, echo.sent_ms) for _ in range(2) for to, echo in sessions.caught_up(now_ms)]
-    assert echoed == ([] if is_link_renewed else [(peer, 11)])
-
-
-def test_only_recent_digests_are_kept_and_nothing_of_a_replaced_state(follower):
-    sessions = follower.sessions
-    for index in range(1, 2 * DIGESTS_KEPT):
-        sessions.applied(index, follower.machine, 0)
-    assert len(sessions._digests) == DIGESTS_KEPT
-    sessions.installed(3 * DIGESTS_KEPT)
-    assert (sessions._digests, sessions._reaper._ages) == ({}, None)
-    assert sessions.take_report(follower.machine, 0, 0).index == 3 * DIGESTS_KEPT
-
-
-def test_a_leader_stops_watching_an_overdue_session_that_its_state_lacks(ensemble):
-    leader = ensemble[ensemble.leader].replica
-    expiry, number = leader.sessions._leadership.expiry, leader.origin.next_number
-    expiry.attached(99, 100, leader.now_ms - 10_000)
-    leader.sessions.tick(leader.machine, leader.now_ms)
-    assert (99 in expiry, leader.origin.next_number) == (False, number)
-
-
-@pytest.mark.parametrize("told_ms", [5_000_000, 0])
-def test_a_follower_goes_by_the_leaders_time_or_by_its_own_if_it_is_told_none(follower, told_ms):
-    now_ms, own_ms = follower.now_ms, follower._driver.wall_ms()
-    follower.sessions.echoed(Echo(now_ms, 0, is_short=False, time_ms=told_ms), now_ms)
-    assert follower.sessions.leaders_time_ms(now_ms + 7) == (told_ms or own_ms) + 7
-
-
 def test_a_late_ping_waits_for_the_echo_of_a_report_that_left_after_it(client):
     barriers, lease = ReadBarriers(1), ReplicaLease(1000)
     barriers.add_ping(InFlightRequest(client.connection, -2, 11, 500, 0))
@@ -153,22 +78,6 @@ def test_a_late_ping_waits_for_the_echo_of_a_report_that_left_after_it(client):
         lease.echo(sent_ms)
         barriers.tick(lease, now_ms)
         assert len(barriers.waiting) == waiting
-
-
-def test_a_session_that_has_attached_anew_is_not_reported_for_its_old_connection(follower):
-    follower.clients.activity.heard.add(7)
-    assert listed(follower, 10) == (7,)
-    follower.clients.activity.attach(7, 2)
-    follower.sessions.applied(follower.applied.index + 1, follower.machine, follower.now_ms)
-    assert listed(follower, 20) == ()
-
-
-def test_no_replica_keeps_the_ids_of_ended_sessions(ensemble):
-    activities = [ensemble[number].clients.activity for number in ensemble.living]
-    for activity in activities:
-        activity.ended.add(7)
-    ensemble.run(500)
-    assert [activity.ended for activity in activities] == [set()] * 3
 
 
 def test_a_sync_that_the_old_leader_never_got_goes_to_the_new_one_at_once(ensemble):

@@ -116,6 +116,7 @@ def test_many_four_letter_words_are_answered_over_several_rounds(served):
 
 # ------------------------------------------------------------------------------- long requests
 
+
 _BODY = pack(">ii", 1, OpCode.SET_DATA) + jute.encode(r.SetDataRequest("/", bytes(MIB - 99), -1))
 LONG = pack(">i", len(_BODY)) + _BODY
 FITTING = ROOM_BYTES // len(LONG)

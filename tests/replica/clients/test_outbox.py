@@ -5,11 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.replica.clients import connections, outbox
-from coord.replica.clients.connections import Connection, InFlightRequest
+from coord.replica.clients import outbox
+from coord.replica.clients.connections import Connection
 from coord.replica.clients.outbox import FINISH_MS, NOWHERE, SlicedReplies
 from coord.state.permissions import OPEN_ACL
-from coord.wire.opcodes import OpCode
 
 TIMEOUT_MS = 3000
 
@@ -64,43 +63,6 @@ def test_a_client_has_ten_seconds_to_read_its_last_reply(connection):
     assert [connection.is_overdue(at, has_lease=True) for at in times_ms] == [False, False, True]
 
 
-def test_each_loss_of_the_lease_is_timed_by_itself(connection):
-    for lost_ms in (1000, 60_000):
-        times_ms = (lost_ms, lost_ms + 2000, lost_ms + 2001)
-        overdue = [connection.is_overdue(at, has_lease=False) for at in times_ms]
-        assert overdue == [False, False, True]
-        assert not connection.is_overdue(lost_ms + 2002, has_lease=True)
-
-
-def test_the_longest_write_is_that_of_the_present_queue(connection):
-    for sizes in ((10, 5000, 20), (30,)):
-        for size in sizes:
-            request = InFlightRequest(connection, 1, OpCode.SET_DATA, 0, size)
-            request.reply = b""
-            connection.add(request)
-        assert connection.longest_write == max(sizes)
-        assert not connection.send_replies(0)
-        assert connection.queue_bytes == 0
-
-
-def test_in_each_pause_a_client_is_heard_when_its_backlog_grows(client):
-    connection = client.connection
-    for backlog in (5000, 10):
-        connection.pause()
-        client.unread = backlog
-        assert [connection.is_heard() for _ in range(2)] == [True, False]
-        connection.read_on()
-        assert not connection.is_heard()
-
-
-def test_a_connection_is_paused_until_its_last_stop_is_lifted(connection):
-    connection.stop()
-    connection.stop()
-    for is_paused in (True, False):
-        connection.lift_stop()
-        assert connection.over_budget == is_paused
-
-
 def test_a_long_reply_waits_for_the_one_before_it(connection):
     def slow_reply():
         yield
@@ -145,28 +107,3 @@ def test_a_transport_is_queued_once_for_each_flush_and_not_after_its_close():
     connection.let_go()
     connection.abort()
     assert len(transport.woken) == 2
-
-
-@pytest.mark.parametrize(
-    ("grow", "limit"),
-    [
-        (lambda it, count: [it.add_read(b"") for _ in range(count)], connections.QUEUE_LENGTH_MAX),
-        (lambda it, size: it.add_read(bytes(size)), connections.QUEUE_BYTES_MAX),
-        (lambda it, size: it.write(bytes(size)), connections.OUTBOX_STOP_BYTES),
-    ],
-    ids=["requests", "their bytes", "unsent bytes"],
-)
-def test_a_connection_is_over_its_budget_just_beyond_each_limit(connection, grow, limit):
-    grow(connection, limit)
-    assert not connection.over_budget
-    grow(connection, 1)
-    assert connection.over_budget
-
-
-def test_requests_that_are_parked_and_taken_again_leave_no_bytes_in_the_count(connection):
-    for frame in b"first", b"second":
-        connection.add_read(frame)
-    assert connection.park_reads()
-    connection.park(b"third")
-    assert [connection.unpark() for _ in range(3)] == [b"first", b"second", b"third"]
-    assert connection.queue_bytes == 0

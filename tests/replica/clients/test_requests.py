@@ -5,16 +5,13 @@ from struct import pack, unpack_from
 import pytest
 
 from coord import jute
-from coord.operations import batch
 from coord.operations.context import Login
-from coord.operations.sessions import AttachRequest, Internal, SweepRequest
+from coord.operations.sessions import Internal, SweepRequest
 from coord.operations.slices import BUDGET
-from coord.replica.clients.connections import GREETING_MS, KEPT_PAUSE_BYTES
+from coord.replica.clients.connections import GREETING_MS
 from coord.replica.clients.outbox import NOWHERE
-from coord.replica.clients.refusal_log import LINES_MAX, SAID_AGAIN_MS, RefusalLog
 from coord.replica.clients.requests import CHECKS_PER_MS, Clients
 from coord.state.permissions import SUPER
-from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.opcodes import OpCode
 from coord.wire.records import Id
 from coord.wire.requests import AuthRequest, CreateRequest, SaslReply, SaslRequest
@@ -77,15 +74,6 @@ def test_who_has_seen_more_is_served_once_all_is_applied_that_the_ensemble_has_d
     assert "this ensemble has lost" in served.warnings[0]
 
 
-def test_a_write_is_applied_whose_connection_is_gone_and_its_reply_dropped(served, client, other):
-    client.create("/a")
-    served.clients.closed(client.connection)
-    served.commit()
-    assert served.clients.origin.pending_bytes == 0
-    other.exists("/a")
-    assert other.replies()[0][1] == 0
-
-
 def test_nothing_is_sent_after_a_connection_was_cut(served, client, other):
     client.exists("/a", watch=True)
     client.replies()
@@ -140,21 +128,6 @@ def test_the_clock_is_read_after_a_ping_has_come(served, client):
     assert client.xids() == []
 
 
-def test_who_was_silent_for_a_whole_timeout_is_cut_unheard_and_may_resume_its_session(served):
-    """The leader may be about to end it: an answer would say that it lives for a timeout more."""
-    early, late = served.attached(), served.attached()
-    session = late.session
-    served.clients.activity.heard.clear()
-    for client, now_ms in ((early, 3999), (late, 4000)):
-        served.clients.now_ms = now_ms
-        served.clients.lease.echo(now_ms)
-        client.send(OpCode.PING, xid=-2)
-    assert early.xids() == [-2]
-    assert late.is_cut
-    assert served.clients.activity.heard == {early.session.session_id}
-    assert served.client().attach(session.session_id, session.password or b"").timeout_ms == 4000
-
-
 # ---------------------------------------------------------------------- syncs, among other requests
 def test_a_refused_write_that_waits_for_its_turn_tells_the_state_it_is_answered_in(served, client):
     client.create("/a")
@@ -207,46 +180,9 @@ def test_a_close_behind_a_sync_ends_the_session_after_it(served, client, other):
     assert other.replies()[0][1] == -101
 
 
-# ------------------------------------------------------------------------ what is refused, and told
-ADDRESS = "10.0.0.1:999"
-
-
 @pytest.fixture
 def lines(served: Served) -> list[str]:
     return served.warnings
-
-
-def test_a_request_over_the_limit_is_told_with_its_size_and_client(served, lines):
-    for _ in range(1000):
-        client = served.attached()
-        served.clients.received(client.connection, pack(">i", 2_097_203) + b"part of it")
-        assert client.is_cut
-    limits = f"it must be of 8 to {FRAME_BYTES_MAX}"
-    assert lines == [f"refused the client at {ADDRESS}: a request of 2097203 bytes: {limits}"]
-    assert served.clients.refusal_log.count == 1000
-
-
-def test_a_request_that_cannot_be_read_is_told_and_its_client_stays(client, lines):
-    client.send_frame(pack(">ii", 1, OpCode.SET_DATA) + b"\0\0")
-    client.send_frame(pack(">ii", 2, OpCode.GET_DATA) + b"\0\0")
-    assert [(xid, error) for xid, error, _ in client.replies()] == [(1, -5), (2, -5)]
-    assert len(lines) == 2
-    assert all("a request of 10 bytes" in line for line in lines)
-
-
-@pytest.mark.parametrize(
-    ("sent", "said"),
-    [
-        (b"GET / HTTP/1.1\r\n\r\n", "it speaks HTTP"),
-        (bytes.fromhex("16030100f8010000"), "it speaks TLS"),
-        (b"\x7fELF\x01\x02\x03\x04\x05", r"it begins with b'\x7fELF\x01\x02\x03\x04'"),
-    ],
-)
-def test_who_is_no_client_is_told_by_what_it_speaks(served, lines, sent, said):
-    stranger = ServedClient(served)
-    served.clients.received(stranger.connection, sent)
-    assert stranger.is_cut
-    assert said in lines[0]
 
 
 @pytest.mark.parametrize("ask", [ServedClient.sync, lambda client: client.set("/", b"")])
@@ -293,54 +229,6 @@ def test_who_tries_sasl_where_there_is_none_fails_at_once(client, lines):
     assert "SASL is not set up here" in lines[0]
 
 
-def test_an_error_that_programs_expect_is_not_told(served, client, lines):
-    client.get("/missing")
-    client.set("/missing", b"")
-    served.commit()
-    assert lines == []
-
-
-def test_a_quota_is_told_again_only_when_it_was_changed(served, lines):
-    for limit, is_refused in [(9, True), (9, True), (9, False), (20, False)]:
-        served.replies.over_quota(b"/a", "znodes", limit, is_refused=is_refused)
-    assert len(lines) == 3
-
-
-def test_there_are_never_many_lines_and_what_goes_on_is_told_again_only_after_long():
-    """A later one tells how many were left out."""
-    lines: list[str] = []
-    now_ms = 0
-    refusals = RefusalLog(lines.append, lambda: now_ms)
-    for number in range(10_000):
-        refusals.say(f"10.0.{number >> 8}.{number & 255}:1", "it speaks HTTP")
-    assert len(lines) == LINES_MAX
-    now_ms = SAID_AGAIN_MS + 1
-    refusals.say(ADDRESS, "it speaks HTTP")
-    more = f"({10_000 - LINES_MAX} other refusals were not logged)"
-    assert lines[LINES_MAX:] == [f"refused the client at {ADDRESS}: it speaks HTTP {more}"]
-    lines.clear()
-    refusals = RefusalLog(lines.append, lambda: now_ms)
-    for _ in range(4):
-        now_ms += SAID_AGAIN_MS // 2
-        refusals.say(ADDRESS, "it speaks TLS")
-    assert len(lines) == 1
-    now_ms += SAID_AGAIN_MS + 1
-    refusals.say(ADDRESS, "it speaks TLS")
-    assert len(lines) == 2
-
-
-def test_lines_that_were_left_out_are_counted_once():
-    lines: list[str] = []
-    now_ms = 0
-    refusals = RefusalLog(lines.append, lambda: now_ms)
-    for number in range(LINES_MAX + 2):
-        refusals.note(str(number))
-    now_ms = SAID_AGAIN_MS + 1
-    for line in ("first", "second"):
-        refusals.note(line)
-    assert lines[LINES_MAX:] == ["first (2 other refusals were not logged)", "second"]
-
-
 # ------------------------------------------------------------------------ sessions and their moves
 @pytest.mark.parametrize(
     ("timeouts_ms", "granted_ms"),
@@ -348,30 +236,6 @@ def test_lines_that_were_left_out_are_counted_once():
 )
 def test_a_timeout_is_granted_within_the_limits(timeouts_ms, granted_ms):
     assert Served(session_timeouts_ms=timeouts_ms).attached().session.timeout_ms == granted_ms
-
-
-def resume_elsewhere(client: ServedClient) -> bytes:
-    """Return a bundle of replica 2 that resumes a client's session."""
-    session = client.session
-    body = jute.encode(AttachRequest(session.session_id, session.password, session.timeout_ms))
-    head = batch.operation_head(session.session_id, 0, ())
-    operation = batch.encode_operation(head, batch.encode_request(Internal.ATTACH, body))
-    return batch.encode_bundle(2, 1, 1, [operation])
-
-
-def test_a_session_that_has_moved_is_cut_here_and_no_longer_reported(served, client):
-    client.create("/late")
-    served.commit([resume_elsewhere(client)])
-    assert (client.is_cut, client.xids()) == (True, [])
-    assert served.clients.activity.heard == set()
-    assert served.machine.store.get(b"/late") is None
-
-
-def test_a_write_under_an_older_attachment_cuts_its_connection(served, client):
-    client.create("/late")
-    origin = served.clients.origin
-    served.replies.write_applied(origin.replica, origin.start, origin.first_pending, 9, -118, b"")
-    assert (client.is_cut, client.xids()) == (True, [])
 
 
 @pytest.mark.parametrize("mode", ["off", "upgrade"])
@@ -386,13 +250,6 @@ def test_the_old_socket_of_a_resumed_session_may_close_late(mode):
         new.exists("/")
     assert len(new.replies()) == 6
     assert (old.session.session_id in served.clients.admission.local) == (mode == "upgrade")
-
-
-def test_writes_of_an_earlier_process_of_this_replica_answer_nobody(served, client):
-    client.create("/a")
-    origin = served.clients.origin
-    served.replies.write_applied(origin.replica, origin.start - 1, origin.first_pending, 9, 0, b"")
-    assert (client.xids(), len(origin.pending)) == ([], 1)
 
 
 def test_requests_that_were_parked_behind_a_close_are_dropped(served, client):
@@ -427,17 +284,6 @@ def test_auth_overtakes_parked_requests_and_a_malformed_one_closes_nothing(clien
     assert (client.replies(), client.is_cut) == ([(-4, -5, b""), (-4, 0, b"")], False)
 
 
-def test_a_client_is_not_read_from_when_it_sends_much_before_it_has_a_session(served):
-    client = served.client()
-    client.connect()
-    for size, is_paused in ((KEPT_PAUSE_BYTES - 4, False), (8, True)):
-        client.send_frame(pack(">ii", 1, OpCode.PING).ljust(size, b"\0"))
-        assert client.connection.paused == is_paused
-    served.commit()
-    served.clients.go_on()
-    assert not client.connection.paused
-
-
 def test_a_session_that_has_moved_away_is_no_longer_connected_here(served, client):
     activity, connection = served.clients.activity, client.connection
     activity.attach(connection.session_id, connection.attachment + 1)
@@ -457,12 +303,3 @@ def test_a_close_that_takes_long_is_answered_though_an_old_socket_closes_meanwhi
         served.clients.origin.submit(Internal.SWEEP, SweepRequest(session.session_id))
         served.commit()
     assert new.xids() == [xid]
-
-
-def test_the_wait_for_its_session_does_not_count_as_a_clients_silence(served):
-    client = served.client()
-    client.connect()
-    served.pass_time(5000, is_led=True)
-    served.commit()
-    assert client.welcome().timeout_ms == 4000
-    assert [client.exists("/")] == client.xids()

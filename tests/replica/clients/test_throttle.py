@@ -5,8 +5,7 @@ import pytest
 from coord.replica.clients.local_sessions import OFF, UPGRADE
 from coord.replica.clients.throttle import CHECKS_PER_TICK, AbandonedSessions, Throttle
 from coord.replica.driver_interface import ClientLimits
-from tests.replica.clients.test_requests import resume_elsewhere
-from tests.replica.served import Served, ServedClient, limited
+from tests.replica.served import Served, ServedClient, limited, resume_elsewhere
 
 KNOWN = 7
 

@@ -2,9 +2,12 @@
 
 from types import SimpleNamespace
 
+import pytest
+
+from coord.operations.batch import encode_bundle
 from coord.operations.sessions import ExpireRequest, Internal
 from coord.replica.clients.origin import Origin
-from coord.replica.messages import Forward
+from coord.replica.messages import BarrierRequest, Forward
 from coord.replica.writes.write_path import WritePath
 
 
@@ -103,3 +106,38 @@ def test_a_write_is_applied_in_the_round_that_commits_it(ensemble):
     xid = client.create("/a")
     ensemble.until(lambda: replica.node.commit_index > before)
     assert (replica.is_behind, client.xids()) == (False, [xid])
+
+
+@pytest.mark.parametrize("lost", [Forward, BarrierRequest])
+def test_a_message_that_is_lost_without_a_sign_is_sent_again_after_two_elections(ensemble, lost):
+    client = ensemble.client(ensemble.followers[0])
+    receivers = ensemble[ensemble.leader].replica._receivers
+    for path in ("/a", "/b"):
+        receiver, receivers[lost] = receivers[lost], lambda _peer, _message: None
+        xid = client.create(path) if lost is Forward else client.sync()
+        ensemble.run(1900)
+        receivers[lost] = receiver
+        assert client.xids() == []
+        ensemble.run(600)
+        assert client.xids() == [xid]
+
+
+def test_a_deposed_leader_drops_the_writes_that_waited_for_an_entry(ensemble):
+    leader, peer = ensemble[ensemble.leader].replica, ensemble.followers[0]
+    leader.writes.proposals.forwarded(peer, Forward(encode_bundle(peer, 1, 1, [b"a write"])))
+    leader.writes.led_by(peer)
+    leader.writes.proposals.forwarded(peer, Forward(encode_bundle(peer, 1, 2, [b"a late write"])))
+    leader.writes.led_by(leader.id)
+    last_index = leader.node.last_index
+    leader.writes.go_on(leader.now_ms + 100, leader.applied.index)
+    assert leader.node.last_index == last_index
+
+
+def test_a_write_that_waits_on_a_busy_link_is_not_lost(ensemble):
+    follower = ensemble[ensemble.followers[0]].replica
+    follower.origin.add(b"a write", None)
+    for is_busy in (True, False):
+        follower.writes.send_again(0)
+        follower.links.is_busy = lambda _peer, is_busy=is_busy: is_busy
+        lost = [follower.writes.are_lost(now_ms, 2000) for now_ms in (0, 2000, 2001)]
+        assert lost == [False, False, not is_busy]

@@ -1,0 +1,314 @@
+"""Founding a new ensemble from the folder of the last survivor, or from a backup."""
+
+import io
+import os
+from contextlib import closing
+
+import attrs
+import pytest
+
+from coord.backups.backup_file import Backup
+from coord.backups.restore import NewEnsemble, Rescue, rescue_last_disk, restore
+from coord.cli.data.rescue import objection
+from coord.consensus.configuration import Configuration, MemberRole
+from coord.consensus.node import Node
+from coord.consensus.settings import NodeSettings, Recovered
+from coord.driver.disk.folder_chores import LostDisks
+from coord.operations.machine import StateMachine
+from coord.state.passwords import digest_id
+from coord.storage import snapshots
+from coord.storage.errors import DamagedEntry, DamagedTree, DataFolderError, StorageFailed
+from coord.storage.folder import lost_disks, remember_lost_disks
+from coord.storage.storage import Storage
+from tests.operations.server import SETTINGS, TIME_MS
+from tests.replica.ensemble import ServedEnsemble
+from tests.storage import samples
+from tests.storage.restores import config, replica
+from tests.storage.samples import spoil
+from tests.storage.survivors import ALL_KINDS, StoredReplica, StoredShell
+
+__all__ = ["replica"]
+
+
+@pytest.fixture
+def survivor(tmp_path):
+    """The folder of a replica that was killed: half of its log is not in its tree yet."""
+    replica = StoredReplica(tmp_path / "data")
+    replica.run(ALL_KINDS.replace("\n", ";").strip(";"))
+    replica.flush()
+    replica.run("create /late x; create /later x; create /last x")
+    replica.storage.close()
+    return tmp_path / "data"
+
+
+def rescue(path, **how):
+    found = Rescue(path, **how)
+    try:
+        return found.survivor, found.carry_out()
+    finally:
+        found.close()
+
+
+@pytest.fixture
+def backup(replica, monkeypatch):
+    monkeypatch.setattr(snapshots, "CHUNK_BYTES", 1000)
+    return b"".join(Backup.begin(replica.storage.tree, TIME_MS))
+
+
+def test_all_that_the_log_holds_is_rescued_into_an_ensemble_of_one_voter(survivor, start):
+    """Committed or not; the others will vote again."""
+    found, _ = rescue(survivor)
+    assert found.last_index - found.commit_index == 2
+    storage = start()
+    served = StoredShell(StateMachine(storage.tree))
+    assert served.run("get /app") == "changed"
+    assert served.run("get /last") == "x"
+    assert served.run("exists /mine") == "-101"
+    assert served.server.machine.settings.password_key != SETTINGS.password_key
+    now = Configuration.decode(storage.configuration())
+    assert now.ensemble != found.configuration.ensemble
+    assert now.voters() == (1,)
+    assert now.member(1).disk_id == storage.log.disk_id
+    assert [m.id for m in now.members] == [1, 2, 3]
+
+
+def test_who_is_rescued_looks_for_the_others_before_it_serves_the_first_time(survivor, start):
+    """They may still have their old folders."""
+    rescue(survivor)
+    for waits_ms in (2000, 0):
+        storage = start()
+        now = Configuration.decode(storage.configuration())
+        found = Recovered(storage.hard_state(), storage.tree.point.index, now)
+        settings = NodeSettings(id=1, disk_id=storage.log.disk_id, members=(), quorums="majority")
+        node = Node(settings, found, storage.log, lambda low, _high: low, 0)
+        assert node.serves == (not waits_ms)
+        for now_ms in range(0, 2001, 100):
+            node.tick(now_ms)
+            while effects := node.take_effects():
+                storage.log.write(effects.persist)
+                for persist in effects.persist:
+                    node.stored(persist.number)
+            assert node.established == (now_ms >= waits_ms)
+
+
+def test_what_is_before_a_damaged_entry_is_rescued_if_that_is_said(survivor, start):
+    storage = start()
+    damaged = storage.log.last_index - 1
+    storage.close()
+    spoil(survivor, damaged)
+    with pytest.raises(DamagedEntry):
+        rescue(survivor)
+    found, _ = rescue(survivor, may_lack_entries=True)
+    assert (found.last_index, found.damaged_index) == (damaged - 1, damaged)
+    assert StoredShell(StateMachine(start().tree)).run("exists /later; get /late") == "x"
+
+
+@pytest.mark.parametrize("link", [os.link, lambda *_: os.stat("")])
+def test_the_old_folder_is_kept_as_it_was(survivor, link, monkeypatch):
+    """Also where the file system has no hard links, as that of some shares."""
+    monkeypatch.setattr(os, "link", link)
+    found, kept = rescue(survivor)
+    storage = Storage.open(kept, 1)
+    assert Configuration.decode(storage.configuration()).ensemble == found.configuration.ensemble
+    assert storage.log.last_index == found.last_index
+    assert storage.hard_state().commit_index == found.commit_index
+    assert storage.tree.point.index < found.commit_index
+    storage.close()
+
+
+def test_who_only_looks_changes_nothing(survivor, start):
+    storage = start()
+    before = storage.tree.point, storage.log.last_index, storage.log.hard
+    storage.close()
+    Rescue(survivor).close()
+    storage = start()
+    assert (storage.tree.point, storage.log.last_index, storage.log.hard) == before
+
+
+def test_an_empty_folder_one_in_use_or_of_something_else_is_refused(tmp_path, survivor, start):
+    Storage.open(tmp_path / "empty", 1).close()
+    start()
+    said = {"empty": "is empty", "": "not a data", "missing": "not a data", "data": "in use"}
+    for name, text in said.items():
+        with pytest.raises(DataFolderError, match=text):
+            Rescue(tmp_path / name)
+
+
+@pytest.mark.parametrize(
+    ("serves", "epochs", "entries", "said"),
+    [(1, 0, 0, "serves"), (0, 0, 1, "more"), (0, 1, -1, "more"), (0, -1, 1, ""), (0, 0, 0, "")],
+)
+def test_another_member_objects_if_it_serves_or_has_more(survivor, serves, epochs, entries, said):
+    own, _kept = rescue(survivor)
+    figures = serves, 7, own.epoch + epochs, own.last_index + entries
+    names = ("serving", "ensemble", "adopted_epoch", "durable_index")
+    told = {f"coord_{name}": str(each) for name, each in zip(names, figures, strict=True)}
+    member, stranger = (objection(own, told | {"coord_ensemble": f"{n:016x}"}) for n in (7, 8))
+    assert said in member
+    assert bool(said) == bool(member)
+    assert stranger == ""
+
+
+def disks(path, *replicas):
+    """The disks with which these were admitted, as replica 1 knows them."""
+    storage = Storage.open(path, 1)
+    members = Configuration.decode(storage.configuration()).members
+    storage.close()
+    return frozenset((member.id, member.disk_id) for member in members if member.id in replicas)
+
+
+def test_a_disk_is_the_last_one_when_all_other_voters_have_lost_theirs(survivor):
+    assert rescue_last_disk(survivor) is None
+    for others in ((2,), (2, 3)):
+        remember_lost_disks(survivor, disks(survivor, *others))
+        assert bool(rescue_last_disk(survivor)) == (len(others) == 2)
+    assert rescue_last_disk(survivor) is None  # the new ensemble has one voter
+
+
+def test_a_replica_remembers_who_came_with_another_disk_until_the_old_one_is_back(tmp_path):
+    replica, folder = ServedEnsemble.led(3)[1].replica, tmp_path / "away"
+    link, seen = replica.links.ready[2], LostDisks(replica, folder, is_alone=False)
+    admitted, link.disk_id = link.disk_id, 12345
+    seen.look()  # a folder that cannot be written does not end it
+    folder.mkdir()
+    LostDisks(replica, folder, is_alone=True).look()  # by a file from before there were others
+    assert lost_disks(folder) == frozenset()
+    seen.look()
+    assert lost_disks(folder) == {(2, admitted)}
+    link.disk_id = admitted
+    LostDisks(replica, folder, is_alone=True).look()
+    assert lost_disks(folder) == frozenset()
+
+
+def test_a_disk_that_was_lost_before_its_voter_was_readmitted_does_not_count(survivor):
+    earlier = frozenset((replica, disk + 1000) for replica, disk in disks(survivor, 2, 3))
+    remember_lost_disks(survivor, earlier)
+    assert rescue_last_disk(survivor) is None
+
+
+def test_the_epoch_of_a_rescue_is_above_the_last_promise(survivor, start):
+    storage = start()
+    promised = storage.log.hard.promised + (9 << 16)
+    storage.log.write([samples.persist(hard=attrs.evolve(storage.log.hard, promised=promised))])
+    storage.close()
+    rescue(survivor)
+    assert start().log.hard.current_epoch > promised
+
+
+def test_a_rescue_that_cannot_copy_leaves_the_folder_as_it_was(survivor):
+    before, found = sorted(survivor.iterdir()), Rescue(survivor)
+    (survivor / "identity.json").rename(survivor.parent / "away")
+    with pytest.raises(StorageFailed, match="cannot copy"):
+        found.carry_out()
+    found.close()
+    (survivor.parent / "away").rename(survivor / "identity.json")
+    assert sorted(survivor.iterdir()) == before
+
+
+def test_a_rescue_that_cannot_apply_the_log_releases_the_folder(survivor, start, monkeypatch):
+    def fail(*_):
+        raise DamagedTree("a znode is damaged")
+
+    monkeypatch.setattr("coord.backups.catch_up.AppliedState.apply", fail)
+    with pytest.raises(DamagedTree):
+        Rescue(survivor)
+    assert start().log.last_index
+
+
+def test_the_disk_of_a_replica_without_a_vote_is_never_the_last_one(tmp_path):
+    """It may lack committed entries."""
+    replica = StoredReplica(tmp_path, voters=(2, 3))
+    replica.flush()
+    replica.storage.close()
+    remember_lost_disks(tmp_path, disks(tmp_path, 2, 3))
+    assert rescue_last_disk(tmp_path) is None
+
+
+def test_a_log_that_takes_many_reads_is_rescued_to_its_end(survivor, start, monkeypatch):
+    monkeypatch.setattr("coord.backups.catch_up.READ_BYTES", 1)
+    rescue(survivor)
+    assert StoredShell(StateMachine(start().tree)).run("get /last") == "x"
+
+
+@pytest.mark.parametrize("text", ["", "[[2, 2]", "7", "[[2]]"])
+def test_a_damaged_record_of_lost_disks_names_none(tmp_path, text):
+    (tmp_path / "lost-disks.json").write_text(text)
+    assert lost_disks(tmp_path) == frozenset()
+
+
+def test_a_rescue_replaces_the_copy_of_an_interrupted_one_with_a_private_one(survivor):
+    left = survivor / f"before-rescue.{7:016x}"
+    (left / "log").mkdir(parents=True)
+    assert rescue(survivor)[1] == left
+    assert {path.stat().st_mode & 0o077 for path in survivor.rglob("*")} == {0}
+
+
+def test_a_rescue_forgets_the_other_disks_and_outnumbers_the_old_ensemble(
+    survivor, start, monkeypatch
+):
+    rescue(survivor)
+    before = disks(survivor, 2, 3)
+    monkeypatch.setattr("time.time_ns", lambda: 10**9)  # the clock was reset
+    found, _ = rescue(survivor)
+    assert before == {(2, 0), (3, 0)}
+    assert Configuration.decode(start().configuration()).ensemble > found.configuration.ensemble
+
+
+def test_a_lost_disk_is_forgotten_when_its_member_has_another_or_is_removed(tmp_path):
+    replica = ServedEnsemble.led(3)[1].replica
+    replica.links.ready.pop(2)
+    away = 2, replica.node.configuration.member(2).disk_id
+    remember_lost_disks(tmp_path, frozenset({away, (2, 12345), (9, 9)}))
+    LostDisks(replica, tmp_path, is_alone=False).look()
+    assert lost_disks(tmp_path) == {away}
+
+
+def test_a_restore_keeps_observers_and_lets_the_other_voters_catch_up(backup, tmp_path, start):
+    *voters, last = config(tmp_path).members
+    members = (*voters, attrs.evolve(last, role=MemberRole.OBSERVER))
+    restore(tmp_path / "data", io.BytesIO(backup), NewEnsemble(1, members, None), print)
+    roles = [each.role for each in Configuration.decode(start().configuration()).members]
+    assert roles == [MemberRole.VOTER, MemberRole.LEARNER, MemberRole.OBSERVER]
+
+
+def restored_settings(tmp_path, stored, script="sync /", **founding):
+    """Back a replica up and restore it; return the new settings and the warnings."""
+    old, warnings = StoredReplica(tmp_path / "old", stored), []
+    old.run(script)
+    old.flush()
+    file = io.BytesIO(b"".join(Backup.begin(old.storage.tree, TIME_MS)))
+    old.storage.close()
+    new = NewEnsemble(1, config(tmp_path).members, **{"super_digest": None} | founding)
+    restore(tmp_path / "new", file, new, print, warn=warnings.append)
+    with closing(Storage.open(tmp_path / "new", 1)) as storage:
+        return StateMachine(storage.tree).settings, warnings
+
+
+@pytest.mark.parametrize(
+    ("has_ttl", "founding", "wanted"),
+    [
+        (True, {}, (SETTINGS.super_digest, True, ("MD5",))),
+        (False, {}, (SETTINGS.super_digest, False, ("MD5",))),
+        (
+            False,
+            {"super_digest": "new:hash", "ttl": True, "digest_algorithms": ("SHA-256",)},
+            ("new:hash", True, ("SHA-256",)),
+        ),
+    ],
+)
+def test_a_restore_keeps_the_settings_that_it_does_not_name(tmp_path, has_ttl, founding, wanted):
+    stored = attrs.evolve(SETTINGS, ttl_nodes=has_ttl).with_digest_algorithms(("MD5",))
+    settings, warnings = restored_settings(tmp_path, stored, **founding)
+    assert (settings.super_digest, settings.ttl_nodes, settings.digest_algorithms) == wanted
+    assert (settings.path_key, len(settings.password_key), warnings) == (stored.path_key, 32, [])
+
+
+@pytest.mark.parametrize(
+    ("named", "advice"),
+    [((), ""), (("MD5", "SHA-256"), ""), (("SHA3-256",), "SHA3-256,SHA-256`")],
+)
+def test_a_restore_warns_if_its_passwords_need_another_algorithm(tmp_path, named, advice):
+    script = f"create /a x digest:{digest_id(b'ann:secret', 'SHA-256')}:31"
+    stored = SETTINGS.with_digest_algorithms(("SHA-256",))
+    _, warnings = restored_settings(tmp_path, stored, script, digest_algorithms=named)
+    assert [each.split()[-1] for each in warnings] == advice.split()

@@ -1,0 +1,131 @@
+"""The fast path at the leader, one input at a time: when it opens and closes a window."""
+
+import pytest
+
+from coord.consensus import messages as m
+from coord.consensus.epochs import make_epoch
+from coord.consensus.fast_leader import STEADY
+from coord.consensus.settings import Limits
+from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
+
+LATER = make_epoch(5, 3)
+
+
+def leader() -> ScriptedNode:
+    """It has opened a window. To close it with a vote of its own, it needs both other words."""
+    one = ScriptedNode(3, "simple L=3 R=2 F=2").lead()
+    one.node.allow_windows()
+    one.run()
+    assert one.node.window == 1
+    return one
+
+
+def give_words(one: ScriptedNode, window: int, *entries) -> None:
+    for peer in one.peers:
+        one.hear(peer, m.FinalWord(one.node.epoch, window, peer, entries, are_all=True))
+
+
+def pause_ms(one: ScriptedNode) -> int:
+    begun_ms = one.now_ms
+    while not one.node.window:
+        one.wait(10, one.peers)
+        assert one.now_ms < begun_ms + 3000
+    return one.now_ms - begun_ms
+
+
+def test_a_window_is_closed_only_by_its_own_final_words():
+    one = leader()
+    for window in 1, 2:
+        one.node.want_log()
+        one.run()
+        give_words(one, window - 1)
+        assert not one.node.can_propose
+        give_words(one, window)
+        assert one.node.can_propose
+        assert pause_ms(one) == one.settings.election_ms
+        one.wait(300, one.peers)
+        assert one.node.window == window + 1
+
+
+def test_each_collision_doubles_the_pause_before_the_next_window():
+    one = leader()
+    pauses = []
+    for _ in range(3):
+        before, window = one.last, one.node.window
+        one.node.offer(b"own")
+        one.run()
+        for peer in one.peers:
+            (vote,) = entries_after(before, one.node.epoch, b"by %d" % peer)
+            one.hear(peer, m.Vote(one.node.epoch, window, peer, (prefix(before), prefix(vote))))
+        one.acknowledge(2, one.last.index)
+        pauses.append(pause_ms(one))
+    assert pauses == [200, 400, 800]
+
+
+def test_a_read_waits_until_the_forced_entries_are_committed():
+    one = leader()
+    (forced,) = entries_after(one.last, one.node.epoch, b"decided elsewhere")
+    one.node.barrier(1)
+    one.run()
+    give_words(one, 1, forced)
+    assert one.confirmed == []
+    one.acknowledge(2, forced.index)
+    assert one.confirmed == [(1, forced.index)]
+
+
+@pytest.mark.parametrize("is_deposed", [True, False])
+def test_a_read_that_waits_for_a_window_fails_with_the_leader(is_deposed):
+    one = leader()
+    one.node.barrier(1)
+    if is_deposed:
+        one.hear(3, m.Prepare(ENSEMBLE, LATER, 3))
+    else:
+        one.wait(1200)
+    assert one.failed == [1]
+
+
+def test_a_leader_with_too_few_final_words_asks_again_and_resigns_after_an_election_timeout():
+    one = leader()
+    one.node.offer(b"own")
+    one.node.want_log()
+    one.run()
+    one.hear(2, m.FinalWord(one.node.epoch, 1, 2, entries_after(one.last, FIRST, b"x"), True))
+    one.sent.clear()
+    one.wait(1000, one.peers)
+    assert [peer for peer, _ in one.take(m.CloseWindow)] == [3] * 10
+    assert not one.take(m.TimeoutNow)
+    one.wait(10, one.peers)
+    assert one.take(m.TimeoutNow)
+
+
+def test_a_leader_whose_disk_is_far_behind_opens_no_window():
+    one = ScriptedNode(3, "simple L=3 R=2 F=2", limits=Limits(in_flight=100)).lead()
+    one.disk_works = False
+    one.node.propose(bytes(1000))
+    one.wait(200, one.peers)
+    one.node.allow_windows()
+    one.wait(200, one.peers)
+    assert (one.node.commit_index, one.take(m.OpenWindow)) == (one.last.index, [])
+    one.disk_works = True
+    one.wait(200, one.peers)
+    assert one.node.window == 1
+
+
+def test_a_window_that_decides_many_entries_resets_the_pause():
+    one = leader()
+
+    def offer(*payloads: bytes) -> None:
+        """The leader offers b"own", and its peers vote for these payloads."""
+        before, window = one.last, one.node.window
+        one.node.offer(b"own")
+        one.run()
+        for peer, payload in zip(one.peers, payloads, strict=True):
+            (vote,) = entries_after(before, one.node.epoch, payload)
+            one.hear(peer, m.Vote(one.node.epoch, window, peer, (prefix(before), prefix(vote))))
+
+    for _ in range(2):
+        for _ in range(STEADY):
+            offer(b"own", b"own")
+        offer(b"by 2", b"by 3")
+        one.acknowledge(2, one.last.index)
+        assert pause_ms(one) == 200

@@ -1,0 +1,39 @@
+"""`Propose` and `Ack` encode themselves, to the same bytes as the general encoder."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from coord import jute
+from coord.consensus import messages
+from coord.consensus.log import LogEntry
+from coord.consensus.messages import MESSAGES, Ack, LogPrefix, Propose
+from coord.consensus.steady import decode_steady, encode_steady
+from tests.consensus.drawn import built
+
+
+def test_the_messages_that_encode_themselves_have_the_bytes_of_earlier_releases():
+    entry = LogEntry(6, 7, 1, 2**64 - 2, b"xy")
+    assert messages.encode(Propose(1, 2, LogPrefix(3, 2**64 - 1), 5, (entry,))).hex() == (
+        "08000000000000000100000000000000020000000000000003ffffffffffffffff00000000000000"
+        "05000000010000000000000006000000000000000700000001fffffffffffffffe000000027879"
+    )
+    assert messages.encode(Ack(1, 2**63 - 1, -1, 4)).hex() == (
+        "0900000000000000017fffffffffffffffffffffffffffffff0000000000000004"
+    )
+
+
+@given(st.one_of([built(cls) for cls in MESSAGES.values()]), st.data())
+def test_the_short_way_gives_what_the_general_one_does(message, data):
+    whole, is_steady = messages.encode(message), isinstance(message, Propose | Ack)
+    assert encode_steady(message) == (whole if is_steady else None)
+    assert decode_steady(whole) == (message if is_steady else None)
+    assert decode_steady(whole + b"\0") is None
+    assert decode_steady(whole[: data.draw(st.integers(0, len(whole) - 1))]) is None
+
+
+@pytest.mark.parametrize("size", [-1, 3])
+def test_an_entry_is_refused_if_its_length_is_impossible(size):
+    head = jute.encode(LogEntry(1, 1, 1, 1, b""))[:-4]
+    with pytest.raises(jute.DecodeError, match="bytes of payload"):
+        jute.decode(LogEntry, head + size.to_bytes(4, signed=True) + b"xy")

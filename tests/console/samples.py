@@ -1,0 +1,9 @@
+"""Feeds a console's timeline with samples."""
+
+
+def sampled(ensemble, past, seconds, each_second=lambda: None):
+    for _ in range(seconds):
+        each_second()
+        ensemble.run(1000)
+        past.look()
+    return past.samples()["samples"]

@@ -1,0 +1,93 @@
+"""The console shows of a znode only what its user may read."""
+
+from base64 import b64decode
+
+import attrs
+import pytest
+
+from coord.state.permissions import digest_id
+from coord.wire.opcodes import OpCode
+from coord.wire.records import Acl, Id
+from coord.wire.requests import CreateRequest
+from tests.console.visitors import BOBS, Visitor, console, three
+from tests.replica.ensemble import ServedEnsemble
+
+__all__ = ["three"]
+
+
+@pytest.fixture
+def anybody(three):
+    return Visitor(console(three, three.leader))
+
+
+@pytest.fixture
+def bob(three):
+    return Visitor(console(three, three.leader), b"digest bob:secret")
+
+
+def test_a_znode_is_told_with_its_children(anybody):
+    told = anybody.told("znode", path="/a")
+    assert b64decode(told["data"]) == b'{"name": "<script>"}'
+    assert told["acl"] == [{"who": "world:anyone", "may": "rwcda"}]
+    assert [child["name"] for child in told["children"]] == ["<script>", "deep", "secret"]
+    rest = anybody.told("znode", path="/a", after="deep")
+    assert [child["name"] for child in rest["children"]] == ["secret"]
+
+
+def test_data_is_cut_off_except_for_the_editor_and_children_come_in_pages(anybody, monkeypatch):
+    monkeypatch.setattr("coord.console.tree.DATA_SHOWN", 2)
+    monkeypatch.setattr("coord.console.tree.CHILDREN_SHOWN", 2)
+    first = anybody.told("znode", path="/a")
+    second = anybody.told("znode", path="/a", after="<script>", whole="")
+    assert (len(b64decode(first["data"])), first["has_more"]) == (2, True)
+    assert (len(b64decode(second["data"])), second["has_more"]) == (first["bytes"], False)
+
+
+def test_what_an_acl_protects_takes_the_password(anybody, bob):
+    assert anybody.get("znode", path="/a/secret")[0] == 403
+    assert b64decode(bob.told("znode", path="/a/secret")["data"]) == b"hidden"
+    listed = {each["name"]: each["bytes"] for each in anybody.told("znode", path="/a")["children"]}
+    assert listed == {"<script>": 0, "deep": 0, "secret": None}
+    assert Visitor(anybody.console, b"digest bob:guess").get("znode", path="/a/secret")[0] == 403
+    assert Visitor(anybody.console, b"Basic Ym9i").get("znode", path="/a")[0] == 200
+
+
+def test_of_children_with_very_long_names_a_page_lists_some():
+    ensemble = ServedEnsemble.led(1)
+    client = ensemble.client(ensemble.leader)
+    for number in range(40):
+        client.create(f"/{number:0200000}")
+        ensemble.run(20)
+    told = Visitor(console(ensemble, ensemble.leader)).told("znode", path="/")
+    assert (len(told["children"]), told["has_all"]) == (16, False)
+
+
+@pytest.mark.parametrize(
+    ("of_ensemble", "passwords"), [(None, ["file", "users"]), (b"super:own", ["own", "users"])]
+)
+def test_the_files_super_password_counts_only_if_the_ensemble_has_none(of_ensemble, passwords):
+    founded_with = {"super_digest": of_ensemble and digest_id(of_ensemble)}
+    ensemble = ServedEnsemble.led(1, founded_with=founded_with)
+    ensemble.client(1).send(OpCode.CREATE, CreateRequest("/secret", b"", BOBS, 0))
+    ensemble.run(100)
+    replica = ensemble[1].replica
+    replica.settings = attrs.evolve(
+        replica.settings,
+        super_digest=digest_id(b"super:file"),
+        super_users=frozenset({Id("digest", digest_id(b"super:users"))}),
+    )
+
+    def may_read(password):
+        visitor = Visitor(console(ensemble, 1), f"digest super:{password}".encode())
+        return visitor.get("znode", path="/secret")[0] == 200
+
+    assert [*filter(may_read, ("own", "file", "users"))] == passwords
+
+
+@pytest.mark.parametrize(("permissions", "sees_hash"), [(1, False), (15, False), (17, True)])
+def test_only_an_admin_of_a_znode_sees_the_hashes_in_its_acl(permissions, sees_hash):
+    ensemble, acl = ServedEnsemble.led(1), (*BOBS, Acl(permissions, Id("world", "anyone")))
+    ensemble.client(1).send(OpCode.CREATE, CreateRequest("/a", b"", acl, 0))
+    ensemble.run(100)
+    bobs, _ = Visitor(console(ensemble, 1)).told("znode", path="/a")["acl"]
+    assert bobs["who"] == f"digest:{BOBS[0].id.id if sees_hash else 'bob:x'}"

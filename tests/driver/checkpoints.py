@@ -1,0 +1,74 @@
+"""A checkpointer on real storage, whose jobs a test can hold back."""
+
+from contextlib import closing, contextmanager
+
+import pytest
+
+from coord.consensus.log import LogPosition
+from coord.driver.disk.checkpointer import Checkpointer
+from coord.driver.disk.writer import Writer
+from coord.driver.net.poller import Poller
+from coord.replica.disk_reserve import DiskReserve
+from coord.storage.storage import Storage
+from coord.storage.tree_file import Checkpoint
+from tests.storage.samples import persist, snapshot_named
+
+
+@contextmanager
+def checkpointing(path):
+    """The checkpointer of the storage in a folder."""
+    with (
+        closing(Storage.open(path, 1)) as storage,
+        closing(Poller()) as poller,
+        closing(Writer(poller, "flusher")) as flusher,
+    ):
+        room = DiskReserve()
+        yield Checkpointer(storage, flusher, room=lambda: room)
+
+
+def install_tree(checkpointer):
+    """Receive and install a tree that stands at entry 50."""
+    storage, point = checkpointer._storage, LogPosition(50, 1, 7)
+    name, target = storage.begin_import()
+    target.finish(Checkpoint(point))
+    storage.log.write([persist(snapshot=snapshot_named(name, point))])
+    checkpointer.install()
+
+
+class HeldJobs(list):
+    """A tree writer that works only when the test lets it."""
+
+    def submit(self, job, done):
+        self.append((job, done))
+
+    def run(self, job=lambda: None):
+        while self:
+            waiting, done = self.pop(0)
+            done(waiting())
+        job()
+
+
+@pytest.fixture
+def held(tmp_path):
+    with closing(Storage.open(tmp_path, 1)) as storage:
+        room = DiskReserve()
+        made = Checkpointer(storage, HeldJobs(), room=lambda: room)
+        yield made
+        made.stop()
+
+
+def apply(checkpointer, size):
+    checkpointer.applied(checkpointer.applied_index + 1, size, 0)
+
+
+def advance(checkpointer, now_ms=0):
+    """Do one round, in which entry N is in log write N. Return whether a commit waits."""
+    index = checkpointer.applied_index
+    checkpointer.keep(now_ms, index, LogPosition(index, 1, 1), b"")
+    return bool(checkpointer._writer)
+
+
+def finish(checkpointer):
+    checkpointer.log_is_durable(checkpointer.applied_index)
+    while advance(checkpointer) or checkpointer._checkpoint is not None:
+        checkpointer._writer.run()

@@ -1,0 +1,113 @@
+"""A replica's listeners on loopback, and peers that say hello to them."""
+
+import socket
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import attrs
+import pytest
+import trio.testing
+
+from coord.config import Config, structure
+from coord.driver.net import mesh
+from coord.driver.net.listeners import Listeners
+from coord.driver.net.peer_links import LENGTH
+from coord.driver.net.poller import Poller
+from coord.replica.clients.requests import Clients
+from coord.replica.messages import VERSION, Hello, decode, encode
+from coord.replica.peers.links import Link, Links
+from tests.replica.peers.test_links import HERE, known
+from tests.replica.served import Served
+from tests.support.processes import reserve_ports
+
+ELECTION_MS = 200
+
+
+PLAIN, ACCEPT, WANT, NEED = STEPS = (None, "accept", "want", "need")
+
+
+@attrs.define
+class Linked:
+    """What the listeners ask of a replica; it notes the links that were lost."""
+
+    links: Links
+    node: SimpleNamespace
+    """Consensus, which says no more of the members than the file does."""
+    lost: list[Link] = attrs.Factory(list)
+    clients: Clients = attrs.Factory(lambda: Served().clients)
+
+    def received(self, link, frame):
+        if self.links.greeted(link, decode(frame)):
+            self.links.ready[link.peer] = link
+
+    def unlinked(self, link):
+        self.links.lost(link)
+        self.lost.append(link)
+
+
+@attrs.frozen
+class Opened:
+    """The listeners of one of two replicas."""
+
+    poller: Poller
+    replica: Linked
+    listeners: Listeners
+    config: Config
+    warnings: list[str]
+
+    @property
+    def peer(self):
+        """Where replica 1 listens for the other one."""
+        address = self.config.replicas[0].peer
+        return address.host, address.port
+
+    def connect(self):
+        return socket.create_connection(self.peer)
+
+    async def serve_until(self, what, seconds):
+        with trio.fail_after(seconds):
+            while not what():
+                self.poller.serve(self.poller.wait(0.0))
+                self.poller.flush_all()
+                await trio.sleep(0.01)
+
+
+@asynccontextmanager
+async def opened(own, folder, silence_min_ms=2 * ELECTION_MS, ports=(), **more):
+    ports = ports or reserve_ports(4)
+    replicas = [
+        {"id": place, "peer": f"127.0.0.1:{peer}", "client": f"127.0.0.1:{client}"}
+        for place, (peer, client) in enumerate([ports[:2], ports[2:]], 1)
+    ]
+    given = {"id": own, "data_dir": str(folder), "replicas": replicas, "election_ms": ELECTION_MS}
+    config = structure(given | more)
+    poller, warnings = Poller(), []
+    node = known(own, members=(1, 2), configuration=None)
+    replica = Linked(Links(node, warnings.append), node)
+    try:
+        async with trio.open_nursery() as nursery:
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(mesh, "SILENCE_MIN_MS", silence_min_ms)
+                listeners = Listeners(config, poller, replica, warnings.append, nursery)
+            yield Opened(poller, replica, listeners, config, warnings)
+            nursery.cancel_scope.cancel()
+    finally:
+        poller.close_sockets(kept=())
+        poller.close()
+
+
+def say_hello(sock, receiver):
+    """Say what the other replica would."""
+    sender = 3 - receiver
+    frame = encode(Hello(VERSION, 77, sender, receiver, sender, HERE))
+    sock.sendall(LENGTH.pack(len(frame)) + frame)
+
+
+def keys_of(files, step=NEED):
+    """What a file says of TLS at a step on the way to it."""
+    given = {f"tls_{name}": str(path) for name, path in attrs.asdict(files).items()}
+    return given | {"tls_peers": step} if step else {}
+
+
+def dial(address, context):
+    return context.wrap_socket(socket.create_connection(address), server_hostname="127.0.0.1")

@@ -1,0 +1,125 @@
+"""Replies reach a client that reads slowly, and its backlog is charged to the memory budget."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from coord.driver.net.buffers import RECEIVE_BYTES, SHORT_BYTES
+from coord.driver.net.client_connections import TERSE_BYTES, ClientSocket
+from coord.driver.net.readiness import BROKEN, READ
+from coord.replica.clients.outbox import SlicedReply
+from tests.driver.socket_pairs import ends, linked, read_all
+from tests.replica.served import Served
+from tests.support.episodes import twice
+
+__all__ = ["ends"]
+
+LARGE = bytes(range(256)) * 2000
+
+
+def test_each_backlog_of_a_client_is_charged_to_the_memory_budget(ends):
+    poller, ours, theirs = ends
+    transport = ClientSocket(poller, Served().clients, ours, "client:1")
+
+    def fall_behind(transport):
+        transport.connection.write(LARGE)
+        transport.flush()
+        assert transport._counted_bytes
+        assert transport.connection.unsent_parts
+        assert read_all(poller, theirs, len(LARGE)) == LARGE
+
+    shared = dict.fromkeys(["_clients", "connection"], "it has its own tests")
+    twice(transport, fall_behind, may_grow=shared)
+
+
+def test_output_that_a_flush_causes_goes_out_in_the_same_round(ends):
+    poller, flushed = ends[0], []
+    second = SimpleNamespace(flush=lambda: flushed.append(2))
+    poller.mark(SimpleNamespace(flush=lambda: poller.mark(second)))
+    poller.flush_all()
+    assert flushed == [2]
+
+
+@pytest.mark.parametrize("end", ["broken while paused", "gone", "reads nothing"])
+def test_a_client_that_cannot_be_written_to_is_closed(ends, end):
+    poller, ours, theirs = ends
+    clients = Served().clients
+    transport = ClientSocket(poller, clients, ours, "client:1")
+    connection = transport.connection
+    connection.write(LARGE)
+    transport.flush()
+    assert not connection.closed
+    if end == "broken while paused":
+        connection.pause()
+        transport.ready(READ)
+        assert not connection.closed
+        transport.ready(BROKEN)
+    elif end == "gone":
+        theirs.close()
+        transport.flush()
+    else:
+        connection.outbox_bytes_max = connection.outbox_bytes
+        transport.flush()
+        assert not connection.closed
+        connection.outbox_bytes_max -= 1
+        transport.flush()
+    assert (connection.closed, ours.fileno()) == (True, -1)
+    assert clients.refusal_log.count == (end == "reads nothing")
+
+
+def test_a_client_with_short_requests_is_read_a_quarter_of_its_share(ends):
+    def received(connection, data):
+        sizes.append(len(data) - SHORT_BYTES)
+        connection.received_count += len(data) // next(request_bytes)
+
+    (poller, ours, theirs), sizes = ends, []
+    clients = SimpleNamespace(opened=Served().clients.opened, received=received)
+    clients.long_requests = SimpleNamespace(read_size=lambda _connection, share: share)
+    transport, poller.share_bytes = ClientSocket(poller, clients, ours, "client:1"), 4000
+    theirs.send(bytes(20_000))
+    request_bytes = iter((2 * TERSE_BYTES, TERSE_BYTES // 2, 1))
+    for _ in range(3):
+        transport.ready(READ)
+    assert sizes == [1000, 4000, 1000]
+
+
+def test_ready_clients_share_what_one_round_reads(ends):
+    poller = ends[0]
+    poller.serve([(1000 + number, READ) for number in range(8)])
+    poller.serve([])
+    assert poller.share_bytes == RECEIVE_BYTES // 8
+
+
+@pytest.mark.parametrize(
+    "serve", [linked, lambda poller, sock: ClientSocket(poller, Served().clients, sock, "client:1")]
+)
+def test_a_closed_socket_leaves_the_poller_even_if_a_child_has_inherited_it(ends, serve):
+    poller, ours, theirs = ends
+    with ours.dup():
+        serve(poller, ours).close()
+        poller.flush_all()
+        theirs.send(b"more")
+        assert (ours.fileno(), poller.wait(0), poller._handlers) == (-1, [], {})
+
+
+def test_long_replies_go_out_before_the_next_client_is_read(ends):
+    poller, ours, theirs = ends
+    transport = ClientSocket(poller, Served().clients, ours, "client:1")
+    transport.connection.write(LARGE)
+    theirs.send(b"\0")
+    transport.ready(READ)
+    assert theirs.recv(100) == LARGE[:100]
+
+
+def test_a_connection_that_ends_is_closed_only_after_its_unfinished_reply(ends):
+    poller, ours, theirs = ends
+    transport = ClientSocket(poller, Served().clients, ours, "client:1")
+    connection = transport.connection
+    reply = SlicedReply(connection, (_ for _ in ()))
+    connection.hold(reply)
+    connection.finish()
+    transport.flush()
+    reply.parts = [b"reply"]
+    connection.release()
+    transport.flush()
+    assert [theirs.recv(9), theirs.recv(9)] == [b"reply", b""]

@@ -1,0 +1,37 @@
+"""Pairs of sockets, for clients and for links between replicas."""
+
+import socket
+from contextlib import closing, suppress
+
+import pytest
+
+from coord.driver.net.peer_links import PeerSocket
+from coord.driver.net.poller import Poller
+from coord.replica.peers.links import Link
+
+
+@pytest.fixture
+def ends():
+    ours, theirs = socket.socketpair()
+    with closing(Poller()) as poller, ours, theirs:
+        ours.settimeout(0)
+        theirs.settimeout(0)
+        yield poller, ours, theirs
+
+
+def read_all(poller, sock, size):
+    data = b""
+    for _ in range(1000):
+        with suppress(BlockingIOError):
+            data += sock.recv(1 << 20)
+        poller.serve(poller.wait(0))
+        poller.flush_all()
+        if len(data) >= size:
+            break
+    return data
+
+
+def linked(poller, sock):
+    transport = PeerSocket(poller, sock, "peer:1", print, print, lambda _link: None)
+    transport.start(Link(transport, 2))
+    return transport

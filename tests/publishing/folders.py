@@ -1,0 +1,43 @@
+"""Writes and reads folders and subtrees, and runs `apply` and `fetch` on them."""
+
+from coord.publishing.applying import plan_apply, require_publishable, with_acls, with_parents
+from coord.publishing.edits import commit, transactions_of
+from coord.publishing.fetching import carry_out, plan_fetch
+from coord.publishing.folder import read_folder
+from coord.publishing.subtree import read_subtree
+
+
+def write(folder, files):
+    for name, data in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(data)
+
+
+def files_in(folder):
+    return {str(p.relative_to(folder)): p.read_bytes() for p in folder.rglob("*") if p.is_file()}
+
+
+async def data_below(zk, root):
+    found = (await read_subtree(zk, root)).znodes
+    return {path.removeprefix(root): each.data for path, each in found.items()}
+
+
+async def planned(zk, folder, root="/app", deletes=False):
+    local = read_folder(folder, root)
+    plan = plan_apply(local, await read_subtree(zk, root), deletes=deletes)
+    require_publishable(plan, local, checks_json=True)
+    return await with_acls(zk, await with_parents(zk, plan, root), None)
+
+
+async def apply(zk, folder, root="/app", deletes=False):
+    plan = await planned(zk, folder, root, deletes)
+    for some in transactions_of(plan.edits):
+        await commit(zk, some)
+    return plan
+
+
+async def fetch(zk, folder, root="/app", deletes=False):
+    local = read_folder(folder, root)
+    plan = plan_fetch(folder, local, await read_subtree(zk, root), deletes=deletes)
+    carry_out(plan)
+    return plan

@@ -1,0 +1,124 @@
+"""`coord config apply` brings a subtree into line with a folder, and overwrites no other change."""
+
+import os
+
+import pytest
+
+from coord.client import Acl, Id, Permission
+from coord.publishing.edits import (
+    ChangedMeanwhile,
+    PublishError,
+    ZnodeEdit,
+    commit,
+    transactions_of,
+)
+from coord.wire.numbers import OpCode
+from tests.client.conftest import autojump_clock, fake
+from tests.publishing.folders import apply, data_below, fetch, files_in, planned, write
+
+__all__ = ["autojump_clock", "fake"]
+
+
+@pytest.fixture
+async def zk(fake):
+    async with fake.connect() as client:
+        yield client
+
+
+async def test_nothing_is_deleted_unless_asked_and_never_what_is_ephemeral(zk, tmp_path):
+    await zk.put_many({"/app": b"root", "/app/old/deep": b"1", "/app/live/old": b"2"})
+    await zk.create("/app/live/worker", ephemeral=True)
+    assert (await apply(zk, tmp_path)).edits == []
+    await apply(zk, tmp_path, deletes=True)
+    assert await data_below(zk, "/app") == {"": b"", "/live": b""}
+    write(tmp_path, {"mine/x": b"3"})
+    await fetch(zk, tmp_path)
+    assert files_in(tmp_path) == {"mine/x": b"3", "live": b""}
+    plan = await fetch(zk, tmp_path, deletes=True)
+    assert [edit.overwritten for edit in plan.edits] == [tmp_path / "mine/x", None]
+    assert os.listdir(tmp_path) == ["live"]
+    (tmp_path / "live").unlink()
+    write(tmp_path, {"live/worker": b""})
+    with pytest.raises(PublishError, match="ephemeral"):
+        await apply(zk, tmp_path)
+    assert (await fetch(zk, tmp_path, deletes=True)).edits == []
+
+
+async def test_an_acl_with_hidden_hashes_is_not_inherited(zk, tmp_path):
+    everybody = Acl(Permission.READ | Permission.CREATE, Id("world", "anyone"))
+    await zk.create("/app", acl=[everybody, Acl(Permission.ALL, Id("digest", "ann:hash"))])
+    write(tmp_path, {"a": b""})
+    with pytest.raises(PublishError, match="--acl"):
+        await planned(zk, tmp_path)
+
+
+async def test_new_znodes_get_the_acl_of_their_parent(fake, zk, tmp_path):
+    await zk.add_auth("digest", "ann:secret")
+    await zk.create("/app", acl=[Acl(Permission.ALL, Id("auth", ""))])
+    await zk.create("/app/all")
+    write(tmp_path, {"all/open": b"", "db/password": b"x"})
+    await apply(zk, tmp_path)
+    assert (await zk.get_acls("/app/db/password"))[0] == (await zk.get_acls("/app"))[0]
+    async with fake.connect() as stranger:
+        with pytest.raises(PublishError, match="not readable"):
+            await fetch(stranger, tmp_path, "/", deletes=True)
+        with pytest.raises(PublishError, match="not readable"):
+            await planned(stranger, tmp_path)
+
+
+@pytest.mark.parametrize("meanwhile", ["set", "create again", "delete", "create"])
+async def test_a_change_meanwhile_stops_all(zk, tmp_path, meanwhile):
+    await zk.put("/app/a", b"old")
+    write(tmp_path, {"a": b"1", "b": b"2", "c": b"3"})
+    plan = await planned(zk, tmp_path)
+    if meanwhile in ("delete", "create again"):
+        await zk.delete("/app/a")
+    if meanwhile != "delete":
+        await zk.put("/app/b" if meanwhile == "create" else "/app/a", b"old")
+    before = await data_below(zk, "/app")
+    with pytest.raises(ChangedMeanwhile):
+        await commit(zk, plan.edits)
+    assert await data_below(zk, "/app") == before
+    assert (await planned(zk, tmp_path)).fingerprint != plan.fingerprint
+
+
+async def test_a_znode_made_anew_after_the_last_check_is_reported(fake, zk):
+    await zk.create("/a", b"old")
+    edit = ZnodeEdit("/a", await zk.get("/a"), b"new")
+    fake.before(OpCode.MULTI, lambda: (fake.tree.delete("/a"), fake.tree.put("/a", b"theirs")))
+    with pytest.raises(PublishError, match="created again"):
+        await commit(zk, [edit])
+
+
+@pytest.mark.parametrize(("after", "theirs"), [(b"new", "/a"), (None, "/a"), (None, "/a/child")])
+async def test_a_change_after_the_last_check_is_noticed(fake, zk, after, theirs):
+    await zk.create("/a", b"old")
+    edit = ZnodeEdit("/a", await zk.get("/a"), after)
+    fake.before(OpCode.MULTI, lambda: fake.tree.put(theirs, b"theirs"))
+    with pytest.raises(ChangedMeanwhile):
+        await commit(zk, [edit])
+
+
+async def test_a_large_tree_takes_several_transactions(zk, tmp_path):
+    write(tmp_path, {name: bytes(400_000) for name in "abcde"})
+    assert [len(each) for each in transactions_of((await apply(zk, tmp_path)).edits)] == [3, 2, 1]
+    assert [*map(len, transactions_of([ZnodeEdit("/a", None, b"")] * 2001))] == [1000, 1000, 1]
+    text = "\u00e9" * 300_000
+    for edit in (
+        ZnodeEdit(text, None, b""),
+        ZnodeEdit("/a", None, b"", [Acl(1, Id("x509", text))]),
+    ):
+        assert len([*transactions_of([edit, edit])]) == 2
+
+
+async def test_all_ancestors_of_an_ephemeral_znode_are_kept(zk, tmp_path):
+    await zk.create("/app/a/b/c/worker", ephemeral=True, makepath=True)
+    plan = await planned(zk, tmp_path, deletes=True)
+    assert (plan.edits, plan.kept) == ([], ["/app/a", "/app/a/b", "/app/a/b/c"])
+
+
+async def test_a_fingerprint_does_not_approve_other_data(zk, tmp_path):
+    write(tmp_path, {"a": b"reviewed"})
+    reviewed = await planned(zk, tmp_path)
+    write(tmp_path, {"a": b"edited since"})
+    assert (await planned(zk, tmp_path)).fingerprint != reviewed.fingerprint

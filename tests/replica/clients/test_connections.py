@@ -1,0 +1,125 @@
+"""One client's connection: when it is paused, when it is cut, and what it counts as held."""
+
+from struct import pack
+
+import pytest
+
+from coord.replica.clients import connections
+from coord.replica.clients.connections import KEPT_PAUSE_BYTES, Connection, InFlightRequest
+from coord.replica.clients.outbox import NOWHERE
+from coord.wire.opcodes import OpCode
+from tests.replica.served import resume_elsewhere
+
+TIMEOUT_MS = 3000
+
+
+@pytest.fixture
+def connection() -> Connection:
+    made = Connection(NOWHERE, "10.0.0.1:999", (), 0)
+    made.ask_for_session(TIMEOUT_MS, 0, read_only=False)
+    return made
+
+
+def test_who_was_silent_for_a_whole_timeout_is_cut_unheard_and_may_resume_its_session(served):
+    """The leader may be about to end it: an answer would say that it lives for a timeout more."""
+    early, late = served.attached(), served.attached()
+    session = late.session
+    served.clients.activity.heard.clear()
+    for client, now_ms in ((early, 3999), (late, 4000)):
+        served.clients.now_ms = now_ms
+        served.clients.lease.echo(now_ms)
+        client.send(OpCode.PING, xid=-2)
+    assert early.xids() == [-2]
+    assert late.is_cut
+    assert served.clients.activity.heard == {early.session.session_id}
+    assert served.client().attach(session.session_id, session.password or b"").timeout_ms == 4000
+
+
+def test_a_session_that_has_moved_is_cut_here_and_no_longer_reported(served, client):
+    client.create("/late")
+    served.commit([resume_elsewhere(client)])
+    assert (client.is_cut, client.xids()) == (True, [])
+    assert served.clients.activity.heard == set()
+    assert served.machine.store.get(b"/late") is None
+
+
+def test_a_client_is_not_read_from_when_it_sends_much_before_it_has_a_session(served):
+    client = served.client()
+    client.connect()
+    for size, is_paused in ((KEPT_PAUSE_BYTES - 4, False), (8, True)):
+        client.send_frame(pack(">ii", 1, OpCode.PING).ljust(size, b"\0"))
+        assert client.connection.paused == is_paused
+    served.commit()
+    served.clients.go_on()
+    assert not client.connection.paused
+
+
+def test_the_wait_for_its_session_does_not_count_as_a_clients_silence(served):
+    client = served.client()
+    client.connect()
+    served.pass_time(5000, is_led=True)
+    served.commit()
+    assert client.welcome().timeout_ms == 4000
+    assert [client.exists("/")] == client.xids()
+
+
+def test_each_loss_of_the_lease_is_timed_by_itself(connection):
+    for lost_ms in (1000, 60_000):
+        times_ms = (lost_ms, lost_ms + 2000, lost_ms + 2001)
+        overdue = [connection.is_overdue(at, has_lease=False) for at in times_ms]
+        assert overdue == [False, False, True]
+        assert not connection.is_overdue(lost_ms + 2002, has_lease=True)
+
+
+def test_the_longest_write_is_that_of_the_present_queue(connection):
+    for sizes in ((10, 5000, 20), (30,)):
+        for size in sizes:
+            request = InFlightRequest(connection, 1, OpCode.SET_DATA, 0, size)
+            request.reply = b""
+            connection.add(request)
+        assert connection.longest_write == max(sizes)
+        assert not connection.send_replies(0)
+        assert connection.queue_bytes == 0
+
+
+def test_in_each_pause_a_client_is_heard_when_its_backlog_grows(client):
+    connection = client.connection
+    for backlog in (5000, 10):
+        connection.pause()
+        client.unread = backlog
+        assert [connection.is_heard() for _ in range(2)] == [True, False]
+        connection.read_on()
+        assert not connection.is_heard()
+
+
+def test_a_connection_is_paused_until_its_last_stop_is_lifted(connection):
+    connection.stop()
+    connection.stop()
+    for is_paused in (True, False):
+        connection.lift_stop()
+        assert connection.over_budget == is_paused
+
+
+@pytest.mark.parametrize(
+    ("grow", "limit"),
+    [
+        (lambda it, count: [it.add_read(b"") for _ in range(count)], connections.QUEUE_LENGTH_MAX),
+        (lambda it, size: it.add_read(bytes(size)), connections.QUEUE_BYTES_MAX),
+        (lambda it, size: it.write(bytes(size)), connections.OUTBOX_STOP_BYTES),
+    ],
+    ids=["requests", "their bytes", "unsent bytes"],
+)
+def test_a_connection_is_over_its_budget_just_beyond_each_limit(connection, grow, limit):
+    grow(connection, limit)
+    assert not connection.over_budget
+    grow(connection, 1)
+    assert connection.over_budget
+
+
+def test_requests_that_are_parked_and_taken_again_leave_no_bytes_in_the_count(connection):
+    for frame in b"first", b"second":
+        connection.add_read(frame)
+    assert connection.park_reads()
+    connection.park(b"third")
+    assert [connection.unpark() for _ in range(3)] == [b"first", b"second", b"third"]
+    assert connection.queue_bytes == 0

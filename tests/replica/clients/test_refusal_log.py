@@ -1,0 +1,99 @@
+"""The log says what the replica has refused its clients, in a bounded number of lines."""
+
+from struct import pack
+
+import pytest
+
+from coord.replica.clients.refusal_log import LINES_MAX, SAID_AGAIN_MS, RefusalLog
+from coord.wire.frames import FRAME_BYTES_MAX
+from coord.wire.opcodes import OpCode
+from tests.replica.served import Served, ServedClient
+
+# ------------------------------------------------------------------------ what is refused, and told
+ADDRESS = "10.0.0.1:999"
+
+
+@pytest.fixture
+def lines(served: Served) -> list[str]:
+    return served.warnings
+
+
+def test_a_request_over_the_limit_is_told_with_its_size_and_client(served, lines):
+    for _ in range(1000):
+        client = served.attached()
+        served.clients.received(client.connection, pack(">i", 2_097_203) + b"part of it")
+        assert client.is_cut
+    limits = f"it must be of 8 to {FRAME_BYTES_MAX}"
+    assert lines == [f"refused the client at {ADDRESS}: a request of 2097203 bytes: {limits}"]
+    assert served.clients.refusal_log.count == 1000
+
+
+def test_a_request_that_cannot_be_read_is_told_and_its_client_stays(client, lines):
+    client.send_frame(pack(">ii", 1, OpCode.SET_DATA) + b"\0\0")
+    client.send_frame(pack(">ii", 2, OpCode.GET_DATA) + b"\0\0")
+    assert [(xid, error) for xid, error, _ in client.replies()] == [(1, -5), (2, -5)]
+    assert len(lines) == 2
+    assert all("a request of 10 bytes" in line for line in lines)
+
+
+@pytest.mark.parametrize(
+    ("sent", "said"),
+    [
+        (b"GET / HTTP/1.1\r\n\r\n", "it speaks HTTP"),
+        (bytes.fromhex("16030100f8010000"), "it speaks TLS"),
+        (b"\x7fELF\x01\x02\x03\x04\x05", r"it begins with b'\x7fELF\x01\x02\x03\x04'"),
+    ],
+)
+def test_who_is_no_client_is_told_by_what_it_speaks(served, lines, sent, said):
+    stranger = ServedClient(served)
+    served.clients.received(stranger.connection, sent)
+    assert stranger.is_cut
+    assert said in lines[0]
+
+
+def test_an_error_that_programs_expect_is_not_told(served, client, lines):
+    client.get("/missing")
+    client.set("/missing", b"")
+    served.commit()
+    assert lines == []
+
+
+def test_a_quota_is_told_again_only_when_it_was_changed(served, lines):
+    for limit, is_refused in [(9, True), (9, True), (9, False), (20, False)]:
+        served.replies.over_quota(b"/a", "znodes", limit, is_refused=is_refused)
+    assert len(lines) == 3
+
+
+def test_there_are_never_many_lines_and_what_goes_on_is_told_again_only_after_long():
+    """A later one tells how many were left out."""
+    lines: list[str] = []
+    now_ms = 0
+    refusals = RefusalLog(lines.append, lambda: now_ms)
+    for number in range(10_000):
+        refusals.say(f"10.0.{number >> 8}.{number & 255}:1", "it speaks HTTP")
+    assert len(lines) == LINES_MAX
+    now_ms = SAID_AGAIN_MS + 1
+    refusals.say(ADDRESS, "it speaks HTTP")
+    more = f"({10_000 - LINES_MAX} other refusals were not logged)"
+    assert lines[LINES_MAX:] == [f"refused the client at {ADDRESS}: it speaks HTTP {more}"]
+    lines.clear()
+    refusals = RefusalLog(lines.append, lambda: now_ms)
+    for _ in range(4):
+        now_ms += SAID_AGAIN_MS // 2
+        refusals.say(ADDRESS, "it speaks TLS")
+    assert len(lines) == 1
+    now_ms += SAID_AGAIN_MS + 1
+    refusals.say(ADDRESS, "it speaks TLS")
+    assert len(lines) == 2
+
+
+def test_lines_that_were_left_out_are_counted_once():
+    lines: list[str] = []
+    now_ms = 0
+    refusals = RefusalLog(lines.append, lambda: now_ms)
+    for number in range(LINES_MAX + 2):
+        refusals.note(str(number))
+    now_ms = SAID_AGAIN_MS + 1
+    for line in ("first", "second"):
+        refusals.note(line)
+    assert lines[LINES_MAX:] == ["first (2 other refusals were not logged)", "second"]

@@ -1,0 +1,168 @@
+"""Whatever happens between replicas, twice, leaves nothing behind once it is over."""
+
+import pytest
+
+from coord.replica.disk_reserve import MIB, Space
+from coord.wire.numbers import CreateFlag, OpCode
+from coord.wire.requests import ReconfigRequest
+from tests.proofs.simulation import stock
+from tests.replica.clients.test_client_episodes import ROOMY
+from tests.replica.ensemble import ServedEnsemble, superuser
+from tests.replica.served import ServedClient
+from tests.support.episodes import twice
+
+CLOCKS = (
+    "now_ms _now_ms _next_check_ms _asked_ms echoed_ms _ticked_ms _looked_ms _sent_ms _reported_ms"
+    " _worked_ms _deadline_ms _led_since_ms _leader_ahead_ms _resent_ms _patience_ends_ms"
+    " _stored_ms heard_ms quiet_since_ms _latest_ms _containers_due_ms paused_ms"
+)
+INDEXES = (
+    "_received_count _sent_count RefusalLog.count admitted first_pending _token applied"
+    " _applied_index Idleness._index _leader_epoch _oldest_pending Links._stored"
+    " _last_transfer"
+)
+MAY_DIFFER = {
+    **dict.fromkeys(CLOCKS.split(), "a time"),
+    **dict.fromkeys(INDEXES.split(), "a counter"),
+    **dict.fromkeys(("_expected", "newest_size", "PeerLatency._ms"), "an estimate"),
+    "_estimate_bytes": "an upper bound, which is corrected when it reaches the budget",
+    "_unsent_bytes": "each turn adds it up anew",
+    "unanswered_bytes": "it depends on the moment",
+    "_forward_now": "the next write clears it",
+    "configuration": "it has the index of its entry",
+    "Link.disk_id": "a lost disk is replaced",
+    "Link.belongs": "it tells of the peer at the handshake",
+    "reports": "the newest of each replica",
+    "_homes": "the newest report of each replica",
+    "_agreed": "the newest comparison with each replica",
+    "Changes._heard": "since when each disk has answered",
+}
+MAY_GROW = {
+    **dict.fromkeys(("node", "_node", "machine"), "they have their own episodes"),
+    **dict.fromkeys(("_driver", "transport", "_trees", "__self__"), "the simulated world"),
+    **dict.fromkeys(("measurements", "latency"), "histograms"),
+    "_digests": "DIGESTS_KEPT bounds it",
+    "_ages": "NOTES_MAX bounds it",
+    "rollback_guard": "it remembers every disk",
+    "_due": "an entry goes when its time has come",
+    "_allowed_ms": "one entry for each peer",
+    "_taken": "the last complete transfer",
+    "delivered": "one entry for each peer",
+}
+
+
+def leave(ensemble: ServedEnsemble, client: ServedClient) -> None:
+    client.served.clients.closed(client.connection)
+    ensemble.until(lambda: not client.served.replica.machine.session_count, 20_000)
+
+
+def under_way(ensemble: ServedEnsemble, number: int) -> ServedClient:
+    """Return a client that has a write, a sync and a change of the ensemble unanswered."""
+    client = superuser(ensemble, number)
+    client.create("/own", flags=CreateFlag.EPHEMERAL)
+    client.send(OpCode.RECONFIG, ReconfigRequest(None, "9", None, -1))
+    return client
+
+
+def a_session_expires(ensemble, leader, follower):
+    client = ensemble.client(follower)
+    client.create("/own", flags=CreateFlag.EPHEMERAL)
+    client.sync()
+    ensemble.run(100)
+    leave(ensemble, client)
+
+
+def a_link_breaks_with_requests_under_way(ensemble, leader, follower):
+    client = under_way(ensemble, follower)
+    ensemble.run(1)
+    ensemble.network.break_link(leader, follower)
+    ensemble.run(1000)
+    leave(ensemble, client)
+
+
+def a_follower_is_cut_off(ensemble, leader, follower):
+    client = under_way(ensemble, follower)
+    ensemble.network.isolate({follower})
+    ensemble.run(5000)
+    ensemble.network.mend()
+    leave(ensemble, client)
+
+
+def the_leader_is_cut_off_with_requests_under_way(ensemble, leader, follower):
+    clients = under_way(ensemble, leader), under_way(ensemble, follower)
+    ensemble.network.isolate({leader})
+    successor = ensemble.await_leader(other_than=leader)
+    ensemble.network.mend()
+    ensemble.run(2000)
+    ensemble.node(successor).resign(leader)
+    ensemble.until(lambda: ensemble.leader == leader)
+    clients[0].served.clients.closed(clients[0].connection)
+    leave(ensemble, clients[1])
+
+
+def a_transfer_is_broken_off_and_begins_again(ensemble, leader, follower):
+    ensemble.stop(follower)
+    ensemble.hosts[follower].wipe()
+    for _ in range(2):
+        ensemble.start(follower)
+        ensemble.until(lambda: ensemble[follower].replica.transfers.is_receiving)
+        ensemble.stop(follower)
+    ensemble.start(follower)
+    ensemble.until(ensemble.is_level)
+    ensemble.run(3000)  # its new disk gets the vote
+
+
+def a_follower_falls_behind_the_log_and_its_link_breaks_in_the_transfer(ensemble, leader, follower):
+    ensemble.network.isolate({follower})
+    client = ensemble.client(leader)
+    for _ in range(30):
+        client.set("/", b"")
+        ensemble.run(100)
+    ensemble.network.break_link(leader, follower)
+    ensemble.network.mend()
+    ensemble.until(lambda: ensemble[follower].replica.transfers.is_receiving)
+    ensemble.network.break_link(leader, follower)
+    ensemble.until(ensemble.is_level)
+    leave(ensemble, client)
+
+
+def the_disks_fill_and_empty(ensemble, leader, follower):
+    reserves = [ensemble[number].replica.disk_reserve for number in ensemble.living]
+    for space in (Space(100_000 * MIB, MIB, 0, 0), ROOMY):
+        for reserve in reserves:
+            reserve.looked(space)
+        ensemble.run(1500)
+        assert {reserve.is_ensemble_short for reserve in reserves} == {space is not ROOMY}
+    assert {len(reserve.take_changes()) for reserve in reserves} == {4}
+
+
+EPISODES = [
+    a_session_expires,
+    a_link_breaks_with_requests_under_way,
+    a_follower_is_cut_off,
+    the_leader_is_cut_off_with_requests_under_way,
+    a_transfer_is_broken_off_and_begins_again,
+    a_follower_falls_behind_the_log_and_its_link_breaks_in_the_transfer,
+    the_disks_fill_and_empty,
+]
+
+
+@pytest.mark.parametrize("episode", EPISODES)
+def test_an_episode_leaves_nothing_behind(episode, monkeypatch):
+    monkeypatch.setattr(stock, "CHUNK_RECORDS", 1)
+    ensemble = ServedEnsemble.led(3, flush_every=1)
+    leader, (follower, bystander) = ensemble.leader, ensemble.followers
+    for number in ensemble.living:
+        ensemble[number].replica.disk_reserve.looked(ROOMY)
+    a_session_expires(ensemble, leader, follower)
+    ensemble.run(2000)
+    restarts = episode is a_transfer_is_broken_off_and_begins_again
+    watched = (leader, bystander) if restarts else (leader, bystander, follower)
+
+    def run(_replicas) -> int:
+        episode(ensemble, leader, follower)
+        ensemble.run(3000)
+        return ensemble.leader
+
+    replicas = [ensemble[number].replica for number in watched]
+    assert twice(replicas, run, may_differ=MAY_DIFFER, may_grow=MAY_GROW) == leader

@@ -1,0 +1,123 @@
+"""The ways of a write and of a read: as the architecture page lists them, and never backwards."""
+
+import gc
+import re
+import socket
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from benchmarks import workloads
+from benchmarks.papers.virtual import PATH, Conditions, VirtualEnsemble, overwrite
+from coord import jute
+from coord.driver.net.client_connections import ClientSocket
+from coord.driver.net.poller import Poller
+from coord.wire.frames import encode_frame
+from coord.wire.opcodes import OpCode
+from coord.wire.records import ConnectRequest
+from tests.support.pages import ROOT, page
+
+NOT_IN_MEMORY = ("storage/log.py", "driver/net/peer_links.py")
+"""The virtual disk and the virtual network stand in for them."""
+EACH_ROUND = {"Clients.have_work", "Clients.are_waiting"}
+"""What a replica asks in every round, with or without a request."""
+
+
+class TracedCalls:
+    """The calls into coord's files, and those that enter a file which is still on the stack."""
+
+    def __init__(self) -> None:
+        self.calls: list[tuple[str, str]] = []
+        self.callbacks: set[str] = set()
+
+    def note(self, frame, event, _argument) -> None:
+        if event != "call" or not (file := file_of(frame)):
+            return
+        self.calls.append((file, frame.f_code.co_qualname))
+        callers, caller = [], frame.f_back
+        while caller is not None:
+            callers += filter(None, [file_of(caller)])
+            caller = caller.f_back
+        if file in callers[1:] and file != callers[0] and not file.startswith("virtual/"):
+            self.callbacks.add(f"{callers[0]} -> {file}: {frame.f_code.co_qualname}")
+
+
+def file_of(frame) -> str:
+    path = Path(frame.f_code.co_filename)
+    is_ours = path.is_relative_to(ROOT / "coord")
+    return path.relative_to(ROOT / "coord").as_posix() if is_ours else ""
+
+
+def way_of(request: bytes) -> TracedCalls:
+    """Trace a request through a follower of three, from a real socket and back to it."""
+    ensemble = VirtualEnsemble(3, "majority", Conditions(travel_ms=lambda _from, _to: 1.0))
+    follower = ensemble.running[ensemble.followers[0]]
+    ours, theirs = socket.socketpair()
+
+    def is_answered() -> bool:
+        poller.flush_all()
+        try:
+            return bool(theirs.recv(1000))
+        except BlockingIOError:
+            return False
+
+    def ask(data: bytes) -> None:
+        theirs.send(data)
+        follower.input(poller.serve, poller.wait(10))
+        assert ensemble.run_until(is_answered)
+
+    way, tracer = TracedCalls(), sys.getprofile()
+    with closing(Poller()) as poller, ours, theirs:
+        ours.settimeout(0)
+        theirs.settimeout(0)
+        ClientSocket(poller, follower.clients, ours, "127.0.0.1:1")
+        ask(encode_frame(jute.encode(ConnectRequest(0, 0, 40_000, 0, bytes(16)))))
+        ask(request)  # the first one also sets up classes and caches
+        ensemble.run_until(lambda: False, 10)
+        gc.collect()  # else a generator of an earlier test might end within the trace
+        sys.setprofile(way.note)
+        try:
+            ask(request)
+        finally:
+            sys.setprofile(tracer)
+    return way
+
+
+def listed(heading: str) -> list[tuple[str, list[str]]]:
+    """The rows of the tables under a heading: each file, with its calls."""
+    section = (
+        page("design/architecture")
+        .split(f"## {heading}, from socket to socket")[1]
+        .split("\n## ")[0]
+    )
+    rows = re.findall(r"(?m)^\| \d+ \| (.*?) \| `(.*?)` \|", section)
+    return [(file, re.findall("`(.*?)`", names)) for names, file in rows]
+
+
+@pytest.mark.parametrize(
+    ("heading", "sent"),
+    [
+        ("A write", overwrite(1)),
+        ("A read", workloads.frame(1, OpCode.GET_DATA, PATH + b"\0")),
+        ("A message", overwrite(1)),
+    ],
+    ids=["setData", "getData", "message"],
+)
+def test_a_request_goes_forward_through_the_calls_that_the_page_lists(heading, sent):
+    way = way_of(sent)
+    assert way.callbacks == set()
+    rows, later = listed(heading), iter(way.calls)
+    assert len(rows) == len(dict(rows)) > 0, "each file has one row"
+    for file, names in rows:
+        for name in names:
+            is_next = (at == file and f".{called}".endswith(f".{name}") for at, called in later)
+            assert file in NOT_IN_MEMORY or any(is_next), f"{file}: {name}"
+
+
+def test_neither_a_write_nor_its_reply_comes_back_to_the_files_that_took_the_request():
+    calls = way_of(overwrite(1)).calls
+    later = calls[calls.index(("replica/clients/origin.py", "Origin.add")) :]
+    entered = {name for file, name in later if file.endswith(("/clients.py", "_connections.py"))}
+    assert entered <= EACH_ROUND

@@ -1,0 +1,74 @@
+"""Followed backups of a replica in memory."""
+
+import pytest
+
+from coord import jute
+from coord.backups.backup_file import Backup, without_key
+from coord.backups.followed_backup import ArchiveWriter
+from coord.backups.replay import Replay, WantedState
+from coord.backups.restore import NewEnsemble, restore
+from coord.operations.machine import StateMachine
+from coord.storage.storage import Storage
+from tests.storage.restores import config
+from tests.storage.survivors import StoredReplica, StoredShell
+
+
+class Followed:
+    """A replica, and a folder to which the log is added when it is told to."""
+
+    def __init__(self, path):
+        self.path = path
+        self.replica = StoredReplica(path / "replica")
+        self.archive = ArchiveWriter(path / "archive")
+
+    @property
+    def new_entries(self):
+        log = self.replica.storage.log
+        after = self.archive.position.index
+        found = log.read(after + 1, log.last_index, 1 << 30) if after < log.last_index else []
+        return [jute.encode(without_key(entry)) for entry in found]
+
+    def add_log(self):
+        self.archive.append(0, self.new_entries)
+
+    def back_up(self):
+        self.replica.flush()
+        with self.archive.backup() as file:
+            file.writelines(Backup.begin(self.replica.storage.tree, self.now_ms))
+
+    @property
+    def now_ms(self):
+        return self.replica.server.time_ms
+
+    def fall(self):
+        self.archive.close()
+        self.archive = ArchiveWriter(self.path / "archive")
+
+    def at(self, **moment):
+        """What /a held at a moment, in an ensemble that is founded with it."""
+        made = config(self.path)
+        replay = Replay(self.path / "archive", WantedState(**moment))
+        founding = NewEnsemble(1, made.members, None)
+        with replay.path.open("rb") as file:
+            restore(made.data_dir, file, founding, lambda *_: None, replay.bring_forward)
+        storage = Storage.open(made.data_dir, 1)
+        answer = StoredShell(StateMachine(storage.tree)).run("get /a")
+        storage.close()
+        for each in sorted(made.data_dir.rglob("*"), reverse=True):
+            each.rmdir() if each.is_dir() else each.unlink()
+        return answer
+
+
+@pytest.fixture
+def followed(tmp_path):
+    """A backup of the value 0, and the log up to 5; a second passes between two."""
+    made = Followed(tmp_path)
+    made.replica.run("create /a 0")
+    made.back_up()
+    made.archive.go_on_after_newest()
+    for value in range(1, 6):
+        made.replica.run(f"wait 1000; set /a {value}")
+        made.add_log()
+    yield made
+    made.archive.close()
+    made.replica.storage.close()

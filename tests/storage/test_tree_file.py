@@ -1,0 +1,59 @@
+"""Reads of key ranges from the tree's LMDB file."""
+
+import pytest
+
+from coord.storage.mapped_memory import releasing
+from coord.storage.tree_file import NAME_MAX, PathKeys
+from tests.storage.samples import everything, fill, flush_all, plant
+
+
+@pytest.fixture
+def tree(open_tree):
+    return open_tree()
+
+
+@pytest.mark.parametrize("last", [b"b", b"x" * NAME_MAX, b"x" * 600, b"\xff"])
+def test_what_lies_behind_the_last_name_is_missing_until_it_is_flushed(tree, open_tree, last):
+    """After two looks in vain the tree knows where the names of a parent's children end."""
+    plant(tree)
+    there = {b"/parent", b"/parent/a", b"/parent/" + last, b"/parenu", b"/parenu/z"}
+    for path in there:
+        tree.put(path, b"record")
+    flush_all(tree, 1)
+    tree = open_tree()
+    missing = [b"/parent/" + last + b"%d" % number for number in range(4)]
+    assert [tree.get(path) for path in (b"//a", b"//b", *missing)] == [None] * 6
+    assert all(tree.get(path) == b"record" for path in there)
+    assert not any(tree.lacks(path, *path.rsplit(b"/", 1)) for path in there)
+    tree.put(missing[3], b"later")
+    flush_all(tree, 2)
+    assert [tree.get(path) for path in missing] == [None, None, None, b"later"]
+    tree.put(missing[3], b"changed")
+    tree.delete(missing[3])
+    flush_all(tree, 3)
+    assert tree.get(missing[3]) is None, "not what LMDB had"
+
+
+def test_pages_that_deletes_gave_back_are_known(tree):
+    fill(tree, 5000, value=b"v" * 500)
+    flush_all(tree, 1)
+    full = tree.file.reusable_bytes
+    length = tree.file.environment.pages_used
+    for number in range(5000):
+        tree.delete(b"/parent%d/node%06d" % (number % 10, number))
+    flush_all(tree, 2)
+    assert tree.file.reusable_bytes > full + 5000 * 500
+    assert tree.file.environment.pages_used < length * 1.2
+
+
+@pytest.mark.parametrize(("count", "length"), [(10_000, 5), (50, 100_000)])
+def test_the_cache_of_hashed_parents_is_bounded_in_count_and_bytes(count, length):
+    keys = PathKeys(b"secret")
+    for number in range(count):
+        keys.key_of(b"/%0*d/child" % (length, number))
+    assert 1 < len(keys._prefixes) <= min(4096, (1 << 20) // length)
+
+
+def test_a_tree_stays_readable_while_its_pages_are_released(tree):
+    held = everything(tree)[0]
+    assert {path: tree.get(path) for path in releasing(tree, held, every=7)} == held

@@ -1,0 +1,61 @@
+"""ZooKeeper's znodes keep their kinds and counters on their way to coord and back."""
+
+import io
+from types import SimpleNamespace
+
+import pytest
+
+from coord.cli.data.importing import _algorithms
+from coord.state.genesis import settings_of
+from coord.state.record import OPEN_ACL
+from coord.state.sessions import SessionTable
+from coord.state.tree import DataTree
+from coord.zookeeper.backup import converted
+from coord.zookeeper.export import state_in
+from coord.zookeeper.snapshots import read_snapshot
+from coord.zookeeper.transactions import DamagedFile
+from coord.zookeeper.tree import TTL_OWNER, StoredZnode, scratch_tree
+from tests.zookeeper.files import snapshot_of
+
+
+@pytest.mark.parametrize(("logged", "mzxid", "pzxid"), [(50, 7, 8), (5, 50, 8), (5, 7, 50)])
+def test_an_imported_state_goes_on_from_its_newest_zxid(tmp_path, logged, mzxid, pzxid):
+    """A fuzzy snapshot is ahead of logs that were cut short, and tokens must still grow."""
+    with scratch_tree(tmp_path) as tree:
+        tree.begin_as_new_server()
+        tree.put(b"/a", StoredZnode(b"", OPEN_ACL, 1, mzxid, 0, 0, 0, 0, 0, 0, pzxid))
+        tree.zxid = logged
+        with converted(tree, tmp_path) as pieces:
+            backup = io.BytesIO(b"".join(pieces))
+    with state_in(backup, tmp_path, print) as store:
+        assert DataTree(store).zxid == 50
+
+
+def test_an_imported_state_permits_ttl_znodes_and_keeps_the_timeouts_of_owners(tmp_path):
+    with scratch_tree(tmp_path) as tree:
+        tree.begin_as_new_server()
+        tree.open_session(77, 9000)
+        for path, owner in ((b"/ephemeral", 77), (b"/ttl", TTL_OWNER | 5000)):
+            tree.put(path, StoredZnode(b"", OPEN_ACL, 1, 1, 0, 0, 0, 0, 0, owner, 1))
+        with converted(tree, tmp_path) as pieces:
+            backup = io.BytesIO(b"".join(pieces))
+    with state_in(backup, tmp_path, print) as store:
+        assert settings_of(DataTree(store)).ttl_nodes
+        assert SessionTable(DataTree(store))._timeouts_ms == {77: 9000}
+
+
+def test_a_snapshot_replaces_the_one_that_was_read_before(tmp_path):
+    path = tmp_path / "snapshot.0"
+    with scratch_tree(tmp_path) as tree:
+        path.write_bytes(snapshot_of(3, 4).replace(b"/1", b"/x"))
+        with pytest.raises(DamagedFile, match="its checksum is wrong"):
+            read_snapshot(tree, path, 0, lambda *_: None)
+        path.write_bytes(snapshot_of(1, 4))
+        read_snapshot(tree, path, 0, lambda *_: None)
+        assert {each for each, _znode in tree.znodes()} == {b"/", b"/0", b"/zookeeper"}
+
+
+def test_an_import_warns_of_hashes_that_no_password_fits(capsys, monkeypatch):
+    monkeypatch.setattr("coord.cli.data.importing.hash_sizes", lambda _acl: {20})
+    assert _algorithms(SimpleNamespace(acls=lambda: [b""]), ("SHA-256",)) == ("SHA-256",)
+    assert "no password fits those entries" in capsys.readouterr().err

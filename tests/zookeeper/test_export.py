@@ -1,0 +1,40 @@
+"""A backup becomes a snapshot with the same znodes."""
+
+import io
+
+import pytest
+
+from coord.state.record import OPEN_ACL, creates_of, stat_of
+from coord.zookeeper.backup import converted, record_of
+from coord.zookeeper.export import _stored, state_in, write_snapshot
+from coord.zookeeper.snapshots import STORED_STAT, read_snapshot
+from coord.zookeeper.tree import CONTAINER_OWNER, TTL_OWNER, StoredZnode, scratch_tree
+from tests.zookeeper.files import snapshot_of
+
+
+@pytest.mark.parametrize("owner", [0, CONTAINER_OWNER, TTL_OWNER | 5000])
+@pytest.mark.parametrize(("data", "length"), [(None, -1), (b"", 0), (b"ab", 2)])
+@pytest.mark.parametrize("creates", [7, -(1 << 31)])
+def test_a_znode_is_exported_as_it_was_imported(owner, data, length, creates):
+    stat = (1, 2, 3, 4, 5, creates, 6, owner, 8)
+    record = record_of(b"/a", StoredZnode(data, OPEN_ACL, *stat))
+    assert (stat_of(record).ephemeral_owner, creates_of(record)) == (0, abs(creates))
+    expected = length.to_bytes(4, signed=True) + (data or b"") + STORED_STAT.pack(9, *stat)
+    assert _stored(b"/a", record, {OPEN_ACL: 9}) == expected
+
+
+def test_an_exported_snapshot_is_whole_and_both_directions_report_progress(tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.zookeeper.export._TOLD_EVERY", 3)
+    monkeypatch.setattr("coord.zookeeper.snapshots._TOLD_EVERY", 3)
+    path, written, read = tmp_path / "snapshot.0", [], []
+    path.write_bytes(snapshot_of(3, 40))
+    with scratch_tree(tmp_path) as tree:
+        read_snapshot(tree, path, 0, lambda *told: read.append(told))
+        assert read == [(path.stat().st_size,) * 2]
+        with converted(tree, tmp_path) as pieces:
+            backup = io.BytesIO(b"".join(pieces))
+        with state_in(backup, tmp_path, print) as store, path.open("wb") as file:
+            assert write_snapshot(file, store, lambda *told: written.append(told)) == (6, 40)
+        read_snapshot(tree, path, 0, print)
+        assert [len(znode.data) for _path, znode in tree.znodes()] == [40] * 5 + [0]
+    assert written == [(3, 6), (6, 6)]
