@@ -7,9 +7,9 @@ import trio
 
 from coord import client
 from coord.backups.followed_backup import backups_in
+from tests.backups.followed import Followed
 from tests.operations.shell import answers
 from tests.operations.test_quotas import LIMITS, limited
-from tests.storage.followed import Followed
 
 OVER = f"{limited('count=9')}; create /a/c xy; set {LIMITS} countHardLimit=1,byteHardLimit=6"
 """Three znodes with ten bytes."""

@@ -29,7 +29,7 @@ from coord.storage.errors import DamagedEntry, DamagedLog, DamagedTree, DataFold
 from coord.storage.storage import Storage
 from coord.wire.address import Address
 from coord.wire.records import Id
-from tests.storage.restores import config
+from tests.backups.restores import config
 from tests.support.processes import reserve_ports
 
 WRONG_TREES = [DamagedTree("a page is damaged"), StateDiffersError("the digests differ")]

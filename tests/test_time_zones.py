@@ -14,9 +14,9 @@ from coord.cli.znode_format import stat_text
 from coord.client import Stat, Znode
 from coord.client.recipes._locking import kazoo_lease as lease_holder
 from coord.config import credentials
-from tests.pem_files import files
-from tests.storage.followed_folders import FollowedFolder
+from tests.backups.followed_folders import FollowedFolder
 from tests.support.certificates import Authority
+from tests.support.pem_files import files
 
 ZONES = {
     "Berlin": "CET-1CEST,M3.5.0,M10.5.0/3",

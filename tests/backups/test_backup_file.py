@@ -22,9 +22,9 @@ from coord.storage.errors import DataFolderError
 from coord.storage.lmdb_environment import whole_file
 from coord.storage.storage import Storage
 from coord.wire.errors import SessionExpired
+from tests.backups.restores import replica, restored, whole
 from tests.operations.server import SETTINGS, TIME_MS
 from tests.state.trees import damaged
-from tests.storage.restores import replica, restored, whole
 from tests.storage.samples import everything
 from tests.storage.survivors import StoredShell
 

@@ -19,8 +19,8 @@ from coord.backups.followed_backup import (
 from coord.backups.followed_files import ArchiveFiles, unreadable
 from coord.backups.replay import LossError
 from coord.cli.data.backup import backup
+from tests.backups.followed import followed
 from tests.operations.server import SETTINGS, TIME_MS
-from tests.storage.followed import followed
 
 __all__ = ["followed"]
 

@@ -11,8 +11,8 @@ from click.testing import CliRunner
 from coord.backups.followed_backup import backups_in
 from coord.backups.followed_files import MAGIC, SECTOR_BYTES
 from coord.cli.data.backup import backup
-from tests.storage.followed import Followed
-from tests.storage.followed_folders import FollowedFolder, flip, flipped
+from tests.backups.followed import Followed
+from tests.backups.followed_folders import FollowedFolder, flip, flipped
 
 IS_EXHAUSTIVE = bool(os.environ.get("COORD_EVERY_BIT"))
 """Then every bit is flipped and every byte cut, which takes minutes; else a sample."""

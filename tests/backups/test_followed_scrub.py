@@ -3,7 +3,7 @@
 import attrs
 
 from coord.backups import followed_scrub as archive_scrub
-from tests.storage.followed import followed
+from tests.backups.followed import followed
 
 __all__ = ["followed"]
 

@@ -8,7 +8,7 @@ from coord.backups.offline import stopped_backup
 from coord.operations.machine import StateMachine
 from coord.storage.errors import DamagedEntry, DamagedLog, DataFolderError
 from coord.storage.storage import Storage
-from tests.storage.restores import replica, restored, whole
+from tests.backups.restores import replica, restored, whole
 from tests.storage.samples import persist, spoil
 from tests.storage.survivors import StoredReplica, StoredShell
 

@@ -9,9 +9,9 @@ from coord.backups.backup_file import Backup
 from coord.backups.rehearsal import note_rehearsal, rehearse_file, rehearsed_s
 from coord.cli.data.backup import backup
 from coord.storage.errors import DamagedTree
+from tests.backups.followed_folders import FollowedFolder, flip
+from tests.backups.restores import replica
 from tests.operations.server import TIME_MS
-from tests.storage.followed_folders import FollowedFolder, flip
-from tests.storage.restores import replica
 
 __all__ = ["replica"]
 

@@ -23,9 +23,9 @@ from coord.operations.slices import Budget
 from coord.storage.storage import Storage
 from coord.wire.numbers import OpCode
 from coord.wire.requests import SetDataRequest
+from tests.backups.followed import followed
+from tests.backups.restores import config
 from tests.operations.server import TIME_MS
-from tests.storage.followed import followed
-from tests.storage.restores import config
 from tests.storage.survivors import StoredReplica
 
 __all__ = ["followed"]

@@ -20,10 +20,10 @@ from coord.storage import snapshots
 from coord.storage.errors import DamagedEntry, DamagedTree, DataFolderError, StorageFailed
 from coord.storage.folder import lost_disks, remember_lost_disks
 from coord.storage.storage import Storage
+from tests.backups.restores import config, replica
 from tests.operations.server import SETTINGS, TIME_MS
 from tests.replica.ensemble import ServedEnsemble
 from tests.storage import samples
-from tests.storage.restores import config, replica
 from tests.storage.samples import spoil
 from tests.storage.survivors import ALL_KINDS, StoredReplica, StoredShell
 

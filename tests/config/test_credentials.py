@@ -6,7 +6,7 @@ from base64 import b64decode
 import pytest
 
 from coord.config import credentials
-from tests.pem_files import files, folder
+from tests.support.pem_files import files, folder
 
 __all__ = ["folder"]
 

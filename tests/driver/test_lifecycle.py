@@ -8,7 +8,7 @@ import trio
 from coord.driver import lifecycle
 from coord.driver.disk.folder_chores import ADDRESSES
 from coord.driver.lifecycle import HAND_OVER_S, before_a_signal, hand_over
-from tests.storage.restores import config
+from tests.backups.restores import config
 from tests.support.commands import run_python
 
 

@@ -2,7 +2,7 @@
 
 from coord.history.changes import ZnodeChange
 from coord.history.reading import read_history
-from tests.storage.followed import Followed
+from tests.backups.followed import Followed
 
 
 class FollowedNight(Followed):

@@ -12,9 +12,9 @@ import pytest
 from coord.config import credentials
 from coord.host import pem
 from coord.host.pem import Renewed
-from tests.pem_files import files, folder
 from tests.support.certificates import LONG_AGO, Authority
 from tests.support.episodes import twice
+from tests.support.pem_files import files, folder
 
 __all__ = ["folder"]
 

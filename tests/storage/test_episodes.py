@@ -13,7 +13,7 @@ from coord.storage.checkpoint import CheckpointLimits
 from coord.storage.errors import SnapshotError, TransferExpired
 from coord.storage.log_file import LARGE_BYTES
 from coord.storage.snapshots import IDLE_SECONDS_MAX, SnapshotReader
-from tests.storage.followed import Followed
+from tests.backups.followed import Followed
 from tests.storage.samples import (
     everything,
     fill,

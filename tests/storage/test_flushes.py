@@ -1,6 +1,8 @@
 """The bytes of a file and its name are flushed before a caller relies on them."""
 
+import errno
 import os
+import re
 import stat
 from contextlib import closing
 
@@ -8,11 +10,15 @@ import pytest
 
 from coord.backups.followed_scrub import ArchiveScrub
 from coord.backups.restore import Rescue
+from coord.storage import flushes as device
 from coord.storage.lmdb_environment import DATA, whole_file
 from coord.storage.log_file import FLUSHED
-from tests.storage.followed import Followed
+from tests.backups.followed import Followed
 from tests.storage.samples import history, persist
 from tests.storage.survivors import StoredReplica
+from tests.support.pages import ROOT
+
+F_FULLFSYNC = 51
 
 
 def content_of(file):
@@ -40,6 +46,28 @@ def flushed(monkeypatch):
     for name in ("fsync", "fdatasync"):
         monkeypatch.setattr(os, name, record.note)
     return record
+
+
+@pytest.fixture(params=[device.flush_file, device.flush_data])
+def on_macos(request, monkeypatch):
+    """Flushes with a file system that fails so; returns what the kernel was asked."""
+
+    def flush(fault):
+        asked = []
+
+        def control(_descriptor, command):
+            asked.append(command)
+            if fault:
+                raise OSError(fault, "failed")
+
+        with monkeypatch.context() as patch:
+            patch.setattr(device, "_FULL_FLUSH", F_FULLFSYNC)
+            patch.setattr("fcntl.fcntl", control)
+            patch.setattr("os.fsync", lambda _descriptor: asked.append("fsync"))
+            request.param(-1)
+        return asked
+
+    return flush
 
 
 @pytest.mark.parametrize("is_large", [False, True])
@@ -106,3 +134,22 @@ def test_the_scrub_of_an_archive_reads_the_disk_and_not_the_page_cache(tmp_path,
 def test_the_folder_of_a_new_log(flushed, open_log, tmp_path):
     open_log()
     assert flushed.has_name(tmp_path / "log")
+
+
+def test_the_drive_is_asked_to_empty_its_cache(on_macos):
+    assert on_macos(0) == [F_FULLFSYNC]
+
+
+def test_a_share_that_cannot_do_that_gets_the_plain_flush(on_macos):
+    assert on_macos(errno.ENOTSUP) == [F_FULLFSYNC, "fsync"]
+
+
+def test_a_failure_is_raised(on_macos):
+    with pytest.raises(OSError, match="failed"):
+        on_macos(errno.EIO)
+
+
+def test_no_other_module_flushes_by_itself():
+    sources = (ROOT / "coord").rglob("*.py")
+    flushing = [path.name for path in sources if re.search(r"os\.f(data)?sync", path.read_text())]
+    assert flushing == ["flushes.py"]

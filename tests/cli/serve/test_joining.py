@@ -10,7 +10,7 @@ from coord.cli.serve.joining import joined
 from coord.cli.serve.serving import joining
 from coord.server import StartError
 from coord.wire.requests import MemberTold
-from tests.storage.restores import config
+from tests.backups.restores import config
 
 
 def test_who_joins_by_an_option_alone_is_told_what_comes_of_it(caplog, tmp_path):

@@ -23,9 +23,9 @@ from coord.state.permissions import AclList, digest_id
 from coord.wire.numbers import OpCode
 from coord.wire.records import Acl, Id
 from coord.wire.requests import DeleteRequest
-from tests.driver.editors import PostingEditor, jobs
+from tests.backups.restores import config
+from tests.driver.admin.editors import PostingEditor, jobs
 from tests.history.folders import FollowedNight
-from tests.storage.restores import config
 
 __all__ = ["jobs"]
 

@@ -13,7 +13,7 @@ from coord.driver.admin import console_job
 from coord.driver.admin.console_job import history
 from coord.state.permissions import AclList, digest_id
 from coord.wire.records import Acl, Id
-from tests.driver.editors import PostingEditor, jobs
+from tests.driver.admin.editors import PostingEditor, jobs
 from tests.history.folders import FollowedNight
 
 __all__ = ["jobs"]

@@ -12,7 +12,7 @@ from coord.replica.disk_reserve import MIB, Space
 from coord.replica.peers.snapshot_transfers import TransferBrokenError
 from coord.storage.errors import TransferExpired
 from coord.storage.storage import Storage
-from tests.driver.checkpoints import advance, apply, checkpointing, finish, held, install_tree
+from tests.driver.disk.checkpoints import advance, apply, checkpointing, finish, held, install_tree
 from tests.storage.samples import fill, history, persist
 from tests.support.episodes import twice
 

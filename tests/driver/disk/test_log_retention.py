@@ -6,7 +6,7 @@ from coord.backups.catch_up import write_checkpoint
 from coord.consensus.log import LogPosition
 from coord.driver.disk import log_retention as module
 from coord.replica.disk_reserve import MIB
-from tests.driver.checkpoints import apply, checkpointing, finish, held
+from tests.driver.disk.checkpoints import apply, checkpointing, finish, held
 
 __all__ = ["held"]
 

@@ -10,7 +10,7 @@ from coord.driver.disk import log_retention as module
 from coord.driver.disk.tree_transfers import TreeImport
 from coord.storage.errors import DiskFull
 from coord.storage.tree_file import Checkpoint
-from tests.driver.checkpoints import HeldJobs, checkpointing, held, install_tree
+from tests.driver.disk.checkpoints import HeldJobs, checkpointing, held, install_tree
 
 __all__ = ["held"]
 

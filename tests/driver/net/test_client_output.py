@@ -8,7 +8,7 @@ from coord.driver.net.buffers import RECEIVE_BYTES, SHORT_BYTES
 from coord.driver.net.client_connections import TERSE_BYTES, ClientSocket
 from coord.driver.net.readiness import BROKEN, READ
 from coord.replica.clients.outbox import SlicedReply
-from tests.driver.socket_pairs import ends, linked, read_all
+from tests.driver.net.socket_pairs import ends, linked, read_all
 from tests.replica.served import Served
 from tests.support.episodes import twice
 

@@ -19,7 +19,7 @@ from coord.replica.clients.connections import Connection
 from coord.replica.clients.memory_budget import LongRequests
 from coord.storage.errors import DamagedTree
 from coord.wire.records import Id
-from tests.driver.listening import (
+from tests.driver.net.listening import (
     dial,
     keys_of,
     opened,

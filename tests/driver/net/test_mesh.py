@@ -22,7 +22,7 @@ from coord.driver.net.peer_links import (
 )
 from coord.driver.net.sockets import UnknownNameError
 from coord.driver.net.tls import HandshakeError, MuteError, TlsSocket
-from tests.driver.listening import (
+from tests.driver.net.listening import (
     ACCEPT,
     NEED,
     PLAIN,

@@ -6,7 +6,7 @@ from coord.driver.net.peer_links import HELLO_BYTES_MAX, LENGTH, PeerSocket
 from coord.driver.net.readiness import READ
 from coord.replica.messages import PeerMessageError
 from coord.replica.peers.links import Link
-from tests.driver.socket_pairs import ends, linked, read_all
+from tests.driver.net.socket_pairs import ends, linked, read_all
 from tests.support.episodes import twice
 
 __all__ = ["ends"]

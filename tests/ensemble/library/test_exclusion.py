@@ -6,7 +6,7 @@
 import attrs
 import pytest
 
-from tests.ensemble.benchmarks.test_machine import needs_compiler
+from tests.ensemble.benchmarks.test_slower_machine import needs_compiler
 from tests.ensemble.exclusion import CLIENT_KINDS, Overlap, contest, late, verify
 from tests.ensemble.holders import BodyRun
 from tests.support.servers import PATIENT_MS, CoordEnsemble

@@ -16,7 +16,7 @@ from coord.cli.data.restore import refuse_beside
 from coord.cli.serve.joining import joined
 from coord.config import load
 from coord.config.config import Address
-from tests.ensemble.library.test_endings import BEGINNING, STUBBORN, is_free
+from tests.ensemble.library.test_process_exit import BEGINNING, STUBBORN, is_free
 from tests.support.certificates import LONG_AGO, Authority
 from tests.support.commands import coord_here, run_python
 from tests.support.processes import wait_for

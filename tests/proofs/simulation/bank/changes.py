@@ -13,7 +13,7 @@ def no_joint_phase(patch: pytest.MonkeyPatch) -> None:
 
 
 def elections_by_the_new_quorums(patch: pytest.MonkeyPatch) -> None:
-    """Not hunted here: what it takes is staged in `tests.consensus.test_changes`."""
+    """Not hunted here: what it takes is staged in `tests.consensus.test_reconfiguration`."""
     _judge_by_the_newest(patch, "promise_suffices")
 
 

@@ -9,7 +9,7 @@ from coord.backups.replay import Replay, WantedState
 from coord.backups.restore import NewEnsemble, restore
 from coord.operations.machine import StateMachine
 from coord.storage.storage import Storage
-from tests.storage.restores import config
+from tests.backups.restores import config
 from tests.storage.survivors import StoredReplica, StoredShell
 
 

@@ -10,7 +10,7 @@ from coord.cli.data.backup import backup
 from coord.cli.data.restore import restore
 from coord.operations.machine import StateMachine
 from coord.storage.storage import Storage
-from tests.storage.followed import Followed
+from tests.backups.followed import Followed
 from tests.storage.survivors import StoredShell
 
 CONFIG = """id = 1
