@@ -19,25 +19,6 @@ import attrs
 from coord import client
 from coord.client import testing
 
-MACHINERY = {
-    "Answer": "Pending",
-    "Cache": "end follow",
-    "Claim": "lose settle",
-    "Guard": "checks demand",
-    "Held": "block given_back lose",
-    "Kept": "renew stop",
-    "Lease": "block given_back look lose renew stop",
-    "ExportedSession": "resumable",
-    "Member": "be_checked run stop",
-    "Release": "of",
-    "Session": "end doubt_beside lose_holds",
-    "Stat": "of read",
-    "Timing": "plus",
-    "Znode": "read",
-    "Ensemble": "keep_running",
-}
-"""What is public among the modules of the library, and not for its users."""
-
 MADE_BY_USERS = {"Auth", "Backoff", "ClientConfig", "Codec", "Instance", "Tls"}
 """Classes whose arguments are explained as those of a function."""
 
@@ -125,11 +106,11 @@ def names() -> Iterator[Named]:
 
 
 def _members(name: str, cls: type) -> Iterator[Named]:
-    hidden = MACHINERY.get(name, "").split()
+    shown = dir(cls)
     has_private_base = cls in (client.Client, client.Held, client.Lease)
     own = cls.__mro__[:-1] if has_private_base else [cls]
     for member, value in ((m, v) for each in own for m, v in vars(each).items()):
-        if member.startswith("_") or member in hidden or getattr(value, "__doc__", None) is None:
+        if member[0] == "_" or member not in shown or getattr(value, "__doc__", None) is None:
             continue
         if inspect.isroutine(value) or isinstance(value, property | classmethod):
             function = getattr(value, "__func__", value)

@@ -16,6 +16,7 @@ from stub import find
 
 from coord import client
 from coord.client import testing
+from coord.client._diagnosis.completion import unlisted
 
 PAGE = Path(__file__).resolve().parents[1] / "docs" / "reference" / "client.md"
 
@@ -77,7 +78,7 @@ def attributes(cls: type) -> Iterator[str]:
     tree = find(cls.__module__, cls.__name__).node
     inits = [each.body for each in tree.body if getattr(each, "name", "") == "__init__"]
     told = [each for body in (tree.body, *inits) for each in _told(body)]
-    if rows := [f"* `{name}`: {about}" for name, about in told]:
+    if rows := [f"* `{name}`: {about}" for name, about in told if name not in unlisted(cls)]:
         yield "\n".join(rows)
     for base in cls.__bases__:
         if base.__name__ in client.__all__ and not issubclass(cls, Exception):

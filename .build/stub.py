@@ -27,13 +27,10 @@ from typing import NamedTuple
 ROOT = Path(__file__).resolve().parents[1]
 CLIENT = "coord.client"
 
-INTERNAL = "For the client's own use"
-"""What the documentation of a method says that is not for users."""
+OF_TRIO = "trio.CancelScope"
+"""The type of members that a thread cannot use."""
 
-INTERNAL_TYPES = ("CancelScope", "Registration")
-"""Those of attributes that are not for users."""
-
-HIDDEN_BASES = ("Collector", "Forgettable")
+HIDDEN_BASES = ("Collector", "Curated")
 """They give users no member."""
 
 WITHOUT_WAITING = {"__aenter__": "__enter__", "__aexit__": "__exit__", "aclose": "close"}
@@ -50,6 +47,10 @@ from typing import Literal, Protocol, TypeVar, overload
 
 # The protocol stands for the kit: to import it would make a type checker read the whole server.
 ENTERED_IN_THREADS = """\
+class _Event(Protocol):
+    def is_set(self) -> bool: ...
+    def wait(self) -> None: ...
+
 class _Kit(Protocol):
     async def elected(self) -> int: ...
 
@@ -129,7 +130,7 @@ def is_remote(cls: Definition) -> bool:
 
 def is_for_users(node: Function) -> bool:
     is_public = not node.name.startswith("_") or node.name in PROTOCOLS
-    return is_public and INTERNAL not in (ast.get_docstring(node) or "")
+    return is_public and ast.unparse(node.returns) != OF_TRIO
 
 
 def attributes(body: list[ast.stmt]) -> Iterator[tuple[str, ast.expr, ast.stmt | None]]:
@@ -289,8 +290,7 @@ class StubForThreads(Stub):
 
     def members(self, cls: Definition) -> Iterator[str]:
         for name, annotation, below in attributes(cls.node.body):
-            is_internal = any(each in ast.unparse(annotation) for each in INTERNAL_TYPES)
-            if not name.startswith("_") and not is_internal:
+            if not name.startswith("_"):
                 told = self.documentation(ast.Module([below], []), indent="")
                 yield f"{name}: {self.type(cls.module, annotation)}\n{told}\n"
         methods: dict[str, list[Function]] = {}
@@ -306,6 +306,11 @@ class StubForThreads(Stub):
             module, _, body = find(f"{CLIENT}.threads", "ThreadBody")
             (on_lost,) = (each for each in body.body if getattr(each, "name", "") == "on_lost")
             yield self.function(module, on_lost)
+
+    def type(self, module: str, node: ast.expr) -> str:
+        if ast.unparse(node) != "trio.Event":
+            return super().type(module, node)
+        return "_Event"
 
     def named(self, module: str, name: str, inside: str = "") -> str:
         found = find(module, name)

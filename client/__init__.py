@@ -1,6 +1,7 @@
-"""The client library of coord, for Trio. It speaks to coord and to Apache ZooKeeper.
+"""The client library of coord. It speaks to coord and to Apache ZooKeeper.
 
-After `from coord import client`:
+After `from coord import client`, plain Python begins with `client.blocking.connect()`, asyncio with
+`client.asyncio.connect()`, and Trio with `client.connect()`:
 
     async with client.connect("host:2181,host:2182/chroot") as zk:
         async with zk.lock("/locks/nightly") as held:
@@ -15,6 +16,7 @@ Each layer imports only the layers before it: `session` (how long the session is
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from coord.client._diagnosis import slips
 from coord.client._inputs.acls import OPEN_ACL
 from coord.client.cache import Cache
 from coord.client.changes import Changed, ChangeSet, ChangeStream, StartTooOld
@@ -33,6 +35,7 @@ from coord.client.errors import (
     SessionChanged,
     StaleToken,
     TimedOut,
+    WouldBlock,
     WouldDeadlock,
 )
 from coord.client.events import Event, Resynced
@@ -215,6 +218,7 @@ __all__ = [
     "WatcherType",
     "WhenAway",
     "WorkQueue",
+    "WouldBlock",
     "WouldDeadlock",
     "Znode",
     "ZooKeeperError",
@@ -222,16 +226,24 @@ __all__ = [
     "strict_converter",
 ]
 
+_MODULES = ("asyncio", "blocking", "testing")
+
 if TYPE_CHECKING:
     from coord.client import asyncio as asyncio
     from coord.client import blocking as blocking
 else:
 
     def __getattr__(name: str) -> object:
-        """Import `asyncio` and `blocking` at their first use."""
-        if name in ("asyncio", "blocking"):
+        """Import the other flavours and the test kit at their first use."""
+        if name in _MODULES:
             return import_module(f"coord.client.{name}")
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        raise AttributeError(
+            f"module {__name__!r} has no attribute {name!r}. A program begins with"
+            f" `{slips.IN_PLAIN_PYTHON}`, or with asyncio `{slips.IN_ASYNCIO}`"
+        )
+
+    def __dir__() -> list[str]:
+        return [*__all__, *_MODULES, *(name for name in globals() if name.startswith("__"))]
 
 
 if __name__ == "client":  # the name by which older programs import it

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._network.server_choice import ServerList
 from coord.client._requests.calls import Calls
+from coord.client._requests.versions import CONFIG
 from coord.client.errors import ClientClosed
-from coord.client.operations import CONFIG
 from coord.client.watches import Watch
 from coord.wire.address import Address
 from coord.wire.errors import ZooKeeperError

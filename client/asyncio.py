@@ -71,3 +71,7 @@ def __getattr__(name: str) -> Any:
     if name not in client.__all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(client, name)
+
+
+def __dir__() -> list[str]:
+    return sorted({*__all__, *client.__all__, *(name for name in globals() if name[:2] == "__")})

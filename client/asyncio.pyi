@@ -128,6 +128,7 @@ from coord.client import Value as Value
 from coord.client import WatcherType as WatcherType
 from coord.client import WhenAway as WhenAway
 from coord.client import WorkQueue as WorkQueue
+from coord.client import WouldBlock as WouldBlock
 from coord.client import WouldDeadlock as WouldDeadlock
 from coord.client import Znode as Znode
 from coord.client import ZooKeeperError as ZooKeeperError
@@ -144,7 +145,7 @@ def connect(hosts: str | ClientConfig | None=None, *, instruments: Iterable[Inst
         async with client.asyncio.connect("host:2181,host:2182/chroot", session_timeout=6) as zk:
             await zk.create("/a", b"1")
 
-    Waits for a session until `connect_timeout` or the caller's cancel scope ends. After 5 s the log
+    Waits for a session until `connect_timeout` passes or the caller is cancelled. After 5 s the log
     says why each server does not serve. The client reconnects and resumes the session when a
     connection breaks, and opens a new session when one expires. At the end of the block it closes
     the session and ends all its tasks.

@@ -51,3 +51,7 @@ def __getattr__(name: str) -> Any:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     found = getattr(import_module(_ELSEWHERE.get(name, client.__name__)), name)
     return (isinstance(found, type) and THREADS.remote_class(found)) or found
+
+
+def __dir__() -> list[str]:
+    return sorted({*__all__, *client.__all__, *(name for name in globals() if name[:2] == "__")})

@@ -110,6 +110,7 @@ from coord.client import Unimplemented as Unimplemented
 from coord.client import UnknownSession as UnknownSession
 from coord.client import WatcherType as WatcherType
 from coord.client import WhenAway as WhenAway
+from coord.client import WouldBlock as WouldBlock
 from coord.client import WouldDeadlock as WouldDeadlock
 from coord.client import Znode as Znode
 from coord.client import ZooKeeperError as ZooKeeperError
@@ -137,7 +138,7 @@ def connect(hosts: str | ClientConfig | None=None, *, instruments: Iterable[Inst
         with client.blocking.connect("host:2181,host:2182/chroot", session_timeout=6) as zk:
             zk.create("/a", b"1")
 
-    Waits for a session until `connect_timeout` or the caller's cancel scope ends. After 5 s the log
+    Waits for a session until `connect_timeout` passes or the caller is cancelled. After 5 s the log
     says why each server does not serve. The client reconnects and resumes the session when a
     connection breaks, and opens a new session when one expires. At the end of the block it closes
     the session and ends all its tasks.
@@ -157,6 +158,10 @@ def connect(hosts: str | ClientConfig | None=None, *, instruments: Iterable[Inst
 
     Raises ClientConfigError with all faults of the settings. Raises Away after `connect_timeout`,
     and at once if nothing names the servers and no `coord dev` answers."""
+
+class _Event(Protocol):
+    def is_set(self) -> bool: ...
+    def wait(self) -> None: ...
 
 class _Kit(Protocol):
     async def elected(self) -> int: ...
@@ -377,10 +382,10 @@ class Cache(Mapping[str, Znode]):
 
     @property
     def stale_since(self) -> float | None:
-        """Since when changes may be missing, by trio.current_time(); None while it is up to date.
+        """Since when changes may be missing, by time.monotonic(); None while it is up to date.
 
         Up to date means that it has every change that the server has reported. The server may lag
-        behind its leader: see `sync`."""
+        behind its leader: see `sync`. A Trio program compares it with Trio's clock."""
 
     def snapshot(self) -> Tree:
         """Return the current state as an immutable tree, for several consistent reads.
@@ -398,13 +403,13 @@ class Cache(Mapping[str, Znode]):
 
         A slow consumer skips states."""
 
-    def wait_until(self, predicate: Callable[[Tree], object]) -> Tree:
+    def wait_until(self, predicate: Callable[[Tree], object], *, timeout: float | None=None) -> Tree:
         """Wait until a state satisfies a predicate; return that state.
 
             tree = cache.wait_until(lambda tree: len(tree.children("/members")) >= 3)
 
         The predicate gets the current state, then the latest after each change, so it can miss a
-        brief state. Its errors are raised here."""
+        brief state. Its errors are raised here. See `Client.lock` for `timeout` and TimedOut."""
 
     def sync(self) -> None:
         """Wait until the state has every write that any client completed before this call."""
@@ -488,8 +493,8 @@ class Client(Operations):
     READ_ONLY) or OutcomeUnknown (its reply was lost). Calls raise ClientClosed after the block,
     ForeignUse in a fork, and Away if there is no connection and when_away="fail".
 
-    Recipes (`lock` and the methods after it) wait for a connection until their `timeout` or the
-    caller's cancel scope ends. A cancelled recipe leaves nothing on the servers. Recipes create
+    Recipes (`lock` and the methods after it) wait for a connection until their `timeout` passes or
+    the caller is cancelled. A cancelled recipe leaves nothing on the servers. Recipes create
     their path and its ancestors if these are missing.
 
     A *hold* is the possession of a lock, a permit or a leadership during an `async with` block.
@@ -535,10 +540,7 @@ class Client(Operations):
     def pending(self) -> list[PendingRequest]:
         """Return the requests without an outcome: first the sent ones in order, then the others.
 
-            with trio.move_on_after(5) as patience:
-                zk.create("/jobs/8")
-            if patience.cancelled_caught:
-                log.warning("still waiting for %s", [str(each) for each in zk.pending()])
+            log.info("waiting for %s", [str(each) for each in zk.pending()])
 
         A request that was cancelled after sending stays listed until its reply: it may still run."""
 
@@ -645,7 +647,7 @@ class Client(Operations):
         timeout: the seconds after which to stop waiting, even if no server has answered. None waits
             for ever. Zero or less tries once, and allows the servers 10 s for that. Leaving the
             queue takes up to 1 s more if the server is silent.
-        wait: an older form of `timeout`, which raises trio.WouldBlock.
+        wait: an older form of `timeout`, which raises WouldBlock.
         prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
 
         Raises TimedOut after the timeout, LockLost when the hold is lost, RuntimeError for a task
@@ -908,11 +910,12 @@ class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings
         Read it once for each piece of work: the next read may give the next release. Before the
         first valid one it raises NotReady, or the servers' error, such as NoAuth."""
 
-    def ready(self) -> _Settings:
+    def ready(self, *, timeout: float | None=None) -> _Settings:
         """Wait for the first valid configuration, and return `current`.
 
         It waits while the configuration is missing or invalid; the log says why. Raises NoAuth if
-        this client may not read it, and ClientClosed after the block."""
+        this client may not read it, and ClientClosed after the block. See `Client.lock` for
+        `timeout` and TimedOut."""
 
     @property
     def release(self) -> Release | None:
@@ -970,7 +973,7 @@ class Discovery:
 
     @property
     def stale_since(self) -> float | None:
-        """Since when changes may be missing, by trio.current_time(); None while up to date."""
+        """Since when changes may be missing, as `Cache.stale_since`; None while up to date."""
 
     def pick(self, key: str='', *, where: Callable[[Instance], bool]=...) -> Instance:
         """Return an instance to use now; raise NoInstance if there is none.
@@ -1115,7 +1118,7 @@ class Ensemble:
         Its session ends after its timeout, or at once with `release_on_crash`. Its tasks run in the
         test, so they are stopped otherwise: its holds raise LockLost, and its calls ClientClosed."""
 
-    def drop_next_reply(self, zk: Client | None=None, opcode: OpCode | None=None) -> trio.Event:
+    def drop_next_reply(self, zk: Client | None=None, opcode: OpCode | None=None) -> _Event:
         """Carry out the next request, then break the connection before the reply is sent.
 
             dropped = servers.drop_next_reply(zk, OpCode.CREATE2)
@@ -1127,23 +1130,21 @@ class Ensemble:
 
         Returns an event that is set when the fault has happened."""
 
-    def drop_next_request(self, zk: Client | None=None, opcode: OpCode | None=None) -> trio.Event:
+    def drop_next_request(self, zk: Client | None=None, opcode: OpCode | None=None) -> _Event:
         """Break the connection at the next request, before any replica sees the request.
 
             servers.drop_next_request(zk)
 
         `zk`, `opcode` and the result are as for `drop_next_reply`."""
 
-    def ignore_next_request(self, zk: Client | None=None, opcode: OpCode | None=None) -> trio.Event:
+    def ignore_next_request(self, zk: Client | None=None, opcode: OpCode | None=None) -> _Event:
         """Neither carry out nor answer the next request; the connection stays open.
 
-            servers.ignore_next_request(zk)
-            with trio.move_on_after(1):
-                zk.get("/a")
+            ignored = servers.ignore_next_request(zk)
 
         `zk`, `opcode` and the result are as for `drop_next_reply`."""
 
-    def refuse_next(self, error: int, zk: Client | None=None) -> trio.Event:
+    def refuse_next(self, error: int, zk: Client | None=None) -> _Event:
         """Answer the next request with an error, as `client.NoAuth.code`; do not carry it out.
 
             servers.refuse_next(client.NoAuth.code)
@@ -1205,13 +1206,14 @@ class Iteration(Generic[_Item]):
 
     @property
     def stale_since(self) -> float | None:
-        """Since when changes may be missing, by trio.current_time(); None while none can be.
+        """Since when changes may be missing, by time.monotonic(); None while none can be.
 
             with zk.watch("/app/settings") as states:
                 if states.stale_since is not None:
                     print("cut off, or not read yet")
 
-        After a lost connection it stays set until the iteration has caught up."""
+        After a lost connection it stays set until the iteration has caught up. A Trio program
+        compares it with Trio's clock."""
 
     def __iter__(self) -> Self:
         ...
@@ -1265,13 +1267,6 @@ class Lease(BaseHold):
     seconds: float
     """How long each renewal lasts."""
 
-    @property
-    def scope(self) -> trio.CancelScope:
-        """The body's cancel scope.
-
-        with zk.lease("/leases/report", 60) as lease:
-            lease.scope.cancel()"""
-
 class Member:
     """A membership while its block runs.
 
@@ -1317,9 +1312,6 @@ class Member:
         """Wait until the znode exists with the latest data. Raises LockLost after the block.
 
         See `Client.lock` for `timeout` and TimedOut."""
-
-    def stop(self) -> None:
-        """Stop `run`, and wait until no write can be sent. Brief, and cannot be cancelled."""
 
 class Operations:
     """The operations on znodes: of a client, or tied to a held lock as `Held.client`."""
@@ -1670,8 +1662,7 @@ class Term(Held):
     def resign(self) -> None:
         """Give up the leadership: the body is cancelled, and the block ends without an error.
 
-            with zk.lead("/svc") as term, trio.open_nursery() as nursery:
-                nursery.start_soon(serve)
+            with zk.lead("/svc") as term:
                 drain_requested.wait()
                 term.resign()
 
@@ -1680,8 +1671,7 @@ class Term(Held):
     def resign_to(self, data: bytes) -> None:
         """Resign, and let the first contender with these data lead next.
 
-            with zk.lead("/svc", b"host-7") as term, trio.open_nursery() as nursery:
-                nursery.start_soon(serve)
+            with zk.lead("/svc", b"host-7") as term:
                 drain_requested.wait()
                 term.resign_to(b"host-8")
 

@@ -8,7 +8,8 @@ import trio
 from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._mirror.feed import Feed
 from coord.client._requests.calls import Calls
-from coord.client.errors import CLOSED, ClientClosed
+from coord.client._requests.waiting import seconds_to_wait, time_limit
+from coord.client.errors import CLOSED, ClientClosed, WouldBlock
 from coord.client.watches import Iteration
 from coord.client.znodes import Tree, Znode
 from coord.wire.errors import ZooKeeperError
@@ -71,10 +72,10 @@ class Cache(Mapping[str, Znode]):
 
     @property
     def stale_since(self) -> float | None:
-        """Since when changes may be missing, by trio.current_time(); None while it is up to date.
+        """Since when changes may be missing, by time.monotonic(); None while it is up to date.
 
         Up to date means that it has every change that the server has reported. The server may lag
-        behind its leader: see `sync`.
+        behind its leader: see `sync`. A Trio program compares it with Trio's clock.
         """
         return self._feed.stale_since
 
@@ -98,14 +99,20 @@ class Cache(Mapping[str, Znode]):
         """
         return CacheStates(self)
 
-    async def wait_until(self, predicate: Callable[[Tree], object]) -> Tree:
+    async def wait_until(
+        self, predicate: Callable[[Tree], object], *, timeout: float | None = None
+    ) -> Tree:
         """Wait until a state satisfies a predicate; return that state.
 
             tree = await cache.wait_until(lambda tree: len(tree.children("/members")) >= 3)
 
         The predicate gets the current state, then the latest after each change, so it can miss a
-        brief state. Its errors are raised here.
+        brief state. Its errors are raised here. See `Client.lock` for `timeout` and TimedOut.
         """
+        with time_limit(seconds := seconds_to_wait(timeout)):
+            return await self._until(predicate, wait=seconds > 0)
+
+    async def _until(self, predicate: Callable[[Tree], object], *, wait: bool) -> Tree:
         while True:
             seen, tree = self.published, self.snapshot()
             verdict = predicate(tree)
@@ -114,6 +121,9 @@ class Cache(Mapping[str, Znode]):
             if verdict:
                 await trio.lowlevel.checkpoint()
                 return tree
+            if not wait:
+                path = self._calls.user_path(self._feed.path)
+                raise WouldBlock(f"the state of {path} does not satisfy the predicate")
             del tree  # a tree that is kept makes the next change copy the cache
             await self.wait_beyond(seen)
 
@@ -146,13 +156,13 @@ class Cache(Mapping[str, Znode]):
         with self._calls.waiting_for("news of", self._feed.path):
             await self._news.wait()
 
-    def end(self) -> None:
-        """Fail all waits for another state. For the client's own use."""
+    def _end(self) -> None:
+        """Fail all waits for another state."""
         self._has_ended = True
         self._news.set()
 
-    async def follow(self, scope: trio.CancelScope, body: trio.CancelScope) -> None:
-        """Keep the state up to date until cancelled. For the client's own use."""
+    async def _follow(self, scope: trio.CancelScope, body: trio.CancelScope) -> None:
+        """Keep the state up to date until cancelled."""
         try:
             with scope:
                 while True:
@@ -192,11 +202,11 @@ async def open_cache(calls: Calls, path: str, nursery: trio.Nursery) -> AsyncIte
     cache = Cache(calls, path)
     body = trio.CancelScope()
     following = trio.CancelScope()
-    nursery.start_soon(cache.follow, following, body)
+    nursery.start_soon(cache._follow, following, body)  # noqa: SLF001
     try:
         with resting_on(lambda: cache.failure), body:
             await cache.wait_beyond(0)
             yield cache
     finally:
         following.cancel()
-        cache.end()
+        cache._end()  # noqa: SLF001

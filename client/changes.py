@@ -29,7 +29,7 @@ from coord.client.connection import NotSent, Pending, SessionConnection
 from coord.client.errors import PicklableError, ReplyLost
 from coord.client.instruments import State
 from coord.client.watches import Iteration
-from coord.client.znodes import Stat, Znode, is_mark
+from coord.client.znodes import Stat, is_mark, read_znode
 from coord.wire.connection import Reply
 from coord.wire.errors import Unimplemented
 from coord.wire.numbers import EventType, OpCode
@@ -200,7 +200,7 @@ class ChangeReader(EventListener):
                 zxid = told.zxid
             if is_mark(told.path) and told.path != self._top:
                 continue
-            data, stat = Znode.read(told.body) if told.body else (None, None)
+            data, stat = read_znode(told.body) if told.body else (None, None)
             path = self._calls.user_path(told.path)
             self._partial.append(Changed(EventType(told.event), path, data, stat))
         if (zxid, ALL_OF_ZXID) <= end:

@@ -5,12 +5,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from os import PathLike
-from typing import TypeVar, Unpack, get_args
+from typing import TYPE_CHECKING, TypeVar, Unpack, get_args
 
 import attrs
 import trio
 
 from coord.client._diagnosis.scopes import is_made_of, scope
+from coord.client._diagnosis.slips import OF_A_CLIENT, made_directly
 from coord.client._inputs.arguments import (
     refuse_fraction,
     refuse_no_function,
@@ -91,8 +92,8 @@ class Client(Operations):
     READ_ONLY) or OutcomeUnknown (its reply was lost). Calls raise ClientClosed after the block,
     ForeignUse in a fork, and Away if there is no connection and when_away="fail".
 
-    Recipes (`lock` and the methods after it) wait for a connection until their `timeout` or the
-    caller's cancel scope ends. A cancelled recipe leaves nothing on the servers. Recipes create
+    Recipes (`lock` and the methods after it) wait for a connection until their `timeout` passes or
+    the caller is cancelled. A cancelled recipe leaves nothing on the servers. Recipes create
     their path and its ancestors if these are missing.
 
     A *hold* is the possession of a lock, a permit or a leadership during an `async with` block.
@@ -100,6 +101,16 @@ class Client(Operations):
     session, and so the hold, lasts a while longer. When that time runs out, the client cancels the
     block's body and raises LockLost. See `lock`.
     """
+
+    _slips = OF_A_CLIENT
+
+    if not TYPE_CHECKING:
+
+        def __new__(cls, calls: object = None, *_arguments: object, **options: object) -> "Client":
+            """Refuse `Client("host:2181")`."""
+            if options or isinstance(calls, str | ClientConfig):
+                raise made_directly("Client")
+            return super().__new__(cls)
 
     def __init__(self, calls: Calls, nursery: trio.Nursery, janitor: Janitor) -> None:
         super().__init__(calls)
@@ -164,10 +175,7 @@ class Client(Operations):
     def pending(self) -> list[PendingRequest]:
         """Return the requests without an outcome: first the sent ones in order, then the others.
 
-            with trio.move_on_after(5) as patience:
-                await zk.create("/jobs/8")
-            if patience.cancelled_caught:
-                log.warning("still waiting for %s", [str(each) for each in zk.pending()])
+            log.info("waiting for %s", [str(each) for each in zk.pending()])
 
         A request that was cancelled after sending stays listed until its reply: it may still run.
         """
@@ -329,7 +337,7 @@ class Client(Operations):
         timeout: the seconds after which to stop waiting, even if no server has answered. None waits
             for ever. Zero or less tries once, and allows the servers 10 s for that. Leaving the
             queue takes up to 1 s more if the server is silent.
-        wait: an older form of `timeout`, which raises trio.WouldBlock.
+        wait: an older form of `timeout`, which raises WouldBlock.
         prove: which replies prove the hold, "sync" or "ping"; None: the setting of `connect`.
 
         Raises TimedOut after the timeout, LockLost when the hold is lost, RuntimeError for a task
@@ -800,7 +808,7 @@ async def connect(
         async with connect("host:2181,host:2182/chroot", session_timeout=6) as zk:
             await zk.create("/a", b"1")
 
-    Waits for a session until `connect_timeout` or the caller's cancel scope ends. After 5 s the log
+    Waits for a session until `connect_timeout` passes or the caller is cancelled. After 5 s the log
     says why each server does not serve. The client reconnects and resumes the session when a
     connection breaks, and opens a new session when one expires. At the end of the block it closes
     the session and ends all its tasks.

@@ -22,10 +22,11 @@ from coord.client._configuration.readers import ReleaseReporter
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._process.worker_threads import run_blocking, run_users_code
 from coord.client._requests.calls import Calls
+from coord.client._requests.waiting import seconds_to_wait, time_limit
 from coord.client.conversion import BadData, Codec
-from coord.client.errors import CLOSED, Away, ClientClosed, ForeignUse
+from coord.client.errors import CLOSED, Away, ClientClosed, ForeignUse, WouldBlock
 from coord.client.instruments import State
-from coord.client.releases import Release, Releases, files_of
+from coord.client.releases import Release, Releases, files_of, release_of
 from coord.client.watches import Iteration, Watch
 from coord.client.znodes import Stat, Znode
 from coord.frozen import frozen
@@ -214,7 +215,7 @@ class ConfigReader:
         if repr(error) != repr(self.failure):
             _log.warning("cannot read the configuration at %s, trying on: %r", self.path, error)
             if self._reporter is not None:
-                self._reporter.refuses(Release.of({}), [repr(error)])
+                self._reporter.refuses(release_of({}), [repr(error)])
             self.failure = error
             self._announce()
 
@@ -232,7 +233,7 @@ class ConfigReader:
 
     async def _judge(self, znodes: dict[str, Znode], unreadable: list[str]) -> None:
         is_subtree = isinstance(self.source.watch, Releases)
-        release = Release.of(znodes, is_subtree=is_subtree, unreadable=unreadable)
+        release = release_of(znodes, is_subtree=is_subtree, unreadable=unreadable)
         files = {path: znode.data for path, znode in znodes.items()}
         try:
             value = await run_users_code(self._decode, {**files, **dict.fromkeys(unreadable)})
@@ -367,12 +368,17 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         why = "wait for it with ready()" if refused is None else "; ".join(refused.problems)
         raise NotReady(f"there is no valid configuration at {reader.path} yet: {why}")
 
-    async def ready(self) -> Settings:
+    async def ready(self, *, timeout: float | None = None) -> Settings:
         """Wait for the first valid configuration, and return `current`.
 
         It waits while the configuration is missing or invalid; the log says why. Raises NoAuth if
-        this client may not read it, and ClientClosed after the block.
+        this client may not read it, and ClientClosed after the block. See `Client.lock` for
+        `timeout` and TimedOut.
         """
+        with time_limit(seconds := seconds_to_wait(timeout)):
+            return await self._ready(wait=seconds > 0)
+
+    async def _ready(self, *, wait: bool) -> Settings:
         reader = self._reader
         reader.start()
         await trio.lowlevel.checkpoint_if_cancelled()
@@ -380,6 +386,8 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
             if reader.has_ended:
                 raise ClientClosed("the block of this configuration has ended")
             why = "" if reader.refused is None else f" ({'; '.join(reader.refused.problems)})"
+            if why and not wait:
+                raise WouldBlock(f"there is no valid configuration at {reader.path}{why}")
             with self._calls.waiting_for(f"a valid configuration{why} at", self._path):
                 await reader.news.wait()
         return self.current

@@ -193,9 +193,9 @@ class ForeignUse(RuntimeError):
     """The client belongs to another process, as after a fork, or to another run of Trio.
 
     try:
-        await trio.to_thread.run_sync(trio.run, zk.sync)
+        await zk.sync()
     except ForeignUse:
-        print("another run of Trio needs a client of its own")
+        print("this process needs a client of its own")
     """
 
 
@@ -234,7 +234,18 @@ class NothingToGuard(LockLost, NoNode):
     """
 
 
-class TimedOut(TimeoutError, trio.WouldBlock):
+class WouldBlock(trio.WouldBlock):
+    """A recipe with `wait=False` would have had to wait. It holds nothing.
+
+    try:
+        async with zk.lock("/locks/nightly", wait=False):
+            ...
+    except WouldBlock as error:
+        print(error)
+    """
+
+
+class TimedOut(TimeoutError, WouldBlock):
     """A recipe has given up waiting, because its `timeout` has passed. It holds nothing.
 
         try:
@@ -307,6 +318,11 @@ def refusal(code: int, request: object, own: Callable[[str], str]) -> ZooKeeperE
     if code == NoNode.code and needed == "/" and path != full:
         chroot = full if path == "/" else full.removesuffix(path)
         error.add_note(f"the chroot {chroot} is not there; create -p makes it (makepath=True)")
+    elif code == NoNode.code and makes and not error.reason:
+        error.reason = (
+            f"its parent {needed} does not exist: create the parent first, or pass makepath=True to"
+            " zk.create (in the shell: create -p)"
+        )
     if code == Unimplemented.code and isinstance(request, CreateTtlRequest):
         error.add_note("the servers permit no time to live; those of coord do with `ttl = true`")
     if code == InvalidAcl.code:

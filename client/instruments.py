@@ -214,8 +214,8 @@ class Timing:
         """The mean of all times; 0 while there is none."""
         return self.seconds / self.count if self.count else 0.0
 
-    def plus(self, seconds: float) -> "Timing":
-        """Return a copy with one more duration. For the client's own use."""
+    def _plus(self, seconds: float) -> "Timing":
+        """Return a copy with one more duration."""
         return Timing(self.count + 1, self.seconds + seconds)
 
 
@@ -296,7 +296,7 @@ class CountingInstrument(Instrument):
             self._given_up += 1
             return
         operation = call.opcode.name.lower()
-        self._requests[operation] = self._requests.get(operation, Timing()).plus(seconds)
+        self._requests[operation] = self._requests.get(operation, Timing())._plus(seconds)
         if error:
             self._errors[operation] += 1
 
@@ -307,10 +307,10 @@ class CountingInstrument(Instrument):
         self._states[state.name.lower()] += 1
 
     def lock_waited(self, path: str, token: int, seconds: float) -> None:  # noqa: ARG002, D102
-        self._lock_waits = self._lock_waits.plus(seconds)
+        self._lock_waits = self._lock_waits._plus(seconds)
 
     def lock_held(self, path: str, token: int, seconds: float) -> None:  # noqa: ARG002, D102
-        self._lock_holds = self._lock_holds.plus(seconds)
+        self._lock_holds = self._lock_holds._plus(seconds)
 
     def lock_lost(self, path: str, token: int, reason: str) -> None:  # noqa: ARG002, D102
         self._lock_losses += 1

@@ -14,22 +14,26 @@ from typing import Literal, overload
 
 import attrs
 
+from coord.client._diagnosis.completion import Curated
 from coord.client._inputs.arguments import data_by_path, refuse_odd_flags
 from coord.client._requests import puts
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl, until_answered
 from coord.client._requests.lost_replies import LostWrite
 from coord.client._requests.parallel import for_each
+from coord.client._requests.versions import CONFIG, explain_version, mismatch
 from coord.client._requests.waiting import waiting_for
 from coord.client.config import refuse_odd_path
 from coord.client.errors import NotAllPut, OutcomeUnknown, ReplyLost
 from coord.client.transactions import Batch, Snapshot, Transaction
-from coord.client.znodes import Stat, Znode, new_marker
+from coord.client.znodes import Stat, Znode, new_marker, read_stat, read_znode, stat_of
 from coord.wire.errors import BadVersion, NoNode, NotEmpty, NoWatcher
 from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
 from coord.wire.records import Acl
 from coord.wire.requests import (
     AddWatchRequest,
+    CheckRequest,
     CheckWatchesRequest,
+    DeleteRequest,
     GetAclRequest,
     GetAllChildrenNumberRequest,
     GetEphemeralsRequest,
@@ -40,13 +44,10 @@ from coord.wire.requests import (
     WhoAmIRequest,
 )
 
-CONFIG = "/zookeeper/config"
-"""The znode with the ensemble's configuration; the chroot does not apply."""
-
 PUT_AT_ONCE = 500
 
 
-class Operations:
+class Operations(Curated):
     """The operations on znodes: of a client, or tied to a held lock as `Held.client`."""
 
     def __init__(self, calls: Calls) -> None:
@@ -237,12 +238,18 @@ class Operations:
         if recursive:
             found = None if version == -1 else await self._requests.exists(full)
             if found is not None and found.version != version:
-                raise BadVersion
+                raise mismatch(path, version, found.version)
             await self._delete_all(full)
             return
         while True:
             try:
                 await self._requests.delete(full, version)
+            except BadVersion as error:
+                await explain_version(self._calls, error, DeleteRequest(full, version))
+                raise
+            except NotEmpty as error:
+                error.add_note("the znode has children: recursive=True deletes them too")
+                raise
             except ReplyLost as lost:
                 if not await LostWrite(self._requests, full, lost, idempotent).delete(version):
                     continue
@@ -308,6 +315,13 @@ class Operations:
         """
         refuse_odd_flags(idempotent=idempotent)
         full = self._full(path)
+        try:
+            return await self._set(full, value, version, idempotent=idempotent)
+        except BadVersion as error:
+            await explain_version(self._calls, error, CheckRequest(full, version))
+            raise
+
+    async def _set(self, full: str, value: bytes, version: int, *, idempotent: bool) -> Stat:
         while True:
             try:
                 return await self._requests.set(full, value, version)
@@ -420,7 +434,7 @@ class Operations:
         """
         request = GetAclRequest(self._full(path))
         reply = await self._requests.synced(sync).read(OpCode.GET_ACL, request)
-        return list(reply.acl or ()), Stat.of(reply.stat)
+        return list(reply.acl or ()), stat_of(reply.stat)
 
     async def set_acls(self, path: str, acls: Sequence[Acl], version: int = -1) -> Stat:
         """Replace the ACL of `path` by `acls` if the ACL has this version, -1 for any.
@@ -434,7 +448,10 @@ class Operations:
         while True:
             try:
                 request = SetAclRequest(full, self._calls.acls_of(acls), version)
-                acl: Stat = await self._requests.write(OpCode.SET_ACL, request, decode=Stat.read)
+                acl: Stat = await self._requests.write(OpCode.SET_ACL, request, decode=read_stat)
+            except BadVersion as error:
+                await explain_version(self._calls, error, request)
+                raise
             except ReplyLost as lost:
                 await LostWrite(self._requests, full, lost).set_acls(version)
             else:
@@ -494,7 +511,10 @@ class Operations:
         """
         request = ReconfigRequest(joining, leaving, new_members, from_config)
         try:
-            znode: Znode = await self._requests.write(OpCode.RECONFIG, request, decode=Znode.read)
+            znode: Znode = await self._requests.write(OpCode.RECONFIG, request, decode=read_znode)
+        except BadVersion as error:
+            await explain_version(self._calls, error, request)
+            raise
         except ReplyLost as lost:
             raise OutcomeUnknown("reconfig", CONFIG) from lost
         return znode

@@ -9,7 +9,7 @@
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any
 
 from coord.client._mirror.feed import STARVED_PASSES
 from coord.client._mirror.mirror import Sight, is_sequential
@@ -70,21 +70,21 @@ class Release:
     unreadable: tuple[str, ...] = ()
     """The paths below its root that the reader may not read. They are no part of `digest`."""
 
-    @classmethod
-    def of(
-        cls, tree: Mapping[str, Znode], *, is_subtree: bool = True, unreadable: Sequence[str] = ()
-    ) -> Self:
-        """Return the release in a `tree`, or without `is_subtree` that in its root alone."""
-        digest, zxid = hashlib.sha256(), 0
-        closed = tuple(f"{path}/" for path in unreadable)
-        for path, (data, stat) in files_of(tree).items():
-            if path == "/" or (is_subtree and not f"{path}/".startswith(closed)):
-                digest.update(b"%b\0%d\0%b" % (path.encode(), len(data), data))
-                zxid = max(zxid, stat.mzxid, stat.pzxid if is_subtree else 0)
-        return cls(digest.hexdigest()[:12], zxid, is_subtree, tuple(unreadable))
-
     def __str__(self) -> str:
         return self.digest
+
+
+def release_of(
+    tree: Mapping[str, Znode], *, is_subtree: bool = True, unreadable: Sequence[str] = ()
+) -> Release:
+    """Return the release in a `tree`, or without `is_subtree` that in its root alone."""
+    digest, zxid = hashlib.sha256(), 0
+    closed = tuple(f"{path}/" for path in unreadable)
+    for path, (data, stat) in files_of(tree).items():
+        if path == "/" or (is_subtree and not f"{path}/".startswith(closed)):
+            digest.update(b"%b\0%d\0%b" % (path.encode(), len(data), data))
+            zxid = max(zxid, stat.mzxid, stat.pzxid if is_subtree else 0)
+    return Release(digest.hexdigest()[:12], zxid, is_subtree, tuple(unreadable))
 
 
 def release_in(raw: Any) -> Release:
@@ -118,7 +118,7 @@ class Releases(TreeWatch):
     async def _next(self) -> Tree:
         while True:
             tree = await super()._next()
-            key = Release.of(tree).digest, self.unreadable
+            key = release_of(tree).digest, self.unreadable
             if key != self._last:
                 self._last = key
                 return tree

@@ -29,6 +29,7 @@ from typing import Literal, Protocol
 import attrs
 import trio
 
+from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.standstill import Lookout
 from coord.frozen import define, frozen
 from coord.host.clock import boottime as boottime
@@ -89,15 +90,15 @@ class Hold(Protocol):
 
     prove: Prove
 
-    def lose(self, reason: str) -> None:
+    def _lose(self, reason: str) -> None:
         """Mark the hold as lost. Does not wait, and may be called again."""
 
-    async def given_back(self) -> None:
+    async def _given_back(self) -> None:
         """Wait until the body has ended and the hold is released."""
 
 
 @define(eq=False)
-class Session:
+class Session(Curated):
     """A session, from its handshake until the client knows that it has ended.
 
         before = zk.session
@@ -107,6 +108,8 @@ class Session:
     A client gets a new `Session` after an expiry. Requests that must not run in the new one, such
     as those of a lock, are pinned to the object.
     """
+
+    _hidden = "detached doubt_beside doubts end holds is_exported is_inherited proofs syncing"
 
     id: int
     """The owner of the session's ephemeral znodes; never 0. It changes after `coord migrate`."""
@@ -146,7 +149,7 @@ class Session:
             self.detached.set()
             holds, self.holds = self.holds, set()
             for hold in holds:
-                hold.lose(reason)
+                hold._lose(reason)
 
 
 @frozen
@@ -171,8 +174,8 @@ class ExportedSession:
     zxid: int
     """The last zxid that its client had seen: no server that has seen less will resume it."""
 
-    def resumable(self) -> Session:
-        """Return the session, without any proof yet. For the client's own use."""
+    def _resumable(self) -> Session:
+        """Return the session, without any proof yet."""
         proofs = Proofs(self.timeout, -math.inf, -math.inf)
         return Session(self.id, self.password, proofs, is_inherited=True)
 
@@ -195,7 +198,7 @@ class Watchdog:
     def hold(self, hold: Hold, session: Session) -> None:
         """Watch a hold, or lose it at once if its session has ended."""
         if session.ended is not None:
-            hold.lose(session.ended)
+            hold._lose(session.ended)
             return
         session.holds.add(hold)
         self._session = session
@@ -227,5 +230,5 @@ class Watchdog:
         reason = self.lookout.explain("no server proved in time that the session lives")
         for each, seconds in left.items():
             if seconds <= 0:
-                each.lose(reason)
+                each._lose(reason)
         return min([WATCH_SECONDS, *(seconds for seconds in left.values() if seconds > 0)])

@@ -14,6 +14,7 @@ import trio
 from outcome import Value
 
 from coord.client import Away, Client, ClientConfig, connect
+from coord.client._diagnosis.slips import refuse_block
 from coord.client._flavours.bridge import TrioThread, trio_thread
 from coord.client._flavours.proxies import Flavour
 from coord.client._network.dev_addresses import config_of
@@ -67,11 +68,15 @@ def shared_class(flavour: Flavour) -> Any:
     """Return the base class of shared clients for threads, or for asyncio."""
     remote = flavour.remote_class(Client)
     assert remote is not None
-    return type("Client", (remote,), {each.__name__: _lasting(flavour, each) for each in LASTING})
+    cls = type("Client", (remote,), {each.__name__: _lasting(flavour, each) for each in LASTING})
+    refuse_block(cls, "needs no `with`: write `zk = shared()`, or call connect() for a block")
+    return cls
 
 
 class Sharing:
     """Enters the block of `connect` on behalf of the process, and stays in it until `close`."""
+
+    _hidden = "forget of"
 
     @classmethod
     def of(cls, hosts: str | ClientConfig | None, overrides: Overrides) -> Self:

@@ -23,7 +23,7 @@ from weakref import ref
 
 from outcome import Error, Outcome, Value, capture
 
-from coord.client._diagnosis.scopes import Enterable
+from coord.client._diagnosis.scopes import Enterable, opener_of
 from coord.client._diagnosis.self_deadlock import Asker, ThreadAsker, note_parent
 from coord.client._flavours import bridge
 from coord.client._flavours.bridge import (
@@ -201,7 +201,7 @@ class _Exit:
         if scope is None:
             return self._leave
         leave = partial(self._leave, scope)
-        if not scope.is_used:
+        if not scope._is_used:
             scope.exit = ref(leave, scope.let_go)
         return leave
 
@@ -209,7 +209,7 @@ class _Exit:
 class ThreadScope(ThreadBody, Enterable):
     """A block that a thread enters and leaves, and that a Trio task keeps open."""
 
-    forgotten = "nobody has entered this, so nothing is held: write `with` before it"
+    _statement = "with"
 
     def __init__(
         self, thread: TrioThread, enter: Callable[[], AbstractAsyncContextManager[Any]]
@@ -224,6 +224,9 @@ class ThreadScope(ThreadBody, Enterable):
         self._is_open = False
         self.exit: ref[Callable[..., bool]] | None = None
         """A weak reference to the bound `__exit__` that the `with` statement has fetched."""
+
+    def _opener(self) -> str:
+        return opener_of(self._enter)
 
     def open(self, context: Context | None = None, asker: Asker | None = None) -> Any:
         """Enter the block and return its value, but do not begin the body.

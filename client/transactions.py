@@ -10,16 +10,18 @@ from weakref import ref
 import attrs
 
 from coord import jute
+from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import Forgettable
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
 from coord.client._requests.session_loop import new_sync
+from coord.client._requests.versions import explain_version, version_reasons
 from coord.client.connection import Decode, Pending
 from coord.client.errors import MultiFailed, OutcomeUnknown, ReplyLost, refusal
 from coord.client.session import Session
-from coord.client.znodes import Stat, Znode
+from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_of
 from coord.frozen import frozen
-from coord.wire.errors import NodeExists, NoNode, RuntimeInconsistency, ZooKeeperError
+from coord.wire.errors import BadVersion, NodeExists, NoNode, RuntimeInconsistency, ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
 from coord.wire.numbers import OpCode
 from coord.wire.records import Acl
@@ -58,7 +60,7 @@ class Standing(MultiOperation):
 
 
 @frozen
-class Guard:
+class Guard(Curated):
     """Makes a transaction fail with NoNode once a hold has ended.
 
     guard = held.guard()
@@ -66,6 +68,8 @@ class Guard:
         both.add(guard)
         both.set_data("/state", b"...")
     """
+
+    _hidden = "checks demand is_over standing"
 
     path: str
     """The znode that exists while the lock is held. The path includes the chroot."""
@@ -150,7 +154,7 @@ class Snapshot(Collector[MultiOperation]):
     It needs coord, or ZooKeeper 3.6 or later. Older servers answer Unimplemented.
     """
 
-    forgotten = "nobody has called read() of this snapshot, so nothing was read"
+    _forgotten = "nobody has called read() of this snapshot, so nothing was read"
 
     def get(self, path: str) -> None:
         """Read the znode at `path`; the result is a `Znode`."""
@@ -167,7 +171,7 @@ class Snapshot(Collector[MultiOperation]):
 
         Raises BadArguments if the results take more than 64 MiB together.
         """
-        self.is_used = True
+        self._is_used = True
         request = MultiRequest(tuple(self._items))
         reply: MultiReply = await self._calls.read(OpCode.MULTI_READ, request)
         return [
@@ -179,7 +183,7 @@ class Snapshot(Collector[MultiOperation]):
         if isinstance(reply, ErrorReply):
             return refusal(reply.code, request, self._calls.user_path)
         if isinstance(reply, GetDataReply):
-            return Znode(reply.data or b"", Stat.of(reply.stat))
+            return Znode(reply.data or b"", stat_of(reply.stat))
         return list(reply.children)
 
 
@@ -195,7 +199,7 @@ class Transaction(Collector[MultiOperation]):
     note that names the write. Raises OutcomeUnknown when the reply was lost.
     """
 
-    forgotten = "nobody has entered this transaction, or called commit(), so nothing was written"
+    _forgotten = "nobody has entered this transaction, or called commit(), so nothing was written"
 
     def __init__(
         self, calls: Calls, full: Paths, send: Callable[..., Awaitable[list[Any]]] | None = None
@@ -283,7 +287,7 @@ class Transaction(Collector[MultiOperation]):
         error, the writes stay for the next commit. That may apply them twice if the error was
         OutcomeUnknown or a cancellation.
         """
-        self.is_used = True
+        self._is_used = True
         if self._is_committing:
             raise RuntimeError("this transaction is being committed already")
         if self._applied == len(self._items):
@@ -313,12 +317,15 @@ class Transaction(Collector[MultiOperation]):
                 f"operation {failed.place + 1} of {len(writes)}"
                 f" ({operation.opcode.name.lower()} {path}); nothing was done"
             )
+            if isinstance(failed.error, BadVersion):
+                earlier = [each.request for each in writes[: failed.place]]
+                await explain_version(self._calls, failed.error, operation.request, earlier)
             raise failed.error from None
         answered = zip(writes, replies, strict=False)
         return [self._result(r) for each, r in answered if not isinstance(each, Standing)]
 
     async def __aenter__(self) -> Self:
-        self.is_used, self._tried = True, None
+        self._is_used, self._tried = True, None
         return self
 
     async def __aexit__(self, exc_type: object, exc: object, traceback: object) -> None:
@@ -328,7 +335,7 @@ class Transaction(Collector[MultiOperation]):
     def _result(self, reply: object) -> str | Stat | None:
         if isinstance(reply, CreateReply | Create2Reply):
             return self._calls.user_path(reply.path)
-        return Stat.of(reply.stat) if isinstance(reply, SetDataReply) else None
+        return stat_of(reply.stat) if isinstance(reply, SetDataReply) else None
 
 
 # Batches.
@@ -341,7 +348,7 @@ HARMLESS = {OpCode.CREATE: NodeExists.code, OpCode.DELETE: NoNode.code}
 """Failures that need no warning: the znode exists already, or is gone already."""
 
 
-class Answer(Pending, Generic[Result]):
+class Answer(Pending, Curated, Generic[Result]):
     """One request of a batch and, once the batch is sent, its outcome.
 
     async with zk.batch() as batch:
@@ -349,7 +356,8 @@ class Answer(Pending, Generic[Result]):
     print(answer.result().data)
     """
 
-    __slots__ = ("__weakref__", "_decode", "_own")
+    __slots__ = ("__weakref__", "_decode", "_own", "_reason")
+    _hidden = " ".join({*vars(Pending)} - {"path", *dir(Curated)})
 
     def __init__(
         self, opcode: OpCode, request: object, decode: Decode | None, own: Callable[[str], str]
@@ -357,6 +365,7 @@ class Answer(Pending, Generic[Result]):
         super().__init__(opcode, request)
         self._decode = decode
         self._own = own
+        self._reason = ""
 
     def __str__(self) -> str:
         return f"{self.opcode.name.lower()} {self._own(self.path)}"
@@ -370,6 +379,9 @@ class Answer(Pending, Generic[Result]):
         except ReplyLost as lost:
             method = self.opcode.name.lower().removesuffix("_data")
             raise OutcomeUnknown(method, self._own(self.path)) from lost
+        except BadVersion as error:
+            error.reason = self._reason
+            raise
         except NoNode:
             if self.opcode == OpCode.EXISTS:
                 return cast("Result", None)
@@ -393,15 +405,15 @@ class Batch(Collector[Answer[Any]]):
     for `set`, the failure is logged as a warning.
     """
 
-    forgotten = "nobody has entered this batch, or called send(), so nothing was sent"
+    _forgotten = "nobody has entered this batch, or called send(), so nothing was sent"
 
     def get(self, path: str) -> Answer[Znode]:
         """Read the znode at `path`."""
-        return self._add(OpCode.GET_DATA, GetDataRequest(self._full(path), False), Znode.read)  # noqa: FBT003
+        return self._add(OpCode.GET_DATA, GetDataRequest(self._full(path), False), read_znode)  # noqa: FBT003
 
     def exists(self, path: str) -> Answer[Stat | None]:
         """Read the Stat of the znode at `path`; None when there is none."""
-        return self._add(OpCode.EXISTS, ExistsRequest(self._full(path), False), Stat.read)  # noqa: FBT003
+        return self._add(OpCode.EXISTS, ExistsRequest(self._full(path), False), read_stat)  # noqa: FBT003
 
     def get_children(self, path: str) -> Answer[list[str]]:
         """Read the names of the children of `path`, in any order."""
@@ -429,7 +441,7 @@ class Batch(Collector[Answer[Any]]):
     def set(self, path: str, value: bytes, version: int = -1) -> Answer[Stat]:
         """Set `path` to `value` if the znode has this version, -1 for any."""
         request = SetDataRequest(self._full(path), value, version)
-        return self._add(OpCode.SET_DATA, request, Stat.read)
+        return self._add(OpCode.SET_DATA, request, read_stat)
 
     def delete(self, path: str, version: int = -1) -> Answer[None]:
         """Delete the znode at `path` if it has this version, -1 for any."""
@@ -446,9 +458,10 @@ class Batch(Collector[Answer[Any]]):
         A read whose reply was lost is retried. With when_away="fail", each request that could not
         be sent fails with Away. Raises ValueError for an invalid argument.
         """
-        self.is_used = True
+        self._is_used = True
         answers, self._items = self._items, []
         await self._exchange(answers)
+        await self._explain([each for each in answers if each.error == BadVersion.code])
         failed = [
             (ref(each), copy(each))
             for each in answers
@@ -456,6 +469,12 @@ class Batch(Collector[Answer[Any]]):
         ]
         del answers  # frees the answers that the program has not kept
         _warn([error for answer, same in failed if answer() is None for error in _errors(same)])
+
+    async def _explain(self, refused: Sequence[Answer[Any]]) -> None:
+        if refused:
+            reasons = await version_reasons(self._calls, [each.request for each in refused])
+            for answer, reason in zip(refused, reasons, strict=True):
+                answer._reason = reason  # noqa: SLF001
 
     async def _exchange(self, answers: Sequence[Answer[Any]]) -> None:
         while answers:
@@ -473,7 +492,7 @@ class Batch(Collector[Answer[Any]]):
                 each.renew()
 
     async def __aenter__(self) -> Self:
-        self.is_used = True
+        self._is_used = True
         return self
 
     async def __aexit__(self, exc_type: object, exc: object, traceback: object) -> None:

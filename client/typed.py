@@ -30,6 +30,7 @@ from coord.client._inputs.formats import from_json as from_json
 from coord.client._process.worker_threads import run_users_code
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
 from coord.client._requests.lost_replies import LostWrite
+from coord.client._requests.versions import explain_version, mismatch
 from coord.client.config_watch import BadConfig as BadConfig
 from coord.client.config_watch import ConfigWatch
 from coord.client.connection import Pending
@@ -44,13 +45,13 @@ from coord.client.recipes._locking.local_waiters import Lines
 from coord.client.recipes._writes import exactly_once as once
 from coord.client.recipes._writes import multi
 from coord.client.transactions import Guard, demanded
-from coord.client.znodes import MARK, Stat, child_of, new_marker
+from coord.client.znodes import MARK, Stat, child_of, new_marker, read_stat
 from coord.frozen import frozen
 from coord.wire.errors import BadVersion, NoNode, ThrottledOp, error_for
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.records import Acl
-from coord.wire.requests import CreateRequest, ExistsRequest
+from coord.wire.requests import CheckRequest, CreateRequest, ExistsRequest
 
 T = TypeVar("T")
 
@@ -181,8 +182,11 @@ class Typed(Generic[T]):
                     return await self._replace(operation, found.stat, value, *guards)
                 except once.NotDone:
                     continue
-                except BadVersion:
+                except BadVersion as error:
                     if since is not None:
+                        if not error.reason:
+                            checked = CheckRequest(self._full, since.stat.version)
+                            await explain_version(self._calls, error, checked)
                         raise
 
     def watch(self) -> ConfigWatch[T]:
@@ -228,7 +232,7 @@ class Typed(Generic[T]):
             await trio.sleep(PAUSE_SECONDS)
         if is_throttled or create.is_lost or look.is_lost:
             raise once.NotDone
-        self._demand_same(stat, look.decoded(Stat.read, calls.user_path))
+        self._demand_same(stat, look.decoded(read_stat, calls.user_path))
         if create.error:
             raise error_for(create.error, self._path)
 
@@ -236,4 +240,4 @@ class Typed(Generic[T]):
         if now is None:
             raise NoNode(self._path)
         if (now.czxid, now.version) != (read.czxid, read.version):
-            raise BadVersion(self._path)
+            raise mismatch(self._path, read.version, now.version)

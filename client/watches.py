@@ -14,6 +14,7 @@ from typing import ClassVar, Generic, Self, TypeVar
 
 import trio
 
+from coord.client._diagnosis.completion import Curated
 from coord.client._mirror.feed import Feed
 from coord.client._mirror.mirror import USUAL, Sight
 from coord.client._requests.calls import Calls
@@ -25,9 +26,10 @@ from coord.wire.numbers import WatcherType
 Item = TypeVar("Item")
 
 
-class Iteration(Generic[Item]):
+class Iteration(Curated, Generic[Item]):
     """An async iterator over changes. Close it, or just drop it."""
 
+    _former = "take_back"
     _is_closed = True
 
     def __init__(self, calls: Calls, path: str, leave: Callable[[], object] = lambda: None) -> None:
@@ -41,13 +43,14 @@ class Iteration(Generic[Item]):
 
     @property
     def stale_since(self) -> float | None:
-        """Since when changes may be missing, by trio.current_time(); None while none can be.
+        """Since when changes may be missing, by time.monotonic(); None while none can be.
 
             async with zk.watch("/app/settings") as states:
                 if states.stale_since is not None:
                     print("cut off, or not read yet")
 
-        After a lost connection it stays set until the iteration has caught up.
+        After a lost connection it stays set until the iteration has caught up. A Trio program
+        compares it with Trio's clock.
         """
         loop = self._calls.loop
         since = self._behind_since()
@@ -74,8 +77,8 @@ class Iteration(Generic[Item]):
         self._leave()  # a second time: `_next` may have registered a watch after `stop`
         raise StopAsyncIteration
 
-    def take_back(self, item: Item) -> None:
-        """Yield again an item that did not reach the caller. For the client's own use."""
+    def _take_back(self, item: Item) -> None:
+        """Yield again an item that did not reach the caller."""
         self._returned.append(item)
 
     async def aclose(self) -> None:

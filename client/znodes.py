@@ -51,19 +51,6 @@ class Stat(NamedTuple):
     pzxid: int
     """zxid of the last creation or deletion of a child."""
 
-    @classmethod
-    def of(cls, stat: records.StatRecord) -> "Stat":
-        """Convert the wire's record."""
-        return cls._make(_fields_of(stat))
-
-    @classmethod
-    def read(cls, body: bytes) -> "Stat":
-        """Return the Stat that is the body of a reply. Raises DecodeError for other bytes."""
-        try:
-            return cls._make(_unpack_stat(body))
-        except struct.error as error:
-            raise DecodeError(f"a Stat of {len(body)} bytes") from error
-
     @property
     def ctime(self) -> datetime.datetime:
         """Time of its creation, by the leader's clock."""
@@ -99,22 +86,35 @@ class Znode(NamedTuple):
     stat: Stat
     """Its metadata."""
 
-    @classmethod
-    def read(cls, body: bytes) -> "Znode":
-        """Return the znode that is the body of a reply. Raises DecodeError for other bytes."""
-        end = len(body) - _STAT_BYTES
-        try:
-            (length,) = _unpack_length(body)
-            if length != end - 4 and (length, end) != (-1, 4):  # -1: null
-                raise DecodeError(f"{length} bytes of data in a reply of {len(body)}")
-            return cls(body[4:end], Stat._make(_unpack_stat(body, end)))
-        except struct.error as error:
-            raise DecodeError(f"a znode of {len(body)} bytes") from error
+
+def stat_of(stat: records.StatRecord) -> Stat:
+    """Convert the wire's record."""
+    return Stat._make(_fields_of(stat))
+
+
+def read_stat(body: bytes) -> Stat:
+    """Return the Stat that is the body of a reply. Raises DecodeError for other bytes."""
+    try:
+        return Stat._make(_unpack_stat(body))
+    except struct.error as error:
+        raise DecodeError(
+            f"the server sent a Stat of {len(body)} bytes instead of {_STAT_BYTES}"
+        ) from error
+
+
+def read_znode(body: bytes) -> Znode:
+    """Return the znode that is the body of a reply. Raises DecodeError for other bytes."""
+    end = len(body) - _STAT_BYTES
+    if end >= 4:
+        (length,) = _unpack_length(body)
+        if length == end - 4 or (length, end) == (-1, 4):  # -1: null
+            return Znode(body[4:end], Stat._make(_unpack_stat(body, end)))
+    raise DecodeError(f"the server's reply of {len(body)} bytes is not a znode's data and Stat")
 
 
 def stat_ending(body: bytes) -> Stat:
     """Return the Stat at the end of a reply, such as a listing, without decoding the rest."""
-    return Stat.read(body[-_STAT_BYTES:])
+    return read_stat(body[-_STAT_BYTES:])
 
 
 # Subtrees. Their paths are relative to the subtree's root, which is "/", as with a chroot.

@@ -3,6 +3,8 @@
 import os
 import sys
 
+TYPE_CHECKING = False  # `typing` is slow to import
+
 __version__ = "0.4.0"
 
 if not os.path.isdir(os.path.join(__path__[0], "client")):
@@ -17,3 +19,14 @@ if not os.path.isdir(os.path.join(__path__[0], "client")):
             return PathFinder.find_spec(name, [checkout]) if name == "coord.client" else None
 
     sys.meta_path.append(_ClientBeside)
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        """Import the client library at its first use, so that `import coord` is enough."""
+        if name == "client":
+            return __import__("coord.client").client
+        raise AttributeError(
+            f"module 'coord' has no attribute {name!r}. A program begins with `from coord import"
+            " client` and `with client.blocking.connect() as zk:`"
+        )

@@ -26,7 +26,7 @@ from coord.client._requests.calls import Calls
 from coord.client._requests.parallel import for_each
 from coord.client.errors import ClientClosed, ReplyLost, SessionChanged
 from coord.client.operations import Operations
-from coord.client.releases import REPORTS, Release, release_in
+from coord.client.releases import REPORTS, Release, release_in, release_of
 from coord.client.session import Session
 from coord.client.watches import Iteration, TreeWatch
 from coord.client.znodes import Znode, new_marker
@@ -76,7 +76,7 @@ class ReaderReport:
         latest = self.refused or self.using
         if latest is None:
             return "behind"
-        asked = Release.of(tree, is_subtree=latest.is_subtree, unreadable=latest.unreadable)
+        asked = release_of(tree, is_subtree=latest.is_subtree, unreadable=latest.unreadable)
         if latest.digest != asked.digest and not 0 < asked.zxid <= latest.zxid:
             return "behind"
         return "uses" if self.refused is None else "refuses"

@@ -10,26 +10,40 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from functools import partial, wraps
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, ParamSpec, TypeVar
 from weakref import ref
 
 import trio
+
+from coord.client._diagnosis.completion import Curated
+from coord.client._diagnosis.slips import IN_ASYNCIO, IN_PLAIN_PYTHON, IN_TRIO, explain_protocols
 
 Parameters = ParamSpec("Parameters")
 Value = TypeVar("Value")
 Result = TypeVar("Result")
 
+_KIT = (
+    "The test kit runs on Trio. In plain Python write `with client.blocking.entered(ensemble()) as"
+    " servers:`, with asyncio `async with client.asyncio.entered(ensemble()) as servers:`"
+)
 
-class Forgettable:
+
+def opener_of(make: object) -> str:
+    """Return the name of the function that a `partial` calls; "" for anything else."""
+    return str(getattr(getattr(make, "func", None), "__qualname__", ""))
+
+
+class Forgettable(Curated):
     """Warns if it is dropped unused, at the line that drops it."""
 
-    forgotten: ClassVar[str]
-    is_used = False
+    _former = "forgotten is_used"
+    _forgotten: ClassVar[str]
+    _is_used = False
     """Whether it was used, or was passed to code that will use it."""
 
     def __del__(self) -> None:
-        if not (self.is_used or self._is_empty() or sys.is_finalizing()):
-            warnings.warn(self.forgotten, RuntimeWarning, stacklevel=2)
+        if not (self._is_used or self._is_empty() or sys.is_finalizing()):
+            warnings.warn(self._forgotten, RuntimeWarning, stacklevel=2)
 
     def _is_empty(self) -> bool:
         return False
@@ -41,8 +55,12 @@ class Enterable:
     It has no `__del__`: that would run after each block, and Python swallows a Ctrl-C in there.
     """
 
-    forgotten = "nobody has entered this, so nothing is held: write `async with` before it"
-    is_used = False
+    _statement = "async with"
+    _connects = (
+        f"In plain Python write `{IN_PLAIN_PYTHON}`, with asyncio `{IN_ASYNCIO}`, with Trio"
+        f" `{IN_TRIO}`"
+    )
+    _is_used = False
 
     def __init__(self) -> None:
         self._reminder: ref[Enterable] | None = ref(self, self._warn)
@@ -50,22 +68,61 @@ class Enterable:
     @classmethod
     def _warn(cls, _dropped: object) -> None:
         if not sys.is_finalizing():
-            warnings.warn(cls.forgotten, RuntimeWarning, stacklevel=2)
+            text = (
+                "a context manager of coord's client, such as a lock, was never entered, so it did"
+                f" nothing: write `{cls._statement}` before the call"
+            )
+            warnings.warn(text, RuntimeWarning, stacklevel=2)
 
     def use(self) -> None:
         """Mark the block as entered. A second entry raises RuntimeError."""
-        if self.is_used:
-            raise RuntimeError("this block was entered before: make another one for each time")
-        self.is_used, self._reminder = True, None
+        if self._is_used:
+            raise RuntimeError(
+                "this context manager was entered before and cannot be reused: repeat the call that"
+                " made it, such as zk.lock(path), for each block"
+            )
+        self._is_used, self._reminder = True, None
 
-    if not TYPE_CHECKING:  # a type checker must still report unknown attributes
+    def _opener(self) -> str:
+        """Return the name of the function that has made this block."""
+        raise NotImplementedError
+
+    def _advise(self) -> str:
+        """Return the right way to enter the block. It replaces the warning."""
+        self._reminder = None
+        if self._opener() == "connect":
+            return f"connect() needs the `with` statement of its flavour. {self._connects}"
+        if self._opener() == "ensemble":
+            return _KIT
+        return f"this call returns a context manager, so write `{self._statement}` before the call"
+
+    if not TYPE_CHECKING:  # a type checker must still report all these
+
+        def __init_subclass__(cls) -> None:
+            super().__init_subclass__()
+            explain_protocols(cls)
+
+        def __dir__(self) -> list[str]:
+            return [name for name in super().__dir__() if name.startswith("_")]
+
+        def __await__(self) -> NoReturn:
+            raise TypeError(f"`await` does not fit here: {self._advise()}")
 
         def __getattr__(self, name: str) -> Any:
-            """Explain the mistake in `connect(…).get`: `get` belongs to what `with` yields."""
-            where = (
-                f": ask what it gives, as in `with … as it: it.{name}`" if name[0] != "_" else ""
-            )
-            raise AttributeError(f"a block has no {name}{where}", name=name)
+            """Explain `connect().get` and `zk.lock(…).acquire`: both lack their `with`."""
+            if name.startswith("_"):
+                raise AttributeError(name, name=name)
+            way, statement = self._advise(), self._statement
+            if self._opener() == "connect":
+                way += ". The block opens and closes the session; shared() needs no block"
+            elif name in ("acquire", "release", "locked", "is_acquired", "cancel", "run"):
+                way = (
+                    f"a lock or a leadership is held during a block. Write `{statement}"
+                    " zk.lock(path):` or zk.lead(path), and pass timeout=0 to try only once"
+                )
+            else:
+                way += f", as in `{statement} … as value:`, and use value.{name} in the block"
+            raise AttributeError(f"a context manager has no attribute {name!r}: {way}", name=name)
 
 
 @contextmanager
@@ -103,10 +160,18 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
         self._make = make
         self._block: AbstractAsyncContextManager[Value] | None = None
 
+    def _opener(self) -> str:
+        return opener_of(self._make)
+
+    def _outside_trio(self) -> str:
+        return _KIT if self._opener() == "ensemble" else self._connects
+
     async def __aenter__(self) -> Value:
         self.use()
         if not trio.lowlevel.in_trio_run():
-            raise RuntimeError("this is for Trio, which does not run here: see client.asyncio")
+            raise RuntimeError(
+                f"this call is for Trio, which is not running. {self._outside_trio()}"
+            )
         self._block = self._make()
         return await self._block.__aenter__()
 
@@ -120,7 +185,7 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
 
     def __call__(self, function: Callable[..., Awaitable[Result]]) -> Callable[..., Any]:
         """Decorate a function, so that each call of it runs in a new block."""
-        self.is_used, self._reminder = True, None
+        self._is_used, self._reminder = True, None
 
         @wraps(function)
         async def inside(*arguments: Any, **options: Any) -> Result:

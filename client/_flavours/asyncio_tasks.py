@@ -20,7 +20,7 @@ from outcome import Error, Outcome, Value, acapture
 
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._diagnosis.scopes import Enterable
+from coord.client._diagnosis.scopes import Enterable, opener_of
 from coord.client._diagnosis.self_deadlock import Asker, note_parent
 from coord.client._flavours import bridge
 from coord.client._flavours.asyncio_cancelling import Cancellation
@@ -328,6 +328,9 @@ class TaskScope(Enterable):
         self._thread = thread
         self._enter = enter
         self._is_open = False
+
+    def _opener(self) -> str:
+        return opener_of(self._enter)
 
     async def __aenter__(self) -> Any:
         self.use()

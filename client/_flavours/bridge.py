@@ -127,7 +127,7 @@ class TrioThread:
 
         async def live() -> None:
             nonlocal is_running
-            steady_trio()
+            steady_trio(as_monotonic=True)  # for `stale_since`
             async with trio.open_nursery() as nursery:
                 begun.put(Value(cls(trio.lowlevel.current_trio_token(), nursery)))
                 is_running = True
@@ -214,7 +214,7 @@ def is_body_error(outcome: Outcome[Any], error: BaseException | None) -> bool:
 def take_back(thread: TrioThread, function: Any, outcome: Outcome[Any]) -> None:
     """If a watch yielded a change after its caller gave up, have it yield that change again."""
     if function.func is Iteration.__anext__ and isinstance(outcome, Value):
-        thread.soon(function.args[0].take_back, outcome.value)
+        thread.soon(function.args[0]._take_back, outcome.value)
 
 
 def holds_in(value: Any) -> list[Held | Lease]:

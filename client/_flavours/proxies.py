@@ -13,7 +13,7 @@ written once:
 
 import inspect
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager
 from contextvars import Context
 from functools import partial, wraps
@@ -21,7 +21,11 @@ from types import GenericAlias
 from typing import Any, ClassVar, NoReturn, get_origin
 from weakref import ref
 
+import trio
+
 from coord.client import Answer, Batch, Cache, Client, ConfigWatch, Held
+from coord.client._diagnosis.completion import Curated, Former, unlisted
+from coord.client._diagnosis.slips import Guess, is_refusal, made_directly
 from coord.client._flavours.bridge import HOME, Errand, ReadErrand, TrioThread, Visit
 from coord.client._flavours.cache_view import VIEWED, WAITS, CacheView
 from coord.client._process.worker_threads import run_blocking
@@ -44,6 +48,9 @@ IN_PLACE = frozenset({vars(ConfigWatch)["current"].fget})
 OF_DEADLINE = frozenset({Held.check, Held.seconds_left})
 """What a body asks before each side effect. See `TrioThread.ask_hold`."""
 
+FOR_TRIO = ("scope",)
+"""Members that only a Trio program can use."""
+
 PROTOCOLS = frozenset(
     {"__getitem__", "__len__", "__contains__", "__iter__"}
     | {"__aenter__", "__aexit__", "__aiter__", "__anext__"}
@@ -52,26 +59,34 @@ PROTOCOLS = frozenset(
 
 def is_remote(cls: type) -> bool:
     """Whether the objects of a class need a proxy."""
-    return (
+    return cls is trio.Event or (  # the test kit returns events
         cls.__module__.startswith("coord.client.")
         and not issubclass(cls, Answer)
         and any(inspect.iscoroutinefunction(getattr(cls, name, None)) for name in dir(cls))
     )
 
 
-class Remote:
+class Remote(Curated):
     """The proxy of an object in the Trio thread."""
 
     _flavour: ClassVar["Flavour"]
 
-    def __init__(self, target: Any, thread: TrioThread) -> None:
+    def __init__(self, target: Any = None, thread: Any = None, **_options: object) -> None:
+        if thread is None:
+            raise made_directly(type(self).__name__)
         self._target = target
-        self._thread = thread
+        self._thread: TrioThread = thread
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):
             raise AttributeError(name)
+        if isinstance(guess := inspect.getattr_static(type(self), name, None), Guess):
+            guess.__get__(self, type(self))  # Python has dropped its error to call this method
         return self._flavour.wrap(getattr(self._target, name), self._thread)
+
+    def __dir__(self) -> Iterable[str]:
+        target = vars(self).get("_target")  # a shared client must not connect for this
+        return {*super().__dir__(), *(n for n in dir(target) if n[0] != "_")} - unlisted(type(self))
 
     def __repr__(self) -> str:
         return repr(self._target)
@@ -139,11 +154,15 @@ class Flavour(ABC):
 
     def _make_class(self, cls: type) -> type[Remote]:
         members: dict[str, Any] = {"__doc__": self.explain(cls.__doc__), "_flavour": self}
-        for name in dir(cls):
+        members["_hidden"] = " ".join({*unlisted(cls), *FOR_TRIO})
+        for name in type.__dir__(cls):
             member = inspect.getattr_static(cls, name)
-            if name.startswith("_") and name not in PROTOCOLS:
+            if name.startswith("_") and (name not in PROTOCOLS or is_refusal(member)):
                 continue
-            if isinstance(member, property):
+            member = getattr(cls, name) if isinstance(member, Former) else member
+            if isinstance(member, Guess):
+                members[name] = Guess(name, self.explain(member.way) or "")
+            elif isinstance(member, property):
                 assert member.fget is not None
                 members[name] = property(
                     self._method(cls, member.fget), doc=self.explain(member.__doc__)
@@ -192,7 +211,7 @@ class Flavour(ABC):
         read = READS.get(function.func)
         if read is not None and type(remote._target) is Client and "sync" not in function.keywords:
             batch = remote._target.batch()
-            batch.is_used = True  # no warning: the request is sent without `batch.send`
+            batch._is_used = True  # no warning: the request is sent without `batch.send`
             answer = read(batch, *function.args[1:], **function.keywords)
             post = remote._target._calls.loop.post_now
             return self.call(remote, function, partial(ReadErrand, answer=answer, post=post))

@@ -16,12 +16,12 @@ else:
 
 
 def refuse_odd_data(data: object) -> None:
-    """Raise ValueError unless `data` is bytes-like or None."""
+    """Raise ValueError unless `data` is bytes-like or None. The data may be secret."""
     if isinstance(data, str):
-        text = data if len(data) <= 20 else f"{data[:20]}…"
-        raise ValueError(f"data must be bytes, not a text: write {text!r}.encode()")  # noqa: TRY004
+        raise ValueError('data must be bytes, not str: write text.encode(), or b"…"')  # noqa: TRY004
     if not isinstance(data, bytes | bytearray | memoryview | None):
-        raise ValueError(f"data must be bytes, not {data!r:.40}: see zk.typed")  # noqa: TRY004
+        way = "write json.dumps(value).encode(), or store objects with zk.typed"
+        raise ValueError(f"data must be bytes, not {type(data).__name__}: {way}")  # noqa: TRY004
 
 
 def refuse_no_number(name: str, number: object) -> None:
@@ -55,7 +55,10 @@ def data_by_path(znodes: Any) -> dict[str, bytes]:
             return dict(items)
     except (TypeError, ValueError):
         pass
-    raise ValueError(f'znodes must be as {{"/a": b"1"}}, not {znodes!r:.40}')
+    raise ValueError(
+        'znodes must map paths to data, as {"/a": b"1"}, or be a list of such pairs; this'
+        f" {type(znodes).__name__} is neither"
+    )
 
 
 def refuse_no_function(name: str, given: object) -> None:

@@ -21,7 +21,7 @@ from coord.client._requests.calls import Calls
 from coord.client._requests.watch_registry import Change, EventListener
 from coord.client.connection import Pending
 from coord.client.errors import ReplyLost
-from coord.client.znodes import Stat, Znode
+from coord.client.znodes import read_stat, read_znode, stat_of
 from coord.wire.connection import Reply
 from coord.wire.errors import NoAuth, NoNode, ThrottledOp, Unimplemented, error_for
 from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
@@ -226,7 +226,7 @@ class Feed(EventListener):
         if opcode == OpCode.GET_DATA:
             differs = reply.error != NoAuth.code and path in self.unreadable
         else:
-            stat = None if reply.error else Stat.read(reply.body)
+            stat = None if reply.error else read_stat(reply.body)
             differs = self.mirror.contradicts(path, stat) or reply.error == NoAuth.code
         if differs:
             self._begin()
@@ -271,10 +271,10 @@ class Feed(EventListener):
     def _find(self, read: ZnodeRead, reply: Reply) -> None:
         data, names = None, None
         if read.need == Need.DATA:
-            data, stat = Znode.read(reply.body)
+            data, stat = read_znode(reply.body)
         elif read.need == Need.STAT:
-            stat = Stat.read(reply.body)
+            stat = read_stat(reply.body)
         else:
             listed = jute.decode(GetChildren2Reply, reply.body)[0]
-            names, stat = listed.children, Stat.of(listed.stat)
+            names, stat = listed.children, stat_of(listed.stat)
         self.mirror.found(read, reply.zxid, stat, data, names)

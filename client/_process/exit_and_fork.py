@@ -173,11 +173,11 @@ class ProcessClients:
         threads = {each: self.runs_in.get(each, own) for each in holds}
         told = [each for each in holds if threads[each] is not self.ended_by]
         for hold in told:
-            hold.lose(ENDS)
+            hold._lose(ENDS)
         try:
             with trio.move_on_after(GRACE_SECONDS):
                 for hold in told:
-                    await hold.given_back()
+                    await hold._given_back()
         finally:  # `trio.run` may return as soon as the body ends, and cancel this task
             self.news.put({threads[each] for each in told})
 

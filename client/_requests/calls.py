@@ -22,7 +22,7 @@ from coord.client._requests.watch_registry import EventListener, WatchRegistry
 from coord.client.connection import Decode, Pending
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.session import Session
-from coord.client.znodes import Stat, Znode
+from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_of
 from coord.frozen import frozen
 from coord.wire.errors import NoAuth, NodeExists, NoNode, NotReadOnly, ThrottledOp, Unimplemented
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
@@ -175,7 +175,7 @@ class Calls:
         watch = watch and self.watches.arms(path, WatcherType.DATA)
         request = ExistsRequest(path, watch)
         try:
-            stat: Stat = await self.read(OpCode.EXISTS, request, session, Stat.read)
+            stat: Stat = await self.read(OpCode.EXISTS, request, session, read_stat)
         except NoNode:
             return None
         return stat
@@ -184,7 +184,7 @@ class Calls:
         """Return a znode. A watch is set only if there is one."""
         watch = watch and self.watches.arms(path, WatcherType.DATA)
         request = GetDataRequest(path, watch)
-        znode: Znode = await self.read(OpCode.GET_DATA, request, session, Znode.read)
+        znode: Znode = await self.read(OpCode.GET_DATA, request, session, read_znode)
         return znode
 
     async def find(
@@ -215,7 +215,7 @@ class Calls:
         """Return the names of children, in any order, and the Stat of the parent."""
         watch = watch and self.watches.arms(path, WatcherType.CHILDREN)
         reply = await self.read(OpCode.GET_CHILDREN2, GetChildren2Request(path, watch), session)
-        return list(reply.children), Stat.of(reply.stat)
+        return list(reply.children), stat_of(reply.stat)
 
     async def create(
         self,
@@ -235,14 +235,14 @@ class Calls:
         else:
             opcode = OpCode.CREATE2 if flag != CreateFlag.CONTAINER else OpCode.CREATE_CONTAINER
             reply = await self.write(opcode, CreateRequest(path, data, acl, flag), session)
-        return reply.path, Stat.of(reply.stat)
+        return reply.path, stat_of(reply.stat)
 
     async def set(
         self, path: str, data: bytes, version: int = -1, session: Session | None = None
     ) -> Stat:
         """Replace the data of a znode; return its Stat."""
         request = SetDataRequest(path, data, version)
-        stat: Stat = await self.write(OpCode.SET_DATA, request, session, Stat.read)
+        stat: Stat = await self.write(OpCode.SET_DATA, request, session, read_stat)
         return stat
 
     async def ensure(

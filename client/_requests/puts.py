@@ -10,7 +10,7 @@ from coord.client._requests.lost_replies import LostWrite
 from coord.client._requests.parallel import for_each
 from coord.client.connection import Pending
 from coord.client.errors import ReplyLost
-from coord.client.znodes import Stat, parent_of
+from coord.client.znodes import Stat, parent_of, read_stat
 from coord.frozen import define
 from coord.wire.errors import NodeExists, NoNode, ZooKeeperError
 from coord.wire.numbers import CreateFlag, OpCode
@@ -110,7 +110,7 @@ class Puts:
 
         await for_each(ensure, [path for path, look in looks.items() if look.error])
         for path, look in looks.items():
-            stat = None if look.error != 0 else look.decoded(Stat.read, self._calls.user_path)
+            stat = None if look.error != 0 else look.decoded(read_stat, self._calls.user_path)
             self._is_new[path] = stat is None or stat.num_children == 0
 
     def _write(self, path: str, data: bytes, *, is_new: bool) -> Pending:

@@ -118,7 +118,7 @@ class SessionLoop:
         self.instruments = instruments
         self.watches = WatchRegistry()
         self.user_path = config.hosts.user_path
-        self.session: Session | None = None if given is None else given.resumable()
+        self.session: Session | None = None if given is None else given._resumable()
         """The latest session, even if it has ended; None before the first."""
         self.lifelines = Lifelines(self.session, is_wanted=config.release_on_crash)
         self._identities = list(config.auth)
@@ -516,10 +516,10 @@ class SessionLoop:
         self.is_ending = True
         holds = set() if self.session is None else self.session.holds.copy()
         for hold in holds:
-            hold.lose(CLOSED)
+            hold._lose(CLOSED)
         with trio.move_on_after(self.config.close_timeout, shield=True) as limit:
             for hold in holds:
-                await hold.given_back()
+                await hold._given_back()
             await finish()
         self._refusal = ClientClosed(CLOSED)
         self.since = trio.current_time()
@@ -543,7 +543,7 @@ class SessionLoop:
         """Lose all holds and fail all calls, without a word to the servers. For the test kit."""
         self.is_ending, self._refusal = True, ClientClosed(reason)
         for lease in self.leases.copy():
-            lease.lose(reason)
+            lease._lose(reason)
         if self.session is not None:
             self.session.end(reason)
         self._fail(self._refusal)

@@ -17,7 +17,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
 from coord.client._inputs.arguments import numbers, refuse_odd_flags
 from coord.client._requests.session_loop import SessionLoop
-from coord.client.errors import TimedOut
+from coord.client.errors import TimedOut, WouldBlock
 from coord.client.instruments import State
 from coord.text.duration import seconds_of
 from coord.wire.numbers import OpCode
@@ -85,9 +85,7 @@ def seconds_to_wait(timeout: object) -> float:
 
 
 @contextmanager
-def time_limit(
-    seconds: float, late: type[trio.WouldBlock] = TimedOut
-) -> Iterator[trio.CancelScope]:
+def time_limit(seconds: float, late: type[WouldBlock] = TimedOut) -> Iterator[trio.CancelScope]:
     """Raise `late` if the block takes too long or raises WouldBlock.
 
     With `seconds` of 0 or less the block must try only once. It lifts the limit by setting the
@@ -126,7 +124,7 @@ def with_wait_limit(
         _tell_of_one()
     elif isinstance(wait, numbers.Number | timedelta):
         seconds = seconds_to_wait(wait)
-        return _entered_within(seconds, make, trio.WouldBlock) if seconds > 0 else make(wait=False)
+        return _entered_within(seconds, make, WouldBlock) if seconds > 0 else make(wait=False)
     try:
         refuse_odd_flags(wait=wait)
     except ValueError:
@@ -143,7 +141,7 @@ def _tell_of_one() -> None:
 async def _entered_within(
     seconds: float,
     make: Callable[..., AbstractAsyncContextManager[Value]],
-    late: type[trio.WouldBlock],
+    late: type[WouldBlock],
 ) -> AsyncIterator[Value]:
     with time_limit(seconds, late) as limit:
         async with make(wait=seconds > 0) as value:

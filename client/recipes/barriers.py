@@ -43,13 +43,12 @@ from contextlib import suppress
 from functools import partial
 
 import attrs
-import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client._requests.watch_registry import WatchSet
-from coord.client.errors import ReplyLost
+from coord.client.errors import ReplyLost, WouldBlock
 from coord.client.recipes._locking.acquiring import Displaced, create, join, wait_until_gone
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.layouts import BARE_KAZOO
@@ -131,7 +130,7 @@ class Barrier:
                 if await self._calls.exists(self._full, watch=True) is None:
                     return
                 if not wait:
-                    raise trio.WouldBlock(f"the barrier {self.path} is closed")
+                    raise WouldBlock(f"the barrier {self.path} is closed")
                 with self._calls.waiting_for("the opening of the barrier", self._full):
                     await waiter.wait()
         finally:
@@ -264,8 +263,8 @@ class DoubleBarrier(Acquirer):
                         raise self._would_block(f"has fewer than {self.count} members")
                     await watched.wait()
 
-    def _would_block(self, why: str) -> trio.WouldBlock:
-        return trio.WouldBlock(f"the barrier {self.calls.user_path(self.parent)} {why}")
+    def _would_block(self, why: str) -> WouldBlock:
+        return WouldBlock(f"the barrier {self.calls.user_path(self.parent)} {why}")
 
     async def _begin(self, member: Place, empty: Znode, watched: WatchSet) -> bool:
         """Try to begin a round; return False if there are too few members yet."""
@@ -301,7 +300,7 @@ async def entered(barrier: DoubleBarrier, path: str, *, wait: bool) -> AsyncIter
     number = begun.data.count(b"\n", 0, begun.data.index(member.name.encode()))
     count = begun.data.count(b"\n") + 1
     held = Round(path, member.token, source=barrier, place=member, number=number, count=count)
-    async with held.block():
+    async with held._block():
         yield held
     with waiting_for(f"the others to leave the barrier {path}", barrier.calls.loop):
         await barrier.end_round(begun)

@@ -31,6 +31,7 @@ from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client.cache import Cache, open_cache
+from coord.client.errors import WouldBlock
 from coord.frozen import define, frozen
 
 StrategyName = Literal["round_robin", "random", "least_used", "sticky"]
@@ -214,7 +215,7 @@ class Discovery:
 
     @property
     def stale_since(self) -> float | None:
-        """Since when changes may be missing, by trio.current_time(); None while up to date."""
+        """Since when changes may be missing, as `Cache.stale_since`; None while up to date."""
         return self._cache.stale_since
 
     def pick(
@@ -261,7 +262,7 @@ class Discovery:
                 instance = self.pick(key)
             except NoInstance:
                 if not wait:
-                    raise trio.WouldBlock(f"{self.path} has no instance") from None
+                    raise WouldBlock(f"{self.path} has no instance") from None
                 loop = self._cache._calls.loop  # noqa: SLF001
                 with waiting_for(f"an instance of {self.path}", loop):
                     await self._cache.wait_beyond(seen)

@@ -59,7 +59,7 @@ class Backoff:
         """Yield the pauses in seconds. Each is random, between half its limit and the limit.
 
         for pause in Backoff(times=3).pauses():
-            await trio.sleep(pause)
+            print(f"next try in {pause:.1f} s")
         """
         number = 0
         most = self.first
@@ -131,8 +131,7 @@ class Term(Held):
     def resign(self) -> None:
         """Give up the leadership: the body is cancelled, and the block ends without an error.
 
-            async with zk.lead("/svc") as term, trio.open_nursery() as nursery:
-                nursery.start_soon(serve)
+            async with zk.lead("/svc") as term:
                 await drain_requested.wait()
                 term.resign()
 
@@ -143,8 +142,7 @@ class Term(Held):
     async def resign_to(self, data: bytes) -> None:
         """Resign, and let the first contender with these data lead next.
 
-            async with zk.lead("/svc", b"host-7") as term, trio.open_nursery() as nursery:
-                nursery.start_soon(serve)
+            async with zk.lead("/svc", b"host-7") as term:
                 await drain_requested.wait()
                 await term.resign_to(b"host-8")
 

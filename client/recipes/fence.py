@@ -61,8 +61,9 @@ class StoredFence:
             if token < highest:
                 raise StaleToken(token, highest)
             if token > highest:
-                try:
-                    stat = await self._operations.set(self._path, b"%d" % token, version)
+                zk, data = self._operations, b"%d" % token
+                try:  # `set` would spend a request on explaining each conflict
+                    stat = await zk._set(zk._full(self._path), data, version, idempotent=False)  # noqa: SLF001
                 except (BadVersion, NoNode, OutcomeUnknown):
                     continue  # the next read shows which token is there now
                 version = stat.version

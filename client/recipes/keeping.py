@@ -76,8 +76,8 @@ class Kept:
         self._znode.data = data
         await self._write()
 
-    async def renew(self, renewing: trio.CancelScope) -> None:
-        """Renew it until the block ends. For the client's own use."""
+    async def _renew(self, renewing: trio.CancelScope) -> None:
+        """Renew it until the block ends."""
         try:
             with renewing:
                 while True:
@@ -110,7 +110,7 @@ async def keeping(
     renewing = trio.CancelScope()
     try:
         await kept.update(data)
-        nursery.start_soon(kept.renew, renewing)
+        nursery.start_soon(kept._renew, renewing)  # noqa: SLF001
         with resting_on(lambda: kept.failure), kept.scope:
             yield kept
     finally:

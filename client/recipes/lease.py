@@ -40,7 +40,7 @@ import trio
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.watch_registry import WatchSet
-from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost
+from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import kazoo_lease as lease_holder
 from coord.client.recipes._locking.acquiring import Queue
 from coord.client.recipes._locking.holding import Acquirer, BaseHold
@@ -140,19 +140,19 @@ class Lease(BaseHold):
                 while self._reason is None:
                     await self._renew_when_due()
         except NoNode:
-            self.lose("its term has gone")
+            self._lose("its term has gone")
         except (ClientClosed, ZooKeeperError) as error:
-            self.lose(f"it cannot be renewed: {error!r}")
+            self._lose(f"it cannot be renewed: {error!r}")
         finally:
             if not self._renewing.cancel_called:
-                self.lose(CLOSED)
+                self._lose(CLOSED)
             self._stopped.set()
 
     async def _watch_deadline(self) -> None:
         while self.lost is None:
             left = self._seconds_proved()
             if left <= 0:
-                self.lose("its renewals were not answered in time")
+                self._lose("its renewals were not answered in time")
             await trio.sleep(min(left, LOOK_SECONDS))
 
     async def _renew_when_due(self) -> None:
@@ -248,7 +248,7 @@ class LeaseContender(Acquirer):
                 return await self._replace_in_door(term, root, ends, wait=wait)
         if not wait:
             path = self.calls.user_path(self.parent)
-            raise trio.WouldBlock(f"{path} is held for {left:.1f} s more")
+            raise WouldBlock(f"{path} is held for {left:.1f} s more")
         with trio.move_on_after(min(left, PAUSE_SECONDS_MAX)):
             await watched.wait()
         return None
@@ -326,5 +326,5 @@ async def leased(source: LeaseContender, path: str, *, wait: bool) -> AsyncItera
     if lease.seconds_left() <= 0:  # another client may have it by now
         await source.release(place)
         raise LockLost(path, lease.token, "its beginning was not answered in time")
-    async with lease.block():
+    async with lease._block():
         yield lease

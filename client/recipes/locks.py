@@ -103,10 +103,10 @@ class Held(BaseHold):
         """Whether the hold is not being renewed now, because there is no connection."""
         return self.session.detached.is_set() or self._is_released
 
-    def lose(self, reason: str) -> None:
-        """Cancel the body. For the client's own use."""
+    def _lose(self, reason: str) -> None:
+        """Cancel the body."""
         if self._reason is None:
-            super().lose(reason)
+            super()._lose(reason)
             self._calls.loop.instruments.tell(Instrument.lock_lost, self.path, self.token, reason)
 
     def _deadline(self) -> float:
@@ -133,7 +133,7 @@ class Held(BaseHold):
 
     def _released(self, *, was_missing: bool) -> None:
         if was_missing:
-            self.lose("its znode had gone before it was released")
+            self._lose("its znode had gone before it was released")
         if self._reason is None:
             loop = self._calls.loop
             seconds = loop.clock() - self._since
@@ -142,7 +142,7 @@ class Held(BaseHold):
     def _on_presence(self, _path: str) -> None:
         presence = self._place.presence
         if presence.gone:
-            self.lose("its znode was deleted")
+            self._lose("its znode was deleted")
         elif presence.is_blind and self._watching is None and self._reason is None:
             self._watching = trio.CancelScope()
             self._source.nursery.start_soon(self._watch_znodes, self._watching)
@@ -158,9 +158,9 @@ class Held(BaseHold):
                 if self._watching is watching:
                     self._watching = None
             except SessionExpired:
-                self.lose("the session has expired")
+                self._lose("the session has expired")
             except (ClientClosed, ZooKeeperError) as error:
-                self.lose(f"its znode cannot be watched: {error!r}")
+                self._lose(f"its znode cannot be watched: {error!r}")
 
 
 @define(eq=False)
@@ -207,7 +207,7 @@ async def hold(
         place = await source.acquire(wait=wait)
     held = cls(path, place.token, source=source, place=place)
     loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)
-    async with held.block():
+    async with held._block():
         yield held
 
 

@@ -36,6 +36,7 @@ from coord.client.errors import (
     LockLost,
     NothingToGuard,
     ReplyLost,
+    WouldBlock,
 )
 from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.transactions import Guard
@@ -121,11 +122,11 @@ class Member:
         """The znode, as the client sees it."""
         self.token = 0
         """The fencing token, which grows with each registration: the znode's czxid, or else 0."""
-        self.left_by = trio.CancelScope()
+        self._left_by = trio.CancelScope()
         """The body's cancel scope: cancelled when the membership cannot be kept up."""
         self.failure: Exception | None = None
         """Why it could not be kept up."""
-        self.registration: Registration | None = None
+        self._registration: Registration | None = None
         """The znode that may exist."""
         self._calls = calls
         self._full = full
@@ -149,7 +150,7 @@ class Member:
     @property
     def is_registered(self) -> bool:
         """Whether the znode exists, as far as this client knows. False after the block."""
-        registration = self.registration
+        registration = self._registration
         if self.token == 0 or registration is None or self._stopped.is_set():
             return False
         return registration.session.ended is None
@@ -197,7 +198,7 @@ class Member:
             self._demand_block()
             if self._is_kept_out and not wait:
                 why = "fails its check" if self._is_out else "belongs to another session"
-                raise trio.WouldBlock(f"the member {self.path} {why}")
+                raise WouldBlock(f"the member {self.path} {why}")
             with waiting_for(f"the znode of the member {self.path}", self._calls.loop):
                 await self._lot.park()
 
@@ -207,8 +208,8 @@ class Member:
         if self._stopped.is_set():
             raise LockLost(self.path, self.token, BLOCK_ENDED)
 
-    async def be_checked(self, health: HealthCheck, scope: trio.CancelScope) -> None:
-        """Withdraw the member while its check fails, until cancelled. For the client's own use."""
+    async def _be_checked(self, health: HealthCheck, scope: trio.CancelScope) -> None:
+        """Withdraw the member while its check fails, until cancelled."""
         with scope:
             while True:
                 is_out = not await health.passes(self.path)
@@ -218,8 +219,8 @@ class Member:
                     self._lot.unpark_all()
                 await trio.sleep(health.seconds)
 
-    async def run(self) -> None:
-        """Keep the znode up to date until `stop`. For the client's own use."""
+    async def _keep_up(self) -> None:
+        """Keep the znode up to date until `_withdraw`."""
         try:
             with self._scope:
                 while True:
@@ -233,13 +234,13 @@ class Member:
         finally:
             if not self._scope.cancel_called:
                 self.failure = self.failure or ClientClosed(CLOSED)
-                self.left_by.cancel()
+                self._left_by.cancel()
             self._calls.watches.leave(self._waiter)
             self._stopped.set()
             self._lot.unpark_all()
 
-    async def stop(self) -> None:
-        """Stop `run`, and wait until no write can be sent. Brief, and cannot be cancelled."""
+    async def _withdraw(self) -> None:
+        """Stop `_keep_up`, and wait until no write can be sent. Brief, and cannot be cancelled."""
         self._scope.cancel()
         with trio.CancelScope(shield=True):
             await self._stopped.wait()
@@ -253,7 +254,7 @@ class Member:
                 self.token = 0
                 self._sessions.append(session.id)
                 parent, _, name = self._full.rpartition("/")
-                self.registration = Registration(session, parent, name, self._full)
+                self._registration = Registration(session, parent, name, self._full)
             try:
                 stat = await self._calls.exists(self._full, watch=True, session=session)
                 wanted = self._wanted
@@ -297,18 +298,18 @@ async def membership(
     checking = trio.CancelScope()
     if health is not None:
         member._is_out = True  # noqa: SLF001
-        nursery.start_soon(member.be_checked, health, checking)
-    nursery.start_soon(member.run)
+        nursery.start_soon(member._be_checked, health, checking)
+    nursery.start_soon(member._keep_up)
     try:
-        with resting_on(lambda: member.failure), member.left_by:
+        with resting_on(lambda: member.failure), member._left_by:
             if health is None:
                 await member.registered(timeout=None if wait else 0)
             yield member
     finally:
         checking.cancel()
-        await member.stop()
-        if member.registration is not None:
-            await janitor.remove(member.registration)
+        await member._withdraw()
+        if member._registration is not None:
+            await janitor.remove(member._registration)
 
 
 class Members(Iteration[dict[str, bytes]]):

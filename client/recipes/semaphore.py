@@ -25,7 +25,7 @@ import trio
 
 from coord.client._requests.watch_registry import WatchSet
 from coord.client.connection import Pending
-from coord.client.errors import MultiFailed, ReplyLost
+from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import rivals
 from coord.client.recipes._locking.acquiring import Displaced, Queue, create, join, parent_create
 from coord.client.recipes._locking.holding import Acquirer
@@ -35,7 +35,7 @@ from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_view import persistent_among
 from coord.client.recipes._writes import multi
 from coord.client.session import Session
-from coord.client.znodes import Stat, Znode, stat_ending
+from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_ending
 from coord.frozen import frozen
 from coord.wire.errors import BadVersion, NoNode, SessionExpired
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
@@ -93,7 +93,7 @@ class Semaphore(Acquirer):
             try:
                 entry = await self.door.acquire(wait=True, until=until)
             except trio.WouldBlock:
-                raise trio.WouldBlock(
+                raise WouldBlock(
                     f"others kept the door of {self.calls.user_path(self.root)} busy for"
                     f" {DOOR_SECONDS:g} s, so this client could not look for a free permit"
                 ) from None
@@ -139,8 +139,8 @@ class Semaphore(Acquirer):
             if limit is not None and count.taken >= limit:
                 raise self._would_block()
 
-    def _would_block(self) -> trio.WouldBlock:
-        return trio.WouldBlock(f"{self.calls.user_path(self.root)} has no permit left")
+    def _would_block(self) -> WouldBlock:
+        return WouldBlock(f"{self.calls.user_path(self.root)} has no permit left")
 
     async def _count(
         self, session: Session, watched: WatchSet | None = None, *, is_synced: bool = False
@@ -162,9 +162,9 @@ class Semaphore(Acquirer):
         reads += [root, permits, kazoos] if self.layout.alias else [root, permits]
         await self.calls.read_all(reads, session)
         return _Count(
-            None if root.error else Znode.read(root.reply.body),
+            None if root.error else read_znode(root.reply.body),
             None if permits.error else stat_ending(permits.reply.body),
-            kazoos.error == 0 and Stat.read(kazoos.reply.body).num_children > 0,
+            kazoos.error == 0 and read_stat(kazoos.reply.body).num_children > 0,
         )
 
     def _limit(self, count: _Count) -> int | None:
@@ -255,7 +255,7 @@ class Semaphore(Acquirer):
             after.error != 0
             or count.root is None
             or (
-                _children_ever(Stat.read(after.reply.body))
+                _children_ever(read_stat(after.reply.body))
                 != _children_ever(count.root.stat) + ours
             )
         ):

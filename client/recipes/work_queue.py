@@ -35,14 +35,13 @@ from functools import partial
 from typing import Any
 
 import attrs
-import trio
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import waiting_for, with_wait_limit
 from coord.client._requests.watch_registry import WatchSet
-from coord.client.errors import ClientClosed, LockLost, MultiFailed, ReplyLost
+from coord.client.errors import ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.leftovers import SharedName
 from coord.client.recipes._writes import exactly_once as once
@@ -160,13 +159,13 @@ class Claim(Held):
         entry = CheckRequest(self._place.entry, self.attempt)
         return attrs.evolve(super()._guard(), standing=Standing(OpCode.CHECK, entry))
 
-    def lose(self, reason: str) -> None:
-        """Cancel the body, unless the entry is finished. For the client's own use."""
+    def _lose(self, reason: str) -> None:
+        """Cancel the body, unless the entry is finished."""
         if self._is_finished:
             return
         if self._is_finishing:
             reason += "; the entry may have been finished just before, or not"
-        super().lose(reason)
+        super()._lose(reason)
 
     def finish(self) -> Transaction:
         """Begin a transaction that also deletes the entry.
@@ -185,10 +184,10 @@ class Claim(Held):
 
     async def _settle_in_block(self, *writes: MultiOperation) -> list[Any]:
         self._demand_block()
-        return await self.settle(*writes)
+        return await self._settle(*writes)
 
-    async def settle(self, *writes: MultiOperation) -> list[Any]:
-        """Delete the entry, together with some writes. For the client's own use.
+    async def _settle(self, *writes: MultiOperation) -> list[Any]:
+        """Delete the entry, together with some writes.
 
         Raise LockLost when the claim is lost, MultiFailed when one of the writes failed.
         """
@@ -253,7 +252,7 @@ class Claim(Held):
             folder = f"{self._source.root}/dead/{self._place.bucket}"
             await self._calls.ensure(folder)
             with suppress(MultiFailed):
-                await self.settle(
+                await self._settle(
                     multi.create(self._calls, f"{folder}/{self._place.name}", self.data)
                 )
                 self._source.warn_of_dead(f"{folder}/{self._place.name}", self.attempt)
@@ -307,7 +306,7 @@ class Claims(Acquirer):
                     return claimed
                 if not wait:
                     path = self.calls.user_path(self.root)
-                    raise trio.WouldBlock(f"{path} has no entry to claim")
+                    raise WouldBlock(f"{path} has no entry to claim")
                 await watched.wait()
 
     async def _look(
@@ -441,7 +440,7 @@ async def claim(claims: Claims, path: str, *, wait: bool) -> AsyncIterator[Claim
     """Claim an entry and run the body; then finish the entry, or give it back."""
     with waiting_for(f"an entry of the queue {path}", claims.calls.loop):
         claimed = await claims.acquire(wait=wait)
-    async with Claim(path, claimed.token, source=claims, place=claimed).block() as held:
+    async with Claim(path, claimed.token, source=claims, place=claimed)._block() as held:
         try:
             try:
                 yield held
@@ -454,7 +453,7 @@ async def claim(claims: Claims, path: str, *, wait: bool) -> AsyncIterator[Claim
                 await held._fail()  # noqa: SLF001  (if this fails, the next worker does it)
             raise
         if not held.is_finished:
-            await held.settle()
+            await held._settle()
 
 
 @define(eq=False)

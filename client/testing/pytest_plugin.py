@@ -49,6 +49,10 @@ PATIENCE_SECONDS = 300.0
 """A test's time limit. The autojump clock skips waits, so a Trio test that hangs fails at once."""
 
 
+class TookTooLong(TimeoutError, trio.TooSlowError):  # noqa: N818  (it says what happened)
+    """A test has outlasted PATIENCE_SECONDS."""
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add `--ensemble-seed`."""
     parser.addoption(
@@ -138,7 +142,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
 
 @contextlib.asynccontextmanager
 async def in_memory(config: pytest.Config, path: str = "a test") -> AsyncIterator[Ensemble]:
-    """Run three replicas; raise TooSlowError if the test in `path` outlasts PATIENCE_SECONDS."""
+    """Run three replicas; raise TookTooLong if the test in `path` outlasts PATIENCE_SECONDS."""
     place = path
     with trio.move_on_after(PATIENCE_SECONDS) as scope:
         async with ensemble(seed=config.getoption("--ensemble-seed")) as servers:
@@ -149,7 +153,7 @@ async def in_memory(config: pytest.Config, path: str = "a test") -> AsyncIterato
                 raise
     if scope.cancelled_caught:
         place = place.rpartition("/")[2]
-        raise trio.TooSlowError(f"{place} still waits after {PATIENCE_SECONDS:.0f} s")
+        raise TookTooLong(f"{place} still waits after {PATIENCE_SECONDS:.0f} s")
 
 
 def _place(error: BaseException, path: str) -> str:

@@ -329,9 +329,7 @@ class Ensemble:
     ) -> trio.Event:
         """Neither carry out nor answer the next request; the connection stays open.
 
-            servers.ignore_next_request(zk)
-            with trio.move_on_after(1):
-                await zk.get("/a")
+            ignored = servers.ignore_next_request(zk)
 
         `zk`, `opcode` and the result are as for `drop_next_reply`.
         """
@@ -354,10 +352,10 @@ class Ensemble:
         self.network.mishaps.append(mishap)
         return mishap.happened
 
-    async def keep_running(
+    async def _keep_running(
         self, task_status: trio.TaskStatus[trio.CancelScope] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Run the replicas until the scope in `task_status` is cancelled. For the client's own use.
+        """Run the replicas until the scope in `task_status` is cancelled.
 
         The scope is shielded, so that cancelled clients can still release their locks and close
         their sessions.
@@ -402,7 +400,7 @@ async def ensemble(
             async with trio.open_nursery() as nursery:
                 # starting does not wait, so the shield delays no cancellation
                 with trio.CancelScope(shield=True):
-                    scope = await nursery.start(servers.keep_running)
+                    scope = await nursery.start(servers._keep_running)
                 try:
                     for replica in servers.replicas:
                         servers.start(replica)

@@ -36,12 +36,14 @@ def time_of_day() -> float:
     return seconds
 
 
-def steady_trio() -> None:
+def steady_trio(*, as_monotonic: bool = False) -> None:
     """Protect the default clock of this Trio run from freezegun, without a jump in its time.
 
     All timers of a client are Trio's. On a frozen clock it would send no ping, and a lost lock
     would not cancel its body. Trio cannot swap the clock of a run, so the clock's class is
     replaced. A clock that the program passed to `trio.run` is left alone.
+
+    as_monotonic: jump to the time of `time.monotonic`, which a program without Trio can read.
     """
     import trio  # not at the top: the guardian of `coord lock` runs without Trio
 
@@ -49,6 +51,6 @@ def steady_trio() -> None:
     default = type(clock)
     if default.__name__ == "SystemClock" and default.__module__.startswith("trio."):
         now = _time.perf_counter  # as `monotonic`: Trio asks twice in each turn of its loop
-        offset = -now() + clock.current_time()
+        offset = -now() + (_time.monotonic() if as_monotonic else clock.current_time())
         members = {"__slots__": (), "current_time": lambda _clock: offset + now()}
         object.__setattr__(clock, "__class__", type("SteadyClock", (default,), members))

@@ -22,7 +22,7 @@ import trio
 
 from coord.client import Client, ConnectionLoss, NoAuth, Znode
 from coord.client._configuration.readers import ReleaseReporter, reporting
-from coord.client.releases import Release, watch_releases
+from coord.client.releases import Release, release_of, watch_releases
 from coord.frozen import frozen
 from coord.host import unix
 from coord.publishing.edits import PublishError
@@ -77,14 +77,14 @@ class FolderFollower:
             while True:
                 live = await subtree_of(zk, self.path, tree, releases.unreadable)
                 try:
-                    await self._take(live, Release.of(tree).digest)
+                    await self._take(live, release_of(tree).digest)
                 except StraysError:
                     raise
                 except (PublishError, OSError) as error:
                     self._refuse(reporter, tree, str(error))
                 else:
-                    reporter.uses(Release.of(tree))
-                    self.tell(f"{self.folder.link} has release {Release.of(tree)}")
+                    reporter.uses(release_of(tree))
+                    self.tell(f"{self.folder.link} has release {release_of(tree)}")
                 with suppress(OSError):  # the next release is refused with this error
                     await trio.to_thread.run_sync(self.folder.discard_staged)
                 with trio.move_on_after(pause_s if reporter.report.refused else math.inf) as pause:
@@ -94,8 +94,8 @@ class FolderFollower:
                 pause_s = RETRY_S[0]
 
     def _refuse(self, reporter: ReleaseReporter, tree: Mapping[str, Znode], reason: str) -> None:
-        reporter.refuses(Release.of(tree), [reason], tree)
-        self.warn(f"release {Release.of(tree)} is refused: {reason}")
+        reporter.refuses(release_of(tree), [reason], tree)
+        self.warn(f"release {release_of(tree)} is refused: {reason}")
 
     async def _take(self, live: LiveSubtree, digest: str) -> None:
         """Raise PublishError or OSError to refuse the release."""

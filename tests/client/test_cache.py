@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from coord import client
+from coord.client.znodes import stat_of
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.waiting import cut_off, until_quiet
@@ -59,7 +60,7 @@ async def test_a_cache_follows_changes_and_their_parents(servers, zk):
         servers.tree.delete("/svc/a/1")
         await cache.sync()
         assert list(cache) == ["/", "/a"]
-        assert cache["/a"].stat == client.Stat.of(servers.tree["/svc/a"].stat)
+        assert cache["/a"].stat == stat_of(servers.tree["/svc/a"].stat)
         stat = await zk.create("/other", include_data=True)
         await cache.sync()
         assert cache.zxid >= stat[1].czxid, "a sync waits for what was written anywhere"

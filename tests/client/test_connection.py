@@ -23,6 +23,7 @@ from coord.client.connection import (
 )
 from coord.client.errors import ReplyLost
 from coord.client.session import Proofs, Session
+from coord.client.znodes import read_stat, read_znode
 from coord.wire.connection import ClientState, Reply, ServerConnection
 from coord.wire.digest_md5 import REALM
 from coord.wire.frames import encode_frame, encode_notification, encode_reply
@@ -528,11 +529,11 @@ async def test_a_client_logs_in_at_any_server(fake, alone):
 @pytest.mark.parametrize(
     ("read", "body"),
     [
-        (client.Stat.read, bytes(67)),
-        (client.Znode.read, bytes(3)),
-        (client.Znode.read, b"\0\0\0\2a" + bytes(68)),
-        (client.Znode.read, b"\0\0\0\0a" + bytes(68)),
-        (client.Znode.read, b"\xff\xff\xff\xffa" + bytes(68)),
+        (read_stat, bytes(67)),
+        (read_znode, bytes(3)),
+        (read_znode, b"\0\0\0\2a" + bytes(68)),
+        (read_znode, b"\0\0\0\0a" + bytes(68)),
+        (read_znode, b"\xff\xff\xff\xffa" + bytes(68)),
     ],
 )
 def test_a_reply_of_the_wrong_length_is_refused(read, body):

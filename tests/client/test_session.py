@@ -202,7 +202,7 @@ async def test_what_is_held_anew_is_lost_at_its_own_deadline(autojump_clock, nur
 
 
 def another_session():
-    return client.ExportedSession(1, bytes(16), 10, 0).resumable()
+    return client.ExportedSession(1, bytes(16), 10, 0)._resumable()
 
 
 def test_a_late_reply_does_not_move_the_proof_back():

@@ -7,7 +7,7 @@ import attrs
 import pytest
 
 from coord import client, jute
-from coord.client.znodes import writing
+from coord.client.znodes import read_stat, stat_of, writing
 from coord.wire.records import StatRecord
 
 STAT = StatRecord(*range(11))
@@ -35,7 +35,7 @@ def test_a_guard_that_the_first_release_pickled_loads():
 
 
 def test_a_stat_has_the_fields_of_the_wire_in_their_order():
-    assert client.Stat.of(STAT) == client.Stat.read(jute.encode(STAT)) == attrs.astuple(STAT)
+    assert stat_of(STAT) == read_stat(jute.encode(STAT)) == attrs.astuple(STAT)
 
 
 async def test_a_null_reads_as_no_bytes_and_times_are_datetimes(fake, zk):

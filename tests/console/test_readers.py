@@ -8,7 +8,7 @@ import pytest
 from coord.client import Stat, Znode
 from coord.client._configuration.readers import ReaderReport
 from coord.client.recipes._writes.exactly_once import PREFIX
-from coord.client.releases import Release
+from coord.client.releases import Release, release_of
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest
 from tests.console.visitors import BOBS, Visitor, console
@@ -16,7 +16,7 @@ from tests.replica.ensemble import ServedEnsemble
 
 FILES = {"/": b"r", "/db": b"", "/db/\u00e9": b"1", "/db-a": b"2"}
 TREE = {path: Znode(data, Stat(*[0] * 11)) for path, data in FILES.items()}
-NOW, OLD = Release.of(TREE), Release("0ld", 1)
+NOW, OLD = release_of(TREE), Release("0ld", 1)
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def ensemble():
         ReaderReport("a", NOW),
         ReaderReport("b", OLD),
         ReaderReport("c", OLD, NOW, ("too\nsmall",)),
-        ReaderReport("d", Release.of(TREE, is_subtree=False)),
+        ReaderReport("d", release_of(TREE, is_subtree=False)),
         ReaderReport("e"),
     ]
     for path, data in FILES.items():
@@ -71,7 +71,7 @@ def test_a_large_subtree_is_not_hashed(ensemble, monkeypatch, limit):
 
 
 def test_a_reader_that_may_not_read_all_files_is_not_called_behind(ensemble):
-    report = ReaderReport("f", Release.of(TREE, unreadable=["/db"]))
+    report = ReaderReport("f", release_of(TREE, unreadable=["/db"]))
     data = json.dumps(attrs.asdict(report)).encode()
     ensemble.client(1).create("/app.coord-readers/f@1", data, flags=1)
     ensemble.run(20)

@@ -13,7 +13,6 @@ from importlib import import_module
 
 import attrs
 import click
-from documentation import MACHINERY
 
 EXPORTING = (
     "coord.client",
@@ -77,7 +76,7 @@ def members(cls):
         return list(cls.__members__)
     ours = [each for each in cls.__mro__ if each.__module__.startswith(("coord.", "client."))]
     names = {name for each in ours for name in vars(each) if name[0] != "_" or name in PROTOCOLS}
-    names -= {name for each in ours for name in MACHINERY.get(each.__name__, "").split()}
+    names &= set(dir(cls))
     return [described(name, getattr(cls, name)) for name in sorted(names)]
 
 

@@ -67,9 +67,6 @@ OWN_SLIPS = {
 UNTYPED = {"Codec.loads", "Codec.dumps", "Codec.encode"}
 """They take or give what a parser has read, which is of any type."""
 
-INTERNAL = {"forgotten", "is_used", "left_by", "registration"}
-"""Attributes that are not for users."""
-
 
 def everything_public(flavour):
     """A program that mentions each public name and member; mypy refuses any that contains Any."""
@@ -83,9 +80,7 @@ def everything_public(flavour):
         found = stub.find(stub.CLIENT if cls in client.__all__ else f"{stub.CLIENT}.testing", cls)
         if bases := list(stub.lineage(found)):
             fields = {name for base in bases for name, *_ in stub.attributes(base.node.body)}
-            shown = sorted(
-                name for name in (members[cls] | fields) - INTERNAL if name[:1].isalpha()
-            )
+            shown = sorted(name for name in members[cls] | fields if name[:1].isalpha())
             generic = "[int]" * bool(getattr(getattr(client, cls, None), "__parameters__", ()))
             lines += [
                 f"def use_{cls}(it: client.{flavour}.{cls}{generic}) -> None:",

@@ -7,7 +7,7 @@ import trio
 
 from coord.client import testing
 from coord.client._configuration.readers import reporting
-from coord.client.releases import Release
+from coord.client.releases import release_of
 from coord.publishing.arrival import OTHERS_S, await_readers, read_readers
 from coord.publishing.subtree import read_tree
 from tests.publishing.folders import apply, fetch, files_in, write
@@ -23,7 +23,7 @@ async def zk(autojump_clock):
 
 
 async def release_at(zk, path, **how):
-    return Release.of((await read_tree(zk, path))[0], **how)
+    return release_of((await read_tree(zk, path))[0], **how)
 
 
 async def reader(zk, stack, path, name, **how):

@@ -31,7 +31,7 @@ import trio
 from coord import jute
 from coord.client._requests.calls import Calls, once_permitted
 from coord.client.connection import Pending
-from coord.client.errors import MultiFailed, ReplyLost
+from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import go_strays as strays
 from coord.client.recipes._locking import rivals
 from coord.client.recipes._locking.holding import Acquirer
@@ -44,7 +44,7 @@ from coord.client.recipes._locking.queue_view import FEW, QueuePlace, persistent
 from coord.client.recipes._writes import multi
 from coord.client.session import Session
 from coord.client.transactions import replies_of
-from coord.client.znodes import Stat
+from coord.client.znodes import read_stat
 from coord.frozen import frozen
 from coord.wire.errors import NodeExists, NoNode, SessionExpired
 from coord.wire.multi import MultiOperation
@@ -159,8 +159,8 @@ class Queue(Acquirer):
     def _blockers(self, listing: Listing, own: Contender) -> list[Contender]:
         return listing.blockers(own, None if self.base is None else self.base.name)
 
-    def _would_block(self) -> trio.WouldBlock:
-        return trio.WouldBlock(f"{self.calls.user_path(self.parent)} is held by somebody else")
+    def _would_block(self) -> WouldBlock:
+        return WouldBlock(f"{self.calls.user_path(self.parent)} is held by somebody else")
 
     async def _join(self, place: QueuePlace, layout: Layout) -> Listing:
         """Create the znodes of a place; return a listing with all contenders ahead of them."""
@@ -182,7 +182,7 @@ class Queue(Acquirer):
                 before.append(parent_create(calls, self.parent, container=layout.container))
             await create(calls, place, requests, before=before, behind=behind)
             is_listed = behind.error == 0 and (
-                not is_one_of_many or view.follows_on(place, Stat.read(behind.reply.body).czxid)
+                not is_one_of_many or view.follows_on(place, read_stat(behind.reply.body).czxid)
             )
 
         await join(calls, place, create_and_list, container=layout.container)

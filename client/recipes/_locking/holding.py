@@ -23,7 +23,9 @@ from typing import Self, TypeVar
 import attrs
 import trio
 
+from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.scopes import scope
+from coord.client._diagnosis.slips import OF_A_HOLD
 from coord.client._diagnosis.standstill import watch_end
 from coord.client._requests.calls import Calls
 from coord.client.errors import (
@@ -117,8 +119,10 @@ class Acquirer:
 
 
 @define(eq=False)
-class BaseHold:
+class BaseHold(Curated):
     """A hold of any kind, from the start of its block to its release."""
+
+    _former, _slips = "lose", OF_A_HOLD
 
     path: str
     """The path that was asked for."""
@@ -170,20 +174,20 @@ class BaseHold:
         """
         return self._reason or (BLOCK_ENDED if self._is_released else None)
 
-    def lose(self, reason: str) -> None:
-        """Cancel the body. For the client's own use."""
+    def _lose(self, reason: str) -> None:
+        """Cancel the body."""
         if self._reason is None:
             self._reason = reason
             self._scope.cancel()
             watch_end(self.path, self._body, lambda: self._is_released)
 
-    async def given_back(self) -> None:
-        """Wait until the body has ended and the znode is gone. For the client's own use."""
+    async def _given_back(self) -> None:
+        """Wait until the body has ended and the znode is gone."""
         await self._place.done.wait()
 
     @scope
-    async def block(self) -> AsyncIterator[Self]:
-        """Run the body, release the place, and report any loss. For the client's own use."""
+    async def _block(self) -> AsyncIterator[Self]:
+        """Run the body, release the place, and report any loss."""
         error: Exception | None = None
         try:
             self._start_watching()
@@ -193,7 +197,7 @@ class BaseHold:
             except Exception as raised:  # noqa: BLE001  (raised again after the release)
                 error = raised
             if self._seconds_proved() <= 0:
-                self.lose(self._overdue())
+                self._lose(self._overdue())
         finally:
             self._place.is_unwanted = True  # rule 3
             await self._stop_watching()
@@ -214,7 +218,7 @@ class BaseHold:
         raise NotImplementedError
 
     def _start_watching(self) -> None:
-        """Start the tasks that move the deadline, and that call `lose`."""
+        """Start the tasks that move the deadline, and that call `_lose`."""
         raise NotImplementedError
 
     async def _stop_watching(self) -> None:

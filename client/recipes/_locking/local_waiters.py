@@ -20,6 +20,7 @@ import trio
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.self_deadlock import ASKER, PARENTS, Asker, TrioAsker, note_parent
+from coord.client.errors import WouldBlock
 from coord.frozen import define
 
 _log = LibraryLog("recipes.lines")
@@ -151,7 +152,7 @@ class Lines:
     async def take(self, path: str, *, alone: bool, wait: bool, until: float = math.inf) -> Turn:
         """Join the line for `path`. With `alone`, wait until earlier turns with `alone` have left.
 
-        Raises RuntimeError when this task would wait for itself. Raises trio.WouldBlock instead of
+        Raises RuntimeError when this task would wait for itself. Raises WouldBlock instead of
         waiting without `wait`, or beyond the time `until`.
         """
         asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
@@ -171,7 +172,7 @@ class Lines:
                     with trio.move_on_at(until):
                         await admitted.wait()
                 if not turn.is_through:
-                    raise trio.WouldBlock(f"a task of this client holds or waits for {path}")  # noqa: TRY301
+                    raise WouldBlock(f"a task of this client holds or waits for {path}")  # noqa: TRY301
             except BaseException:
                 turn.leave()
                 raise

@@ -10,7 +10,7 @@ from functools import partial
 
 from coord.client._requests.watch_registry import Waiter, WatchRegistry
 from coord.client.connection import Pending
-from coord.client.znodes import Stat
+from coord.client.znodes import read_stat
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode
 from coord.wire.numbers import EventType, OpCode, WatcherType
@@ -72,7 +72,7 @@ class Presence:
         if self._watches is not None and path not in self._watched:
             self._watches.arms(path, WatcherType.DATA)  # a reconnect has cleared the record
         if reply.error == NoNode.code or (
-            token is not None and not reply.error and Stat.read(reply.body).czxid > token
+            token is not None and not reply.error and read_stat(reply.body).czxid > token
         ):
             self._on_event(path, EventType.NODE_DELETED)
 

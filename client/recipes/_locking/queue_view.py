@@ -31,7 +31,7 @@ from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._writes import multi
 from coord.client.session import Session
-from coord.client.znodes import Stat
+from coord.client.znodes import read_stat
 from coord.frozen import define
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode, ZooKeeperError
@@ -369,7 +369,7 @@ async def persistent_among(
     return {
         name
         for name, each in asked.items()
-        if each.error or not Stat.read(each.reply.body).ephemeral_owner
+        if each.error or not read_stat(each.reply.body).ephemeral_owner
     }
 
 

@@ -164,7 +164,9 @@ class Shell:
         except* ZooKeeperError as group:
             error = first_error(group)
             kind = type(error).__name__
-            sentence = f"{name}: {kind}: {' '.join(words[1:])}"
+            is_secret = name in ("create", "set", "addauth")  # their words are data or a password
+            about = " ".join(map(str, error.args if is_secret else words[1:]))
+            sentence = f"{name}: {kind}: {about}"
             self._fail(REFUSED, kind, with_reasons(sentence, error))
         except* (NotConnected, ClientClosed):
             sentence = f"{name}: there is no session; open one with `connect`"

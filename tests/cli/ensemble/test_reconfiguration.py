@@ -26,7 +26,7 @@ async def servers(autojump_clock):
     genesis = jute.encode(attrs.evolve(settings, super_digest=digest_id(SUPER.encode())))
     servers._world.settings = attrs.evolve(servers._world.settings, genesis=genesis)
     async with trio.open_nursery() as nursery:
-        scope = await nursery.start(servers.keep_running)
+        scope = await nursery.start(servers._keep_running)
         for replica in servers.replicas:
             servers.start(replica)
         await servers.elected()

@@ -141,7 +141,7 @@ delete /a | event: NodeDeleted /a
 version | coord CLI version: ?*
 """,
     "history": """
-create -s /a/ x | coord: create: NoNode: -s /a/ x
+create -s /a/ x | coord: create: NoNode: /a/; its parent /a does not exist: * create -p)
 create -s /b x | /b0000000000
 redo 1 | /b0000000001
 redo 7 | coord: the history has no line 7: *

@@ -5,7 +5,7 @@ import trio
 
 from coord import client
 from coord.client._configuration.readers import ReaderReport, read_reports, reporting, watch_reports
-from coord.client.releases import Release, files_of, watch_releases
+from coord.client.releases import Release, files_of, release_of, watch_releases
 from coord.client.znodes import new_marker
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
@@ -30,11 +30,11 @@ async def reported(zk, is_so):
 
 async def test_a_deleted_file_makes_another_release_and_a_revert_the_earlier_one(zk):
     await zk.put_many({"/app/a": b"1", "/app/b": b"2"})
-    first = Release.of(await state_of(zk))
+    first = release_of(await state_of(zk))
     await zk.delete("/app/b")
-    second = Release.of(await state_of(zk))
+    second = release_of(await state_of(zk))
     await zk.create("/app/b", b"2")
-    third = Release.of(await state_of(zk))
+    third = release_of(await state_of(zk))
     assert first.digest == third.digest != second.digest
     assert first.zxid < second.zxid < third.zxid
 
@@ -55,16 +55,16 @@ async def test_a_reader_reports_what_it_uses_and_what_it_refuses_until_it_ends(z
     await other.put("/app/a", b"good")
     good = await state_of(other)
     async with reporting(zk, "/app", "web/1") as reporter, reporting(zk, "/app", "web/1"):
-        reporter.uses(Release.of(good))
+        reporter.uses(release_of(good))
         reports = await reported(other, lambda now: len(now) == 2 and any(r.using for r in now))
         assert sorted(each.standing(good) for each in reports) == ["behind", "uses"]
         await other.put("/app/a", b"bad")
         bad = await state_of(other)
         assert [each.standing(bad) for each in reports] == ["behind", "behind"]
-        reporter.refuses(Release.of(bad), ["bad is bad"], bad)
+        reporter.refuses(release_of(bad), ["bad is bad"], bad)
         reports = await reported(other, lambda now: any(each.refused for each in now))
         (report,) = (each for each in reports if each.refused)
-        assert (report.name, report.using) == ("web/1", Release.of(good))
+        assert (report.name, report.using) == ("web/1", release_of(good))
         assert (report.standing(bad), report.problems) == ("refuses", ("bad is bad",))
     await reported(other, lambda now: not now)
 
@@ -96,7 +96,7 @@ async def test_a_reason_does_not_quote_what_an_acl_closes(fake, other):
         await ann.put("/app/open", b"plain")
         await ann.create("/app/db", b'{"key": "hunter2"}', acl=MINE)
         tree = await state_of(ann)
-        reporter.refuses(Release.of(tree), ["'hunter2' is not plain @ $.db.key"], tree)
+        reporter.refuses(release_of(tree), ["'hunter2' is not plain @ $.db.key"], tree)
         (report,) = await reported(other, lambda now: now and now[0].refused)
         assert report.problems == ("'…' is not plain @ $.db.key",)
 
@@ -106,7 +106,7 @@ async def test_a_reason_does_not_quote_a_secret_that_was_cut_or_escaped(fake, ot
     async with fake.connect(auth=ANN) as ann, reporting(ann, "/app", "web") as reporter:
         await ann.create("/app", b"\nhunter2hunter3", acl=MINE)
         tree = await state_of(ann)
-        reporter.refuses(Release.of(tree), [f"{quoted} is no hue"], tree)
+        reporter.refuses(release_of(tree), [f"{quoted} is no hue"], tree)
         (report,) = await reported(other, lambda now: now and now[0].refused)
         assert "ter2" not in report.problems[0]
         assert report.problems[0].endswith(" is no hue")

@@ -9,7 +9,7 @@ __all__ = ["zk"]
 
 
 async def test_a_lock_that_nobody_enters_is_noticed_where_it_is_written(zk):
-    with pytest.warns(RuntimeWarning, match="nothing is held: write `async with`") as told:
+    with pytest.warns(RuntimeWarning, match="did nothing: write `async with`") as told:
         zk.lock("/x")
     assert told[0].filename == __file__
     lock = zk.lock("/x")

@@ -205,12 +205,9 @@ async def test_a_health_check_runs_in_the_loop(servers, zk):
 
 
 def test_who_takes_a_client_of_another_kind_or_asks_a_block_for_what_it_gives_is_told():
-    with pytest.raises(RuntimeError, match="for Trio, which does not run here"):
+    with pytest.raises(RuntimeError, match="for Trio, which is not running"):
         asyncio.run(client.connect("one").__aenter__())
     with pytest.raises(RuntimeError, match="for asyncio, which does not run here"):
         trio.run(client.asyncio.connect("one").__aenter__)
-    with (
-        pytest.warns(RuntimeWarning, match="so nothing is held: write `with`"),
-        pytest.raises(AttributeError, match=r"as in `with … as it: it.get`"),
-    ):
-        client.blocking.connect("one").get("/")
+    with pytest.warns(RuntimeWarning, match="so it did nothing: write `with`"):
+        client.blocking.connect("one")

@@ -104,7 +104,7 @@ def test_the_stub_for_threads_lacks_no_method_that_is_for_users(name):
     cls = getattr(blocking, name)
     there = {each for each in dir(cls) if not each.startswith("_")}
     left = there - inherited(name) - {"get", "items", "keys", "values"}  # those of a Mapping
-    assert [each for each in left if stub.INTERNAL not in getattr(cls, each).__doc__] == []
+    assert left == set()
 
 
 def test_objects_for_threads_have_the_attributes_of_their_stubs():

@@ -135,8 +135,8 @@ async def test_a_flag_takes_true_in_any_case(zk):
         (lambda zk: zk.semaphore("/a", 0), "admits 0"),
         (lambda zk: zk.keep("/a", seconds=0), "not for 0"),
         (lambda zk: zk.keep("/a", seconds=inf), "not for inf"),
-        (lambda zk: zk.put_many(5), "znodes must be as"),
-        (lambda zk: zk.put_many([("/a", b"1", 0)]), "znodes must be as"),
+        (lambda zk: zk.put_many(5), "znodes must map paths to data"),
+        (lambda zk: zk.put_many([("/a", b"1", 0)]), "znodes must map paths to data"),
         (lambda zk: zk.add_auth("sasl", "ann:secret"), r"give it to connect\(\)"),
         (lambda _: client.ClientConfig("a", tls="yes"), "tls: 'yes' is neither true nor false"),
     ],
@@ -148,7 +148,7 @@ async def test_an_invalid_argument_is_named_and_nothing_is_written(fake, zk, cal
 
 
 async def test_the_invalid_argument_of_a_transaction_is_named(zk):
-    with pytest.raises(ValueError, match=r"write 'text'\.encode\(\)"):
+    with pytest.raises(ValueError, match=r"write text\.encode\(\)"):
         async with zk.transaction() as both:
             both.check("/")
             both.create("/a", "text")
@@ -180,8 +180,8 @@ async def in_batch(zk):
 @pytest.mark.parametrize(
     ("call", "right"),
     [
-        (lambda zk: zk.create("/a", "text"), r"data must be bytes.*'text'.encode\(\)"),
-        (lambda zk: zk.set("/a", {"a": 1}), "data must be bytes, not {'a': 1}: see zk.typed"),
+        (lambda zk: zk.create("/a", "text"), r"data must be bytes.*text.encode\(\)"),
+        (lambda zk: zk.set("/a", {"a": 1}), "data must be bytes, not dict: .*zk.typed"),
         (in_batch, "data must be bytes"),
         (lambda zk: zk.lock("/a", "host 7").__aenter__(), "data must be bytes"),
         (lambda zk: zk.get(b"/a"), "path must be a text"),
@@ -192,7 +192,7 @@ async def in_batch(zk):
         (lambda zk: zk.create("/a", ttl=datetime.timedelta(1)), "ttl must be a number"),
         (lambda zk: zk.create("/a", ephemeral=True, ttl=1.0), "ephemeral"),
         (lambda zk: zk.create("/a", container=True, sequence=True), "number"),
-        (lambda zk: zk.put_many(["/a"]), "znodes must be as"),
+        (lambda zk: zk.put_many(["/a"]), "znodes must map paths to data"),
         (lambda zk: zk.value("/b").update(lambda _data: None), "change must return bytes"),
         (lambda zk: zk.fence("/b").admit("5"), "token must be a whole number"),
         (lambda zk: zk.semaphore("/a", 2.5).__aenter__(), "limit must be a whole number"),

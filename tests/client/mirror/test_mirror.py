@@ -12,9 +12,8 @@ from itertools import count
 import pytest
 
 from coord import client
-from coord.client import Stat
 from coord.client._mirror.mirror import PATIENCE, Mirror, Need, ZnodeRead, is_sequential
-from coord.client.znodes import Tree, Znode
+from coord.client.znodes import Tree, Znode, stat_of
 from coord.operations.sessions import AttachRequest
 from coord.state.watches import WatchKind
 from coord.wire.numbers import EventType
@@ -66,7 +65,7 @@ class MirroredServer(MachineClient):
     def remember(self):
         """Keep the state, as the client will know it."""
         self.history[self.tree.zxid] = {
-            path[2:] or "/": Znode(node.data or b"", Stat.of(node.stat))
+            path[2:] or "/": Znode(node.data or b"", stat_of(node.stat))
             for path, node in self.tree.items("/r")
         }
 
@@ -79,7 +78,7 @@ class MirroredServer(MachineClient):
         if self.piecemeal and (node is not None or read.need == Need.STAT):
             kind = WatchKind.CHILDREN if read.need == Need.NAMES else WatchKind.DATA
             self.tree.machine.watches.add(self, path.encode(), kind)
-        stat = None if node is None else Stat.of(node.stat)
+        stat = None if node is None else stat_of(node.stat)
         data = None if node is None or read.need != Need.DATA else node.data
         names = None if node is None or read.need != Need.NAMES else self.tree.names(path)
 

@@ -311,7 +311,7 @@ async def test_all_steps_of_the_end_share_its_time_limit(fake, zk):
 
 
 def another_session():
-    return client.ExportedSession(1, bytes(16), 10, 0).resumable()
+    return client.ExportedSession(1, bytes(16), 10, 0)._resumable()
 
 
 async def test_a_request_of_an_ended_session_leaves_its_room_to_the_next(fake):

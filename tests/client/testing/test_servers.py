@@ -176,7 +176,7 @@ async def test_what_cannot_be_is_refused(servers):
     servers.stop(1)
     with pytest.raises(ValueError, match="does not run"):
         servers.stop(1)
-    with pytest.warns(RuntimeWarning, match="nobody has entered this"):
+    with pytest.warns(RuntimeWarning, match="was never entered"):
         servers.connect()
     async with servers.connect(2, 3) as zk:
         pass

@@ -18,7 +18,7 @@ from kazoo.security import make_digest_acl
 
 from coord.client import Stat, Znode, blocking
 from coord.client._configuration.readers import ReaderReport
-from coord.client.releases import Release
+from coord.client.releases import Release, release_of
 from coord.state.passwords import digest_id
 from tests.client.flavours.obedient import obedient
 from tests.client.flavours.test_beside_curator import CLASSPATH, JAVA, JVM
@@ -110,7 +110,7 @@ def test_what_users_wrote_stays_text_and_times_are_in_the_browsers_zone(ensemble
 def test_readers_are_listed_with_their_releases_and_reasons(ensemble, tab, zk):
     zk.create("/read/port", b"0", makepath=True)
     tree = {"/": Znode(b"", Stat(*[0] * 11)), "/port": Znode(b"0", Stat(*[0] * 11))}
-    now, old = Release.of(tree), Release("3f1c09a7be52", 1)
+    now, old = release_of(tree), Release("3f1c09a7be52", 1)
     for report in (
         ReaderReport("web-1", now),
         ReaderReport("web-2", old),

@@ -1,7 +1,7 @@
 """Rule 37 of `history`: what a replica answers to CHANGES is what the model has."""
 
 from coord import jute
-from coord.client import Znode
+from coord.client.znodes import read_znode
 from coord.operations.context import Caller
 from coord.operations.machine import StateMachine
 from coord.state.permissions import SUPER
@@ -19,7 +19,7 @@ def _told(machine: StateMachine, caller: Caller) -> list[tuple]:
         place = reply.zxid, reply.number
         told += reply.changes
     return [
-        (each.zxid, each.event, each.path, Znode.read(each.body).data if each.body else None)
+        (each.zxid, each.event, each.path, read_znode(each.body).data if each.body else None)
         for each in told
         if each.path != "/zookeeper/config"
     ]

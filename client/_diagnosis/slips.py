@@ -1,0 +1,129 @@
+"""Errors that name the right way after a natural slip: a word of another flavour, or of kazoo.
+
+Frameworks ask `hasattr` and `isinstance` whether an object needs `with` or `async with`. Both must
+still get the true answer. So the missing protocol gets only one of its two methods, and that is a
+`Guess`, which raises an AttributeError when it is looked up.
+"""
+
+import sys
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NoReturn
+
+_FIRST: Final = "exit" if sys.version_info >= (3, 14) else "enter"
+"""The method that a `with` statement looks up first."""
+
+IN_PLAIN_PYTHON: Final = "with client.blocking.connect() as zk:"
+IN_ASYNCIO: Final = "async with client.asyncio.connect() as zk:"
+IN_TRIO: Final = "async with client.connect() as zk:"
+
+_CONNECTS: Final = "connect() opens the session when its `with` block begins"
+_CLOSES: Final = "the session is closed when the `with` block of connect() ends"
+_RECIPES: Final = {
+    "Lock": "async with zk.lock(path):",
+    "ReadLock": "async with zk.read_lock(path):",
+    "WriteLock": "async with zk.write_lock(path):",
+    "Semaphore": "async with zk.semaphore(path, limit):",
+    "Election": "async with zk.lead(path):",
+    "elect": "async with zk.lead(path):",
+    "election": "async with zk.lead(path):",
+    "NonBlockingLease": "async with zk.lease(path, seconds, timeout=0):",
+    "Party": "async with zk.member(path):",
+    "ShallowParty": "async with zk.member(path):",
+    "DoubleBarrier": "async with zk.double_barrier(path, count):",
+    "Barrier": "zk.barrier(path)",
+    "Counter": "zk.counter(path)",
+    "Queue": "zk.queue(path)",
+    "LockingQueue": "zk.queue(path)",
+    "DataWatch": "async for znode in zk.watch(path):",
+    "ChildrenWatch": "async for names in zk.watch_children(path):",
+    "acquire": "async with zk.lock(path):",
+    "connected": "zk.state is client.State.CONNECTED",
+    "client_id": "zk.session.id",
+    "ls": "await zk.get_children(path)",
+    "rm": "await zk.delete(path)",
+}
+OF_A_CLIENT: Final[Mapping[str, str]] = {
+    **{name: f"write `{way}`" for name, way in _RECIPES.items()},
+    **dict.fromkeys(("start", "connect"), f"{_CONNECTS}, so leave this call out"),
+    **dict.fromkeys(("stop", "close"), f"{_CLOSES}, so leave this call out"),
+    **dict.fromkeys(
+        ("get_async", "set_async", "create_async", "delete_async", "exists_async"),
+        "send many requests at once with `zk.batch()`",
+    ),
+    "add_listener": "pass connect() an Instrument, whose state() hears of each change",
+    "retry": "the client retries by itself, so call the method directly",
+}
+OF_A_HOLD: Final[Mapping[str, str]] = {
+    "acquire": "it was acquired when its `with` block began, so leave this call out",
+    "release": "it is released when its `with` block ends, so leave the block",
+    **dict.fromkeys(("is_acquired", "locked"), "`held.lost` is None for as long as it is held"),
+}
+
+
+class UsageError(TypeError, AttributeError):
+    """A statement of the wrong flavour, such as `with` for `async with`."""
+
+
+class Guess:
+    """A name that a class lacks. Looking it up raises an AttributeError with the right way."""
+
+    def __init__(self, name: str, way: str) -> None:
+        self.name, self.way = name, way
+
+    def __get__(self, instance: object, owner: type) -> NoReturn:
+        raise AttributeError(f"{owner.__name__} has no attribute {self.name!r}: {self.way}")
+
+
+class WrongStatement(Guess):
+    """The first method of a kind of `with` that a class does not support."""
+
+    def __get__(self, instance: object, owner: type) -> NoReturn:
+        raise UsageError(_advice(instance, f"{owner.__name__} {self.way}"))
+
+
+def _advice(instance: object, otherwise: str) -> str:
+    """An object that knows better what to advise has the method `_advise`."""
+    advise: Callable[[], str] | None = getattr(type(instance), "_advise", None)
+    return otherwise if advise is None else str(advise(instance))  # type: ignore[call-arg]
+
+
+def _refusal(way: str) -> Callable[[object], NoReturn]:
+    def refuse(instance: object) -> NoReturn:
+        raise TypeError(_advice(instance, f"{type(instance).__name__} {way}"))
+
+    return refuse
+
+
+def is_refusal(member: object) -> bool:
+    """Whether `explain_protocols` has added this member."""
+    return isinstance(member, Guess) or getattr(member, "__module__", "") == __name__
+
+
+def explain_protocols(cls: type) -> None:
+    """Make a class that has `with` or `for` in one flavour explain the statements of the other."""
+    own, added = vars(cls), dict[str, Any]()
+    blocks = f"of client.blocking is not asynchronous. With asyncio, begin with `{IN_ASYNCIO}`"
+    if "__aenter__" in own:
+        added[f"__{_FIRST}__"] = WrongStatement("", "is asynchronous: write `async with`")
+    elif "__enter__" in own:
+        added[f"__a{_FIRST}__"] = WrongStatement("", f"{blocks}; else write plain `with`")
+    if "__anext__" in own:
+        added["__iter__"] = added["__await__"] = _refusal("is an async iterator: write `async for`")
+    elif "__next__" in own:
+        added["__aiter__"] = _refusal(f"{blocks}; else write plain `for`")
+    for name, member in added.items():
+        setattr(cls, name, member)
+
+
+def refuse_block(cls: type, way: str) -> None:
+    """Make both kinds of `with` explain that the objects of a class need no block."""
+    for name in (f"__{_FIRST}__", f"__a{_FIRST}__"):
+        setattr(cls, name, WrongStatement("", way))
+
+
+def made_directly(name: str) -> TypeError:
+    """Return the error for a call such as `Client("host:2181")`."""
+    return TypeError(
+        f"a program cannot construct a {name} itself. It gets a client from connect(), and all else"
+        f" from the client's methods: write `{IN_PLAIN_PYTHON}`, or with asyncio `{IN_ASYNCIO}`"
+    )
