@@ -61,7 +61,7 @@ def test_what_cannot_be_is_refused_and_changes_nothing(ensemble, monkeypatch):
     assert "data of another ensemble" in refused("member", "add", *places(ensemble, 6))
     assert "but replica 5" in refused("member", "add", "5", *places(ensemble, 6)[1:])
     ensemble.kill(6)
-    assert "replica 3 is a voter already" in refused("member", "add", *places(ensemble, 3))
+    assert "replica 3 is already a member" in refused("member", "add", *places(ensemble, 3))
     assert "no voter is left" in refused("member", "remove", "1,2,3")
     assert "replica 9 is no member" in refused("member", "remove", "9")
     assert "share no voter" in refused("quorum", "set", "simple L=1 R=1")
