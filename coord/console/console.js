@@ -63,9 +63,9 @@ async function draw() {
 
 // Say when the page may no longer be true: its replica is silent, or has no leader.
 function markAge() {
-  const { everyMs } = VIEWS[shown] ?? {};
+  const { everyMs, patienceMs = 0 } = VIEWS[shown] ?? {};
   const ageMs = Date.now() - last.drawnAt;
-  const isOverdue = ageMs > everyMs + OLD_AFTER_MS && Date.now() - last.returnedAt > RETURN_MS;
+  const isOverdue = ageMs > everyMs + patienceMs + OLD_AFTER_MS && Date.now() - last.returnedAt > RETURN_MS;
   const isSilent = last.isMissed || (everyMs > 0 && last.drawnAt > 0 && isOverdue);
   const name = last.replica ? `Replica ${last.replica}` : "This replica";
   const state = document.querySelector("#state");
@@ -97,9 +97,9 @@ function drawUser() {
       el("button", { class: "primary" }, "Sign in"))));
 }
 
-heard.tell = ({ replica, serving, has_editors, may_edit, has_history }) => {
+heard.tell = ({ replica, serving, has_editors, may_edit, anybody_edits, has_history }) => {
   Object.assign(last, { replica, serving, isMissed: false });
-  Object.assign(rights, { has_editors, may_edit, has_history });
+  Object.assign(rights, { has_editors, may_edit, anybody_edits, has_history });
 };
 
 heard.miss = () => {

@@ -8,13 +8,16 @@ ignored.
 
 import re
 from bisect import bisect_right
-from collections.abc import Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import closing
 from itertools import accumulate
 from typing import Final, NamedTuple
 
 import attrs
 
+from coord.console.scans import NAMES_AT_ONCE
 from coord.console.tree import first_names
+from coord.operations.queries import next_slice
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
 from coord.state.store import Store
@@ -35,11 +38,15 @@ _LIBRARIES: Final = {
 _READS: Final = frozenset({b"-read-", b"__rlock__", b"__READ__"})
 _UPGRADES: Final = frozenset({b"-upgrade-", b"-up__lock__", b"up-__WRIT__"})
 _SHARED: Final = re.compile(rb"(__WRIT__|__READ__|__rlock__|up__lock__|-read-|-upgrade-)\d+$")
-_LATCH: Final = re.compile(rb"latch-\d+$")
-_TERM: Final = re.compile(rb"term-[0-9a-f]{32}")
+_ALIAS: Final = re.compile(rb"%b.*(lock__|lock-|latch-|__WRIT__|__READ__)\d{10,19}" % _OURS)
+_OF_SEMAPHORES: Final = (b"-__lock__", b"/door", b"/permits", b"/locks", b"/leases")
 CURATORS_DOOR: Final = b"/locks"
+HEAD_NAMES: Final = 2000
+"""Of a queue with more children, only this many with the lowest numbers are parsed in one step."""
 
 is_kazoos_permit: Final = _LIBRARIES["kazoo"].fullmatch
+is_alias: Final = _ALIAS.fullmatch
+is_latch: Final = re.compile(rb"latch-\d+$").search
 
 
 class QueuedZnode(NamedTuple):
@@ -91,12 +98,38 @@ class RecipeQueue:
     """The parent znodes of the holders and of the waiters."""
     is_complete: bool
     """False: there are too many children to list, so the order is unknown."""
+    unlisted: tuple[int, int] = (0, 0)
+    """How many further holders and waiters a long queue has."""
+
+    @property
+    def holder_count(self) -> int:
+        """The number of all holders."""
+        return len(self.holders) + self.unlisted[0]
+
+    @property
+    def waiter_count(self) -> int:
+        """The number of all waiters."""
+        return len(self.waiters) + self.unlisted[1]
+
+
+class QueueHead(NamedTuple):
+    """The beginning of a long queue."""
+
+    names: list[bytes]
+    contenders: int
+    readers: int
+    """The numbers of all contenders, and of the readers before the first writer."""
 
 
 def contender(name: bytes) -> QueuedZnode | None:
     """Parse a znode's name; None for an alias, and for any znode that is no contender."""
     found = _OUR_NAME.fullmatch(name) or _FOREIGN_NAME.fullmatch(name)
     return QueuedZnode(int(found[3]), name, found[2], found[1]) if found else None
+
+
+def may_be_semaphore(parent: bytes) -> bool:
+    """Whether a znode has the name of a semaphore's door, or of the parent of its permits."""
+    return parent.endswith(_OF_SEMAPHORES)
 
 
 def semaphore_of(store: Store, parent: bytes) -> tuple[bytes, bytes, bytes] | None:
@@ -124,24 +157,62 @@ def limit_of(record: bytes | None) -> int | None:
     return int(data) if data.isdigit() else None
 
 
+def head_of(store: Store, parent: bytes) -> Generator[None, None, QueueHead | None]:
+    """Read a long queue in steps; None if it is short enough for one step."""
+    if _child_count(store, parent) <= HEAD_NAMES:
+        return None
+    first: list[tuple[int, bytes]] = []
+    readers: list[int] = []
+    count, first_writer = 0, 10**19
+    with closing(store.listing(parent)) as listing:
+        while names := next_slice(listing, NAMES_AT_ONCE):
+            for name in names:
+                queued = contender(name) if name[-10:].isdigit() else None
+                if queued and (queued.library or _is_ephemeral(store, parent, queued)):
+                    count += 1
+                    first.append((queued.number, name))
+                    if queued.reads:
+                        readers.append(queued.number)
+                    else:
+                        first_writer = min(first_writer, queued.number)
+                elif alias := is_alias(name):  # it tells the recipe
+                    first.append((int(name[alias.end(1) :]), name))
+            first = sorted(first)[:HEAD_NAMES]
+            yield
+    ahead = sum(number < first_writer for number in readers)
+    return QueueHead([name for _, name in first], count, ahead)
+
+
 def queue_at(
-    store: Store, parent: bytes, departures: Mapping[bytes, Sequence[Departure]]
+    store: Store,
+    parent: bytes,
+    departures: Mapping[bytes, Sequence[Departure]],
+    term: bytes = b"",
+    head: QueueHead | None = None,
 ) -> RecipeQueue:
-    """Read the queue that has znodes below a parent; `departures` are by parent, oldest first."""
+    """Read the queue that has znodes below a parent.
+
+    departures: by parent, oldest first.
+    term: the name of the child that stands for a running lease.
+    head: what `head_of` has returned. Without it, a long queue is not complete.
+    """
     if semaphore := semaphore_of(store, parent):
         return _semaphore(store, *semaphore, departures.get(semaphore[1], ()))
-    names, is_complete = first_names(store, parent)
+    names, is_complete = (head.names, True) if head else first_names(store, parent)
     queued = [each for each in _sorted(names) if each.library or _is_ephemeral(store, parent, each)]
-    if terms := [
-        QueueHolder(QueuedZnode(0, name, b"", b"")) for name in names if _TERM.fullmatch(name)
-    ]:
-        return RecipeQueue(parent, "lease", terms, queued, parent, parent, is_complete)
+    beyond = max(0, head.contenders - len(queued)) if head else 0
+    if term:
+        holders = [QueueHolder(QueuedZnode(0, term, b"", b""))]
+        return RecipeQueue(
+            parent, "lease", holders, queued, parent, parent, is_complete, (0, beyond)
+        )
     count = _holder_count(queued)
     left = departures.get(parent, ())
     writers = [each for each in left if not each.reads]
     holders = [_holder(each, writers if each.reads else left) for each in queued[:count]]
-    what = _kind(names, queued)
-    return RecipeQueue(parent, what, holders, queued[count:], parent, parent, is_complete)
+    readers = max(0, head.readers - count) if head else 0
+    what, unlisted = _kind(names, queued), (readers, max(0, beyond - readers))
+    return RecipeQueue(parent, what, holders, queued[count:], parent, parent, is_complete, unlisted)
 
 
 def _sorted(names: Sequence[bytes]) -> list[QueuedZnode]:
@@ -156,7 +227,7 @@ def _is_ephemeral(store: Store, parent: bytes, queued: QueuedZnode) -> bool:
 
 def _kind(names: Sequence[bytes], queued: Sequence[QueuedZnode]) -> str:
     """Name the recipe. kazoo's Election and Curator's LeaderSelector look exactly like locks."""
-    if any(map(_LATCH.search, names)):
+    if any(map(is_latch, names)):
         return "election"
     if any(map(_SHARED.search, names)):
         return "read/write lock"
@@ -192,8 +263,17 @@ def _semaphore(
         holders = [QueueHolder(each) for each in _sorted(names)]
     if door.endswith(CURATORS_DOOR):
         holders = _granted(store, permits, holders, waiters[:1], departures)
+    unlisted = (
+        0 if has_permits else _child_count(store, permits) - len(names),
+        0 if has_waiters else _child_count(store, door) - len(in_door),
+    )
     is_complete = has_waiters and has_permits
-    return RecipeQueue(path, "semaphore", holders, waiters, permits, door, is_complete)
+    return RecipeQueue(path, "semaphore", holders, waiters, permits, door, is_complete, unlisted)
+
+
+def _child_count(store: Store, path: bytes) -> int:
+    record = store.get(path)
+    return 0 if record is None else znode.children_of(record)
 
 
 def _granted(

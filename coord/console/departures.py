@@ -11,11 +11,13 @@ from typing import Final
 from coord.console.contenders import (
     CURATORS_DOOR,
     Departure,
+    QueueHead,
     QueueHolder,
     RecipeQueue,
     contender,
     queue_at,
 )
+from coord.console.leases import KnownLeases
 from coord.replica.replica import Replica
 from coord.state import record as znode
 from coord.state.paths import ROOT
@@ -38,6 +40,8 @@ class HoldDates:
         """By parent; the parent with the newest departure comes last."""
         self._horizon = machine.zxid, machine.time_ms
         """Departures up to this zxid and time may be unknown."""
+        self.leases = KnownLeases()
+        """A departure may be that of a client that has begun a lease."""
 
     def collect(self) -> float:
         """Move the departures out of the ring buffer. Return the seconds until the next call."""
@@ -61,6 +65,7 @@ class HoldDates:
         deletions.clear()
         for parent in parents:
             self._prune(parent)
+            self.leases.check(machine.store, parent)
         while len(self._departures) > PARENTS_MAX:
             newest = self._departures.pop(next(iter(self._departures)))[-1]
             self._horizon = max(self._horizon, (newest.zxid, newest.time_ms))
@@ -81,10 +86,10 @@ class HoldDates:
         if not known:
             del self._departures[parent]
 
-    def queue_at(self, parent: bytes) -> RecipeQueue:
-        """Read the queue that has znodes below a parent."""
+    def queue_at(self, parent: bytes, term: bytes, head: QueueHead | None) -> RecipeQueue:
+        """Read the queue that has znodes below a parent; see `contenders.queue_at`."""
         self.collect()
-        return queue_at(self._machine.store, parent, self._departures)
+        return queue_at(self._machine.store, parent, self._departures, term, head)
 
     def began(
         self, queue: RecipeQueue, holder: QueueHolder, record: bytes

@@ -92,12 +92,12 @@ export function signIn(name, password) {
 // The page's frame sets these: it hears of each answer, and of each request without one.
 export const heard = { tell: () => {}, miss: () => {} };
 
-async function request(place, { headers, ...options }, withinMs) {
+async function request(place, { headers, ...options }, withinMs, login = credentials) {
   let answer, told;
   try {
     answer = await fetch(`/console/${place}`, {
       ...options,
-      headers: { ...headers, ...(credentials && { "Coord-Login": credentials }) },
+      headers: { ...headers, ...(login && { "Coord-Login": login }) },
       signal: AbortSignal.timeout(withinMs),
     });
     told = answer.headers.get("Content-Type") === "application/json" ? await answer.json() : null;
@@ -116,8 +116,10 @@ export function ask(place, query = {}, withinMs = 8000) {
   return request(`${place}${text && `?${text}`}`, {}, withinMs);
 }
 
+// A post needs a login. Where any name may edit, a user who has not signed in is "anonymous".
 export const post = (place, body) =>
-  request(place, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) }, 65000);
+  request(place, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) }, 65000,
+    credentials ?? "digest anonymous:");
 
 export const sentence = (text) => `${text[0].toUpperCase()}${text.slice(1)}${text.endsWith(".") ? "" : "."}`;
 

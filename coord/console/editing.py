@@ -27,6 +27,7 @@ from coord.wire.records import StatRecord
 
 DELETED_MAX: Final = 1000
 """The most znodes in one delete, which is one transaction. Reading them blocks for a few ms."""
+CREATED_MAX: Final = 20
 CHANGED: Final = "somebody has changed {} meanwhile; nothing was written"
 
 
@@ -40,6 +41,11 @@ class EditingRules:
     proxies: frozenset[str] = frozenset()
     """`console_hosts`, in lower case. A proxy may replace the Host, so its Origin may differ."""
     has_history: bool = False
+
+    @property
+    def is_open(self) -> bool:
+        """Whether any name and password may edit. The page then asks for none."""
+        return any(each.removeprefix("digest:") == "*" for each in self.editors)
 
     def is_editor(self, authorization: bytes) -> bool:
         """Whether the header names an editor with the right password."""
@@ -93,6 +99,24 @@ def unchanged(tree: VisibleTree, path: bytes, seen: str) -> bytes | None:
     if ("" if record is None else revision_of(record)) != seen:
         raise NotShownError(409, CHANGED.format(text_of(path)))
     return record
+
+
+def missing(tree: VisibleTree, path: bytes) -> tuple[list[bytes], bytes]:
+    """Return the znodes to create for a path, parents first, and the ACL that they inherit.
+
+    ZooKeeper's clients leave a new znode open to all. That would expose one in a protected subtree.
+    """
+    paths: list[bytes] = []
+    while tree.store.get(path) is None:
+        if len(paths) == CREATED_MAX:
+            raise NotShownError(
+                413, f"the console creates up to {CREATED_MAX} znodes at once: use `coord put`"
+            )
+        paths.append(path)
+        path = path.rpartition(b"/")[0] or ROOT
+    if not paths:
+        raise NotShownError(409, f"{text_of(path)} exists already: edit it, or choose another name")
+    return paths[::-1], znode.acl_of(tree.record(path))
 
 
 def subtree(tree: VisibleTree, top: bytes) -> dict[bytes, StatRecord]:

@@ -2,7 +2,7 @@
 
 import { HIDDEN, SilenceError, ask, count, counted, el, post, sentence, time, user } from "/console/drawing.js";
 
-export const rights = { has_editors: false, may_edit: false, has_history: false }; // of the last answer
+export const rights = { has_editors: false, may_edit: false, anybody_edits: false, has_history: false }; // of the last answer
 
 const dialog = document.querySelector("dialog");
 let turn = 0; // an answer for an earlier step, or a closed dialog, is dropped
@@ -15,14 +15,16 @@ dialog.onclose = () => {
 // The buttons for a znode; `znode` is null if it does not exist.
 export function buttons(path, znode, again) {
   redraw = again;
-  if (!rights.may_edit) return rights.has_editors && znode && el("p", { class: "note" },
+  if (!rights.may_edit && !rights.anybody_edits) return rights.has_editors && znode && el("p", { class: "note" },
     user.name ? `${user.name} is no editor, or the password is wrong.` : "Sign in to edit.");
   const button = (name, begin) => el("button", { onclick: () => {
     step(name, path, el("p", { class: "note" }, "Loading …"));
     attempt(() => begin(path));
   } }, name);
   return el("div", { class: "forms" },
-    znode && button("Edit", edit), rights.has_history && button("History", history), znode && button("Delete", remove));
+    znode ? button("Edit", edit) : button("Create", () => create(path, false)),
+    znode && znode.kind !== "ephemeral" && button("New child", () => create(path, true)),
+    rights.has_history && button("History", history), znode && path !== "/" && button("Delete", remove));
 }
 
 // A step of the dialog. An action is [name, function, class]; the function may return the next step.
@@ -80,6 +82,30 @@ async function edit(path) {
     area.focus();
   };
   return write;
+}
+
+// Create the znode at a path, or one below it.
+function create(path, isBelow) {
+  const name = el("input", { name: "name", class: "path", placeholder: "Name, such as limits or web/limits", "aria-label": "Name", spellcheck: "false", autocapitalize: "off", autocomplete: "off" });
+  const area = el("textarea", { class: "short", placeholder: "Data (optional)", "aria-label": "Data", spellcheck: "false", autocapitalize: "off", autocomplete: "off" });
+  async function save() {
+    const below = name.value.trim().replace(/^\/+|\/+$/g, "");
+    if (isBelow && !below) throw new Error("give the new znode a name");
+    const whole = isBelow ? `${path === "/" ? "" : path}/${below}` : path;
+    await post("create", { path: whole, data: toBase64(new TextEncoder().encode(area.value)) }).catch((error) =>
+      Promise.reject(error.status === 405 ? new Error("this replica runs an older release, which cannot create znodes. Use coord put") : error));
+    return () => {
+      dialog.close();
+      location.hash = `#tree${whole.split("/").map(encodeURIComponent).join("/")}`;
+    };
+  }
+  name.onkeydown = ({ key }) => { if (key === "Enter") dialog.querySelector("[data-action]").click(); };
+  return () => {
+    step(isBelow ? "New znode below" : "Create", path,
+      [isBelow && name, area, el("p", { class: "note" }, "The znode is persistent, and gets its parent’s ACL. Missing parents are created too.")],
+      [["Create", save, "primary"]]);
+    (isBelow ? name : area).focus();
+  };
 }
 
 async function review(change, back, ...warnings) {

@@ -1,6 +1,6 @@
 // The ensemble: who leads, what is wrong and what to do, each replica, and the recent past.
 
-import { ask, bytes, count, el, places, sentence, show, table } from "/console/drawing.js";
+import { ask, bytes, count, counted, el, places, sentence, show, table } from "/console/drawing.js";
 import * as timeline from "/console/timeline.js";
 
 const seen = new Map(); // replica -> its counters in the last answer, and their rates
@@ -56,8 +56,10 @@ function render(root, told, choose) {
 function summary(told) {
   const coded = (text) => text.split("`").map((part, place) => (place % 2 ? el("code", {}, part) : part));
   const health = !told.leader ? "down" : told.is_well && !told.warnings.length ? "well" : "unwell";
+  const headline = health === "down" ? "Writes have stopped." : health === "well" ? "All is well."
+    : told.is_well ? `The ensemble works, with ${counted(told.warnings.length, "warning")}.` : "The ensemble needs attention.";
   return el("section", { class: `card summary ${health}` },
-    el("p", { class: "verdict" }, told.leader ? `Replica ${told.leader} leads.` : "No replica leads."),
+    el("p", { class: "verdict" }, headline, " ", told.leader ? `Replica ${told.leader} leads.` : "No replica leads."),
     el("ul", { class: "findings" }, told.findings.map((text) => el("li", {}, coded(sentence(text))))),
     told.warnings.map((text) => el("p", { class: "warning" }, text)));
 }
@@ -113,8 +115,8 @@ function figures(told) {
   const watches = told.members.reduce((sum, member) => sum + (member.watches ?? 0), 0);
   const rows = [
     ["Znodes", count(told.znodes)], ["Paths and data", bytes(told.bytes)], ["Sessions", count(told.sessions)],
-    ["Ephemerals", count(told.ephemerals)], ["Watches", count(watches)],
-    ["Epoch", `${told.epoch.round} of replica ${told.epoch.owner}`], ["Committed", count(told.committed)],
+    ["Ephemeral znodes", count(told.ephemerals)], ["Watches", count(watches)],
+    ["Epoch", count(told.epoch.round)], ["Committed entries", count(told.committed)],
   ];
   return el("dl", {}, rows.map(([name, value]) => [el("dt", {}, name), el("dd", {}, value)]));
 }
@@ -124,7 +126,8 @@ export function quorums({ replication, election }, members) {
   const isOne = JSON.stringify(replication) === JSON.stringify(election);
   return el("div", { class: "quorums" }, isOne
     ? side("Commit a write, and elect a leader", replication, members)
-    : [side("Commit a write", replication, members), side("Elect a leader", election, members)]);
+    : [side("Commit a write", replication, members), side("Elect a leader", election, members)],
+  el("p", { class: "note" }, "Each row of dots is one quorum."));
 }
 
 function side(what, { count: total, sets }, members) {

@@ -1,4 +1,4 @@
-// Locks, elections and semaphores: who holds, who waits, and for how long.
+// Locks, elections, semaphores and leases: who holds, who waits, and for how long.
 
 import { ask, count, counted, duration, el, show, table } from "/console/drawing.js";
 import { client, unlisted } from "/console/sessions.js";
@@ -6,23 +6,82 @@ import { link } from "/console/tree.js";
 
 export const title = "Locks";
 export const everyMs = 2000;
+export const patienceMs = 10000; // a replica takes seconds to count very many locks
 
+const KINDS = { lock: "Locks", election: "Elections", lease: "Leases", semaphore: "Semaphores" };
 const REMARKS = {
-  "lock or election": "kazoo’s Election and Curator’s LeaderSelector name their znodes as locks do.",
-  lease: "The holder is the lease’s last term, which may have run out.",
+  "lock or election": "“Lock or election”: kazoo’s Election and Curator’s LeaderSelector name their znodes as locks do.",
+  lease: "A client that waits for a lease has no znode, so the console does not see it.",
 };
+const TYPING_MS = 250;
+let asked = 0;
+let typing = 0;
 
-export async function draw(root) {
-  const told = await ask("locks");
+// The page's address holds the filter, as in "#locks?text=orders&kind=lease".
+export async function draw(root, rest, again) {
+  const query = new URLSearchParams(rest);
+  const filter = { text: query.get("text") ?? "", kind: Object.hasOwn(KINDS, query.get("kind")) ? query.get("kind") : "" };
+  const mine = ++asked;
+  if (!root.firstChild) show(root, el("p", { class: "note" }, "Counting the locks …"));
+  const told = await ask("locks", filter, 55000);
+  if (mine !== asked) return;
+  const [contended, free] = [true, false].map((is) => told.queues.filter((queue) => (queue.count > 1 || queue.holders !== 1) === is));
   const sum = (of) => told.queues.reduce((total, queue) => total + of(queue), 0);
+  const { holders = sum((queue) => queue.holders), waiting = sum((queue) => queue.count - queue.holders) } = told; // an older replica has no sums
+  const isFiltered = Boolean(filter.text || filter.kind);
   show(root,
-    el("p", { class: "verdict" }, told.queues.length === 0 ? "Nobody holds a lock or stands for election."
-      : `${counted(sum((queue) => queue.holders), "holder")}, ${count(sum((queue) => queue.count - queue.holders))} waiting`),
+    el("div", { class: "bar" },
+      el("div", { class: "sums" },
+        el("p", { class: "verdict" }, holders + waiting === 0 ? "Nobody holds a lock or a lease, or stands for election."
+          : `${counted(holders, "holder")}, ${count(waiting)} waiting`),
+        told.contended > 0 && el("p", { class: "note" }, `Clients wait at ${counted(told.contended, "path")}, listed first.`,
+          told.counted_ms_ago > 5000 && ` Counted ${duration(told.counted_ms_ago)} ago.`)),
+      told.kinds && (holders + waiting > 0 || isFiltered) && filters(told.kinds, filter, again)),
     told.queues.length > 0 && unlisted(told),
-    told.queues.map((queue) => el("section", { class: "card", "data-key": queue.path }, drawn(queue, told))),
-    told.more > 0 && el("p", { class: "note" }, `and ${counted(told.more, "more path")}, not counted above`),
-    told.is_cut_off && el("p", { class: "note" }, "The console has looked at only the first 5,000 ephemeral znodes and sessions."));
+    contended.map((queue) => el("section", { class: "card", "data-key": queue.path }, drawn(queue, told))),
+    free.length > 0 && el("section", { class: "card uncontended", "data-key": "uncontended" }, el("h2", {}, "Held, and nobody waits"),
+      table(["Path", ...HEADS], free.map((queue) => [{ "data-key": queue.path }, named(queue), ...cells(queue.contenders[0], told)]))),
+    isFiltered && told.matching === 0 && el("p", { class: "card" }, "Nothing that is held matches the filter."),
+    told.more > 0 && el("p", { class: "note" }, `and ${counted(told.more, "more path")}`,
+      told.kinds ? ". Use the filter to find one." : ", not counted above: this replica runs an older release."),
+    Object.entries(REMARKS).map(([what, text]) => told.queues.some((queue) => queue.what === what) && el("p", { class: "note" }, text)),
+    told.is_searching && el("p", { class: "note" }, "The replica is still searching its tree for leases that began before it started."),
+    told.is_cut_off && el("p", { class: "warning" }, "The counts are too low: there are more ephemeral znodes than the console reads."));
 }
+
+function filters(kinds, filter, again) {
+  const choose = (change) => {
+    const [, present = ""] = location.hash.split(/\?(.*)/s);
+    const wanted = Object.entries({ ...Object.fromEntries(new URLSearchParams(present)), ...change }).filter(([, value]) => value);
+    history.replaceState(null, "", `#locks${wanted.length ? "?" : ""}${new URLSearchParams(wanted)}`);
+    again();
+  };
+  const type = ({ target }) => {
+    clearTimeout(typing);
+    typing = setTimeout(() => target.isConnected && choose({ text: target.value }), TYPING_MS);
+  };
+  const button = (kind, name, number) => el("button", { "aria-pressed": String(kind === filter.kind), onclick: () => choose({ kind }) },
+    name, " ", el("span", { class: "note" }, count(number)));
+  return [
+    el("div", { class: "forms", role: "group", "aria-label": "Kind" },
+      button("", "All", Object.values(kinds).reduce((sum, each) => sum + each)),
+      Object.entries(KINDS).map(([kind, name]) => (kinds[kind] > 0 || kind === filter.kind) && button(kind, name, kinds[kind]))),
+    el("input", { type: "search", placeholder: "Filter by path", "aria-label": "Filter by path", value: filter.text, oninput: type }),
+  ];
+}
+
+const HEADS = ["For", "Data", "Token", "Client", "Session", "Layout"];
+const code = (text) => (text ? el("span", { class: "path" }, text) : null);
+const named = (queue) => [el("a", { class: "path", href: link(queue.path) }, queue.path), " ", el("span", { class: "badge note" }, queue.what)];
+
+const cells = (each = {}, told) => [
+  each.age_ms && [age(...each.age_ms), each.left_ms > 0 && el("p", { class: "note" }, `${duration(Math.max(1000, each.left_ms))} left`)],
+  each.age_ms ? code(each.says) : el("span", { class: "note" }, "not readable"),
+  each.token && el("span", { class: each.holds ? "path" : "path note", title: each.holds ? "The fencing token" : "The fencing token that it will have" }, each.token),
+  each.session ? client(each, told) : null,
+  code(each.session),
+  each.library || null,
+];
 
 function drawn(queue, told) {
   const waiting = queue.count - queue.holders;
@@ -31,19 +90,12 @@ function drawn(queue, told) {
   const next = queue.contenders.find((each) => !each.holds);
   const held = (each) => (queue.what === "election" ? "leads" : each.reads ? "reads" : queue.what === "read/write lock" ? "writes" : "holds");
   return [
-    el("div", { class: "heading" },
-      el("h2", {}, el("a", { class: "path", href: link(queue.path) }, queue.path), " ", el("span", { class: "badge note" }, queue.what)),
-      queue.is_complete && el("p", { class: "note" }, permits, waiting ? `${count(waiting)} waiting` : "nobody waits")),
-    !queue.is_complete ? el("p", {}, "This path has over 5,000 children: too many to tell who holds.")
-      : table(["State", "For", "Data", "Client", "Session", "Layout"], queue.contenders.map((each) => [{ "data-key": each.name },
+    el("div", { class: "heading" }, el("h2", {}, named(queue)), el("p", { class: "note" }, permits, waiting ? `${count(waiting)} waiting` : "nobody waits")),
+    !queue.is_complete ? el("p", {}, "This path has over 5,000 children, so the console does not list its holders.")
+      : table(["State", ...HEADS], queue.contenders.map((each) => [{ "data-key": each.name },
         el("a", { class: each.holds ? "badge leads" : "badge", href: link(each.path) }, each.holds ? held(each) : each === next ? "is next" : "waits"),
-        each.age_ms && age(...each.age_ms),
-        each.age_ms ? each.says ? el("span", { class: "path" }, each.says) : null : el("span", { class: "note" }, "not readable"),
-        each.session ? client(each, told) : null,
-        each.session ? el("span", { class: "path" }, each.session) : null,
-        each.library || null])),
-    rest > 0 && el("p", { class: "note" }, `and ${count(rest)} more`),
-    REMARKS[queue.what] && el("p", { class: "note" }, REMARKS[queue.what]),
+        ...cells(each, told)])),
+    queue.is_complete && rest > 0 && el("p", { class: "note" }, `and ${count(rest)} more`),
   ];
 }
 

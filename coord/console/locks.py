@@ -1,24 +1,17 @@
-"""The console's view of locks, elections and semaphores: who holds, who waits, and since when."""
+"""The console's view of locks, elections, semaphores and leases: who holds and who waits."""
 
 from collections.abc import Generator, Mapping
 from typing import Any, Final
 
-from coord.console.answers import Steps, in_hex
-from coord.console.contenders import (
-    QueuedZnode,
-    QueueHolder,
-    RecipeQueue,
-    contender,
-    is_kazoos_permit,
-    limit_of,
-    semaphore_of,
-)
-from coord.console.departures import HoldDates
-from coord.console.sessions import NAMES_AT_ONCE, Whereabouts, first_ephemerals, whereabouts
+from coord.console.answers import NotShownError, Steps, in_hex
+from coord.console.census import KINDS, READ_WORK, Census, QueueReader
+from coord.console.contenders import QueuedZnode, QueueHolder, RecipeQueue, limit_of
+from coord.console.leases import KAZOOS, running_term
+from coord.console.scans import LONG_PATH_BYTES, NAMES_AT_ONCE
+from coord.console.sessions import Whereabouts, whereabouts
 from coord.console.tree import VisibleTree, text_of
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
-from coord.status.status import Status
 
 QUEUES_MAX: Final = 50
 CONTENDERS_MAX: Final = 20
@@ -30,44 +23,61 @@ class LockView:
     """Builds the answer for one user."""
 
     def __init__(
-        self, tree: VisibleTree, dates: HoldDates, clients: Mapping[int, Whereabouts], now_ms: int
+        self, tree: VisibleTree, reader: QueueReader, clients: Mapping[int, Whereabouts]
     ) -> None:
-        """`now_ms` is by the leader's clock, as the times of znodes are."""
-        self._tree, self._dates, self._clients, self._now_ms = tree, dates, clients, now_ms
+        self._tree, self._reader, self._clients = tree, reader, clients
 
-    def queues(self, status: Status) -> Steps:
-        """Describe the queues, found by scanning a limited number of ephemeral znodes."""
-        parents, listed = yield from self._parents(status)
+    def queues(self, census: Census, text: str, kind: str) -> Steps:
+        """Sum up all queues, and describe the first that have this kind and this text in a path."""
+        if kind and kind not in KINDS:
+            raise NotShownError(400, f"kind must be one of {', '.join(KINDS)}, not {kind!r}")
+        totals, first = yield from self._select(census, text.lower(), kind)
         described = []
-        for path in sorted(parents)[:QUEUES_MAX]:
-            queue = self._dates.queue_at(parents[path])
+        for parent in first:
+            queue = yield from self._reader.read(parent)
             if queue.holders or queue.waiters:
                 described.append(self._queue(queue))
             yield
         return {
+            **totals,
             "queues": described,
-            "more": max(0, len(parents) - QUEUES_MAX),
-            "is_cut_off": listed < status.ephemeral_count,
+            "more": totals["matching"] - len(first),
+            "is_cut_off": not census.is_complete,
+            "is_searching": not self._reader.dates.leases.is_searched,
+            "counted_ms_ago": max(0, self._reader.now_ms - census.now_ms),
         }
 
-    def _parents(self, status: Status) -> Generator[None, None, tuple[dict[bytes, bytes], int]]:
-        """Map each queue's path to a parent of its znodes, and count the znodes seen."""
-        parents, seen, listed = {}, set(), 0
-        for _session, paths in first_ephemerals(status):
-            for path in paths:
-                parent, _, name = path.rpartition(b"/")
-                parent = parent or ROOT
-                if parent not in seen and ((queued := contender(name)) or is_kazoos_permit(name)):
-                    if semaphore := semaphore_of(self._tree.store, parent):
-                        parents[semaphore[0]] = parent
-                    elif queued:
-                        parents[parent] = parent
-                    if semaphore or queued:
-                        seen.add(parent)
-                listed += 1
-                if listed % NAMES_AT_ONCE == 0:
-                    yield
-        return parents, listed
+    def _select(
+        self, census: Census, text: str, wanted: str
+    ) -> Generator[None, None, tuple[dict[str, Any], list[bytes]]]:
+        """Return the sums, and the parents of the matching queues that have the most waiters."""
+        sums = dict.fromkeys(("holders", "waiting", "contended", "matching"), 0)
+        kinds = dict.fromkeys(KINDS, 0)
+        first: list[tuple[int, int, bytes, bytes]] = []
+        work = 0
+        for path, parent, kind, holders, waiters in census.tallies:
+            work += 1 + len(path) // LONG_PATH_BYTES + READ_WORK * (kind == "lease")
+            if work >= NAMES_AT_ONCE:
+                work, first = 0, sorted(first)[:QUEUES_MAX]
+                yield
+            if kind == "lease" and not self._may_find(path):
+                continue
+            sums["holders"] += holders
+            sums["waiting"] += waiters
+            sums["contended"] += waiters > 0
+            kinds[kind] += 1
+            if wanted in ("", kind) and (not text or text in text_of(path).lower()):
+                sums["matching"] += 1
+                first.append((-waiters, KINDS.index(kind), path, parent))
+        return {**sums, "kinds": kinds}, [each[-1] for each in sorted(first)[:QUEUES_MAX]]
+
+    def _may_find(self, path: bytes) -> bool:
+        """Whether the user could reach a path from the root. Only ephemeral paths are public."""
+        while self._tree.readable(path or ROOT):
+            if path in (b"", ROOT):
+                return True
+            path = path.rpartition(b"/")[0]
+        return False
 
     def _queue(self, queue: RecipeQueue) -> dict[str, Any]:
         holders, waiters = (queue.holders, queue.waiters) if queue.is_complete else ([], [])
@@ -80,8 +90,8 @@ class LockView:
             "what": queue.what,
             "limit": limit_of(self._tree.readable(queue.path)) if stores_limit else None,
             "is_complete": queue.is_complete,
-            "holders": len(holders),
-            "count": len(holders) + len(waiters),
+            "holders": queue.holder_count,
+            "count": queue.holder_count + queue.waiter_count,
             "contenders": shown,
         }
 
@@ -90,25 +100,33 @@ class LockView:
     ) -> dict[str, Any]:
         """Describe a queued znode. Its name is public, as in `dump`; the rest needs READ."""
         path = child_of(queue.holders_at if hold else queue.waiters_at, each.name)
+        now_ms, is_term = self._reader.now_ms, hold is not None and queue.what == "lease"
         named = {
             "number": each.number,
             "name": text_of(each.name),
             "path": text_of(path),
             "holds": hold is not None,
             "reads": each.reads,
-            "library": "coord" if queue.what == "lease" else each.library,
+            "library": ("kazoo" if each.name == KAZOOS else "coord") if is_term else each.library,
         }
         record = self._tree.readable(path)
         if record is None:
             return named
-        since_ms, owner = znode.stat_of(record).ctime, znode.owner_of(record)
-        began = self._dates.began(queue, hold, record) if hold else (since_ms, since_ms)
-        most_ms, least_ms = (0 if at is None else max(0, self._now_ms - at) for at in began)
+        stat = znode.stat_of(record)
+        began = self._reader.dates.began(queue, hold, record) if hold else (stat.ctime, stat.ctime)
+        most_ms, least_ms = (0 if at is None else max(0, now_ms - at) for at in began)
+        term = running_term(self._tree.store, queue.path, now_ms) if is_term else None
+        # A client in the door of a semaphore or a lease gets its token with another znode, later.
+        has_token = each.name != KAZOOS if hold else queue.what not in ("semaphore", "lease")
         return {
             **named,
-            **whereabouts(self._clients, owner),
-            "session": in_hex(owner) if owner else "",
-            "since": since_ms,
+            **whereabouts(self._clients, stat.ephemeral_owner),
+            "session": in_hex(stat.ephemeral_owner) if stat.ephemeral_owner else "",
+            "token": str(stat.czxid) if has_token else None,  # JavaScript's numbers are too short
+            "since": stat.ctime,
             "age_ms": [least_ms, most_ms],
-            "says": text_of(znode.data_of(record, DATA_BYTES_MAX)),
+            "left_ms": term and term.left_ms,
+            "says": text_of(
+                term.says[:DATA_BYTES_MAX] if term else znode.data_of(record, DATA_BYTES_MAX)
+            ),
         }

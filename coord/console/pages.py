@@ -11,13 +11,15 @@ from typing import Any, Final, TypeVar, cast
 from urllib.parse import parse_qsl
 
 from coord.console.answers import NotShownError, Steps
+from coord.console.census import Census, QueueReader, census
 from coord.console.departures import HoldDates
 from coord.console.editing import EditingRules
 from coord.console.ensemble import OtherReplicas, ensemble
 from coord.console.locks import LockView
-from coord.console.readers import readers
+from coord.console.readers import Reports, find_reports, readers
+from coord.console.scans import ReusedScan
 from coord.console.search import TreeSearch
-from coord.console.sessions import Whereabouts, sessions
+from coord.console.sessions import Possessions, Whereabouts, possessions, sessions
 from coord.console.simulation import Draw
 from coord.console.simulator import Simulator
 from coord.console.timeline import ReplicaTimeline
@@ -98,7 +100,10 @@ class Console:
         self._clocks = clocks
         self.rules = rules
         self._dates, self._timeline = HoldDates(replica), ReplicaTimeline(replica, events)
-        self.chores = self._dates.collect, self._timeline.look
+        self._census = ReusedScan[Census](clocks.now_ms)
+        self._possessions = ReusedScan[Possessions](clocks.now_ms)
+        self._reports = ReusedScan[Reports](clocks.now_ms)
+        self.chores = self._collect, self._timeline.look
         self._simulator = Simulator(chance)
         self._answers: dict[str, Answer] = {
             "/ensemble": self._ensemble,
@@ -107,13 +112,16 @@ class Console:
             ),
             "/search": self._search,
             "/locks": self._locks,
-            "/readers": lambda _query, who: self._while_loaded(
-                readers(self.tree(who), self._status())
-            ),
+            "/readers": lambda _query, who: self._while_loaded(self._readers(self.tree(who))),
             "/sessions": self._sessions,
             "/timeline": lambda _query, _who: self._timeline.samples(),
             "/simulator": lambda query, _who: self._simulator.answer(query),
         }
+
+    def _collect(self) -> float:
+        for each in (self._census, self._possessions, self._reports):
+            each.expire()
+        return self._dates.collect()
 
     def page(self, request: AdminRequest) -> Page | Generator[None, None, Page] | None:
         """Answer a request at once or in steps; None if it is not for the console."""
@@ -143,13 +151,16 @@ class Console:
 
     def json_page(self, request: AdminRequest, status: int, content: dict[str, Any]) -> Page:
         """Return an answer. Each one also says which replica gives it, and what the user may do."""
-        may_edit = self.rules.is_own(request.host) and self.rules.is_editor(request.authorization)
+        is_own = self.rules.is_own(request.host)
+        may_edit = is_own and self.rules.is_editor(request.authorization)
+        anybody_edits = is_own and self.rules.is_open
         common = {
             "replica": self._replica.id,
             "serving": self._replica.serves,
             "has_editors": bool(self.rules.editors),
             "may_edit": may_edit,
-            "has_history": may_edit and self.rules.has_history,
+            "anybody_edits": anybody_edits,
+            "has_history": (may_edit or anybody_edits) and self.rules.has_history,
         }
         headers = HEADERS + REFUSAL_HEADERS.get(status, ())
         return Page(status, JSON, json.dumps(content | common).encode() + b"\n", headers)
@@ -158,11 +169,20 @@ class Console:
         described = ensemble(self._replica, self._status(), self._others)
         return described | {"events": self._timeline.events()}
 
-    def _locks(self, _query: Query, authorization: bytes) -> Steps:
+    def _locks(self, query: Query, authorization: bytes) -> Steps:
         status, tree = self._status(), self.tree(authorization)
-        view = LockView(tree, self._dates, self._clients(status), self._leaders_time_ms())
-        found = yield from self._while_loaded(view.queues(status))
+        counted = yield from self._while_loaded(self._census.result(census(status, self._reader())))
+        view = LockView(tree, self._reader(), self._clients(status))
+        steps = view.queues(counted, query.get("text", ""), query.get("kind", ""))
+        found = yield from self._while_loaded(steps)
         return found | {"unlisted": self._others.unlisted}
+
+    def _readers(self, tree: VisibleTree) -> Steps:
+        reports = yield from self._reports.result(find_reports(self._status()))
+        return (yield from readers(tree, reports))
+
+    def _reader(self) -> QueueReader:
+        return QueueReader(self._replica.machine.store, self._dates, self._leaders_time_ms())
 
     def _leaders_time_ms(self) -> int:
         """Return the time by the clock that dates znodes; without a leader, by this host's."""
@@ -172,7 +192,9 @@ class Console:
 
     def _sessions(self, _query: Query, _authorization: bytes) -> Steps:
         status = self._status()
-        found = yield from sessions(status, self._clients(status), self._timeout_ms)
+        steps = self._possessions.result(possessions(status, self._reader()))
+        owned = yield from self._while_loaded(steps)
+        found = sessions(status, owned, self._clients(status), self._timeout_ms)
         return found | {"unlisted": self._others.unlisted}
 
     def _clients(self, status: Status) -> dict[int, Whereabouts]:

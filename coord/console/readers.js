@@ -5,19 +5,20 @@ import { link } from "/console/tree.js";
 
 export const title = "Readers";
 export const everyMs = 2000;
+export const patienceMs = 10000; // a replica takes seconds to search very many znodes
 
 const BADGES = { uses: ["leads", "up to date"], refuses: ["bad", "refuses"], behind: ["", "behind"], unknown: ["note", "unknown"] };
 
 export async function draw(root) {
-  const told = await ask("readers");
+  const told = await ask("readers", {}, 55000);
   const counts = Object.fromEntries(Object.keys(BADGES).map((word) =>
     [word, told.configurations.reduce((total, each) => total + each.counts[word], 0)]));
   show(root,
-    el("p", { class: "verdict" }, told.configurations.length ? summary(counts) : "No reader reports."),
-    !told.configurations.length && el("p", { class: "note" }, "Readers appear here if they have a name: zk.config(…, name=…) and coord config fetch --follow."),
+    el("p", { class: "verdict" }, told.configurations.length ? summary(counts) : "No program reports the configuration that it uses."),
+    el("p", { class: "note" }, "A reader is a program that follows a configuration, and reports the release that it uses: zk.config(…, name=…), or coord config fetch --follow."),
     told.configurations.map((each) => el("section", { class: "card", "data-key": each.path }, drawn(each))),
     told.more > 0 && el("p", { class: "note" }, `and ${counted(told.more, "more path")}, not counted above`),
-    told.is_cut_off && el("p", { class: "note" }, "The console has looked at only the first 5,000 ephemeral znodes and sessions."));
+    told.is_cut_off && el("p", { class: "note" }, "Readers may be missing: there are more ephemeral znodes than the console reads."));
 }
 
 const total = (counts) => Object.values(counts).reduce((sum, each) => sum + each);

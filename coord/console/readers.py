@@ -6,12 +6,12 @@ The client library writes the reports and names the releases (`client/_configura
 
 import json
 import re
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from hashlib import sha256
 from typing import Any, Final
 
 from coord.console.answers import Steps
-from coord.console.sessions import NAMES_AT_ONCE, first_ephemerals
+from coord.console.scans import scan
 from coord.console.tree import VisibleTree, first_names, text_of
 from coord.operations.slices import SLICE_NAMES
 from coord.state import record as znode
@@ -30,17 +30,26 @@ _is_mark: Final = re.compile(rb"op-(once-)?[0-9a-f]{32}").fullmatch
 _ORDER: Final = ("refuses", "behind", "unknown", "uses")
 
 
-def readers(tree: VisibleTree, status: Status) -> Steps:
-    """Describe the readers, found by scanning a limited number of ephemeral znodes."""
+Reports = tuple[dict[bytes, list[bytes]], bool]
+"""The paths of the reports about each configuration, and whether these are all."""
+
+
+def find_reports(status: Status) -> Generator[None, None, Reports]:
+    """Find the readers' reports among the ephemeral znodes."""
     found: dict[bytes, list[bytes]] = {}
-    listed = 0
-    for _session, paths in first_ephemerals(status):
+
+    def visit(_session: int, paths: Sequence[bytes]) -> None:
         for path in paths:
             if (parent := path.rpartition(b"/")[0]).endswith(REPORTS):
                 found.setdefault(parent.removesuffix(REPORTS), []).append(path)
-            listed += 1
-            if listed % NAMES_AT_ONCE == 0:
-                yield
+
+    is_complete = yield from scan(status, visit)
+    return found, is_complete
+
+
+def readers(tree: VisibleTree, reports: Reports) -> Steps:
+    """Describe the readers of the first configurations."""
+    found, is_complete = reports
     described = []
     for path in sorted(found)[:PATHS_MAX]:
         one = yield from _configuration(tree, path, found[path])
@@ -48,7 +57,7 @@ def readers(tree: VisibleTree, status: Status) -> Steps:
     return {
         "configurations": described,
         "more": max(0, len(found) - PATHS_MAX),
-        "is_cut_off": listed < status.ephemeral_count,
+        "is_cut_off": not is_complete,
     }
 
 

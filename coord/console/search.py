@@ -36,6 +36,8 @@ names."""
 class TreeSearch:
     """One answer of a search for the paths whose last part contains a text, in any case."""
 
+    found_max = FOUND_MAX
+
     def __init__(self, tree: VisibleTree, text: str, after: str) -> None:
         """`after` is the path at which the previous answer ended, or "" for the first answer."""
         self._tree = tree
@@ -73,7 +75,7 @@ class TreeSearch:
             if not (self._last + b"/").startswith(path + b"/"):  # else an earlier answer visited it
                 self._looked_at += 1
                 self._looked_at_bytes += len(path)
-                if self._matches(path.rpartition(b"/")[2]):
+                if self.matches(path.rpartition(b"/")[2]):
                     self._found.append(text_of(path))
                 if self._is_full():
                     self._end = path
@@ -83,12 +85,13 @@ class TreeSearch:
             if visited % ZNODES_AT_ONCE == 0:
                 yield
 
-    def _matches(self, name: bytes) -> bool:
+    def matches(self, name: bytes) -> bool:
+        """Whether the search looks for a znode of this name."""
         return self._wanted in text_of(name).lower()
 
     def _is_full(self) -> bool:
         return (
-            len(self._found) >= FOUND_MAX
+            len(self._found) >= self.found_max
             or self._looked_at >= LOOKED_AT_MAX
             or self._looked_at_bytes >= LOOKED_AT_BYTES_MAX
             or self._finished >= FINISHED_MAX
@@ -130,7 +133,7 @@ class TreeSearch:
                 steps_before = self._listed // NAMES_AT_ONCE
                 self._listed += max(len(names), sum(map(len, names)) * NAMES_AT_ONCE // SLICE_BYTES)
                 if only_matches:
-                    matches = [*filter(self._matches, names)]
+                    matches = [*filter(self.matches, names)]
                     self._passed_over += 0 if first else len(names) - len(matches)
                     names = matches
                 if nearer := [n for n in names if n >= first and not (is_full and n > kept[-1])]:

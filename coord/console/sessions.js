@@ -1,13 +1,14 @@
-// Sessions: where each is connected, and the ephemeral znodes that end with it.
+// Sessions: where each is connected, what it holds, and the ephemeral znodes that end with it.
 
 import { ask, count, counted, duration, el, show, table } from "/console/drawing.js";
 import { link } from "/console/tree.js";
 
 export const title = "Sessions";
 export const everyMs = 2000;
+export const patienceMs = 10000; // a replica takes seconds to count very many znodes
 
 export async function draw(root) {
-  const told = await ask("sessions");
+  const told = await ask("sessions", {}, 55000);
   const rest = told.count - told.sessions.length;
   show(root,
     el("div", {},
@@ -15,16 +16,24 @@ export async function draw(root) {
       el("p", { class: "note" }, `The clients of replica ${told.replica} have ${counted(told.watches, "watch", "watches")} on ${counted(told.watched_paths, "path")}.`)),
     unlisted(told),
     told.sessions.length > 0 && el("section", { class: "card" },
-      table(["Session", "Client", "Timeout#", "Requests#", "Ephemerals"], told.sessions.map((each) => [{ "data-key": each.id },
+      table(["Session", "Client", "Timeout#", "Requests#", "Owns"], told.sessions.map((each) => [{ "data-key": each.id },
         el("span", { class: "path" }, each.id), client(each, told),
         each.timeout_ms && duration(each.timeout_ms), each.requests && count(each.requests), owned(each)]))),
     rest > 0 && el("p", { class: "note" }, `and ${counted(rest, "more session")}`),
     told.is_cut_off && el("p", { class: "note" }, "Some ephemeral znodes are neither listed nor counted for their sessions."));
 }
 
-const owned = (session) => (session.count === 0 ? null : el("div", { class: "path owned" },
-  session.ephemerals.map((path) => el("a", { href: link(path) }, path)),
-  session.count > session.ephemerals.length && el("span", { class: "note" }, `and ${count(session.count - session.ephemerals.length)} more`)));
+// A place in a queue is shown once, however many znodes it has. An older replica lists only znodes.
+function owned({ count: total, ephemerals, places = [], place_count: placeCount = 0, others = ephemerals, other_count: otherCount = total }) {
+  const state = ({ what, holds }) => (holds === null ? "queues at" : !holds ? "waits for" : what === "election" ? "leads" : "holds");
+  const line = (word, path, isHeld, href) => el("p", {}, el("span", { class: isHeld ? "badge leads" : "badge" }, word), el("a", { class: "path", href }, path));
+  const more = (number, noun, plural) => number > 0 && el("p", { class: "note" }, `and ${counted(number, noun, plural)}`);
+  return placeCount + otherCount === 0 ? null : el("div", { class: "owned" },
+    places.map((each) => line(state(each), each.path, each.holds, `#locks?${new URLSearchParams({ text: each.path })}`)),
+    more(placeCount - places.length, "more hold or wait", "more holds or waits"),
+    others.map((path) => line("znode", path, false, link(path))),
+    more(otherCount - others.length, "more znode"));
+}
 
 export const client = (each, told) => (each.client
   ? [el("span", { class: "path" }, each.client), " ", el("span", { class: "note" }, `at\u00a0replica\u00a0${each.replica}`)]

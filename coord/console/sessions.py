@@ -1,21 +1,21 @@
-"""The console's view of sessions: where each is connected, and its ephemeral znodes."""
+"""The console's view of sessions: where each is connected, and what it holds and owns."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from coord.console.answers import Steps, in_hex
+import attrs
+
+from coord.console.answers import in_hex
+from coord.console.census import QueueReader
+from coord.console.contenders import contender, is_alias, is_kazoos_permit, semaphore_of
+from coord.console.scans import scan
 from coord.console.tree import text_of
-from coord.operations.slices import SLICE_NAMES
+from coord.state.paths import ROOT, child_of
 from coord.status.status import Status
 
 SESSIONS_MAX: Final = 200
 PATHS_MAX: Final = 20
-"""This many ephemeral znodes of a session are named; the others are counted."""
-NAMES_AT_ONCE: Final = 500
-"""A listing yields to other work after this many paths or clients."""
-LONG_PATH_BYTES: Final = 1000
-"""This many bytes of paths count as one more path towards the limit of a listing."""
+"""This many holds and this many ephemeral znodes of a session are named; the others are counted."""
 
 
 class Whereabouts(NamedTuple):
@@ -26,51 +26,113 @@ class Whereabouts(NamedTuple):
     requests: int | None
 
 
+class Possessions(NamedTuple):
+    """What the first sessions own."""
+
+    by_session: dict[int, dict[str, Any]]
+    is_complete: bool
+
+
+@attrs.define
+class _FirstPaths:
+    count: int = 0
+    paths: list[bytes] = attrs.field(factory=list)
+
+    def add(self, paths: Sequence[bytes]) -> None:
+        self.count += len(paths)
+        self.paths = sorted([*self.paths, *paths])[:PATHS_MAX]
+
+
 def whereabouts(clients: Mapping[int, Whereabouts], session: int) -> dict[str, Any]:
     """Describe a session's connection; the fields are empty if no replica reports one."""
     return clients.get(session, Whereabouts(None, "", None))._asdict()
 
 
-def first_ephemerals(status: Status) -> Iterator[tuple[int, Sequence[bytes]]]:
-    """Yield sessions with their ephemeral paths, up to SLICE_NAMES of both together."""
-    left = SLICE_NAMES
-    with closing(status.ephemerals()) as listing:
-        for session, paths in listing:
-            yield session, paths[:left]
-            left -= 1 + len(paths) + sum(map(len, paths)) // LONG_PATH_BYTES
-            if left <= 0:
-                return
+def possessions(status: Status, reader: QueueReader) -> Generator[None, None, Possessions]:
+    """Sort the ephemeral znodes of the first sessions into places in queues, aliases and others."""
+    owned: dict[int, tuple[_FirstPaths, _FirstPaths, _FirstPaths]] = {}
+
+    def is_queued(path: bytes) -> bool:
+        parent, _, name = path.rpartition(b"/")
+        if is_kazoos_permit(name):
+            return semaphore_of(reader.store, parent or ROOT) is not None
+        return name[-10:].isdigit() and contender(name) is not None
+
+    def visit(session: int, paths: Sequence[bytes]) -> None:
+        every, queued, others = owned.setdefault(
+            session, (_FirstPaths(), _FirstPaths(), _FirstPaths())
+        )
+        places = {*filter(is_queued, paths)}
+        every.add(paths)
+        queued.add([*places])
+        others.add([p for p in paths if p not in places and not is_alias(p.rpartition(b"/")[2])])
+
+    is_complete = yield from scan(status, visit, SESSIONS_MAX)
+    states = yield from _states(
+        reader, {p for _, queued, _ in owned.values() for p in queued.paths}
+    )
+    described = {}
+    for session, (every, queued, others) in owned.items():
+        places = [states[path] for path in queued.paths if path in states]
+        described[session] = {
+            "count": every.count,
+            "ephemerals": [*map(text_of, every.paths)],
+            "place_count": queued.count - len(queued.paths) + len(places),
+            "places": places,
+            "other_count": others.count,
+            "others": [*map(text_of, others.paths)],
+        }
+    return Possessions(described, is_complete)
+
+
+def _states(
+    reader: QueueReader, wanted: set[bytes]
+) -> Generator[None, None, dict[bytes, dict[str, Any]]]:
+    """Say of these queued znodes to which queue each belongs, and whether it holds; None: unknown.
+
+    A znode that is gone is left out. So is the lease that a waiter of Curator's semaphore creates.
+    """
+    by_parent: dict[bytes, list[bytes]] = {}
+    for path in wanted:
+        by_parent.setdefault(path.rpartition(b"/")[0] or ROOT, []).append(path)
+    states = {}
+    for parent, paths in by_parent.items():
+        queue = yield from reader.read(parent)
+        holds: dict[bytes, bool | None] = {}
+        if queue.is_complete:
+            holds |= {child_of(queue.waiters_at, each.name): False for each in queue.waiters}
+            holds |= {child_of(queue.holders_at, each.znode.name): True for each in queue.holders}
+        for path in paths:
+            if path in holds or any(queue.unlisted):
+                is_held = holds.get(path, None if queue.unlisted[0] else False)
+                state = is_held if queue.is_complete else None
+                states[path] = {"path": text_of(queue.path), "what": queue.what, "holds": state}
+        yield
+    return states
 
 
 def sessions(
-    status: Status, clients: Mapping[int, Whereabouts], timeout_ms: Callable[[int], int | None]
-) -> Steps:
+    status: Status,
+    owned: Possessions,
+    clients: Mapping[int, Whereabouts],
+    timeout_ms: Callable[[int], int | None],
+) -> dict[str, Any]:
     """Describe the first sessions."""
-    owned: dict[int, list[bytes]] = {}
-    listed = 0
-    for session, paths in first_ephemerals(status):
-        if session not in owned and len(owned) == SESSIONS_MAX:
-            break
-        owned.setdefault(session, []).extend(paths)
-        listed += 1 + len(paths)
-        if listed >= NAMES_AT_ONCE:
-            listed = 0
-            yield
+    counted = sum(each["count"] for each in owned.by_session.values())
     return {
         "count": status.session_count,
         "ephemerals": status.ephemeral_count,
         "watches": status.watches,
         "watched_paths": status.watched_paths,
         "watchers": status.watchers,
-        "is_cut_off": sum(map(len, owned.values())) < status.ephemeral_count,
+        "is_cut_off": not owned.is_complete and counted < status.ephemeral_count,
         "sessions": [
             {
                 "id": in_hex(session),
                 "timeout_ms": timeout_ms(session),
                 **whereabouts(clients, session),
-                "count": len(paths),
-                "ephemerals": [text_of(path) for path in sorted(paths)[:PATHS_MAX]],
+                **described,
             }
-            for session, paths in owned.items()
+            for session, described in owned.by_session.items()
         ],
     }

@@ -40,6 +40,7 @@ export const recordWith = (source) => { record = source; };
 
 export async function draw(main, rest) {
   root = main;
+  if (!film && !root.firstChild) show(root, about(), el("p", { class: "note", role: "status" }, "Loading the first story …"));
   if (!film || (rest && rest !== link)) await follow(rest);
   update();
 }
@@ -51,9 +52,9 @@ async function follow(rest) {
   const wanted = keys.length ? Object.fromEntries(keys.map((key) => [key, query.get(key)])) : FIRST;
   const at = query.get("at") ?? "0";
   if (!/^\d{1,9}$/.test(at) || rest.length > 4000) problem = "it is too long, or its time is no number of milliseconds";
-  else if (await open(wanted, Number(at), !query.has("at")) !== false) return;
+  else if (await open(wanted, query.has("at") ? Number(at) : null) !== false) return;
   const why = `This link does not work: ${problem}.`;
-  if (!film && !await open(FIRST, 0, false)) throw new Error(problem);
+  if (!film && !await open(FIRST, null)) throw new Error(problem);
   problem = why;
 }
 
@@ -70,15 +71,17 @@ async function load(wanted, until) {
   return !problem;
 }
 
-async function open(wanted, at, plays) {
+// Without a time, a story opens at its first explanation, and another run plays from its start.
+async function open(wanted, at) {
   isPlaying = false;
-  const isLoaded = await load(wanted, at);
-  if (isLoaded) [clock, chosen, isPlaying] = [at, 0, plays && !matchMedia("(prefers-reduced-motion: reduce)").matches];
+  const isLoaded = await load(wanted, at ?? 0);
+  const plays = at === null && !wanted.story && !matchMedia("(prefers-reduced-motion: reduce)").matches;
+  if (isLoaded) [clock, chosen, isPlaying] = [at ?? film.stops[0]?.at ?? 0, 0, plays];
   return isLoaded;
 }
 
 async function begin(wanted) {
-  if (await open(wanted, 0, !wanted.story) && wanted.story) clock = film.stops[0].at;
+  await open(wanted, null);
   settle();
 }
 
@@ -152,6 +155,7 @@ function render() {
     render();
   };
   show(root,
+    about(),
     el("div", { class: "stories", role: "group", "aria-label": "Stories" },
       Object.entries(film.stories).map(([story, name]) => button(name, () => begin({ story }), story === scenario.story)),
       button(OWN, () => begin(film.scenario), !scenario.story),
@@ -167,6 +171,9 @@ function render() {
         el("ol", {}, film.sentences.filter(([at]) => at <= clock).slice(-SENTENCES).reverse().map(([at, text]) =>
           el("li", {}, el("span", { class: "note" }, `${at} ms`), el("span", {}, text)))))));
 }
+
+const about = () => el("p", { class: "about" }, el("b", {}, "This is a simulation."),
+  " It shows how replicas elect a leader and commit writes, by running coord’s own consensus code on a simulated network. It touches no real ensemble.");
 
 const button = (words, onclick, isPressed) => el("button", { type: "button", onclick, "aria-pressed": isPressed?.toString() }, words);
 
@@ -253,5 +260,6 @@ function needs(replicas) {
   return el("div", { class: "needs" }, el("h2", {}, "Quorums ", el("code", {}, film.scenario.quorums)),
     Object.entries(film.needs).map(([side, need]) => need && el("p", {}, `${names[side]} needs ${need.text}`,
       !need.sets.some((quorum) => quorum.every((id) => ready.has(id))) && el("span", { class: "bad" }, ": too few are connected"), ".")),
+    /[+*]/.test(film.scenario.quorums) && el("p", { class: "note" }, "In a quorum system’s text, + means “any of” and * means “all of”."),
     !isFounded && el("p", {}, "Until entry 1 is known to be committed, all voters are needed."));
 }

@@ -5,7 +5,7 @@ runs, on a replica and in a browser. The limits below bound the work of one requ
 """
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from math import comb
 from typing import Any, Final
 
@@ -154,12 +154,17 @@ def _number(query: Mapping[str, str], name: str, default: int, least: int, most:
     return int(text)
 
 
+def _in_words(quorum: Sequence[int]) -> str:
+    *others, last = map(str, quorum)
+    return f"({', '.join(others)} and {last})" if others else last
+
+
 def _needed(side: Expression, voters: int) -> dict[str, Any]:
     """Return the minimal quorums for writes, elections or fast writes, as sets and in words."""
     sets = sorted(map(replicas_of, minimal_quorums(side)), key=lambda each: (len(each), each))
     size = len(sets[0])
     if size == len(sets[-1]) and len(sets) == comb(voters, size):
         return {"sets": sets, "text": f"{'all' if size == voters else f'any {size} of'} {voters}"}
-    text = " or ".join("+".join(map(str, each)) for each in sets[:QUORUMS_SHOWN])
+    text = " or ".join(map(_in_words, sets[:QUORUMS_SHOWN]))
     more = len(sets) - QUORUMS_SHOWN
     return {"sets": sets, "text": f"{text} or one of {more} more" if more > 0 else text}

@@ -149,7 +149,7 @@ def _two_of_five(run: SimulatedVoters) -> Script:
     yield StoryStop(
         "Any four include one of the two",
         f"Replica {new} has four promises, and takes the best log among the four: that of replica "
-        f"{partner}, with A. Because 4 + 2 > 5, every election meets every committed write.",
+        f"{partner}, with A. Four and two of five always overlap, so no election misses a write.",
         sorted({new, partner}),
     )
     yield _calm(run)

@@ -1,4 +1,4 @@
-// The tree: a znode, its children, and a search below it. The page's address holds the path.
+// The tree: a znode, its siblings and children, and a search below it. The page's address holds the path.
 
 import { RefusedError, ask, bytes, count, counted, duration, el, sentence, show, time } from "/console/drawing.js";
 import * as editor from "/console/editor.js";
@@ -8,6 +8,7 @@ export const everyMs = 2000;
 
 const SEARCH_MS = 55000; // an answer may list millions of names; the replica gives up after 60 s
 const NARROW = matchMedia("(max-width: 64rem)");
+const INDENT_MAX = 30;
 const FORMS = ["JSON", "Text", "Hex"];
 let form = null; // chosen by the user; null: what fits the data
 let shownPath = null;
@@ -50,7 +51,7 @@ export async function draw(root, rest, again) {
     told.error
       ? el("section", { class: "card heading" }, el("p", { class: "bad" }, told.error), told.isGone && editor.buttons(path, null, again))
       : el("div", { class: `columns ${search || (!told.bytes && told.children.length) ? "children-first" : ""}` },
-        el("section", { class: "card", "aria-label": "Children" }, search ? found(path, again) : children(told, again)),
+        el("section", { class: "card", "aria-label": "Siblings and children" }, search ? found(path, again) : family(told, again)),
         el("section", { class: "card wide", "aria-label": "Znode" }, znode(told, again))));
 }
 
@@ -69,7 +70,17 @@ function bar(path, again) {
       el("button", {}, "Search")));
 }
 
-function children(told, again) {
+const item = (parent) => (each) => el("li", {},
+  el("a", { href: link(child(parent, each.name)) }, each.name),
+  el("span", { class: "note" }, each.children === null ? "not readable"
+    : [each.kind === "persistent" ? "" : each.kind, each.children ? counted(each.children, "child", "children") : each.bytes ? bytes(each.bytes) : ""]
+      .filter(Boolean).join(", ")));
+
+// The znode among its siblings, with its children below it. An older replica names no siblings.
+function family(told, again) {
+  const cut = told.path.lastIndexOf("/");
+  const parent = told.path.slice(0, cut) || "/";
+  const { before = [], after = [], more = 0 } = told.siblings ?? {};
   const total = told.stat.num_children;
   const turn = (change) => () => {
     change();
@@ -77,16 +88,18 @@ function children(told, again) {
   };
   const last = told.children[told.children.length - 1]?.name;
   return [
-    el("h2", {}, total === 0 ? "No children" : counted(total, "child", "children")),
-    el("ul", { class: "path names" }, told.children.map((each) => el("li", {},
-      el("a", { href: link(child(told.path, each.name)) }, each.name),
-      el("span", { class: "note" }, each.children === null ? "not readable"
-        : [each.kind === "persistent" ? "" : each.kind, each.children ? counted(each.children, "child", "children") : each.bytes ? bytes(each.bytes) : ""]
-          .filter(Boolean).join(", "))))),
-    (pages.length > 1 || told.has_more) && el("p", { class: "pager" },
-      el("button", { disabled: pages.length < 2, onclick: turn(() => pages.pop()) }, "Back"),
-      el("button", { disabled: !told.has_more, onclick: turn(() => pages.push(last)) }, "More")),
-    !told.has_all && el("p", { class: "note" }, "The console lists only some of these children. The search finds the others."),
+    told.path !== "/" && el("p", { class: "path up" }, el("a", { href: link(parent), title: "The parent" }, `↑ ${parent}`)),
+    el("ul", { class: "path names siblings" }, before.map(item(parent)),
+      el("li", { "aria-current": "page" }, el("b", {}, told.path.slice(cut + 1) || "/"),
+        el("span", { class: "note" }, total === 0 ? "no children" : counted(total, "child", "children")))),
+    el("div", { class: "children" },
+      el("ul", { class: "path names" }, told.children.map(item(told.path))),
+      (pages.length > 1 || told.has_more) && el("p", { class: "pager" },
+        el("button", { disabled: pages.length < 2, onclick: turn(() => pages.pop()) }, "Back"),
+        el("button", { disabled: !told.has_more, onclick: turn(() => pages.push(last)) }, "More")),
+      !told.has_all && el("p", { class: "note" }, "The console lists only some of these children. The search finds the others.")),
+    el("ul", { class: "path names siblings" }, after.map(item(parent))),
+    more > 0 && el("p", { class: "note" }, el("a", { href: link(parent) }, `and ${counted(more, "more sibling")}`)),
   ];
 }
 
@@ -169,16 +182,25 @@ const decoded = (data, isCut = false) => {
   }
 };
 
-// Indent JSON. Return null for other text, and for JSON that JavaScript would alter, such as long numbers.
-const parsed = (text) => {
+// Indent a JSON object or array; null for other text. Numbers and repeated keys stay as they are
+// written: JavaScript would turn 5.0 into 5, and round a long number.
+function parsed(text) {
+  const json = text.replace(/^\ufeff/, "");
   try {
-    const value = JSON.parse(text);
-    const isSame = JSON.stringify(value).replace(/\s/g, "") === text.replace(/\s/g, "");
-    return typeof value === "object" && value && isSame ? JSON.stringify(value, null, 2) : null;
+    if (!/^\s*[{[]/.test(json)) return null;
+    JSON.parse(json);
   } catch {
     return null;
   }
-};
+  let depth = 0;
+  const line = (step = 0) => `\n${"  ".repeat(Math.min(depth += step, INDENT_MAX))}`;
+  return json.replace(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {
+    if (token[0] === '"') return JSON.stringify(JSON.parse(token)); // shows \u00fc as ü
+    if (token === "{" || token === "[") return token + line(1);
+    if (token === "}" || token === "]") return line(-1) + token;
+    return token === "," ? `,${line()}` : token === ":" ? ": " : token.replace(/\s/g, "");
+  });
+}
 
 function hex(data) {
   const lines = [];

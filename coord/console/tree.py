@@ -31,6 +31,8 @@ from coord.wire.numbers import Permission, letters_of
 from coord.wire.records import Id
 
 CHILDREN_SHOWN: Final = 100
+SIBLINGS_SHOWN: Final = 10
+"""This many siblings before a znode are listed, and this many after it."""
 DATA_SHOWN: Final = 64 << 10
 IN_HEX: Final = frozenset({"czxid", "mzxid", "pzxid", "ephemeral_owner"})
 
@@ -81,6 +83,22 @@ class VisibleTree:
             "children": [self._child(key, name) for name in rest[:CHILDREN_SHOWN]],
             "has_more": len(rest) > CHILDREN_SHOWN,
             "has_all": has_all,
+            "siblings": self._siblings(key),
+        }
+
+    def _siblings(self, path: bytes) -> dict[str, Any] | None:
+        """List the neighbours of a znode by name; None if the user may not list its parent."""
+        parent, _, name = path.rpartition(b"/")
+        record = self.readable(parent := parent or ROOT)
+        if record is None or path == ROOT:
+            return None
+        names = first_names(self.store, parent)[0]
+        before = [each for each in names if each < name][-SIBLINGS_SHOWN:]
+        after = [each for each in names if each > name][:SIBLINGS_SHOWN]
+        return {
+            "before": [self._child(parent, each) for each in before],
+            "after": [self._child(parent, each) for each in after],
+            "more": znode.children_of(record) - 1 - len(before) - len(after),
         }
 
     def record(self, path: bytes) -> bytes:

@@ -49,11 +49,52 @@ def test_a_name_alone_makes_no_semaphore(stage):
     assert found == [("/q/door", "lock or election"), ("/q/locks", "lock or election")]
 
 
-def test_the_first_in_the_queue_of_a_lease_waits(stage):
-    stage.create(f"/q/term-{HEX}", b"30\nann")
-    stage.join()
-    queue = stage.queue()
-    assert (queue["what"], [each["holds"] for each in queue["contenders"]]) == ("lease", [1, 0])
+def test_a_holder_and_a_waiter_have_the_zxid_of_their_creation_as_token(stage):
+    stage.join(), stage.join()
+    zxid = stage.ensemble[1].replica.machine.zxid
+    assert [each["token"] for each in stage.queue()["contenders"]] == [str(zxid - 1), str(zxid)]
+
+
+def test_all_queues_are_counted_and_the_most_contended_are_described_first(stage, monkeypatch):
+    monkeypatch.setattr("coord.console.locks.QUEUES_MAX", 3)
+    monkeypatch.setattr("coord.console.locks.NAMES_AT_ONCE", 2)
+    queues = {"a": [WRITER], "b": [READER] * 2, "c": [WRITER], "e": [f"{UUID}-latch-"]}
+    for name, joined in (queues | {"y": [WRITER] * 2, "z": [READER, WRITER, READER]}).items():
+        stage.create(f"/q/{name}")
+        for each in joined:
+            stage.join(each, f"/q/{name}")
+    told = stage.visitor.told("locks")
+    assert [each["path"] for each in told["queues"]] == ["/q/z", "/q/y", "/q/e"]
+    assert [told[key] for key in ("holders", "waiting", "contended", "more")] == [7, 3, 2, 3]
+    assert told["kinds"] == {"election": 1, "lease": 0, "semaphore": 0, "lock": 5}
+
+
+def test_a_filter_selects_by_path_and_kind_and_leaves_the_sums_alone(stage):
+    for parent, name in (("/Übung", WRITER), ("/übung-2", f"{UUID}-latch-"), ("/other", WRITER)):
+        stage.join(name, stage.create(parent))
+
+    def found(**query):
+        told = stage.visitor.told("locks", **query)
+        return told["holders"], [each["path"] for each in told["queues"]]
+
+    assert found(text="üB") == (3, ["/übung-2", "/Übung"])
+    assert found(text="üB", kind="lock") == (3, ["/Übung"])
+    assert found(text="nothing") == (3, [])
+    assert stage.visitor.get("locks", kind="mutex")[0] == 400
+
+
+@pytest.mark.parametrize(("readers", "holders"), [(0, 1), (1, 1), (5, 5)])
+def test_a_long_queue_is_read_in_steps_and_names_its_first_holder(
+    stage, monkeypatch, readers, holders
+):
+    monkeypatch.setattr(contenders, "HEAD_NAMES", 3)
+    monkeypatch.setattr(contenders, "NAMES_AT_ONCE", 2)
+    first, *_ = [stage.join(name) for name in [READER] * readers + [WRITER, READER] * 2]
+    told = stage.visitor.told("locks")
+    (queue,) = told["queues"]
+    assert (queue["holders"], queue["count"]) == (holders, readers + 4)
+    assert (told["holders"], told["waiting"]) == (holders, readers + 4 - holders)
+    assert (queue["contenders"][0]["path"], queue["contenders"][0]["holds"]) == (first, True)
 
 
 def test_a_contenders_data_and_session_need_its_acl(stage):
@@ -78,14 +119,6 @@ def test_a_writer_of_curator_that_also_reads_holds_both(stage):
     stage.create(writer.replace("WRIT", "READ"), flags=1)
     stage.join(f"{UUID}-__READ__")
     assert [holds for holds, *_age in stage.ages()] == [True, True, False]
-
-
-def test_a_queue_that_is_too_long_to_list_names_no_holder(stage, monkeypatch):
-    monkeypatch.setattr(contenders, "first_names", partial(contenders.first_names, count=2))
-    for _ in range(3):
-        stage.join()
-    queue = stage.queue()
-    assert (queue["is_complete"], queue["contenders"]) == (False, [])
 
 
 def test_an_answer_stops_when_the_replica_replaces_its_tree(stage):
@@ -141,6 +174,7 @@ def test_a_semaphore_with_too_many_permits_to_list_says_so(stage, monkeypatch):
     for digit in "01":
         stage.create(f"/q/{digit * 32}", flags=1)
     assert (stage.queue()["what"], stage.queue()["is_complete"]) == ("semaphore", False)
+    assert stage.visitor.told("locks")["holders"] == 2
 
 
 @pytest.mark.parametrize("is_same_session", [False, True])

@@ -1,11 +1,10 @@
 """The console's list of sessions, and the form of their ids."""
 
-from types import SimpleNamespace
-
+from coord.client.recipes._locking.layouts import LOCKS
 from coord.console.answers import in_hex
-from coord.console.sessions import sessions
 from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
+from tests.console.queues import HEX, QueueStage
 from tests.console.steps import ended
 from tests.console.visitors import Visitor, console
 from tests.replica.ensemble import ServedEnsemble
@@ -27,25 +26,21 @@ def test_the_list_ends_at_its_limit_and_says_so(monkeypatch):
     assert seen == [(1, 1, False), (2, 2, False), (3, 2, True)]
 
 
-def test_a_long_list_comes_in_steps_and_ends_at_its_limit(monkeypatch):
-    monkeypatch.setattr("coord.console.sessions.SLICE_NAMES", 5)
-    monkeypatch.setattr("coord.console.sessions.NAMES_AT_ONCE", 3)
-    monkeypatch.setattr("coord.console.locks.NAMES_AT_ONCE", 2)
-    ensemble = ServedEnsemble.led(1)
-    for number in range(3):
-        client = ensemble.client(1)
-        for name in "ab":
-            client.create(f"/{number}{name}", b"", flags=1)
-        ensemble.run(20)
-    visitor = Visitor(console(ensemble, 1))
-    for place in ("sessions", "locks"):
-        assert visitor.told(place)["is_cut_off"]
-        assert len([*visitor.console.page(AdminRequest(f"/console/{place}", "", b""))]) == 2
-    assert [each["count"] for each in visitor.told("sessions")["sessions"]] == [2, 2]
+def test_a_hold_is_shown_once_whatever_its_aliases_and_a_wait_as_a_wait():
+    stage = QueueStage()
+    stage.create("/r")
+    for marker, parent in (("a", "/q"), ("b", "/q"), ("c", "/r")):
+        for name in LOCKS["coord"].names("write", marker * 32, 1):
+            stage.join(name, parent)
+    others = [stage.create(f"/q/{name}", flags=1) for name in (HEX, "web-1")]
+    (session,) = stage.visitor.told("sessions")["sessions"]
+    places = [(each["path"], each["holds"]) for each in session["places"]]
+    assert places == [("/q", True), ("/q", False), ("/r", True)]
+    assert (session["place_count"], session["others"], session["count"]) == (3, others, 11)
 
 
 def test_a_session_that_ends_while_it_is_listed_has_no_timeout(monkeypatch):
-    monkeypatch.setattr("coord.console.sessions.NAMES_AT_ONCE", 1)
+    monkeypatch.setattr("coord.console.scans.NAMES_AT_ONCE", 1)
     ensemble = ServedEnsemble.led(1)
     client = ensemble.client(1)
     steps = console(ensemble, 1).page(AdminRequest("/console/sessions"))
@@ -55,9 +50,10 @@ def test_a_session_that_ends_while_it_is_listed_has_no_timeout(monkeypatch):
     assert b'"timeout_ms": null' in ended(steps).body
 
 
-def test_the_slices_of_a_large_session_are_joined():
-    counts = ("session_count", "ephemeral_count", "watches", "watched_paths", "watchers")
-    status = SimpleNamespace(**dict.fromkeys(counts, 2))
-    status.ephemerals = lambda: ((7, [path]) for path in (b"/b", b"/a"))
-    told = ended(sessions(status, {}, lambda _session: None))
+def test_the_slices_of_a_large_session_are_joined(monkeypatch):
+    monkeypatch.setattr("coord.console.scans.NAMES_AT_ONCE", 1)
+    stage = QueueStage()
+    for path in ("/b", "/a"):
+        stage.create(path, flags=1)
+    told = stage.visitor.told("sessions")
     assert (told["sessions"][0]["ephemerals"], told["is_cut_off"]) == (["/a", "/b"], False)

@@ -12,7 +12,7 @@ from tests.console.steps import ended
 
 def test_quorums_are_told_in_words():
     grid = film_of(voters=4, quorums="replication=(1+2)*(3+4)")["needs"]
-    assert grid["election"]["text"] == "1+2 or 3+4"
+    assert grid["election"]["text"] == "(1 and 2) or (3 and 4)"
     assert film_of(voters=3, quorums="simple L=3 R=1")["needs"]["election"]["text"] == "all 3"
 
 

@@ -34,6 +34,28 @@ def test_a_znode_is_told_with_its_children(anybody):
     assert [child["name"] for child in rest["children"]] == ["secret"]
 
 
+def test_a_znode_is_told_with_its_nearest_siblings(anybody, monkeypatch):
+    def siblings(path):
+        told = anybody.told("znode", path=path)["siblings"]
+        before, after = ([each["name"] for each in told[side]] for side in ("before", "after"))
+        return before, after, told["more"]
+
+    assert siblings("/a/deep") == (["<script>"], ["secret"], 0)
+    monkeypatch.setattr("coord.console.tree.SIBLINGS_SHOWN", 1)
+    assert siblings("/a") == ([], ["locks"], 1)
+    assert anybody.told("znode", path="/")["siblings"] is None
+
+
+def test_siblings_are_named_only_to_a_user_who_may_list_the_parent():
+    ensemble = ServedEnsemble.led(1)
+    client, closed = ensemble.client(1), (Acl(30, Id("world", "anyone")),)
+    client.send(OpCode.CREATE, CreateRequest("/closed", b"", closed, 0))
+    client.create("/closed/known")
+    client.create("/closed/hidden")
+    ensemble.run(20)
+    assert Visitor(console(ensemble, 1)).told("znode", path="/closed/known")["siblings"] is None
+
+
 def test_data_is_cut_off_except_for_the_editor_and_children_come_in_pages(anybody, monkeypatch):
     monkeypatch.setattr("coord.console.tree.DATA_SHOWN", 2)
     monkeypatch.setattr("coord.console.tree.CHILDREN_SHOWN", 2)

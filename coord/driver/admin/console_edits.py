@@ -1,4 +1,4 @@
-"""Answers the web console's POST requests: previews, saves, deletes and a znode's history.
+"""Answers the web console's POST requests: previews, saves, creates, deletes and a znode's history.
 
 A write goes through a short client session at this replica, over a pair of sockets. So it passes
 the same checks and the same audit log as any client's write. `coord.console.editing` has the rules.
@@ -10,7 +10,7 @@ import socket
 import sys
 from base64 import b64decode, b64encode
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from subprocess import CalledProcessError
@@ -21,7 +21,7 @@ import trio
 
 from coord import jute
 from coord.console.answers import NotShownError
-from coord.console.editing import CHANGED, revision_of_all, subtree, unchanged
+from coord.console.editing import CHANGED, missing, revision_of_all, subtree, unchanged
 from coord.console.pages import ROOT, Console
 from coord.console.tree import VisibleTree, text_of
 from coord.state import record as znode
@@ -47,12 +47,17 @@ CLOSE_WITHIN_S: Final = 1.0
 WRITE_WITHIN_S: Final = 10.0
 JOB_WITHIN_S: Final = 50.0
 """The limit for a subprocess. With a write, it fits into the 60 s that an HTTP request may take."""
+PATHS: Final = (
+    "it must begin with /, and have no empty name, no name . or .., and no control character or"
+    " emoji"
+)
 REFUSALS: Final[dict[int, tuple[int, str]]] = {
     errors.BadVersion.code: (409, CHANGED),
     errors.NodeExists.code: (409, CHANGED),
     errors.NotEmpty.code: (409, CHANGED),
     errors.NoNode.code: (409, "{} or its parent is gone; nothing was written"),
     errors.NoAuth.code: (403, "an ACL does not let this user change {}; nothing was written"),
+    errors.NoChildrenForEphemerals.code: (400, "{} was not created: its parent is ephemeral"),
     errors.QuotaExceeded.code: (507, "a quota or a full disk leaves no room for {}"),
 }
 
@@ -77,9 +82,10 @@ class PostedEdit:
         try:
             fields = json.loads(body)
             path, data, zxid = fields["path"], fields.get("data"), fields.get("zxid")
-            if is_path(path.encode()):
-                data = None if data is None else b64decode(data, validate=True)
-                return cls(path, fields.get("seen", ""), data, int(zxid, 16) if zxid else None)
+            if not is_path(path.encode()):
+                raise NotShownError(400, f"{path[:200]!r} is not a valid path: {PATHS}")
+            data = None if data is None else b64decode(data, validate=True)
+            return cls(path, fields.get("seen", ""), data, int(zxid, 16) if zxid else None)
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
             pass
         raise NotShownError(400, 'write the body as {"path": "/a", "seen": "…", "data": "base64"}')
@@ -121,6 +127,13 @@ class ConsoleSession:
             raise errors.error_for(reply.error)
         return reply.body
 
+    async def multi(self, operations: Iterable[MultiOperation]) -> None:
+        """Apply all writes or none; raises as `call` does."""
+        body = await self.call(OpCode.MULTI, MultiRequest(tuple(operations)))
+        for result in MultiReply.from_jute(body, 0)[0].results:
+            if isinstance(result.reply, ErrorReply) and result.reply.code:
+                raise errors.error_for(result.reply.code)
+
     async def _exchange(self, frame: bytes) -> ClientEvent:
         await self.stream.send_all(frame)
         while not self._events:
@@ -140,6 +153,7 @@ class ConsoleEdits:
         self._actions = {
             f"{ROOT}/preview-save": self._preview_save,
             f"{ROOT}/save": self._save,
+            f"{ROOT}/create": self._create,
             f"{ROOT}/preview-delete": self._preview_delete,
             f"{ROOT}/delete": self._delete,
             f"{ROOT}/history": self._history,
@@ -186,6 +200,17 @@ class ConsoleEdits:
             )
         return {"version": after.version}
 
+    async def _create(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
+        async with self._session(request, edit.path) as session:
+            (*parents, _), inherited = missing(self._tree(request), edit.path.encode())
+            acl = jute.decode_all(AclList, inherited).acls
+            contents = {**{each.decode(): b"" for each in parents}, edit.path: edit.data or b""}
+            await session.multi(
+                MultiOperation(OpCode.CREATE, CreateRequest(path, data, acl, 0))
+                for path, data in contents.items()
+            )
+        return {"created": len(contents)}
+
     async def _preview_delete(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:
         znodes = subtree(self._tree(request), edit.path.encode())
         return {"paths": [text_of(path) for path in znodes], "seen": revision_of_all(znodes)}
@@ -195,14 +220,10 @@ class ConsoleEdits:
             znodes = subtree(self._tree(request), edit.path.encode())
             if revision_of_all(znodes) != edit.seen:
                 raise NotShownError(409, CHANGED.format(f"{edit.path} or a znode below it"))
-            deletes = tuple(
+            await session.multi(
                 MultiOperation(OpCode.DELETE, DeleteRequest(path.decode(), stat.version))
                 for path, stat in reversed(znodes.items())
             )
-            body = await session.call(OpCode.MULTI, MultiRequest(deletes))
-            for result in MultiReply.from_jute(body, 0)[0].results:
-                if isinstance(result.reply, ErrorReply) and result.reply.code:
-                    raise errors.error_for(result.reply.code)
         return {"deleted": len(znodes)}
 
     async def _history(self, request: AdminRequest, edit: PostedEdit) -> dict[str, Any]:

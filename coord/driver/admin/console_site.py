@@ -3,9 +3,11 @@
 import os
 import random
 import socket
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import cache, partial
 from pathlib import Path
+
+import trio
 
 from coord.config import Config
 from coord.console.editing import EditingRules
@@ -65,6 +67,8 @@ class AdminSite:
             rules=editing_rules(config),
             events=monitoring.reporter.events,
         )
+        self._scans = {f"{ROOT}/{view}": trio.Lock() for view in ("locks", "readers", "sessions")}
+        """These answers take turns, so that the later ones reuse the scan of the first."""
         admit = partial(ClientSocket, poller, replica.clients)
         self._edits = ConsoleEdits(self._console, admit, config.console_history)
         self.chores: list[Chore] = [partial(self._contained, each) for each in self._console.chores]
@@ -80,7 +84,10 @@ class AdminSite:
         elif request.path in (f"{ROOT}/locks", f"{ROOT}/sessions"):
             await self._neighbours.ask_for_clients()
         if found := self._console.page(request):
-            return found if isinstance(found, Page) else await in_turns(found)
+            if isinstance(found, Page):
+                return found
+            async with self._scans.get(request.path) or nullcontext():
+                return await in_turns(found)
         is_guarded = self._is_unasked and request.path.startswith("/commands")
         if is_guarded and not self._console.rules.is_own(request.host):
             return Page(403, "text/plain", b"open this page under localhost or an IP address\n")

@@ -15,7 +15,8 @@ import trio
 
 from coord.consensus.configuration import EnsembleMember
 from coord.console.ensemble import FIGURES, OtherReplicas, row_of
-from coord.console.sessions import NAMES_AT_ONCE, Whereabouts
+from coord.console.scans import NAMES_AT_ONCE
+from coord.console.sessions import Whereabouts
 from coord.driver.net.sockets import UnknownNameError, connect
 from coord.replica.replica import Replica
 from coord.wire.address import Address, certified_name

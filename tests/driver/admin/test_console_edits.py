@@ -271,3 +271,21 @@ def test_an_old_version_is_given_out_by_the_last_acl_and_with_it(tmp_path, monke
         acl = b64encode(jute.encode(AclList(READABLE))).decode()
         assert first_of("/a") == {"data": "b2xk", "acl": acl, "was_ephemeral": False}
         assert (first_of("/e")["was_ephemeral"], first_of("/closed")["status"]) == (True, 403)
+
+
+async def test_a_new_znode_and_its_missing_parents_inherit_the_acl(editor):
+    editor.create("/a", acl=(Acl(31, BOB),))
+    assert (await editor.post("create", "/a/b/c", b"new"))[1]["created"] == 2
+    parent, middle, new = map(editor.record, ("/a", "/a/b", "/a/b/c"))
+    assert (znode.data_of(middle), znode.data_of(new)) == (b"", b"new")
+    assert znode.acl_of(new) == znode.acl_of(middle) == znode.acl_of(parent)
+
+
+async def test_a_create_replaces_nothing_and_heeds_the_parent(editor):
+    editor.create("/a", acl=READABLE)
+    editor.client.create("/e", flags=1)
+    assert (await editor.refusal("create", "/a", b"new")).startswith("409 /a exists already")
+    assert (await editor.refusal("create", "/a/b")).startswith("403 ")
+    assert (await editor.refusal("create", "/e/b")).endswith("its parent is ephemeral")
+    assert (await editor.refusal("create", "/deep" * 21)).startswith("413 ")
+    assert (znode.data_of(editor.record("/a")), editor.record("/deep")) == (b"old", None)

@@ -228,7 +228,7 @@ def test_each_recipe_is_shown_as_what_it_is(  # noqa: PLR0913
             assert tab.texts(f"{card} h2 .badge") == [what]
             rows = tab.rows(card)
             assert [row[0] for row in rows] == states
-            for _state, age, _data, client, session, layout in rows:
+            for _state, age, _data, _token, client, session, layout in rows:
                 assert re.fullmatch(r"\d+ (s|min)", age)
                 address = address_of(ensemble, replica, int(session, 16))
                 assert (client, layout.lower()) == (f"{address} at replica {replica}", library)
@@ -249,7 +249,53 @@ def test_each_recipe_is_shown_as_what_it_is(  # noqa: PLR0913
         tab.check_layout(f"locks-{library}")
 
 
+def test_late_waiters_are_counted_and_come_first_and_the_filter_finds_any_hold(ensemble, tab):
+    with (
+        blocking.connect(ensemble.hosts) as zk,
+        kazoo(ensemble.hosts) as other,
+        ExitStack() as held,
+    ):
+        locks = [held.enter_context(zk.lock(f"/many/{n:02}", b"first")) for n in range(60)]
+        lease = held.enter_context(zk.lease("/many/lease", 600, b"tenant"))
+        other.create(f"/many/59/{'0' * 32}__lock__", b"second", ephemeral=True, sequence=True)
+        tab.open(ensemble.console(1, "locks"))
+        tab.shows(".verdict", "61 holders, 1 waiting")
+        assert tab.texts(".card a.path")[:3] == ["/many/59", "/many/lease", "/many/00"]
+        assert tab.rows(".uncontended")[0][2:4] == ["tenant", str(lease.token)]
+        tab.check_layout("locks-many")
+        tab.fill("[type=search]", "Y/58")
+        tab.run("document.querySelector('[type=search]').dispatchEvent(new Event('input'))")
+        wait_for(lambda: tab.texts(".card a.path") == ["/many/58"], "the filter applies")
+        assert tab.rows(".uncontended")[0][2:4] == ["first", str(locks[58].token)]
+        tab.run("location.hash = 'sessions'")
+        tab.shows(".owned", "and 40 more holds or waits")
+        tab.shows(".owned p", "waits for/many/59")
+        tab.check_layout("sessions-many")
+
+
 # ---------------------------------------------------------------------------------------- editing
+
+
+def test_an_editor_creates_a_znode_and_sees_it_as_json_among_its_siblings(ensemble, tab, zk):
+    zk.create("/made/old", makepath=True)
+    tab.open(ensemble.console(2, "tree/made"))
+    sign_in(tab)
+    tab.click("New child")
+    wait_for(lambda: tab.texts("dialog input"), "the dialog")
+    tab.fill("dialog input", "old")
+    tab.click("Create")
+    tab.shows("dialog [role=alert]", "/made/old exists already")
+    data = r'{"rate":5.0,"to":"K\u00f6ln, {a: b}","id":[12345678901234567890,1e3,{ }]}'
+    tab.fill("dialog input", "new")
+    tab.fill("textarea", data)
+    tab.check_layout("create")
+    tab.click("Create")
+    assert tab.shows("pre.JSON").split("\n") == [
+        *("{", '  "rate": 5.0,', '  "to": "Köln, {a: b}",', '  "id": ['),
+        *("    12345678901234567890,", "    1e3,", "    {}", "  ]", "}"),
+    ]
+    assert tab.texts(".siblings :is(a, b)") == ["new", "old"]
+    assert zk.get("/made/new")[0] == data.encode()
 
 
 def edit(tab, change):
@@ -342,7 +388,7 @@ def test_a_delete_names_what_goes_and_takes_nothing_else(ensemble, tab, zk):
     zk.add_auth("digest", "ann:secret")
     zk.set_acls("/old/a", [make_digest_acl("ann", "secret", all=True)])
     tab.click("Delete 5 znodes")
-    tab.shows(".names", "older")
+    tab.shows(".children", "older")
     assert (zk.exists("/old"), bool(zk.exists("/older"))) == (None, True)
 
 
@@ -447,7 +493,7 @@ def test_a_healthy_ensemble_is_shown_as_it_says_with_its_past(ensemble, tab, zk)
         )
 
     def shows_the_replicas():
-        assert tab.texts(".verdict") == [f"Replica {leader} leads."]
+        assert tab.texts(".verdict") == [f"All is well. Replica {leader} leads."]
         assert tab.texts(".drawing .leads text") == [str(leader)]
         assert tab.run(
             "[...document.querySelectorAll('.chart path')].every((e) => e.getTotalLength())"
@@ -499,7 +545,7 @@ def test_a_dead_leader_no_quorum_and_a_silent_replica_are_shown_as_such(watchful
     tab.shows(".verdict", f"Replica {first} leads.")
     try:
         ensemble.kill(first)
-        tab.shows(".verdict", f"Replica {ensemble.leader()} leads.")
+        tab.shows(".verdict", f"needs attention. Replica {ensemble.leader()} leads.")
         tab.shows(".findings", f"Away: replica {first}. Start it again.")
         tab.shows(".events", f"the connection to replica {first} is lost")
         assert roles(tab)[first] == "does not answer"
@@ -510,7 +556,7 @@ def test_a_dead_leader_no_quorum_and_a_silent_replica_are_shown_as_such(watchful
         visit_the_other_views(tab, "dead", [])
 
         ensemble.kill(other)
-        tab.shows(".verdict", "No replica leads.")
+        tab.shows(".verdict", "Writes have stopped. No replica leads.")
         assert tab.texts(".leads") == []
         shows_findings_of_coord_status(ensemble, tab)
         tab.check_layout("no-quorum")

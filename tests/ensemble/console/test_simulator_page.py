@@ -187,10 +187,13 @@ def test_a_broken_link_gives_a_message_as_text(page, query, message):
     wait_for(lambda: not page.texts("[role=alert]"), "the message is gone")
 
 
-def test_the_console_of_a_replica_opens_a_link_too(tab, tmp_path):
+def test_the_console_of_a_replica_explains_at_once_and_opens_a_link_too(tab, tmp_path):
     stop = film_of(story="new-disk")["stops"][1]
     with AdminEnsemble(tmp_path, 1) as ensemble:
         console = f"http://127.0.0.1:{ensemble.spare_ports[1]}/console"
+        tab.open(f"{console}#simulator")
+        tab.shows(".stopped p", film_of(story="lost-leader")["stops"][0]["text"])
+        tab.shows(".about", "This is a simulation.")
         tab.open(f"{console}#simulator?story=new-disk&at={stop['at']}")
         tab.shows(".stopped p", stop["text"])
         tab.shows(".logs", "3 no vote")

@@ -1,0 +1,118 @@
+"""Counts the holders and waiters of all locks, elections, semaphores and leases, in short steps.
+
+Most queues have one holder, so the number of their contenders says it all, and a scan of the
+ephemeral znodes gives that number. Only shared locks, semaphores and leases are read from the tree.
+"""
+
+from collections.abc import Generator, Sequence
+from typing import Final
+
+import attrs
+
+from coord.console.contenders import (
+    RecipeQueue,
+    contender,
+    head_of,
+    is_kazoos_permit,
+    is_latch,
+    may_be_semaphore,
+    semaphore_of,
+)
+from coord.console.departures import HoldDates
+from coord.console.leases import running_term
+from coord.console.scans import NAMES_AT_ONCE, scan
+from coord.state.paths import ROOT
+from coord.state.store import Store
+from coord.status.status import Status
+
+KINDS: Final = ("election", "lease", "semaphore", "lock")
+"""In the order of the page: a few elections must not be lost among many locks."""
+READ_WORK: Final = 25
+"""Reading a short queue from the tree takes as long as scanning this many paths."""
+
+Tally = tuple[bytes, bytes, str, int, int]
+"""A queue's path, a parent of its znodes, its kind, and the numbers of its holders and waiters.
+
+A plain tuple: the garbage collector stops tracking those, so many do not lengthen its pauses.
+"""
+
+
+@attrs.frozen
+class QueueReader:
+    """Reads queues of any length."""
+
+    store: Store
+    dates: HoldDates
+    now_ms: int
+    """By the leader's clock, as the times of znodes are."""
+
+    def read(self, parent: bytes) -> Generator[None, None, RecipeQueue]:
+        """Read the queue that has znodes below a parent."""
+        head = yield from head_of(self.store, parent)
+        term = running_term(self.store, parent, self.now_ms)
+        return self.dates.queue_at(parent, term.name if term else b"", head)
+
+
+@attrs.frozen
+class Census:
+    """All queues of the tree."""
+
+    tallies: list[Tally]
+    is_complete: bool
+    now_ms: int
+
+
+class _Names:
+    """What the names of the ephemeral znodes say about their parents."""
+
+    def __init__(self) -> None:
+        self.contenders: dict[bytes, int] = {}
+        self.shared: set[bytes] = set()
+        self.elections: set[bytes] = set()
+
+    def visit(self, _session: int, paths: Sequence[bytes]) -> None:
+        for path in paths:
+            parent, _, name = path.rpartition(b"/")
+            parent = parent or ROOT
+            if is_kazoos_permit(name):
+                self.contenders.setdefault(parent, 0)
+                self.shared.add(parent)
+            elif name[-10:].isdigit():
+                if queued := contender(name):
+                    self.contenders[parent] = self.contenders.get(parent, 0) + 1
+                    if queued.reads:
+                        self.shared.add(parent)
+                if is_latch(name):
+                    self.elections.add(parent)
+
+
+def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]:
+    """Count all queues. The tree may change between two steps, so this is no snapshot."""
+    names, store, leases = _Names(), reader.store, reader.dates.leases
+    is_complete = yield from scan(status, names.visit)
+    reader.dates.collect()
+    yield from leases.search_on(store, reader.now_ms)
+    tallies: dict[bytes, Tally] = {}
+    work = 0
+    for parent in [*leases.paths, *names.contenders]:
+        count = names.contenders.get(parent, 0)
+        if parent in leases.paths or parent in names.shared or may_be_semaphore(parent):
+            if parent in leases.paths:
+                leases.check(store, parent)
+            semaphore = semaphore_of(store, parent)
+            if (semaphore[0] if semaphore else parent) not in tallies:
+                queue = yield from reader.read(parent)
+                if queue.holder_count or queue.waiter_count:
+                    kind = queue.what if queue.what in KINDS else "lock"
+                    counts = queue.holder_count, queue.waiter_count
+                    tallies[queue.path] = (queue.path, parent, kind, *counts)
+                work += len(queue.holders) + len(queue.waiters)
+            work += READ_WORK
+        elif count:
+            kind = "election" if parent in names.elections else "lock"
+            tallies.setdefault(parent, (parent, parent, kind, 1, count - 1))
+        work += 1
+        if work >= NAMES_AT_ONCE:
+            work = 0
+            yield
+    return Census([*tallies.values()], is_complete, reader.now_ms)

@@ -1,0 +1,68 @@
+"""Scans all ephemeral znodes in short steps, and limits how often the console does so."""
+
+from collections.abc import Callable, Generator, Sequence
+from contextlib import closing
+from typing import Final, Generic, TypeVar
+
+from coord.status.status import Status
+
+SCANNED_MAX: Final = 500_000
+"""A scan ends after this many ephemeral znodes and sessions, which take a few seconds."""
+NAMES_AT_ONCE: Final = 500
+"""A listing yields to other work after this many paths or clients."""
+LONG_PATH_BYTES: Final = 1000
+"""This many bytes of paths count as one more path."""
+SESSION_WORK: Final = 5
+"""Opening a session's list takes as long as reading this many paths."""
+REST_TIMES: Final = 4
+REST_MS_MAX: Final = 30_000
+
+T = TypeVar("T")
+
+
+def scan(
+    status: Status, visit: Callable[[int, Sequence[bytes]], None], sessions_max: int = SCANNED_MAX
+) -> Generator[None, None, bool]:
+    """Give `visit` each session's ephemeral paths, some at a time. Return False if cut off."""
+    left, work, sessions = SCANNED_MAX, 0, set[int]()
+    with closing(status.ephemerals()) as listing:
+        for session, paths in listing:
+            sessions.add(session)
+            for start in range(0, len(paths) or 1, NAMES_AT_ONCE):
+                if left <= 0 or len(sessions) > sessions_max:
+                    return False
+                some = paths[start : start + NAMES_AT_ONCE]
+                visit(session, some)
+                weight = (len(some) or 1) + sum(map(len, some)) // LONG_PATH_BYTES
+                left, work = left - weight, work + weight + SESSION_WORK
+                if work >= NAMES_AT_ONCE:
+                    work = 0
+                    yield
+    return True
+
+
+class ReusedScan(Generic[T]):
+    """Keeps a scan's result for REST_TIMES as long as the scan took.
+
+    However many pages are open, one kind of scan then runs for at most a fifth of the time.
+    """
+
+    def __init__(self, now_ms: Callable[[], int]) -> None:
+        self._now_ms = now_ms
+        self._result: T | None = None
+        self._until_ms = 0
+
+    def result(self, steps: Generator[None, None, T]) -> Generator[None, None, T]:
+        """Return the kept result if it is fresh; else run the steps."""
+        self.expire()
+        if self._result is None:
+            began_ms = self._now_ms()
+            self._result = yield from steps
+            now_ms = self._now_ms()
+            self._until_ms = now_ms + min(REST_TIMES * (now_ms - began_ms), REST_MS_MAX)
+        return self._result
+
+    def expire(self) -> None:
+        """Free a result that is no longer fresh."""
+        if self._now_ms() >= self._until_ms:
+            self._result = None
