@@ -96,7 +96,7 @@ USES = {
 
 
 @pytest.mark.parametrize("use", USES.values(), ids=USES.keys())
-def test_whatever_comes_first_finds_what_attrs_makes(use):
+def test_any_first_use_finds_the_class_that_attrs_makes(use):
     assert outcome(use, classes(frozen)) == outcome(use, classes(attrs))
 
 

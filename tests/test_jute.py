@@ -138,7 +138,7 @@ def test_every_byte_but_zero_is_true():
         (Lists, "7fffffff 00000001 00000002", "2147483647 times an item of numbers, 8 bytes left"),
     ],
 )
-def test_lengths_and_counts_are_judged_before_anything_is_made(cls, data, fault):
+def test_lengths_and_counts_are_checked_before_anything_is_allocated(cls, data, fault):
     with pytest.raises(jute.DecodeError, match=fault):
         jute.decode(cls, bytes.fromhex(data))
 

@@ -165,7 +165,7 @@ async def test_the_number_of_rebuilds_is_limited(starts, tmp_path):
         (NewerReleaseError("newer"), "^newer$"),
     ],
 )
-async def test_what_no_rebuild_repairs_stops_the_replica(starts, tmp_path, fault, text):
+async def test_an_error_that_no_rebuild_repairs_stops_the_replica(starts, tmp_path, fault, text):
     file = loopback(tmp_path, 3)
     with pytest.raises(StopError, match=text):
         await starts.run(file, fault)
@@ -280,7 +280,7 @@ def test_tell_and_isro_are_answered_whichever_words_are_listed(built, refused):
     assert {word for word in words if built.answer_command(word) == refusal(word)} == refused
 
 
-def test_what_only_the_server_knows_is_in_its_answers(built):
+def test_the_servers_own_figures_are_in_its_answers(built):
     built.backups.followed_until_s, built.backups.rehearsed_s = 11, 22
     built._monitoring.reporter._disk.is_there = True
     assert {"zk_coord_disk_hangs\t1", "zk_coord_files_gone\t0"} <= told(built, "tell")

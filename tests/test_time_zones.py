@@ -78,7 +78,7 @@ def test_the_end_of_a_lease_is_shared_with_kazoo_in_utc():
         assert lease_holder.seconds_left(kazoos, int(moment.timestamp()) - 60) == 60
 
 
-def test_the_end_of_a_certificate_is_told_in_utc(tmp_path):
+def test_the_expiry_of_a_certificate_is_shown_in_utc(tmp_path):
     end = datetime.now(UTC) + timedelta(days=2)
     Authority(tmp_path).sign("replica", not_after=end)
     told = credentials.trouble(files(tmp_path, "replica replica authority"), time.time())

@@ -75,7 +75,7 @@ def test_znodes_are_restored_with_data_acl_and_stat(replica, new):
         ("wait 60001; reap", "/fading"),
     ],
 )
-def test_the_state_goes_on_where_it_was(new, requests, answer):
+def test_a_restored_state_goes_on_from_the_backups_counters(new, requests, answer):
     assert new.run(requests) == answer
 
 
@@ -103,7 +103,7 @@ def test_a_whole_backup_is_restored_into_an_empty_folder_and_nothing_else(backup
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_what_root_makes_in_a_folder_belongs_to_the_owner_of_that(backup, tmp_path):
+def test_files_that_root_creates_belong_to_the_folders_owner(backup, tmp_path):
     folder, archive = tmp_path / "new", tmp_path / "archive"
     for path in (folder, archive):
         path.mkdir()
@@ -121,7 +121,7 @@ def test_what_root_makes_in_a_folder_belongs_to_the_owner_of_that(backup, tmp_pa
     assert {path.stat().st_uid for path in folder.rglob("*")} == {1234}
 
 
-def test_a_backup_that_is_cut_short_changed_or_goes_on_at_any_place_is_refused(backup):
+def test_a_truncated_changed_or_extended_backup_is_refused(backup):
     whole(backup)
     for each in damaged(backup):
         with pytest.raises(BackupError):
@@ -130,7 +130,7 @@ def test_a_backup_that_is_cut_short_changed_or_goes_on_at_any_place_is_refused(b
         whole(backup + backup[-40:])
 
 
-def test_a_file_of_something_else_and_one_of_a_newer_coord_are_named(backup):
+def test_a_foreign_file_and_a_backup_of_a_newer_coord_are_named(backup):
     for other in (b"", b"PK\3\4 a zip file", b"\n" * 100, bytes(100)):
         with pytest.raises(BackupError, match="not begin as a backup of coord"):
             whole(other)

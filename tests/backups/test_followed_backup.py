@@ -26,7 +26,7 @@ __all__ = ["followed"]
 
 
 @pytest.mark.parametrize("zeros", [0, 99])
-def test_it_goes_on_after_the_writer_fell_in_the_middle_of_a_word(followed, zeros):
+def test_a_follower_goes_on_after_a_crash_in_the_middle_of_a_record(followed, zeros):
     """A power cut may leave zeros in place of what was written last."""
     log = max(followed.archive.folder.glob("*.log"))
     before = log.read_bytes()
@@ -42,7 +42,7 @@ def test_it_goes_on_after_the_writer_fell_in_the_middle_of_a_word(followed, zero
     assert not list(followed.archive.folder.glob(".*"))
 
 
-def test_where_entries_are_missing_another_backup_has_to_come_first(followed):
+def test_after_missing_entries_the_log_goes_on_only_behind_a_new_backup(followed):
     last = followed.replica.server.machine.zxid
     followed.replica.run("wait 1000; set /a 6; set /a 7")
     with pytest.raises(GapError):
@@ -67,7 +67,7 @@ def test_where_entries_are_missing_another_backup_has_to_come_first(followed):
             followed.add_log()
 
 
-def test_only_so_many_backups_are_kept_with_the_log_since_the_oldest(followed):
+def test_a_bounded_number_of_backups_is_kept_with_the_log_since_the_oldest(followed):
     for value in range(6, 9):
         followed.back_up()
         followed.replica.run(f"set /a {value}")
@@ -88,7 +88,7 @@ def test_a_folder_has_one_writer_and_is_no_copy_of_one_that_was_begun_before(fol
         ArchiveWriter(followed.archive.folder)
 
 
-def test_the_key_of_the_passwords_is_not_in_it(followed):
+def test_the_key_of_session_passwords_is_not_stored(followed):
     followed.replica.server.machine.change(ids=(1, 2, 3, 4))
     followed.add_log()
     assert followed.at() == "5"
@@ -108,7 +108,7 @@ def test_a_damaged_backup_does_not_keep_the_writer_from_going_on(followed):
     assert followed.at() == "6"
 
 
-def test_a_log_that_is_damaged_before_others_is_told_and_mended_by_the_writer(followed):
+def test_a_damaged_older_log_is_reported_and_repaired_by_the_writer(followed):
     """The others have what came later; what the log of the ensemble still has comes again."""
     log = max(followed.archive.folder.glob("*.log"))
     followed.fall()

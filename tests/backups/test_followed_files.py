@@ -34,7 +34,7 @@ def some(places, count):
     return places if IS_EXHAUSTIVE else random.Random(1).sample(places, min(count, len(places)))
 
 
-def test_no_flipped_bit_gives_less_in_silence(either):
+def test_no_flipped_bit_silently_shortens_a_restore(either):
     whole = either.check().stdout
     for path in sorted(either.folder.iterdir()):
         data = path.read_bytes()

@@ -47,7 +47,7 @@ def test_the_folder_of_a_stopped_replica_is_backed_up_as_far_as_it_is_committed(
     storage.close()
 
 
-def test_the_backup_of_a_log_that_is_half_mended_says_what_is_missing(replica, tmp_path):
+def test_the_backup_of_a_half_repaired_log_says_what_is_missing(replica, tmp_path):
     replica.run("create /1 x; create /2 x; create /3 x; create /4 x; create /5 x")
     log, place = replica.storage.log, replica.server.machine.point.index - 4
     mended = log.read(place, place, 0)
@@ -62,7 +62,7 @@ def test_the_backup_of_a_log_that_is_half_mended_says_what_is_missing(replica, t
     assert [f"entry {place + 1} of the log is damaged" in line for line in said] == [True]
 
 
-def test_of_a_replica_that_was_just_founded_there_is_a_backup_if_it_is_the_only_one(tmp_path):
+def test_a_newly_founded_replica_has_a_backup_only_if_it_is_the_only_voter(tmp_path):
     """Its disk does not say yet that anything is committed."""
     for name, voters in (("alone", (1,)), ("old", (1, 2, 3))):
         StoredReplica(tmp_path / name, voters=voters).storage.close()

@@ -31,7 +31,7 @@ from tests.storage.survivors import StoredReplica
 __all__ = ["followed"]
 
 
-def test_it_has_the_state_after_every_operation_and_of_every_moment(followed):
+def test_the_state_after_every_operation_and_at_every_time_can_be_restored(followed):
     newest = followed.replica.server.machine.zxid
     assert [followed.at(zxid=newest - 5 + value) for value in range(6)] == list("012345")
     states = {None: "5", TIME_MS + 2999: "2", TIME_MS + 3000: "3", TIME_MS + 9000: "5"}
@@ -46,7 +46,7 @@ def test_writes_of_a_client_that_has_reconnected_are_restored(followed):
     assert followed.at() == "6"
 
 
-def test_an_entry_with_many_operations_is_cut_where_it_has_to_be(followed):
+def test_an_entry_with_many_operations_is_cut_at_the_requested_zxid(followed):
     server, session = followed.replica.server, followed.replica.connection(1)
     before = server.machine.zxid
     requests = [jute.encode(SetDataRequest("/a", value, -1)) for value in (b"x", b"y", b"z")]
@@ -70,7 +70,7 @@ def test_the_operations_of_an_entry_that_is_cut_share_its_budget(followed):
     assert state.machine.ephemeral_count == 1
 
 
-def test_a_moment_that_it_lacks_is_refused_and_the_folder_stays_empty(followed):
+def test_a_missing_moment_is_refused_and_the_folder_stays_empty(followed):
     newest = followed.replica.server.machine.zxid
     with pytest.raises(ArchiveError, match=f"between zxid 0x{newest:x} and 0x{newest + 1:x}"):
         followed.at(zxid=newest + 1)
@@ -79,7 +79,7 @@ def test_a_moment_that_it_lacks_is_refused_and_the_folder_stays_empty(followed):
     assert followed.at() == "5"
 
 
-def test_the_times_of_a_restored_ensemble_are_told_beside_those_of_the_old(followed):
+def test_the_periods_of_a_restored_ensemble_are_listed_beside_those_of_the_old(followed):
     """Its log is shorter. Where the old one ended, it has an entry whose chain is not checked."""
     folder, made = followed.archive.folder, config(followed.path)
     with min(folder.glob("*.backup")).open("rb") as file:
@@ -98,7 +98,7 @@ def test_the_times_of_a_restored_ensemble_are_told_beside_those_of_the_old(follo
     assert followed.archive.position.index == new.since.position.index + 9
 
 
-def test_what_an_ensemble_founded_by_mistake_wrote_does_not_hide_the_old_one(followed):
+def test_an_ensemble_that_was_founded_by_mistake_does_not_hide_the_old_one(followed):
     """With empty folders its zxids begin anew: some are those of other operations, too."""
     newest, young = followed.replica.server.machine.zxid, StoredReplica(followed.path / "young")
     logged = young.server.machine
@@ -132,7 +132,7 @@ def test_a_backup_by_a_clock_that_is_behind_is_not_taken_for_older(followed):
 
 
 @pytest.mark.parametrize(("wrong_s", "wanted_s"), [(86_400, 6), (86_400, 7), (-86_400, 6)])
-def test_where_a_clock_was_wrong_a_moment_has_no_time(followed, wrong_s, wanted_s):
+def test_a_restore_by_time_is_refused_where_a_clock_was_wrong(followed, wrong_s, wanted_s):
     for seconds, value in ((1 + wrong_s, 6), (1 - wrong_s, 7), (1, 8)):
         followed.replica.server.time_ms += 1000 * seconds
         followed.replica.run(f"set /a {value}")
@@ -142,7 +142,7 @@ def test_where_a_clock_was_wrong_a_moment_has_no_time(followed, wrong_s, wanted_
 
 
 @pytest.mark.parametrize("backed_up", [False, True])
-def test_a_moment_that_the_clock_showed_twice_is_asked_for(followed, backed_up):
+def test_a_time_that_the_clock_showed_twice_is_refused_as_ambiguous(followed, backed_up):
     for value in range(6, 60):
         followed.replica.server.time_ms -= 20_000 * (value == 30)
         if value == 31 and backed_up:

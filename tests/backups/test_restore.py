@@ -55,7 +55,7 @@ def backup(replica, monkeypatch):
     return b"".join(Backup.begin(replica.storage.tree, TIME_MS))
 
 
-def test_all_that_the_log_holds_is_rescued_into_an_ensemble_of_one_voter(survivor, start):
+def test_a_rescue_keeps_the_whole_log_in_an_ensemble_of_one_voter(survivor, start):
     """Committed or not; the others will vote again."""
     found, _ = rescue(survivor)
     assert found.last_index - found.commit_index == 2
@@ -72,7 +72,7 @@ def test_all_that_the_log_holds_is_rescued_into_an_ensemble_of_one_voter(survivo
     assert [m.id for m in now.members] == [1, 2, 3]
 
 
-def test_who_is_rescued_looks_for_the_others_before_it_serves_the_first_time(survivor, start):
+def test_a_rescued_replica_looks_for_the_others_before_it_first_serves(survivor, start):
     """They may still have their old folders."""
     rescue(survivor)
     for waits_ms in (2000, 0):
@@ -91,7 +91,7 @@ def test_who_is_rescued_looks_for_the_others_before_it_serves_the_first_time(sur
             assert node.established == (now_ms >= waits_ms)
 
 
-def test_what_is_before_a_damaged_entry_is_rescued_if_that_is_said(survivor, start):
+def test_entries_before_a_damaged_one_are_rescued_on_request(survivor, start):
     storage = start()
     damaged = storage.log.last_index - 1
     storage.close()
@@ -104,7 +104,7 @@ def test_what_is_before_a_damaged_entry_is_rescued_if_that_is_said(survivor, sta
 
 
 @pytest.mark.parametrize("link", [os.link, lambda *_: os.stat("")])
-def test_the_old_folder_is_kept_as_it_was(survivor, link, monkeypatch):
+def test_a_rescue_keeps_the_old_folder_unchanged(survivor, link, monkeypatch):
     """Also where the file system has no hard links, as that of some shares."""
     monkeypatch.setattr(os, "link", link)
     found, kept = rescue(survivor)
@@ -116,7 +116,7 @@ def test_the_old_folder_is_kept_as_it_was(survivor, link, monkeypatch):
     storage.close()
 
 
-def test_who_only_looks_changes_nothing(survivor, start):
+def test_a_dry_run_of_a_rescue_changes_nothing(survivor, start):
     storage = start()
     before = storage.tree.point, storage.log.last_index, storage.log.hard
     storage.close()
@@ -125,7 +125,7 @@ def test_who_only_looks_changes_nothing(survivor, start):
     assert (storage.tree.point, storage.log.last_index, storage.log.hard) == before
 
 
-def test_an_empty_folder_one_in_use_or_of_something_else_is_refused(tmp_path, survivor, start):
+def test_a_rescue_refuses_an_empty_a_used_or_a_foreign_folder(tmp_path, survivor, start):
     Storage.open(tmp_path / "empty", 1).close()
     start()
     said = {"empty": "is empty", "": "not a data", "missing": "not a data", "data": "in use"}
@@ -165,7 +165,7 @@ def test_a_disk_is_the_last_one_when_all_other_voters_have_lost_theirs(survivor)
     assert rescue_last_disk(survivor) is None  # the new ensemble has one voter
 
 
-def test_a_replica_remembers_who_came_with_another_disk_until_the_old_one_is_back(tmp_path):
+def test_a_replica_remembers_a_members_lost_disk_until_that_disk_is_back(tmp_path):
     replica, folder = ServedEnsemble.led(3)[1].replica, tmp_path / "away"
     link, seen = replica.links.ready[2], LostDisks(replica, folder, is_alone=False)
     admitted, link.disk_id = link.disk_id, 12345

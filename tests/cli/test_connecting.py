@@ -33,7 +33,7 @@ def test_a_long_answer_to_a_four_letter_word_is_read_whole(monkeypatch):
         ("zks://a:1/app?timeout=6s\n", "zks://a:1/app?timeout=6s"),
     ],
 )
-def test_a_command_is_told_the_servers_as_any_client_reads_them(hosts, said):
+def test_a_child_command_gets_the_servers_in_a_form_that_any_client_reads(hosts, said):
     watching = Watching(hosts=hosts, path="/", command=(), as_json=False, once=False, fail=False)
     assert watching._environment() == {"COORD_HOSTS": said}
 

@@ -19,7 +19,7 @@ def package(tmp_path):
     return tmp_path / "coord"
 
 
-def test_it_is_one_line_with_the_version_of_the_project():
+def test_the_version_is_one_line_with_the_projects_version():
     said = coord_here("--version")
     number = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
     known = rf"coord {re.escape(number)} \((commit [0-9a-f]+(-dirty)?, )?(not )?compiled.*\)\n"
@@ -27,20 +27,20 @@ def test_it_is_one_line_with_the_version_of_the_project():
     assert re.fullmatch(known, said.stdout)
 
 
-def test_of_a_checkout_it_tells_the_commit_and_whether_files_were_changed(package):
+def test_the_version_of_a_checkout_names_the_commit_and_local_changes(package):
     head = committed(package.parent)
     assert commit(package) == head
     (package / "one.py").write_text("changed = True")
     assert commit(package) == f"{head}-dirty"
 
 
-def test_of_a_package_it_tells_what_the_build_wrote_down_if_it_did(package):
+def test_the_version_of_a_package_names_the_commit_that_the_build_recorded(package):
     assert "commit" not in version(package)
     (package / "commit.txt").write_text("0123456789ab\n")
     assert "(commit 0123456789ab, not compiled, " in version(package)
 
 
-def test_it_tells_why_the_build_could_not_compile(package):
+def test_the_version_says_why_the_build_could_not_compile(package):
     (package / "not_compiled.txt").write_text("there is no C compiler gcc")
     assert "(not compiled: there is no C compiler gcc, Python " in version(package)
 

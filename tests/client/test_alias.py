@@ -11,13 +11,13 @@ PROGRAM = "import client as own; from coord import client; print(own.mine, clien
 IMPORTING = "from coord import client\nmine = 1\nprint(client.connect)\n"
 
 
-def test_it_works_in_and_beside_a_file_of_that_name(tmp_path):
+def test_the_client_imports_in_and_beside_a_file_named_client(tmp_path):
     (tmp_path / "client.py").write_text(IMPORTING)
     assert run_python("client.py", folder=tmp_path).startswith("<function connect")
     assert "\n1 <function connect" in run_python("-c", PROGRAM, folder=tmp_path)
 
 
-def test_it_works_beside_a_folder_of_that_name_and_so_do_the_commands(tmp_path):
+def test_the_client_and_the_commands_work_beside_a_folder_named_client(tmp_path):
     (tmp_path / "client").mkdir()
     for name in ("__init__", "errors"):
         (tmp_path / "client" / f"{name}.py").write_text("mine = 1")

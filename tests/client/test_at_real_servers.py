@@ -15,7 +15,7 @@ async def zk(hosts):
         yield connected
 
 
-async def test_every_kind_of_znode_can_be_made(zk):
+async def test_every_kind_of_znode_can_be_created(zk):
     assert await zk.create("/n-", sequence=True) == "/n-0000000000"
     assert await zk.create("/e", ephemeral=True) == "/e"
     assert await zk.create("/e-", ephemeral=True, sequence=True) == "/e-0000000002"
@@ -46,7 +46,7 @@ async def test_a_snapshot_is_read_at_one_moment(zk):
     assert isinstance(error, client.NoNode)
 
 
-async def test_who_shows_an_identity_may_do_what_is_permitted_to_it(zk, hosts):
+async def test_a_login_grants_the_permissions_of_its_identity(zk, hosts):
     await zk.add_auth("digest", "ann:secret")
     assert ("digest", "ann") in await zk.who_am_i()
     await zk.create("/p", b"1", [client.Acl(client.Permission.ALL, client.Id("auth", ""))])
@@ -60,7 +60,7 @@ async def test_who_shows_an_identity_may_do_what_is_permitted_to_it(zk, hosts):
         assert (await ann.set_acls("/p", client.OPEN_ACL)).aversion == 1
 
 
-async def test_the_configuration_is_read_and_its_change_refused_to_who_is_no_administrator(zk):
+async def test_any_client_reads_the_configuration_and_only_an_administrator_changes_it(zk):
     assert (await zk.get_config()).stat.ephemeral_owner == 0
     # ZooKeeper has it switched off; a server that stands alone does not even look at that.
     with pytest.raises((client.NoAuth, client.ReconfigDisabled, client.Unimplemented)):

@@ -24,7 +24,7 @@ def grow(fake, *paths):
         fake.tree.put(path, path.encode())
 
 
-async def test_a_cache_begins_with_all_there_is(servers, zk):
+async def test_a_cache_begins_with_the_whole_subtree(servers, zk):
     grow(servers, "/svc/b", "/svc/a/1", "/service")
     async with zk.cache("/svc") as cache:
         assert list(cache) == ["/", "/a", "/a/1", "/b"]
@@ -39,7 +39,7 @@ async def test_a_cache_begins_with_all_there_is(servers, zk):
         assert cache.stale_since is None
 
 
-async def test_more_names_than_a_request_could_hold_are_no_trouble(fake, zk):
+async def test_a_cache_reads_more_names_than_fit_into_one_request(fake, zk):
     names = [f"{number:04d}".zfill(2000) for number in range(600)]
     grow(fake, "/wide", *(f"/wide/{name}" for name in names))
     async with zk.cache("/wide") as cache:
@@ -80,7 +80,7 @@ async def test_a_missing_root_is_an_empty_cache_until_it_comes(servers, zk):
         assert list(await cache.wait_until(bool)) == ["/"]
 
 
-async def test_the_whole_tree_but_for_what_servers_write_unseen(servers, zk):
+async def test_a_cache_of_the_root_omits_the_zookeeper_subtree(servers, zk):
     grow(servers, "/zookeeper", "/zookeeper/quota")
     async with zk.cache("/") as cache:
         for path in ("/zookeeper/config", "/b"):
@@ -90,7 +90,7 @@ async def test_the_whole_tree_but_for_what_servers_write_unseen(servers, zk):
 
 
 @pytest.mark.parametrize("expires", [False, True])
-async def test_while_cut_off_the_state_stays_and_says_how_old_it_is(servers, zk, expires):
+async def test_a_disconnected_cache_keeps_its_state_and_reports_its_age(servers, zk, expires):
     async with zk.cache("/svc") as cache:
         await trio.sleep(1)
         async with cut_off(servers):

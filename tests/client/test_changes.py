@@ -177,7 +177,7 @@ async def test_the_reader_of_a_quiet_path_does_not_fall_behind(servers, zk, reco
 
 
 @pytest.mark.parametrize("keeper", [1, 2, 3])
-async def test_any_replica_that_has_the_start_will_do(servers, zk, keeper):
+async def test_any_replica_that_has_the_start_zxid_can_serve_a_reader(servers, zk, keeper):
     await zk.create("/a", b"1", acl=ONLY_ANN)
     await zk.set("/a", b"2")
     async with servers.connect(auth=ANN) as reader:
@@ -206,7 +206,7 @@ async def test_a_replica_that_lags_behind_the_start_catches_up(servers):
 @pytest.mark.parametrize(
     ("since", "said"), [(1 << 40, "in the future"), (-1, "a zxid"), ("7", "since"), (1.5, "since")]
 )
-async def test_a_start_that_cannot_be_is_refused(zk, since, said):
+async def test_an_impossible_start_zxid_is_refused(zk, since, said):
     with pytest.raises(ValueError, match=said):
         await anext(zk.changes("/a", since=since))
 

@@ -71,7 +71,7 @@ async def test_an_exported_session_has_the_timeout_that_the_server_gave(fake):
 
 # The end.
 @pytest.mark.parametrize("is_cancelled", [False, True])
-async def test_the_end_of_the_block_closes_the_session_and_nothing_can_be_used(fake, is_cancelled):
+async def test_leaving_the_block_closes_the_session_and_ends_the_client(fake, is_cancelled):
     """What has tasks of its own says so too, and not that a nursery is closed."""
     with trio.CancelScope() as scope:
         async with fake.connect() as zk:

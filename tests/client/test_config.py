@@ -63,7 +63,7 @@ def test_an_identity_is_taken_as_it_is_written(written):
     assert ClientConfig("a", auth=written).auth == EXPECTED.auth
 
 
-def test_each_source_holds_all_the_fields_and_a_connection_string_is_enough(tmp_path):
+def test_each_source_can_set_every_field_and_a_connection_string_is_enough(tmp_path):
     found = [from_toml(tmp_path, TOML), ClientConfig.from_env(ENVIRON), ClientConfig.from_url(URL)]
     assert [*found, ClientConfig.of(URL)] == [EXPECTED] * 4
     assert SECRET[-4:] not in repr(EXPECTED)
@@ -123,7 +123,7 @@ OTHERS = {
 }
 
 
-def test_variables_of_others_are_nobodys_settings_and_a_slip_is_worth_a_warning(caplog):
+def test_foreign_variables_are_ignored_and_a_misspelled_one_is_warned_of(caplog):
     assert ClientConfig.from_env({"COORD_HOSTS": "a", **OTHERS}) == ClientConfig("a")
     assert not caplog.records
     slips = {"COORD_HOSTS": "a", "COORD_SESION_TIMEOUT": "5s", "COORD_TLS_CACERT": "x"}
@@ -135,7 +135,7 @@ def test_variables_of_others_are_nobodys_settings_and_a_slip_is_worth_a_warning(
 
 
 @pytest.mark.parametrize("around", ["%s\n", "%s\r\n", " %s ", '"%s"', "'%s'\n"])
-def test_what_env_files_and_secrets_put_around_a_value_is_no_part_of_it(around):
+def test_quotes_and_line_ends_of_env_files_and_secrets_are_stripped(around):
     config = ClientConfig.from_env({name: around % text for name, text in ENVIRON.items()})
     own, *also = (each.credential for each in config.auth)
     assert own.strip() == SECRET.encode()
@@ -156,7 +156,7 @@ def test_the_chroot_is_cut_only_from_paths_below_it():
     assert [own(path) for path in paths] == ["/", "/a", "/zookeeper/config", ""]
 
 
-def test_an_empty_variable_is_one_that_is_not_set_and_a_url_goes_over_the_others():
+def test_an_empty_variable_counts_as_unset_and_a_url_overrides_other_variables():
     empty = {"COORD_HOSTS": "a", "COORD_TLS_CA": "", "COORD_AUTH": ""}
     assert ClientConfig.from_env(empty) == ClientConfig("a")
     with pytest.raises(ClientConfigError, match="COORD_HOSTS: is missing"):
@@ -170,7 +170,7 @@ def keys(error):
     return " ".join(fault.partition(":")[0] for fault in error.faults)
 
 
-def test_all_faults_are_told_at_once_each_with_its_key_as_it_was_written(tmp_path):
+def test_all_errors_are_reported_at_once_with_their_keys_as_written(tmp_path):
     with pytest.raises(ClientConfigError) as caught:
         from_toml(
             tmp_path,
@@ -208,7 +208,7 @@ def test_other_schemes_and_files_that_are_no_toml_are_refused(tmp_path):
         from_toml(tmp_path, "hosts")
 
 
-def test_files_of_tls_that_cannot_be_read_are_told_together(tmp_path):
+def test_unreadable_tls_files_are_reported_together(tmp_path):
     missing = tmp_path / "missing.pem"
     with pytest.raises(ClientConfigError) as caught:
         Tls(ca=missing, certificate=missing).context()
@@ -231,7 +231,7 @@ def test_a_time_has_a_unit_or_is_in_seconds(given, seconds):
 @pytest.mark.parametrize(
     "given", ["", "s", "10 weeks", "1h-5s", "-5s", "nan", "inf", 0, -1, True, None, 1e9]
 )
-def test_what_is_no_time_is_refused(given):
+def test_an_invalid_duration_is_refused(given):
     with pytest.raises(ClientConfigError, match="session_timeout"):
         ClientConfig("a", session_timeout=given)
 
@@ -286,7 +286,7 @@ REFUSED = {
 @pytest.mark.parametrize(
     ("reason", "text"), [(reason, text) for reason, texts in REFUSED.items() for text in texts]
 )
-def test_what_may_mean_another_place_is_refused_with_the_reason(text, reason):
+def test_an_ambiguous_connection_string_is_refused_with_the_reason(text, reason):
     with pytest.raises(ValueError, match=re.escape(reason)) as caught:
         Hosts.parse(text)
     assert "secret" not in str(caught.value)

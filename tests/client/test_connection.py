@@ -59,7 +59,7 @@ def write(data):
 # On their way.
 
 
-async def test_requests_under_way_are_bounded(fake):
+async def test_requests_in_flight_are_bounded(fake):
     fake.mute = {OpCode.EXISTS}
     async with fake.connect(in_flight=20) as zk, trio.open_nursery() as nursery:
         for _ in range(30):
@@ -138,7 +138,7 @@ async def test_every_request_of_a_batch_is_seen_by_the_path_of_the_client(fake):
         nursery.cancel_scope.cancel()
 
 
-async def test_what_is_pinned_is_seen_with_its_session(fake, zk):
+async def test_a_pinned_request_is_listed_with_its_session(fake, zk):
     async with zk.lock("/l") as held, trio.open_nursery() as nursery:
         leave(fake)
         await until_quiet()
@@ -149,7 +149,7 @@ async def test_what_is_pinned_is_seen_with_its_session(fake, zk):
         fake.down = set()
 
 
-async def test_one_that_was_cancelled_is_logged_and_seen_until_its_reply(fake, zk, caplog):
+async def test_a_cancelled_request_is_logged_and_listed_until_its_reply(fake, zk, caplog):
     caplog.set_level(logging.DEBUG, "client")
     fake.mute = {OpCode.GET_DATA}
     with trio.move_on_after(1):
@@ -186,7 +186,7 @@ async def attached(autojump_clock):
     return connection, theirs
 
 
-async def test_a_lost_request_came_after_what_was_answered_but_for_pings(attached):
+async def test_a_lost_request_is_ordered_after_all_replies_except_pings(attached):
     """A server may answer a ping before a write that it has carried out already."""
     connection, theirs = attached
     answered, lost = (Pending(OpCode.DELETE, DeleteRequest("/a", -1)) for _ in range(2))
@@ -241,7 +241,7 @@ async def test_a_request_counts_as_sent_as_soon_as_the_writer_has_taken_it(attac
     assert (taken.is_lost, waiting.is_unsent) == (True, True)
 
 
-async def test_a_reply_proves_what_was_when_its_request_was_sent(attached, nursery):
+async def test_a_reply_proves_the_session_as_of_when_its_request_was_sent(attached, nursery):
     """The server may have heard it then, and the reply may have been on its way since."""
     connection, theirs = attached
     proofs = connection.session.proofs
@@ -258,7 +258,7 @@ async def test_a_reply_proves_what_was_when_its_request_was_sent(attached, nurse
 
 
 @pytest.mark.parametrize("is_new", [True, False])
-async def test_a_greeting_proves_what_was_when_it_was_made(autojump_clock, is_new):
+async def test_a_handshake_proves_the_session_as_of_when_it_began(autojump_clock, is_new):
     async def answer_later():
         await trio.sleep(2)
         await theirs.send_all(greeting())
@@ -289,7 +289,7 @@ async def test_a_session_that_a_migration_has_renumbered_takes_its_new_id_and_pa
     assert (session.id, session.password) == (2, b"new" * 5 + b"!")
 
 
-async def test_an_event_that_comes_with_the_greeting_is_not_lost(autojump_clock):
+async def test_an_event_that_comes_with_the_handshake_is_not_lost(autojump_clock):
     (ours, theirs), events = memory_stream_pair(), []
     connection = SessionConnection(ours, 3, 10, trio.current_time, events.append, lambda: None)
     await theirs.send_all(greeting() + encode_notification(1, b"/a", 7))
@@ -299,7 +299,7 @@ async def test_an_event_that_comes_with_the_greeting_is_not_lost(autojump_clock)
     assert [each.event.path for each in events] == ["/a"]
 
 
-async def test_a_greeting_without_a_timeout_gives_no_session():
+async def test_a_handshake_without_a_timeout_gives_no_session():
     connection, theirs = dialled()
     await theirs.send_all(encode_frame(jute.encode(ConnectResponse(0, 0, 0, bytes(16)))))
     with pytest.raises(ConnectionBroken, match="gives no session"):
@@ -322,7 +322,9 @@ async def test_a_write_that_meets_a_moved_session_runs_on_the_next_connection(fa
 
 @pytest.mark.parametrize("replies", [1, 10], ids=["a long reply", "many replies"])
 @pytest.mark.parametrize(("prove", "why"), [("ping", "fallen silent"), ("sync", "from its leader")])
-async def test_what_comes_before_a_proof_is_waited_for_as_it_comes(attached, replies, prove, why):
+async def test_replies_ahead_of_a_proof_extend_the_wait_while_they_keep_arriving(
+    attached, replies, prove, why
+):
     """Nothing that proves the session can be answered before its end; after it, it must be."""
     connection, theirs = attached
     rest = Rest(prove)
@@ -358,9 +360,7 @@ async def test_a_server_that_does_not_read_is_sent_no_more_bytes_than_fit(attach
 
 
 @pytest.mark.parametrize(("size", "least", "most"), [(1, 5, 6), (500_000, 20, 21)])
-async def test_a_connection_that_leads_nowhere_is_given_up_whatever_the_timeout(
-    attached, size, least, most
-):
+async def test_a_dead_connection_is_given_up_whatever_the_timeout(attached, size, least, most):
     """A long request has the time to travel first."""
     connection, _theirs = attached
     connection.session.proofs.timeout = 600

@@ -122,7 +122,7 @@ def test_a_list_for_a_tuple_and_a_class_without_equality_are_written():
     assert readable(client.JSON, Pool(["a"]), Pool) == b'{"hosts":["a"]}'
 
 
-async def test_what_no_reader_could_decode_is_not_written_and_put_repairs_what_was(fake, zk):
+async def test_an_undecodable_object_is_not_written_and_put_repairs_bad_data(fake, zk):
     service = zk.typed("/svc/web", Service)
     await service.put(Service("a", 40))
     for write in (service.put, service.create, lambda new: service.update(lambda old: new)):

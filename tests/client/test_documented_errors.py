@@ -124,7 +124,7 @@ async def make_places(ann, root):
 
 
 @pytest.mark.filterwarnings("ignore:nobody has called read")
-async def test_whatever_comes_out_of_a_call_is_told(autojump_clock):
+async def test_each_error_that_a_call_raises_is_documented(autojump_clock):
     examiner = Examiner()
     async with (
         testing.ensemble(replicas=1) as servers,

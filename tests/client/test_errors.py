@@ -87,7 +87,7 @@ async def test_an_error_names_the_path_of_the_caller(inner, use, kind, path):
         assert "(delete /none)" in caught.value.__notes__[0]
 
 
-async def test_errors_of_recipes_caches_and_snapshots_name_it_too(fake, inner, servers):
+async def test_errors_of_recipes_caches_and_snapshots_name_the_callers_path(fake, inner, servers):
     async with inner.lock("/locks/x") as lock:
         guard = lock.guard()
     with pytest.raises(client.NoNode, match=r"^/locks/x/"):
@@ -113,7 +113,7 @@ async def test_errors_of_recipes_caches_and_snapshots_name_it_too(fake, inner, s
         (lambda zk: zk.create("/a/b"), False),
     ],
 )
-async def test_an_error_for_want_of_the_chroot_says_so(fake, zk, use, is_told):
+async def test_an_error_caused_by_a_missing_chroot_says_so(fake, zk, use, is_told):
     async with fake.connect("one:1/prod/billing") as below:
         with pytest.raises(client.NoNode) as caught:
             await use(below)
@@ -134,7 +134,7 @@ LOSSES: dict[str, tuple[OpCode, Use, str]] = {
 
 @pytest.mark.parametrize("loss", LOSSES.values(), ids=LOSSES)
 @pytest.mark.parametrize("can_ask", [True, False], ids=["by reading", "nothing can be read"])
-async def test_what_is_unknown_names_the_path_of_the_caller(fake, inner, loss, can_ask):
+async def test_outcome_unknown_names_the_callers_path(fake, inner, loss, can_ask):
     opcode, use, path = loss
     fake.drop_reply(opcode)
     if not can_ask:

@@ -83,7 +83,7 @@ def test_gaps_in_a_row_are_one_gap():
     assert (queue.take(), queue.is_empty) == (None, True)
 
 
-async def test_events_come_in_order_after_the_word_that_they_do(fake, zk):
+async def test_events_come_in_order_once_the_watch_is_set(fake, zk):
     async with zk.events("/a") as events:
         assert await anext(events) == client.Resynced(gap=False)
         fake.tree.put("/a", b"1")
@@ -100,7 +100,7 @@ async def test_events_come_in_order_after_the_word_that_they_do(fake, zk):
 
 
 @at_real_servers
-async def test_recursive_events_tell_of_everything_below(fake):
+async def test_recursive_events_cover_the_whole_subtree(fake):
     async with fake.connect("one:1/app") as inner, inner.events("/", recursive=True) as events:
         assert await anext(events) == client.Resynced(gap=False)
         paths = [f"/{number}" for number in range(50)]
@@ -146,7 +146,7 @@ async def test_more_events_than_are_kept_are_a_gap(fake, zk, fill):
 
 # Filled: what differs after a gap makes events of its own.
 @at_real_servers
-async def test_what_changed_within_a_gap_makes_synthetic_events(fake, zk):
+async def test_changes_within_a_gap_become_synthetic_events(fake, zk):
     grow(fake, "/a", "/a/same", "/a/set", "/a/gone", "/a/anew", "/a/anew/x", "/a/visited")
     async with zk.events("/a", recursive=True, fill=True) as events:
         assert await anext(events) == client.Resynced(gap=False)
@@ -165,7 +165,7 @@ async def test_what_changed_within_a_gap_makes_synthetic_events(fake, zk):
         assert await told(events, 1) == "set /a/same"
 
 
-async def test_what_was_told_before_a_gap_is_not_told_again(fake, zk):
+async def test_an_event_from_before_a_gap_is_not_repeated(fake, zk):
     async with zk.events("/a", recursive=True, fill=True) as events:
         await anext(events)
         grow(fake, "/a", "/a/b", "/a/b")
@@ -180,7 +180,7 @@ async def test_what_was_told_before_a_gap_is_not_told_again(fake, zk):
         assert await told(events, 1) == "(created /a/c)"
 
 
-async def test_a_single_znode_is_filled_too(fake, zk):
+async def test_a_gap_is_filled_for_a_single_znode_too(fake, zk):
     grow(fake, "/a")
     async with zk.events("/a", fill=True) as events:
         assert await anext(events) == client.Resynced(gap=False)

@@ -6,7 +6,7 @@ from tests.client.hunts import HUNTS
 
 
 @pytest.mark.parametrize(("kind", "seed"), [*((kind, 0) for kind in HUNTS), ("work", 1)])
-async def test_all_comes_right_whatever_goes_wrong(fake, kind, seed):
+async def test_random_faults_break_no_rule_of_the_recipes(fake, kind, seed):
     report = await HUNTS[kind](fake, seed, seconds=30).run()
     assert report["mishaps"] >= 5
     assert report.total() - report["mishaps"] > 10

@@ -43,14 +43,14 @@ async def zk(fake, recorder, counting):
         yield connected
 
 
-async def test_requests_of_a_batch_and_their_replies_are_told(zk, recorder):
+async def test_instruments_see_the_requests_of_a_batch_and_their_replies(zk, recorder):
     async with zk.batch() as batch:
         _answers = batch.create("/c"), batch.get("/b")
     assert recorder.about("request") == [(1, OpCode.CREATE, "/c"), (2, OpCode.GET_DATA, "/b")]
     assert recorder.about("reply") == [(1, 0, 0.0), (2, NO_NODE, 0.0)]
 
 
-async def test_replies_lost_or_not_waited_for_are_told_and_counted(fake, zk, recorder, counting):
+async def test_instruments_see_lost_and_abandoned_replies(fake, zk, recorder, counting):
     fake.mute = {OpCode.GET_DATA}
     with trio.move_on_after(1):
         await zk.get("/")
@@ -75,7 +75,7 @@ async def test_replies_lost_or_not_waited_for_are_told_and_counted(fake, zk, rec
     assert counts.states == {"connected": 2, "away": 1}
 
 
-async def test_events_of_watches_are_told_and_counted(zk, recorder, counting):
+async def test_instruments_see_watch_events(zk, recorder, counting):
     async with zk.watch("/a") as states:
         await anext(states)
         await zk.create("/a")
@@ -84,7 +84,7 @@ async def test_events_of_watches_are_told_and_counted(zk, recorder, counting):
     assert counting.counts().events == {"node_created": 1}
 
 
-async def test_what_is_held_is_told_and_counted(fake, zk, recorder, counting):
+async def test_instruments_see_holds(fake, zk, recorder, counting):
     async def hold():
         async with zk.lock("/l"):
             await trio.sleep(2)
@@ -125,7 +125,7 @@ async def test_an_instrument_that_fails_is_not_called_again(fake, caplog):
     assert "Broken" in complaint.message
 
 
-async def test_a_logger_is_told_of_all(fake, caplog):
+async def test_the_logging_instrument_logs_every_event(fake, caplog):
     caplog.set_level(logging.DEBUG, "app")
     logger = client.LogInstrument(logging.getLogger("app"))
     async with fake.connect(instruments=[logger]) as zk:

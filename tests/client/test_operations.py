@@ -15,7 +15,7 @@ from tests.client.conftest import at_real_servers
 ACL = [client.Acl(client.Permission.READ | client.Permission.CREATE, client.OPEN_ACL[0].id)]
 
 
-async def test_delete_recursive_takes_all_and_does_not_mind_nothing(fake, zk):
+async def test_delete_recursive_deletes_a_subtree_and_accepts_a_missing_one(fake, zk):
     await zk.put_many({f"/a/{name}/{number}": b"" for name in "bcd" for number in range(300)})
     for _ in range(3):
         fake.before(OpCode.DELETE, lambda: fake.tree.put("/a/b/late", b""))
@@ -25,7 +25,7 @@ async def test_delete_recursive_takes_all_and_does_not_mind_nothing(fake, zk):
         assert fake.tree.names("/") == []
 
 
-async def test_delete_recursive_does_not_mind_another_client_that_is_quicker(fake, zk):
+async def test_delete_recursive_tolerates_a_concurrent_delete(fake, zk):
     await zk.create("/a/b", makepath=True)
     fake.before(OpCode.GET_CHILDREN2, lambda: [fake.tree.delete(each) for each in ("/a/b", "/a")])
     await zk.delete("/a", recursive=True)

@@ -44,7 +44,7 @@ async def test_a_client_that_follows_members_works_at_a_server_without_a_configu
         assert await zk.exists("/") is not None
 
 
-def test_where_clients_reach_the_members_stands_in_the_configuration():
+def test_client_addresses_are_read_from_the_ensembles_configuration():
     text = """server.1=[::1]:2888:3888:participant;[::1]:2181
 server.2=h2:2888:3888:participant;0.0.0.0:2182
 server.3=[2001:db8::3]:2888:3888|h3:2888:3888:participant;[0:0:0:0:0:0:0:0]:2183

@@ -38,7 +38,7 @@ async def test_a_session_outlives_its_connection(fake, zk):
         lambda zk: zk.watch("/").__anext__(),
     ],
 )
-async def test_what_belongs_to_no_session_goes_on_in_the_next(fake, zk, ask):
+async def test_a_request_that_is_tied_to_no_session_goes_on_in_the_next(fake, zk, ask):
     before = zk.session
     fake.expire(before.id, quietly=True)  # the answer to the next request says so
     await ask(zk)
@@ -83,7 +83,7 @@ async def test_an_exported_session_is_resumed_with_all_that_it_has(fake):
     assert fake.sessions == {}
 
 
-async def test_what_was_held_is_given_back_though_the_session_goes_on(fake):
+async def test_a_client_that_exports_its_session_releases_its_holds(fake):
     # Both leave while there is no connection, so neither waits to see it done.
     left = trio.Event()
 
@@ -104,7 +104,7 @@ async def test_what_was_held_is_given_back_though_the_session_goes_on(fake):
 
 
 @pytest.mark.parametrize("silently", [False, True])
-async def test_one_that_has_expired_is_followed_by_a_new_one(fake, silently):
+async def test_resuming_an_expired_session_opens_a_new_one(fake, silently):
     """Also where a server replaces it without a word."""
     async with fake.connect() as zk:
         exported = zk.export_session()
@@ -186,7 +186,7 @@ class Rest:
         self.lost_at = self.lost_at or trio.current_time()
 
 
-async def test_what_is_held_anew_is_lost_at_its_own_deadline(autojump_clock, nursery):
+async def test_a_new_hold_is_lost_at_its_own_deadline(autojump_clock, nursery):
     """Also when that comes before anything that was looked for."""
     session = Session(1, b"", Proofs(timeout=10.0, heard=0.0, ordered=0.0))
     watchdog = Watchdog(trio.current_time)
@@ -211,7 +211,7 @@ def test_a_late_reply_does_not_move_the_proof_back():
     assert (proofs.latest("ping"), proofs.latest("sync")) == (7, 7)
 
 
-def test_the_first_reason_for_the_end_of_a_session_stays():
+def test_a_session_keeps_the_first_reason_for_its_end():
     session = another_session()
     session.end("expired")
     session.end("closed")

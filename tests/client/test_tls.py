@@ -55,7 +55,7 @@ async def is_refused(fake, open_stream, tls):
     return await is_waited_for(fake.connect(open_stream=open_stream, tls=tls), 5)
 
 
-async def test_a_server_of_a_trusted_authority_is_talked_to(fake, authority, tls, tmp_path):
+async def test_a_server_with_a_trusted_certificate_is_accepted(fake, authority, tls, tmp_path):
     open_stream = served(fake, authority.files("servers", *NAMES))
     async with fake.connect(open_stream=open_stream, tls=tls) as zk:
         await zk.create("/a", b"1" * 100_000)
@@ -69,7 +69,7 @@ async def test_a_server_of_a_trusted_authority_is_talked_to(fake, authority, tls
     assert await is_refused(fake, open_stream, Tls(ca=tls.ca)), "it demands a certificate"
 
 
-async def test_a_server_without_the_name_it_was_reached_by_is_refused(fake, authority, tls, caplog):
+async def test_a_server_whose_certificate_lacks_its_name_is_refused(fake, authority, tls, caplog):
     """Elsewhere names are not checked unless one asks for it: whoever holds any certificate of the
     same authority can stand in for the servers."""
     open_stream = served(fake, authority.files("servers", "elsewhere.example", client_auth="none"))

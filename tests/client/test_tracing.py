@@ -48,7 +48,7 @@ class Telemetry:
     create_counter, add = create_histogram, record
 
 
-async def test_open_telemetry_is_told_of_spans_and_figures(fake):
+async def test_opentelemetry_gets_spans_and_metrics(fake):
     told: list[tuple[object, ...]] = []
     instrument = OpenTelemetryInstrument(Telemetry(told), Telemetry(told))
     async with fake.connect(instruments=[instrument]) as zk:

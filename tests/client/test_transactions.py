@@ -12,7 +12,7 @@ from tests.client.waiting import until_quiet
 
 # Several at once.
 @at_real_servers
-async def test_a_transaction_is_done_as_a_whole_or_not_at_all(fake, zk):
+async def test_a_transaction_is_applied_whole_or_not_at_all(fake, zk):
     both = zk.transaction()
     both.create("/a", b"1")
     both.create("/a/b", b"2")
@@ -31,7 +31,7 @@ async def test_a_transaction_is_done_as_a_whole_or_not_at_all(fake, zk):
 
 
 @pytest.mark.parametrize("kind", ["transaction", "batch"])
-async def test_what_is_left_by_an_error_is_not_sent(fake, zk, kind):
+async def test_a_transaction_or_batch_whose_block_raises_is_not_sent(fake, zk, kind):
     with pytest.raises(KeyError):
         async with getattr(zk, kind)() as several:
             several.create("/b")
@@ -66,7 +66,7 @@ async def test_a_batch_gives_each_request_its_outcome_once_it_was_sent(zk):
             answer.result()
 
 
-async def test_failures_whose_answers_nobody_has_kept_are_told_in_the_log_alone(fake, zk, caplog):
+async def test_unread_failures_of_a_batch_are_only_logged(fake, zk, caplog):
     async with zk.batch() as batch:
         kept = batch.set("/none", b"")
         batch.exists("/none")

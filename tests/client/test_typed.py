@@ -51,7 +51,7 @@ async def test_an_object_is_created_read_and_changed_also_if_it_is_as_it_was_fou
 
 
 @at_real_servers
-async def test_changes_by_many_are_all_made(service, other):
+async def test_concurrent_updates_are_all_applied(service, other):
     await service.create(Service("a", 1))
     async with trio.open_nursery() as nursery:
         for _ in range(5):
@@ -121,7 +121,7 @@ async def test_a_bad_state_says_all_that_is_wrong_and_keeps_the_last_good_one(fa
         (b'{"host": "a", "port": "5"}', r"a whole number is needed, not a text @ \$\.port"),
     ],
 )
-def test_nothing_is_taken_for_what_it_is_not(data, problem):
+def test_a_value_of_the_wrong_type_is_never_coerced(data, problem):
     with pytest.raises(client.BadData, match=problem):
         client.JSON.decode(data, Service)
 
@@ -158,7 +158,7 @@ class WorkerSettings:
         ),
     ],
 )
-def test_each_field_has_what_its_type_says_and_a_sentence_where_not(data, problems):
+def test_each_field_is_checked_against_its_type_with_a_clear_message(data, problems):
     for _ in range(2):  # also from the second time on
         with pytest.raises(client.BadData) as caught:
             client.JSON.decode(data, WorkerSettings)
@@ -170,7 +170,7 @@ def test_an_object_may_be_of_lists_of_optional_parts_and_of_itself():
     assert client.JSON.decode(data, Chain) == Chain((Service("a"),), Chain(()))
 
 
-def test_what_has_no_json_is_not_written():
+def test_an_object_without_a_json_form_is_not_written():
     with pytest.raises(ValueError, match="JSON"):
         client.JSON.encode(float("nan"), float)
     with pytest.raises(ValueError, match="an object of Service is needed, not None"):

@@ -101,7 +101,7 @@ def state(zk: Client) -> str:
             return "gone"
 
 
-async def test_the_program_runs(servers: testing.Ensemble) -> None:
+async def test_the_users_program_runs(servers: testing.Ensemble) -> None:
     slow = Slow()
     async with servers.connect() as zk:
         await zk.create("/app")
@@ -115,7 +115,7 @@ async def test_the_program_runs(servers: testing.Ensemble) -> None:
     assert slow.found == []
 
 
-def test_its_types_are_checked_strictly() -> None:
+def test_the_users_program_is_checked_by_strict_mypy() -> None:
     root = Path(__file__).parents[2]
     mypy = tomllib.loads((root / "pyproject.toml").read_text())["tool"]["mypy"]
     assert mypy["strict"]

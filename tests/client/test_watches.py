@@ -87,7 +87,7 @@ async def test_a_change_between_event_and_reading_is_not_missed(fake, zk, opcode
 
 @at_real_servers
 @pytest.mark.parametrize("expires", [False, True])
-async def test_a_change_while_disconnected_is_found_and_else_nothing_is_said(fake, zk, expires):
+async def test_a_reconnect_yields_a_state_only_if_the_znode_has_changed(fake, zk, expires):
     fake.tree.put("/a", b"")
     async with zk.watch("/a") as states, zk.watch_children("/a") as names:
         for each in (states, names):
@@ -148,7 +148,7 @@ async def test_an_event_right_behind_the_reply_that_set_its_watch_is_heard(fake,
                 assert await anext(states) != await anext(states)
 
 
-async def test_leaving_a_loop_or_giving_up_a_wait_takes_the_watch_back(fake, zk):
+async def test_leaving_a_loop_or_giving_up_a_wait_removes_the_watch(fake, zk):
     """Elsewhere each wait that timed out left one."""
     fake.tree.put("/a", b"1")
     for watch in (zk.watch, zk.watch_children, zk.watch_tree):
@@ -273,7 +273,7 @@ async def change_at(line, number, change):
 
 
 @pytest.mark.parametrize(("wait", "change", "hold"), CASES.values(), ids=CASES)
-async def test_the_change_is_noticed_at_once(servers, wait, change, hold):
+async def test_an_event_that_arrives_with_a_reply_is_noticed_at_once(servers, wait, change, hold):
     line = SlowLine(servers)
     async with servers.connect() as other:
         for number in range(REPLIES):

@@ -81,7 +81,7 @@ def test_a_fault_is_named_with_its_key(tmp_path, good, bad, expected):
 @pytest.mark.parametrize(
     "members", ["[replicas]\nid = 1", "[replicas.1]\nid = 1", "replicas = ['a']"]
 )
-def test_who_writes_the_replicas_otherwise_is_told_how(tmp_path, members):
+def test_a_wrong_form_of_replicas_is_refused_with_the_right_one(tmp_path, members):
     (fault,) = faults_of(tmp_path, f"id = 1\ndata_dir = 'd'\n{members}")
     assert fault.startswith("replicas: must be one table for each replica")
 
@@ -120,7 +120,7 @@ def test_a_key_that_is_wrong_is_named_first(tmp_path, lines, expected):
     assert expected in fault
 
 
-def test_where_to_listen_may_differ_from_where_others_dial(tmp_path):
+def test_the_listen_address_may_differ_from_the_advertised_one(tmp_path):
     own = 'peer_address = "[::]:2888"\nclient_address = "0.0.0.0:2181"\n'
     config = loaded(tmp_path, own + GOOD)
     anywhere = {"client_address": Address("0.0.0.0", 2181), "peer_address": Address("::", 2888)}
@@ -128,7 +128,7 @@ def test_where_to_listen_may_differ_from_where_others_dial(tmp_path):
     assert config.doubts == []
 
 
-def test_an_address_that_nobody_can_dial_is_told_in_a_sentence_and_does_no_harm(tmp_path):
+def test_an_address_that_cannot_be_dialled_is_only_warned_of(tmp_path):
     wildcards = GOOD.replace("127.0.0.1:2182", "0.0.0.0:2182").replace("[::1]", "[::]")
     second, third = (loaded(tmp_path, wildcards.replace("id = 2", f"id = {n}", 1)) for n in (2, 3))
     (client,), (peer,) = third.doubts, second.doubts
@@ -142,7 +142,7 @@ def test_an_address_that_nobody_can_dial_is_told_in_a_sentence_and_does_no_harm(
     ("written", "doubts"),
     [("super:+VRQYgAkK0r1OnhNQgRKmMsP9QU=", 0), ("super:secret", 1), ("super:a->super:b", 1)],
 )
-def test_a_super_user_whom_no_password_fits_is_told_without_the_text(tmp_path, written, doubts):
+def test_an_unusable_super_user_is_reported_without_its_text(tmp_path, written, doubts):
     told = loaded(tmp_path, f'super_digest = "{written}"\n{GOOD}').doubts
     assert len(told) == doubts
     assert "secret" not in "".join(told)
@@ -153,7 +153,7 @@ def test_a_time_may_have_its_unit(tmp_path, written):
     assert loaded(tmp_path, f"tick_ms = {written}\n{GOOD}").tick_ms == 3000
 
 
-def test_all_faults_are_told_at_once(tmp_path):
+def test_all_errors_are_reported_at_once(tmp_path):
     broken = GOOD.replace("id = 2\n", "id = 0\ncolour = 1\nheartbeat_ms = true\n", 1)
     faults = faults_of(tmp_path, broken.replace('"observer"', "7"))
     keys = {fault.split(":")[0].split(" ")[0] for fault in faults}
@@ -162,7 +162,7 @@ def test_all_faults_are_told_at_once(tmp_path):
     assert len(faults_of(tmp_path, numbers)) == 2
 
 
-def test_a_file_with_tls_may_leave_out_the_plain_entrance(tmp_path):
+def test_a_file_with_tls_may_omit_the_plain_port(tmp_path):
     certificate, key = Authority(tmp_path).sign("replica", not_before=LATER)  # it is waited for
     tls = f"""tls_client_address = "0.0.0.0:2182"
 tls_certificate = "{certificate}"
@@ -217,13 +217,13 @@ def test_faults_of_tls_are_named_with_their_keys_all_at_once(tmp_path, keys, exp
         assert fault.startswith(text)
 
 
-def test_users_are_named_by_what_they_have(tmp_path):
+def test_super_users_and_sasl_users_are_loaded_and_passwords_are_not_shown(tmp_path):
     config = loaded(tmp_path, f'super_users = ["sasl:bob"]\n{GOOD}\n[sasl_users]\nbob = "secret"\n')
     assert (config.super_users, config.sasl_users) == (("sasl:bob",), {"bob": "secret"})
     assert "secret" not in repr(config)
 
 
-def test_what_is_no_toml_and_what_is_not_there_is_said_in_one_line(tmp_path):
+def test_a_missing_file_and_invalid_toml_are_reported_in_one_line(tmp_path):
     assert "not valid TOML" in faults_of(tmp_path, "id = ")[0]
     with pytest.raises(ConfigError, match="No such file"):
         load(tmp_path / "missing.toml")
@@ -279,7 +279,9 @@ def test_an_ensemble_needs_a_voter(tmp_path):
         ([2, 1], "", False, True),
     ],
 )
-def test_what_a_file_says_of_the_others(tmp_path, ids, join, is_alone, has_other_voters):
+def test_a_file_tells_whether_its_replica_is_alone_and_has_other_voters(
+    tmp_path, ids, join, is_alone, has_other_voters
+):
     full = loaded(tmp_path)
     config = attrs.evolve(full, join=join, replicas=tuple(full.replicas[n - 1] for n in ids))
     assert (config.is_alone, config.has_other_voters) == (is_alone, has_other_voters)

@@ -20,7 +20,9 @@ __all__ = ["folder"]
         ("good good", "need", ssl.CERT_NONE),
     ],
 )
-def test_clients_show_certificates_as_told_replicas_always(folder, names, client_auth, mode):
+def test_client_certificates_are_optional_and_replica_certificates_required(
+    folder, names, client_auth, mode
+):
     made = credentials.contexts(files(folder, names, client_auth))
     for context in (made.client_listener, made.peer_listener, made.peer_dialer):
         assert context.minimum_version == ssl.TLSVersion.TLSv1_2
@@ -59,7 +61,7 @@ A1UELQMDAAL/MRIwEAYJKoZIhvcNAQkBFgNhQGIwKjAFBgMrZXADIQApjXob996OmdSPam9Izs/m6Grg
 """
 
 
-def test_a_subject_is_called_what_java_calls_it_and_what_releases_before_did():
+def test_a_subject_has_javas_name_and_that_of_earlier_releases():
     """As X500Principal.getName of Java 17 was seen to do."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(cadata=b64decode(SUBJECT))

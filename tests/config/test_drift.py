@@ -32,7 +32,7 @@ def test_each_difference_names_the_key_and_both_values():
     )
 
 
-def test_hashes_of_passwords_are_not_told_and_what_another_replica_has_said_is_quoted():
+def test_password_hashes_are_hidden_and_another_replicas_text_is_quoted():
     config = attrs.evolve(FILE, super_digest="super:c2VjcmV0")
     assert drift(config, RULING) == (
         "super_digest: the ensemble has no super user; set one with"
@@ -44,7 +44,7 @@ def test_hashes_of_passwords_are_not_told_and_what_another_replica_has_said_is_q
     )
 
 
-def test_a_file_need_not_hold_the_super_user_nor_know_who_votes_later():
+def test_a_file_may_omit_the_super_user_and_later_voters():
     settings = jute.encode(Settings(1, b"k" * 32, b"p" * 16, "super:c2VjcmV0", False))
     assert drift(FILE, RULING) == ()
     first, *others = FILE.members
@@ -52,7 +52,7 @@ def test_a_file_need_not_hold_the_super_user_nor_know_who_votes_later():
     assert drift(FILE, attrs.evolve(RULING, settings=settings, members=(learner, *others))) == ()
 
 
-def test_a_file_with_another_algorithm_or_super_password_is_told_what_rules():
+def test_a_file_with_another_algorithm_or_super_password_is_told_which_one_applies():
     settings = Settings(8, b"", b"", super_digest="super:b2xk", ttl_nodes=FILE.ttl)
     config = attrs.evolve(FILE, super_digest="super:bmV3", digest_algorithm="sha3-256")
     algorithm, password = drift(config, attrs.evolve(RULING, settings=jute.encode(settings)))

@@ -33,12 +33,12 @@ def asking(user, password, host="zk-sasl-md5"):
         ("bob@REALM", ["bob@REALM", "bob@REALM", "bob", "bob"]),
     ],
 )
-def test_acls_name_as_much_of_a_principal_as_one_likes(principal, names):
+def test_an_acl_may_name_a_principal_with_or_without_host_and_realm(principal, names):
     assert [named(principal, form) for form in NAMES] == names
 
 
 @pytest.mark.parametrize("user", PASSWORDS)
-def test_who_knows_the_password_is_that_user_and_learns_that_the_server_knows_it(user):
+def test_the_right_password_logs_in_and_the_server_proves_that_it_knows_it(user):
     login, asks = DigestLogin(PASSWORDS, "nonce"), asking(user, PASSWORDS[user])
     challenge, nobody = login.step(b"")
     proof, name = login.step(asks.process(challenge))
@@ -47,7 +47,7 @@ def test_who_knows_the_password_is_that_user_and_learns_that_the_server_knows_it
     assert asks.complete
 
 
-def test_our_own_client_proves_the_same():
+def test_our_own_client_logs_in_with_the_same_proof():
     for user, password in PASSWORDS.items():
         login = DigestLogin(PASSWORDS, "nonce")
         told, expected = digest_md5.answer(user, password, login.step(b"")[0] or b"", b"once")
@@ -65,7 +65,7 @@ def test_our_own_client_proves_the_same():
         (lambda _: b"`\x82\x02", "not DIGEST-MD5"),
     ],
 )
-def test_who_does_not_prove_a_password_is_refused(answer, reason):
+def test_a_client_without_a_valid_proof_is_refused(answer, reason):
     login = DigestLogin(PASSWORDS, "nonce")
     challenge, _ = login.step(b"")
     with pytest.raises(AuthFailed, match=reason):

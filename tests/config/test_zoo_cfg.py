@@ -95,7 +95,7 @@ def test_hard_quotas_are_always_enforced(read, caplog):
     assert "does not use these keys: enforceQuota" in caplog.text
 
 
-def test_where_others_take_clients_is_unknown_where_the_file_does_not_say_it(read):
+def test_client_addresses_of_other_replicas_are_unknown_unless_the_file_gives_them(read):
     config = read(CLASSIC)
     assert config.listen == Address("127.0.0.1", 2181)
     assert [member.client_address for member in config.members] == ["", "", ""]
@@ -141,13 +141,13 @@ def test_a_server_alone_needs_no_number(read, own):
         ("sslQuorum=false\nquorum.auth.enableSasl=false", "id", 2),  # closes no door
     ],
 )
-def test_a_line_means_here_what_it_meant_to_zookeeper(read, lines, key, value):
+def test_each_key_keeps_the_meaning_that_it_has_in_zookeeper(read, lines, key, value):
     assert getattr(read(f"{CLASSIC}{lines}\n"), key) == value
 
 
 @pytest.mark.parametrize("key", ["admin.forceHttps", "zookeeper.admin.needClientAuth"])
 @pytest.mark.parametrize("place", ["admin.serverPort=8443", "admin.enableServer=true", PROMETHEUS])
-def test_where_operators_need_tls_nobody_is_answered_in_clear(read, caplog, key, place):
+def test_if_operators_need_tls_no_port_answers_in_plain_text(read, caplog, key, place):
     assert read(f"{CLASSIC}{place}\n{key}=True\n").admin_address is None
     assert f"no admin address is opened: {key.removeprefix('zookeeper.')} asks" in caplog.text
 
@@ -278,7 +278,7 @@ def test_the_members_may_stand_in_a_file_of_their_own(read, tmp_path):
         (CLASSIC.replace("{folder}", "/none"), "/none/myid is missing: write the number of this s"),
     ],
 )
-def test_what_cannot_be_used_or_left_out_is_refused_with_its_key(read, text, reason):
+def test_an_unsupported_key_that_cannot_be_ignored_is_refused(read, text, reason):
     with pytest.raises(ConfigError, match=f"read as a zoo.cfg of ZooKeeper: {reason}"):
         read(text)
 
@@ -303,7 +303,7 @@ def test_weights_with_an_even_sum_need_more_than_half_and_a_comment_is_not_conti
         ("", "two", "myid must hold this server's number, as in server.1, not 'two'"),
     ],
 )
-def test_what_is_no_number_is_named(read, line, own, fault):
+def test_a_value_that_is_no_number_is_named(read, line, own, fault):
     with pytest.raises(ConfigError, match=fault):
         read(CLASSIC + line, own)
 

@@ -65,7 +65,7 @@ NEWER, OLDER = make_epoch(4, 2), make_epoch(2, 5)
         ([(2, HELD, 10), (3, HELD, 8, 103, 10)], []),  # the others have all that it owes
     ],
 )
-def test_it_leads_with_the_best_history_among_those_of_a_quorum(promises, fetched_from):
+def test_a_candidate_leads_with_the_best_history_of_a_quorum(promises, fetched_from):
     candidate, core = standing()
     *before, last = [candidate.receive(each[0], promise(*each)) for each in promises]
     assert before == [None] * len(before)
@@ -81,7 +81,7 @@ def test_it_leads_with_the_best_history_among_those_of_a_quorum(promises, fetche
         (promise(5, 0, 0, owed=3), Follow),  # it has lost everything
     ],
 )
-def test_it_founds_with_everybodys_promise_and_only_if_all_are_empty(last, outcome):
+def test_a_candidate_founds_only_if_all_voters_promise_and_are_empty(last, outcome):
     candidate, _ = standing(is_founded=False)
     for replica in (2, 3, 4):
         assert candidate.receive(replica, promise(replica, 0, 0)) is None
@@ -89,7 +89,7 @@ def test_it_founds_with_everybodys_promise_and_only_if_all_are_empty(last, outco
 
 
 @pytest.mark.parametrize("base", [40, 50])
-def test_it_lets_the_best_stand_that_has_trimmed_what_is_lacking(base):
+def test_a_candidate_yields_to_the_best_voter_if_that_has_trimmed_the_missing_entries(base):
     candidate, core = standing()
     candidate.receive(2, promise(2, make_epoch(4, 2), 50))
     candidate.receive(3, promise(3, HELD, 9))
@@ -97,7 +97,7 @@ def test_it_lets_the_best_stand_that_has_trimmed_what_is_lacking(base):
     assert (2, TimeoutNow(OWN)) in core.effects.send
 
 
-def test_who_was_let_stand_in_vain_is_passed_over():
+def test_a_candidate_skips_a_voter_that_failed_to_stand_when_asked():
     """It may be unable to: only an uncommitted configuration names it, or its tree is damaged."""
     candidate, core = standing()
     trimmed = History(OWN, LogPrefix(40, 5), 50, ())
@@ -110,7 +110,7 @@ def test_who_was_let_stand_in_vain_is_passed_over():
     assert [to for to, m in core.effects.send if m == TimeoutNow(OWN)] == [2, 3]
 
 
-def test_what_is_mended_meanwhile_is_fetched():
+def test_a_candidate_fetches_entries_that_a_voter_repairs_during_the_election():
     candidate, core = standing()
     assert candidate.receive(2, promise(2, HELD, 10)) is None
     assert candidate.receive(3, promise(3, HELD, 8, owed=12)) is None
@@ -131,7 +131,7 @@ def test_a_better_history_is_fetched_from_the_candidates_own_log_on():
     assert core.effects.send == [(2, Fetch(OWN, (own,))), (4, Fetch(OWN, (own,)))]
 
 
-def test_it_gives_up_when_the_voter_with_the_best_history_is_gone():
+def test_a_candidate_gives_up_when_the_voter_with_the_best_history_is_gone():
     candidate, _ = standing()
     candidate.receive(2, promise(2, HELD, 11))
     candidate.receive(3, promise(3, HELD, 9))
@@ -147,7 +147,7 @@ def test_a_single_voter_founds_nothing_once_it_has_met_an_ensemble():
     assert not core.may_stand
 
 
-def test_when_all_were_let_stand_in_vain_the_best_is_asked_again():
+def test_a_candidate_asks_the_best_voter_again_once_all_have_failed_to_stand():
     _, core = standing()
     for _ in range(3):
         candidate = CandidateRole(core)
@@ -167,7 +167,7 @@ def fetching(last_index):
     return candidate, core
 
 
-def test_it_also_needs_the_voters_that_only_the_best_history_names():
+def test_a_candidate_also_needs_the_voters_that_only_the_best_history_names():
     candidate, core = fetching(11)
     before, log = core.journal.configurations.newest, core.journal.log
     joined = (attrs.evolve(MEMBERS[0], id=n, disk_id=100 + n) for n in (6, 7, 8))
@@ -190,7 +190,7 @@ def test_a_history_counts_only_from_the_asked_voter_and_behind_the_own_log(sende
 
 
 @pytest.mark.parametrize(("excess", "sent"), [(0, Fetch), (1, TimeoutNow)])
-def test_it_fetches_a_history_only_up_to_its_limit(excess, sent):
+def test_a_candidate_fetches_a_history_only_up_to_its_limit(excess, sent):
     candidate, core = fetching(12)
     core.settings = attrs.evolve(core.settings, limits=Limits(history=1000))
     payload = bytes(1000 - ENTRY_OVERHEAD + excess)
@@ -209,7 +209,7 @@ def test_after_its_own_pause_a_candidate_gives_the_voters_two_heartbeats():
     assert one.node.role is RoleName.FOLLOWER
 
 
-def test_it_neither_asks_nor_leads_before_its_own_promise_is_durable():
+def test_a_candidate_neither_asks_nor_leads_before_its_own_promise_is_durable():
     one = ScriptedNode()
     one.disk_works = False
     one.stand()
@@ -238,7 +238,7 @@ def test_the_longest_loss_among_the_damaged_logs_decides_whether_it_may_lead():
     assert candidate.receive(3, promise(3, HELD, 8, owed=9)) is None
 
 
-def test_it_asks_a_voter_with_a_whole_log_to_stand_even_one_that_failed_in_an_earlier_epoch():
+def test_a_candidate_asks_a_voter_with_a_whole_log_to_stand_despite_an_earlier_failure():
     candidate, core = fetching(50)
     core.asked_to_stand[2] = OLDER
     candidate.receive(4, promise(4, HELD, 60, owed=70))

@@ -22,7 +22,7 @@ def test_a_founding_needs_the_promise_of_everybody():
 
 
 @pytest.mark.parametrize("quorums", SHAPES)
-def test_every_check_is_what_the_table_says_for_quorums_of_any_shape(quorums):
+def test_every_check_uses_the_quorum_of_the_table_for_systems_of_any_shape(quorums):
     """Against the definitions, over all sets of voters; nothing about sizes is assumed."""
     membership = ruled_by(quorums)
     everything = [set(chosen) for size in range(6) for chosen in combinations(range(1, 6), size)]
@@ -49,7 +49,7 @@ def test_every_check_is_what_the_table_says_for_quorums_of_any_shape(quorums):
 @pytest.mark.parametrize(
     "change", [{"id": 0}, {"id": 256}, {"disk_id": 0}, {"heartbeat_ms": 0}, {"election_ms": 0}]
 )
-def test_settings_that_cannot_be_are_refused(change):
+def test_impossible_settings_are_refused(change):
     settings = NodeSettings(id=1, disk_id=1, members=MEMBERS, quorums="majority")
     with pytest.raises(ValueError, match="must be"):
         attrs.evolve(settings, **change)

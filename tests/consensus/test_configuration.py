@@ -19,7 +19,7 @@ def test_a_log_that_names_an_unsafe_system_is_not_followed():
         Membership((Configuration(7, b"", "simple L=4 R=3", members),), settings)
 
 
-def test_only_an_ensemble_with_the_state_of_another_replaces_it_whatever_the_clock_says():
+def test_only_a_restored_ensemble_replaces_another_whatever_the_clock_says():
     old = ensemble_number(5000, chance=9)
     restored = ensemble_number(4000, chance=1, before=old)
     assert has_replaced(restored, old)

@@ -64,7 +64,7 @@ def test_a_truncated_configuration_is_no_longer_in_force(bench):
     assert bench.journal.configurations.in_force == (CONFIGURATION,)
 
 
-def test_only_a_configuration_that_a_candidate_lacks_speaks_against_its_disk(bench):
+def test_only_a_configuration_that_a_candidate_lacks_can_disqualify_its_disk(bench):
     with_new_disk(bench)
     known = bench.journal.configurations
     assert known.committed_index == 0
@@ -98,7 +98,7 @@ def test_a_truncated_configuration_gives_way_to_its_predecessor_and_not_to_an_ol
     assert (known.newest.settings, known.newest_index) == (b"2nd", 3)
 
 
-def test_a_configuration_that_names_no_disk_for_a_member_speaks_against_none():
+def test_a_configuration_that_names_no_disk_for_a_member_disqualifies_none():
     learner = attrs.evolve(MEMBERS[2], disk_id=0, role=MemberRole.LEARNER)
     newest = attrs.evolve(CONFIGURATION, members=(*MEMBERS[:2], learner)).after(CONFIGURATION, 5)
     assert not ConfigurationLog([newest], commit_index=5).has_replaced_disk(3, 33, after=0)

@@ -10,7 +10,7 @@ from coord.virtual.node_driver import NodeDriver
     "name",
     "persist send send_when_stored install apply confirmed failed snapshots discard".split(),  # noqa: SIM905
 )
-def test_one_effect_of_any_kind_is_work(name):
+def test_any_single_effect_counts_as_work(name):
     effects = Effects()
     assert not effects
     setattr(effects, name, (1,))

@@ -19,7 +19,7 @@ def test_the_first_entry_names_the_members_with_the_births_of_their_disks():
     assert (configuration.voters(), configuration.settings) == ((1, 2, 3), ensemble.genesis)
 
 
-def test_an_observer_lets_go_of_the_first_entry_of_a_founding_that_failed():
+def test_an_observer_drops_the_first_entry_of_a_failed_founding():
     ensemble = SimulatedEnsemble(3, observers=1)
     voters = [ensemble.hosts[number] for number in (1, 2, 3)]
     for voter in voters:
@@ -33,7 +33,7 @@ def test_an_observer_lets_go_of_the_first_entry_of_a_founding_that_failed():
 
 
 @pytest.mark.parametrize("leader", [None, 2])
-def test_a_single_voter_that_lost_its_disk_founds_nothing_beside_who_has_the_data(leader):
+def test_a_single_voter_with_a_new_disk_founds_nothing_beside_a_member_with_the_data(leader):
     """As its file has it: the others may have gone on without it."""
     ensemble = SimulatedEnsemble(1, observers=1)
     ensemble.commit()
@@ -46,7 +46,7 @@ def test_a_single_voter_that_lost_its_disk_founds_nothing_beside_who_has_the_dat
     assert ensemble.node(1).leader == leader
 
 
-def test_an_ensemble_is_relied_on_that_has_served_for_a_minute_and_still_does():
+def test_an_ensemble_is_relied_on_after_it_has_served_for_a_minute_and_while_it_serves():
     """One that waits for its quorum, be it for long, gives way to the one that took its place."""
     ensemble = SimulatedEnsemble(3, heartbeat_ms=1000, election_ms=5000)
     for running, is_relied_on in (3, False), (3, True), (1, False):
@@ -67,7 +67,7 @@ def test_a_replica_that_was_cut_off_neither_raises_the_epoch_nor_deposes_the_lea
     assert {ensemble.node(n).epoch for n in ensemble.replicas} == {epoch}
 
 
-def test_who_is_left_without_an_election_quorum_does_not_raise_the_epoch():
+def test_a_replica_without_an_election_quorum_does_not_raise_the_epoch():
     """So a leader that two can follow goes on when one of them comes back."""
     ensemble = SimulatedEnsemble.agreed(5, FEW_REPLICATE)
     leader = ensemble.await_leader()
@@ -110,7 +110,7 @@ def test_a_member_that_promised_a_later_epoch_is_taken_back_by_a_new_epoch_of_th
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_new_leader_is_there_soon_after_the_old_one_closes_its_connections(seed):
+def test_a_new_leader_is_elected_soon_after_the_old_one_closes_its_connections(seed):
     """With heartbeats of 100 ms and elections of 1 s, on loopback and with a disk of 1 ms."""
     faults = Faults(delay_us=100, disk_us=1000)
     ensemble = SimulatedEnsemble(5, seed=seed, faults=faults, heartbeat_ms=100, election_ms=1000)
@@ -122,7 +122,7 @@ def test_a_new_leader_is_there_soon_after_the_old_one_closes_its_connections(see
 
 
 @pytest.mark.parametrize("delay_us", [100, 80_000])
-def test_a_hand_over_passes_the_leadership_on_without_a_silence(delay_us):
+def test_a_hand_over_passes_the_leadership_on_without_a_timeout(delay_us):
     """Also where others answer only after the next heartbeat."""
     faults = Faults(delay_us=delay_us, disk_us=1000)
     ensemble = SimulatedEnsemble.agreed(5, faults=faults, heartbeat_ms=100, election_ms=1000)

@@ -79,7 +79,7 @@ class EpisodeStage(SimulatedEnsemble):
         self.rest()
 
 
-def test_writes_and_reads():
+def test_writes_and_reads_leave_nothing_behind():
     stage = EpisodeStage()
 
     def episode():
@@ -90,7 +90,7 @@ def test_writes_and_reads():
     leaves_nothing(stage.nodes, episode)
 
 
-def test_a_link_that_breaks_and_returns():
+def test_a_link_that_breaks_and_returns_leaves_nothing_behind():
     stage = EpisodeStage()
 
     def episode():
@@ -103,7 +103,7 @@ def test_a_link_that_breaks_and_returns():
     leaves_nothing(stage.nodes, episode)
 
 
-def test_a_hand_over_and_back():
+def test_a_hand_over_and_back_leaves_nothing_behind():
     stage = EpisodeStage()
 
     def episode():
@@ -113,7 +113,7 @@ def test_a_hand_over_and_back():
     leaves_nothing(stage.nodes, episode, NEW_EPOCH)
 
 
-def test_a_hand_over_that_fails():
+def test_a_failed_hand_over_leaves_nothing_behind():
     stage = EpisodeStage()
 
     def episode():
@@ -130,7 +130,7 @@ def test_a_hand_over_that_fails():
     )
 
 
-def test_an_election_that_truncates_the_old_leaders_entries_and_change():
+def test_an_election_that_truncates_entries_and_a_change_leaves_nothing_behind():
     stage = EpisodeStage()
 
     def episode():
@@ -148,7 +148,7 @@ def test_an_election_that_truncates_the_old_leaders_entries_and_change():
     leaves_nothing(stage.nodes, episode, NEW_EPOCH)
 
 
-def test_a_voter_that_becomes_a_learner_and_a_voter_again():
+def test_a_voter_that_becomes_a_learner_and_a_voter_again_leaves_nothing_behind():
     stage = EpisodeStage()
 
     def episode():
@@ -164,7 +164,7 @@ def test_a_voter_that_becomes_a_learner_and_a_voter_again():
     )
 
 
-def test_a_snapshot():
+def test_a_snapshot_leaves_nothing_behind():
     stage = EpisodeStage(flush_every=2)
 
     def episode():
@@ -179,7 +179,7 @@ def test_a_snapshot():
     leaves_nothing(stage.nodes, episode)
 
 
-def test_a_repair():
+def test_a_repair_leaves_nothing_behind():
     stage = EpisodeStage()
 
     def episode():
@@ -200,7 +200,7 @@ def test_a_repair():
     )
 
 
-def test_a_window_that_decides_collides_and_is_closed_for_a_read():
+def test_a_window_that_decides_collides_and_closes_for_a_read_leaves_nothing_behind():
     ensemble = Clockwork(3, "simple L=2 R=2 F=3")
     leader = ensemble.leader
 
@@ -220,7 +220,7 @@ def test_a_window_that_decides_collides_and_is_closed_for_a_read():
     )
 
 
-def test_windows_of_another_leader():
+def test_windows_of_another_leader_leave_nothing_behind():
     ensemble = Clockwork(3, "simple L=2 R=2 F=3")
     leader, other = ensemble.leader, ensemble.followers[0]
 

@@ -77,7 +77,7 @@ def test_without_fast_quorums_there_is_no_window() -> None:
 
 
 @pytest.mark.parametrize("writers", [2, 3])
-def test_writes_that_meet_wait_no_longer_than_through_the_leader(writers: int) -> None:
+def test_colliding_writes_wait_no_longer_than_through_the_leader(writers: int) -> None:
     """Two are decided by votes, one after the other; three end the window."""
     ensemble = Clockwork(5, "simple L=3 R=3 F=4")
     meeting, applied = ensemble.followers[:writers], ensemble.leader.applied + writers
@@ -89,7 +89,7 @@ def test_writes_that_meet_wait_no_longer_than_through_the_leader(writers: int) -
     assert ensemble.leader.node.window_counts.collisions == writers - 2
 
 
-def test_when_a_voter_is_gone_that_all_waited_for_the_leader_goes_on_without_it() -> None:
+def test_the_leader_goes_on_without_a_voter_that_the_fast_quorum_needs() -> None:
     ensemble = Clockwork(3, "simple L=2 R=2 F=3")
     gone, other = ensemble.followers
     ensemble.deaf = gone
@@ -99,7 +99,7 @@ def test_when_a_voter_is_gone_that_all_waited_for_the_leader_goes_on_without_it(
     assert ensemble.delays_until(other, other.applied + 1) <= 5
 
 
-def test_what_was_decided_without_the_leader_outlives_it() -> None:
+def test_an_entry_decided_by_votes_survives_the_loss_of_the_leader() -> None:
     ensemble = Clockwork(3, "simple L=2 R=2 F=3")
     leader, (one, other) = ensemble.leader, ensemble.followers
     one.offer(b"one")
@@ -112,7 +112,7 @@ def test_what_was_decided_without_the_leader_outlives_it() -> None:
     assert other.applied >= applied
 
 
-def test_where_two_entries_may_be_decided_more_words_are_needed() -> None:
+def test_more_final_words_are_needed_while_two_entries_may_be_decided() -> None:
     voters = tuple(EnsembleMember(n, n, MemberRole.VOTER, "", "") for n in range(1, 5))
     electorate = Electorate(voters, "simple L=3 R=2 F=3", is_founding=False)
     one, other = (make_entry(ORIGIN, 1, EntryKind.OPERATIONS, payload) for payload in (b"1", b"2"))
@@ -177,7 +177,7 @@ def test_a_vote_that_becomes_durable_late_counts_in_its_own_window_only() -> Non
     assert voter.node.disk not in voter.node._fast.voting.heard
 
 
-def test_who_joins_again_votes_for_what_it_has_missed() -> None:
+def test_a_voter_that_joins_again_votes_for_the_offers_that_it_missed() -> None:
     """And what was offered twice may be decided twice."""
     scene = OpenedWindow()
     opened, journal = scene.opened, scene.voter.node._journal
@@ -201,7 +201,7 @@ def test_who_joins_again_votes_for_what_it_has_missed() -> None:
     assert len(journal.voted) == 1
 
 
-def test_what_is_offered_before_one_hears_of_the_window_is_voted_for_then() -> None:
+def test_an_offer_that_arrives_before_its_window_gets_a_vote_when_the_window_opens() -> None:
     scene = OpenedWindow()
     later = attrs.evolve(scene.opened, window=scene.opened.window + 1)
     scene.referee.hear(scene.leader, later)
@@ -264,7 +264,9 @@ def a_vote_behind_another_log_may_be_followed_by_another_one(scene: OpenedWindow
         (a_vote_behind_another_log_may_be_followed_by_another_one, "one_vote_is_all"),
     ],
 )
-def test_what_comes_late_changes_nothing(late: Callable[[OpenedWindow], None], fault: str) -> None:
+def test_a_late_message_of_a_closed_window_changes_nothing(
+    late: Callable[[OpenedWindow], None], fault: str
+) -> None:
     late(OpenedWindow())
     with with_fault(fault), pytest.raises(AssertionError):
         late(OpenedWindow())
@@ -283,14 +285,14 @@ def is_committed_by_an_ack(epochs_earlier: int) -> bool:
     return voter.node.commit_index == entry.index
 
 
-def test_followers_count_what_they_have_stored_in_one_epoch() -> None:
+def test_a_follower_counts_only_acknowledgements_of_its_own_epoch() -> None:
     assert is_committed_by_an_ack(0)
     assert not is_committed_by_an_ack(1)
     with with_fault("stored_in_another_epoch"):
         assert is_committed_by_an_ack(1)
 
 
-def test_an_entry_is_mended_from_a_vote() -> None:
+def test_a_damaged_entry_is_repaired_from_a_vote() -> None:
     """It was decided; one of those who are left has lost it, the other never heard of it."""
     ensemble = Clockwork(3, "simple L=2 R=2 F=3")
     gone, (writer, other) = ensemble.leader, ensemble.followers
@@ -315,7 +317,7 @@ def test_an_entry_is_mended_from_a_vote() -> None:
     assert writer.node.established or other.node.established
 
 
-def test_one_that_has_lost_a_vote_tells_the_others() -> None:
+def test_a_voter_that_has_lost_a_vote_tells_the_others() -> None:
     """Two writes meet, and the power goes. It can still read its vote for the place in question."""
     ensemble = Clockwork(3, "simple L=3 R=1 F=2")
     ensemble.pass_time(200)

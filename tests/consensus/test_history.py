@@ -31,7 +31,7 @@ def test_pieces_in_any_order_and_number_give_one_run(seed):
 @pytest.mark.parametrize(
     "damage", [{"payload": b"x"}, {"chain": 1}, {"epoch": 5}, {"kind": 0}, {"index": 9}]
 )
-def test_a_damaged_entry_ends_the_run(damage):
+def test_a_damaged_entry_ends_the_history(damage):
     entries = list(HISTORY)
     entries[3] = attrs.evolve(entries[3], **damage)
     history = PartialHistory(mark_before(1))
@@ -43,7 +43,7 @@ def test_entries_of_another_history_do_not_attach():
     assert whole_run(LogPrefix(2, 12345), HISTORY[2:]) == []
 
 
-def test_what_is_taken_leaves_the_rest_in_place():
+def test_taking_entries_leaves_the_rest_in_place():
     history = PartialHistory(mark_before(1))
     history.offer(mark_before(1), HISTORY[:10])
     size = history.size

@@ -51,7 +51,7 @@ def test_history_and_epoch_are_adopted_in_one_transaction(bench):
     assert persist.hard.current_epoch == 2 << 16
 
 
-def test_after_a_promise_only_its_epoch_is_adopted_and_what_is_committed_never_dropped(bench):
+def test_only_the_promised_epoch_is_adopted_and_committed_entries_are_never_dropped(bench):
     """And nothing is appended until then, nor is the same promised again."""
     made = bench.lead(1 << 16, 3)
     bench.journal.commit(3)
@@ -156,7 +156,7 @@ class RandomLife(Bench):
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_whatever_happens_the_journal_reads_as_if_there_were_no_disk(seed):
+def test_the_journal_reads_the_same_whatever_its_disk_has_stored_so_far(seed):
     """The disk lags, and little is kept in memory."""
     print(f"seed {seed}")
     life = RandomLife(random.Random(seed))

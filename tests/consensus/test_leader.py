@@ -21,7 +21,7 @@ def test_committed_entries_make_room_for_proposals():
         assert one.node.can_propose
 
 
-def test_what_a_lost_disk_had_stored_counts_no_more():
+def test_acknowledgements_of_a_lost_disk_no_longer_count():
     one = ScriptedNode(5).lead()
     index = propose(one)
     one.acknowledge(2, index)
@@ -32,7 +32,7 @@ def test_what_a_lost_disk_had_stored_counts_no_more():
     assert one.node.commit_index == index
 
 
-def test_a_read_waits_for_what_a_follower_may_have_committed_by_itself():
+def test_a_read_waits_for_entries_that_a_follower_may_have_committed_by_itself():
     one = ScriptedNode().lead()
     one.node.connected(2, 2, counts=True)
     one.wait(200, one.peers)
@@ -113,7 +113,7 @@ def test_a_change_is_refused_while_another_one_is_uncommitted():
         one.node.change(attrs.evolve(one.configuration, settings=b"second"))
 
 
-def test_a_replica_that_is_no_member_is_not_heard():
+def test_a_leader_ignores_a_replica_that_is_no_member():
     one = ScriptedNode().lead()
     index = propose(one)
     one.acknowledge(9, index)
@@ -293,7 +293,7 @@ def test_a_voter_that_no_longer_answers_is_not_asked_to_take_over():
     assert [peer for peer, _ in one.take(m.TimeoutNow)] == [3]
 
 
-def test_a_late_answer_to_a_heartbeat_takes_no_contact_back():
+def test_a_late_answer_to_a_heartbeat_does_not_move_the_last_contact_back():
     progress = Progress(2, in_flight_max=100)
     for number in 2, 1:
         progress.answer(m.HeartbeatReply(FIRST, number, 100 * number, 2, 5, 5))

@@ -49,7 +49,7 @@ def test_before_the_founding_voters_count_with_any_disk_and_any_ensemble_is_know
     assert [founded.knows(ensemble) for ensemble in (7, 0, 8)] == [True, True, False]
 
 
-def test_a_disk_in_whose_place_another_one_is_stands_no_more():
+def test_a_replaced_disk_may_not_stand_for_election():
     """Both would use the same epochs; who is only removed may stand until the change is over."""
     before = Configuration(7, b"", "majority", MEMBERS)
     replaced = attrs.evolve(MEMBERS[0], disk_id=99)

@@ -34,7 +34,7 @@ def test_a_message_that_is_cut_or_followed_by_bytes_is_refused(message, data):
 
 
 @given(st.binary(max_size=100))
-def test_garbage_is_refused_or_read_and_nothing_else(data):
+def test_garbage_is_decoded_or_refused_with_a_decode_error(data):
     try:
         message = messages.decode(data)
     except jute.DecodeError:

@@ -29,7 +29,7 @@ def test_a_new_epoch_has_the_next_number(replica):
     assert epoch_above(make_epoch(4, 2), replica) == make_epoch(5, replica)
 
 
-def test_a_disk_with_a_later_current_epoch_is_further_even_with_a_shorter_log():
+def test_a_later_adopted_epoch_outranks_a_longer_log():
     adopted, before = m.DiskProgress(LATER, LATER, 3), m.DiskProgress(LATER, FIRST, 9)
     assert adopted.is_beyond(before)
     assert not before.is_beyond(adopted)

@@ -17,7 +17,7 @@ PATIENCE_MS = 1000
 
 
 @pytest.mark.parametrize("first", range(0, 30, 10))
-def test_with_replicas_down_the_ensemble_does_what_was_foretold(first):
+def test_with_replicas_down_the_ensemble_behaves_as_the_planner_predicts(first):
     """Whichever they are: `coord quorums` and `/metrics` tell it beforehand."""
     for seed in range(first, first + 10):
         chance = random.Random(seed)
@@ -75,7 +75,7 @@ def test_a_majority_with_slow_disks_lags_by_little_and_stalls_no_commit():
     assert max(in_flight) < limits.in_flight + limits.message
 
 
-def test_proposals_are_refused_beyond_what_may_be_uncommitted_or_the_leaders_own_disk_takes():
+def test_proposals_are_refused_beyond_the_limits_of_uncommitted_and_unflushed_entries():
     """The others commit without it, but what it has not stored stays in its memory."""
     ensemble = SimulatedEnsemble(3, limits=Limits(uncommitted=3000))
     leader = ensemble.await_leader()

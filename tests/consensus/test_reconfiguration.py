@@ -33,7 +33,7 @@ def test_a_new_member_follows_and_is_counted_when_it_has_caught_up():
 
 
 @pytest.mark.parametrize("place", [0, 1, 2])
-def test_a_leader_that_is_removed_hands_over_though_another_does_not_stand(place):
+def test_a_removed_leader_hands_over_even_if_one_voter_does_not_stand(place):
     ensemble = SimulatedEnsemble.agreed(4)
     leader = ensemble.await_leader()
     ensemble.node(ensemble.followers[place]).abstain(abstains=True)
@@ -52,7 +52,9 @@ def test_a_change_is_refused_whose_voters_cannot_replicate():
 
 
 @pytest.mark.parametrize("is_broken", [False, True])
-def test_who_alone_has_a_change_is_not_elected_by_it(monkeypatch, is_broken):
+def test_an_uncommitted_configuration_does_not_elect_the_only_replica_that_has_it(
+    monkeypatch, is_broken
+):
     """A leader and a learner are cut off; it appends that the learner takes the place of a voter.
 
     The two others go on without them, and go away; then the first leader begins anew. An election
@@ -81,7 +83,7 @@ def test_who_alone_has_a_change_is_not_elected_by_it(monkeypatch, is_broken):
         ensemble.commit(limit_ms=3000)
 
 
-def test_a_voter_is_found_again_that_knows_none_of_the_others_any_more():
+def test_a_voter_that_knows_none_of_the_current_members_is_found_again():
     """While it was away, all the others were replaced."""
     ensemble = SimulatedEnsemble(3)
     ensemble.await_leader()

@@ -21,7 +21,7 @@ def damage(ensemble: SimulatedEnsemble, number: int, *, lost: int) -> None:
     disk.damage(disk.last_index - lost + 1)
 
 
-def test_another_one_sends_what_was_lost_though_there_is_no_leader():
+def test_a_peer_sends_lost_entries_even_without_a_leader():
     ensemble = SimulatedEnsemble.agreed(3, entries=5)
     damaged, other = ensemble.followers
     ensemble.stop(*ensemble.replicas)
@@ -54,7 +54,7 @@ def test_a_committed_entry_that_cannot_be_read_is_not_voted_away():
 
 
 @pytest.mark.parametrize("lost", [1, 2])
-def test_what_nobody_else_has_gives_way_to_the_history_of_the_next_leader(lost):
+def test_a_damaged_entry_that_no_peer_has_gives_way_to_the_next_leaders_history(lost):
     ensemble = SimulatedEnsemble.agreed(3)
     first = ensemble.await_leader()
     ensemble.network.isolate({first})
@@ -70,7 +70,7 @@ def test_what_nobody_else_has_gives_way_to_the_history_of_the_next_leader(lost):
 
 
 @pytest.mark.parametrize("count", [2, 4])
-def test_what_cannot_have_been_committed_stops_nobody(count):
+def test_a_damaged_entry_that_cannot_have_been_committed_blocks_no_election(count):
     """Half of them never had it: no majority can have stored it, and none is without the owing."""
     ensemble = SimulatedEnsemble.agreed(count)
     first = ensemble.await_leader()
@@ -84,7 +84,7 @@ def test_what_cannot_have_been_committed_stops_nobody(count):
     assert not ensemble.node(first).owes
 
 
-def test_what_was_lost_is_not_put_behind_another_history():
+def test_lost_entries_are_not_appended_to_another_history():
     """It was asked for; before it came, a later leader's history replaced the entry before it."""
     bench = Bench()
     entries = bench.lead(1 << 16, 5)
@@ -102,7 +102,7 @@ def test_what_was_lost_is_not_put_behind_another_history():
     assert journal.owed == position_after(entries[-1])
 
 
-def test_a_configuration_among_what_was_lost_is_known_when_it_can_be_read_again():
+def test_a_lost_configuration_is_in_force_again_once_it_is_repaired():
     bench = Bench()
     entries = bench.lead(1 << 16, 3)
     bench.store()

@@ -18,7 +18,7 @@ def test_a_member_has_room_again_after_its_connection_was_lost():
     assert progress.has_room
 
 
-def test_a_late_report_takes_nothing_back():
+def test_a_late_acknowledgement_does_not_lower_a_members_progress():
     one = ScriptedNode().lead()
     index = propose(one)
     one.acknowledge(2, index)

@@ -24,7 +24,7 @@ def test_the_messages_that_encode_themselves_have_the_bytes_of_earlier_releases(
 
 
 @given(st.one_of([built(cls) for cls in MESSAGES.values()]), st.data())
-def test_the_short_way_gives_what_the_general_one_does(message, data):
+def test_the_fast_encoder_gives_the_same_bytes_as_the_general_one(message, data):
     whole, is_steady = messages.encode(message), isinstance(message, Propose | Ack)
     assert encode_steady(message) == (whole if is_steady else None)
     assert decode_steady(whole) == (message if is_steady else None)

@@ -23,6 +23,6 @@ HEX, UUID = "0" * 32, "00000000-0000-0000-0000-000000000000"
         ("host-1", None),
     ],
 )
-def test_a_contender_is_known_by_its_name_and_nothing_else_is_one(name, library):
+def test_a_contender_is_recognised_by_its_name_and_no_other_znode_is(name, library):
     found = contender(name.encode())
     assert (found and (found.number, found.library)) == (None if library is None else (7, library))

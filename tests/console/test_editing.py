@@ -96,7 +96,7 @@ def test_a_file_that_cannot_work_is_refused(keys, fault):
         structure(file | keys)
 
 
-def test_a_znode_that_was_created_again_is_not_the_one_that_was_seen():
+def test_an_edit_is_refused_if_the_znode_was_created_again():
     stage = QueueStage()
     tree = stage.visitor.console.tree(b"")
     seen = tree.znode("/q", "")["revision"]

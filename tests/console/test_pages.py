@@ -33,7 +33,7 @@ def test_the_page_runs_and_loads_nothing_but_its_own_files(anybody):
         assert policy.startswith("default-src 'none'; script-src 'self'; ")
 
 
-def test_it_tells_what_would_stop_without_each_replica(three):
+def test_the_page_says_what_would_stop_without_each_replica(three):
     told = Visitor(console(three, three.leader)).told("ensemble")
     first, second = three.followers
     without = {member["id"]: member["without"] for member in told["members"]}
@@ -46,7 +46,7 @@ def test_it_tells_what_would_stop_without_each_replica(three):
     assert told["quorums"]["replication"] == {"count": 3, "sets": [[1, 2], [1, 3], [2, 3]]}
 
 
-def test_where_one_is_gone_the_next_would_stop_the_writes():
+def test_with_one_replica_down_the_page_warns_that_the_next_failure_stops_writes():
     ensemble = ServedEnsemble.led(3)
     gone, other = ensemble.followers
     ensemble.stop(gone)
@@ -57,7 +57,7 @@ def test_where_one_is_gone_the_next_would_stop_the_writes():
     assert without[other].startswith("Writes stop: start replica ")
 
 
-def test_what_is_missing_bad_queries_and_what_is_not_below_the_console_are_refused(anybody):
+def test_missing_znodes_bad_queries_and_foreign_paths_are_refused(anybody):
     assert anybody.console.page(AdminRequest("/consoles")) is None
     assert anybody.get("nothing")[0] == 404
     assert anybody.get("znode", path="/none")[0] == 404
@@ -78,7 +78,7 @@ def test_a_search_finds_names_in_any_case_and_goes_on_where_it_ended(anybody, mo
     assert found == ["/a/<script>", "/a/deep", "/a/deep/Needle", "/a/secret"]
 
 
-def test_a_lock_is_told_with_who_holds_it_and_waits_and_a_session_with_what_ends(anybody):
+def test_a_lock_is_shown_with_holders_and_waiters_and_a_session_with_its_znodes(anybody):
     (queue,) = anybody.told("locks")["queues"]
     assert (queue["path"], queue["what"], queue["holders"]) == ("/locks", "lock or election", 1)
     assert [each["says"] for each in queue["contenders"]] == ["host", "host"]
@@ -88,7 +88,7 @@ def test_a_lock_is_told_with_who_holds_it_and_waits_and_a_session_with_what_ends
     assert session["client"] == "10.0.0.1:999"
 
 
-def test_where_clients_must_show_who_they_are_so_must_who_reads_here():
+def test_the_console_needs_a_login_where_clients_need_one():
     ensemble = ServedEnsemble.led(1)
     replica, limits = ensemble[1].replica, ClientLimits(require_auth=frozenset({"digest"}))
     replica.settings = attrs.evolve(replica.settings, limits=limits)

@@ -11,6 +11,6 @@ def test_quorums_that_are_not_shown_are_counted():
     assert (side["count"], len(side["sets"]), side["sets"][0]) == (35, QUORUMS_SHOWN, (1, 2, 3, 4))
 
 
-def test_an_observer_is_not_missed():
+def test_a_missing_observer_changes_no_quorum():
     membership = SimpleNamespace(voters=(1, 2, 3))
     assert without(4, membership, frozenset({1, 2, 3}), 1) == "Nothing would stop: it has no vote."

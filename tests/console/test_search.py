@@ -49,7 +49,7 @@ def test_every_child_is_looked_at_once(anybody, monkeypatch, parent, count, limi
     assert sum(each["looked_at"] for each in told) == count
 
 
-def test_what_lies_below_the_last_child_is_found(anybody):
+def test_a_search_finds_znodes_below_the_last_child(anybody):
     [told] = answers(anybody, "/", "needle")
     assert (told["found"], told["too_wide"]) == (["/deep/n5999/Needle"], [])
 
@@ -59,7 +59,7 @@ def test_an_answer_ends_after_a_wide_znode_and_not_as_it_enters_one(anybody, mon
     assert [each["after"] for each in answers(anybody, "/", "none")] == ["/flat", "/secret", ""]
 
 
-def test_what_was_not_searched_is_told(anybody, monkeypatch):
+def test_a_search_reports_what_it_has_skipped(anybody, monkeypatch):
     monkeypatch.setattr(search, "LISTED_MAX", 4000)
     told = answers(anybody, "/", "none")
     assert {path for each in told for path in each["too_wide"]} == {"/deep", "/flat"}
@@ -67,7 +67,7 @@ def test_what_was_not_searched_is_told(anybody, monkeypatch):
 
 
 @pytest.mark.parametrize(("parent", "steps"), [("/flat", 3), ("/deep", 60)])
-def test_clients_are_served_while_it_goes_on(anybody, parent, steps):
+def test_clients_are_served_during_a_search(anybody, parent, steps):
     request = AdminRequest("/console/search", f"path={parent}&text=none")
     assert len([*anybody.console.page(request)]) >= steps
 

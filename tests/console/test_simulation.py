@@ -83,7 +83,7 @@ def test_a_disk_without_a_vote_is_not_named_for_a_commit():
 
 @pytest.mark.parametrize("quorums", ["simple L=4 R=2", "simple L=3 R=3 F=4"])
 @pytest.mark.parametrize("seed", range(3))
-def test_whatever_was_done_all_agree_once_all_are_back(quorums, seed):
+def test_all_replicas_agree_after_any_acts_once_all_are_back(quorums, seed):
     chance = random.Random(seed)
     run = SimulatedVoters(5, quorums, chance.randint)
 

@@ -10,7 +10,7 @@ from tests.console.films import film_of, simulator
 from tests.console.steps import ended
 
 
-def test_quorums_are_told_in_words():
+def test_quorums_are_described_in_words():
     grid = film_of(voters=4, quorums="replication=(1+2)*(3+4)")["needs"]
     assert grid["election"]["text"] == "(1 and 2) or (3 and 4)"
     assert film_of(voters=3, quorums="simple L=3 R=1")["needs"]["election"]["text"] == "all 3"
@@ -35,7 +35,7 @@ def test_quorums_are_told_in_words():
         {"do": "_".join(["1write1"] * (ACTS_MAX + 1))},
     ],
 )
-def test_what_cannot_be_simulated_is_refused(query):
+def test_an_ensemble_that_cannot_be_simulated_is_refused(query):
     with pytest.raises(NotShownError) as refused:
         film_of(**query)
     assert refused.value.status == 400

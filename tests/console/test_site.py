@@ -55,7 +55,7 @@ def test_npm_fetches_the_pinned_version_where_another_is_installed(tmp_path):
 
 
 @pytest.mark.parametrize("cause", ["there is no npm", "npm could not fetch", "lacks pyodide.mjs"])
-def test_without_pyodide_it_says_how_to_get_it_and_writes_nothing(tmp_path, cause):
+def test_without_pyodide_the_command_says_how_to_get_it_and_writes_nothing(tmp_path, cause):
     if "could not" in cause:
         npm(tmp_path, "exit 1")
     done = site(tmp_path, *["--pyodide", "."] * ("lacks" in cause))
@@ -65,7 +65,7 @@ def test_without_pyodide_it_says_how_to_get_it_and_writes_nothing(tmp_path, caus
     assert not (tmp_path / "out").exists()
 
 
-def test_it_does_not_replace_another_site(tmp_path):
+def test_the_command_does_not_replace_another_site(tmp_path):
     (tmp_path / "out").mkdir()
     (tmp_path / "out/index.html").write_text("mine")
     assert "belongs to another site" in site(tmp_path, "--pyodide", package(tmp_path / "p")).stderr

@@ -25,7 +25,7 @@ def bob(three):
     return Visitor(console(three, three.leader), b"digest bob:secret")
 
 
-def test_a_znode_is_told_with_its_children(anybody):
+def test_a_znode_is_shown_with_its_children(anybody):
     told = anybody.told("znode", path="/a")
     assert b64decode(told["data"]) == b'{"name": "<script>"}'
     assert told["acl"] == [{"who": "world:anyone", "may": "rwcda"}]
@@ -65,7 +65,7 @@ def test_data_is_cut_off_except_for_the_editor_and_children_come_in_pages(anybod
     assert (len(b64decode(second["data"])), second["has_more"]) == (first["bytes"], False)
 
 
-def test_what_an_acl_protects_takes_the_password(anybody, bob):
+def test_a_protected_znode_needs_a_password(anybody, bob):
     assert anybody.get("znode", path="/a/secret")[0] == 403
     assert b64decode(bob.told("znode", path="/a/secret")["data"]) == b"hidden"
     listed = {each["name"]: each["bytes"] for each in anybody.told("znode", path="/a")["children"]}
@@ -74,7 +74,7 @@ def test_what_an_acl_protects_takes_the_password(anybody, bob):
     assert Visitor(anybody.console, b"Basic Ym9i").get("znode", path="/a")[0] == 200
 
 
-def test_of_children_with_very_long_names_a_page_lists_some():
+def test_a_page_lists_fewer_children_if_their_names_are_very_long():
     ensemble = ServedEnsemble.led(1)
     client = ensemble.client(ensemble.leader)
     for number in range(40):

@@ -51,7 +51,7 @@ def loop_of(replica, writers=(), *, filling=False, overloaded=False):
     return loop(replica, poller, log, writers, checkpointer)
 
 
-async def test_what_gathers_in_a_tick_is_sent_on_before_the_next_one():
+async def test_output_of_a_tick_is_sent_before_the_next_tick():
     """The loop sleeps only when no write waits for others: no socket would wake it for that."""
     replica = GatheringReplica()
     loop = loop_of(replica)

@@ -47,7 +47,7 @@ def narrated(quorums, peer="p"):
     return ensemble, reporter, lines
 
 
-def test_a_file_that_differs_is_told_once_and_stays_a_warning():
+def test_a_file_that_differs_from_the_log_is_logged_once_and_stays_a_warning():
     ensemble, reporter, lines = narrated("simple L=2 R=1")
     for run_ms, told in ((2000, False), (6000, True), (6000, True)):
         reporter.look()
@@ -74,7 +74,7 @@ def test_a_file_with_the_new_address_of_a_replica_is_right_once_that_has_said_so
     assert reporter.warnings == ()
 
 
-async def test_certificates_that_end_or_change_are_told(
+async def test_expiring_and_changed_certificates_are_logged(
     nursery, tmp_path, autojump_clock, monkeypatch
 ):
     def is_early(*_arguments):
@@ -102,7 +102,7 @@ async def test_certificates_that_end_or_change_are_told(
         assert reporter.warnings == (line.text,) * (line.level == Level.WARNING)
 
 
-def test_a_disk_that_hangs_and_a_clock_that_is_wrong_are_told_once_they_have_lasted():
+def test_a_hung_disk_and_a_wrong_clock_are_logged_once_they_have_lasted():
     ensemble, reporter, lines = narrated("majority")  # whose clocks are some years behind
     ensemble.run(2000)
     for is_writing, lasted_s, told, left in ((True, 1, 0, 0), (True, 11, 2, 2), (False, 11, 3, 1)):
@@ -113,7 +113,7 @@ def test_a_disk_that_hangs_and_a_clock_that_is_wrong_are_told_once_they_have_las
         assert (len(found), len(reporter.warnings), reporter.disk_hangs) == (told, left, left == 2)
 
 
-def test_a_fault_in_the_story_does_not_end_the_replica():
+def test_an_error_in_the_event_log_does_not_end_the_replica():
     _ensemble, reporter, lines = narrated("majority")
     looks, signs = count(), count()
     story = SimpleNamespace(look=lambda: (next(looks), os.environ["GONE"]), summary="")

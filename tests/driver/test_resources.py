@@ -28,7 +28,7 @@ def look(path, file_space=(TIB, TIB), room=None) -> DiskReserve:
     return room
 
 
-def test_a_look_is_at_the_volume_of_the_data_folder_if_that_can_be_asked(tmp_path):
+def test_free_space_is_read_from_the_volume_of_the_data_folder(tmp_path):
     room = look(tmp_path)
     known = room.data.space
     assert 0 < known.free_bytes <= known.total_bytes
@@ -56,7 +56,7 @@ def test_a_log_with_a_volume_of_its_own_is_as_a_full_disk_when_that_is_full(tmp_
     assert warning.startswith("the log's disk is nearly full: 2 MiB are free on its volume and 3 ")
 
 
-def test_a_log_to_which_a_link_leads_takes_as_much_as_before(tmp_path):
+def test_a_log_behind_a_symlink_counts_with_the_same_size(tmp_path):
     Storage.open(tmp_path / "data", 1).close()
     log = tmp_path / "data" / "log"
     before = disk_use(log.parent)
@@ -87,7 +87,7 @@ PIECE_BYTES = 100_000
 PIECES = 400
 
 
-def test_what_is_free_below_something_in_use_is_given_back(monkeypatch):
+def test_free_memory_below_a_used_block_is_returned_to_the_system(monkeypatch):
     monkeypatch.setattr(resources, "monotonic", lambda: 0.0)
     trim()  # what other tests have left would be used first
     memory = MemoryTrimmer()
@@ -128,7 +128,7 @@ def test_a_few_cycles_are_freed_without_waiting_for_more():
     assert alive() is None
 
 
-def test_only_memory_that_has_grown_is_looked_at_and_takes_a_small_share_of_the_time(monkeypatch):
+def test_memory_is_trimmed_only_after_growth_and_for_a_small_share_of_the_time(monkeypatch):
     process = GrowingProcess()
     monkeypatch.setattr(resources, "own_bytes", lambda: process.taken)
     monkeypatch.setattr(resources, "trim", process.give_back)

@@ -60,7 +60,7 @@ def test_a_watchdog_hears_twice_in_its_time(manager):
     another.close()
 
 
-def test_what_does_not_fit_is_told_later_and_nobody_waits(manager):
+def test_a_notification_that_does_not_fit_is_sent_later_without_blocking(manager):
     service_manager = ServiceManager({"NOTIFY_SOCKET": manager.address})
     for number in range(5000):
         service_manager.look(serves=number == 4999, status=str(number), now=0.0)

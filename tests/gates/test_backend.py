@@ -68,7 +68,7 @@ def compiled_in(project):
     return [path.name for path in project.rglob(f"*{SUFFIX}")]
 
 
-def test_what_is_built_from_a_checkout_knows_its_commit_and_so_does_an_archive(project):
+def test_a_build_from_a_checkout_or_an_archive_records_its_commit(project):
     manual = {"docs/README.md", "docs/deployment/Containerfile"}
     (project / "docs" / "deployment").mkdir(parents=True)
     for name in manual:
@@ -85,7 +85,7 @@ def test_what_is_built_from_a_checkout_knows_its_commit_and_so_does_an_archive(p
         assert commit == f"{head}\n"
 
 
-def test_where_one_module_cannot_be_compiled_none_is_left_to_be_imported(project):
+def test_if_one_module_fails_to_compile_no_compiled_module_is_left(project):
     build(project, "build_editable", COORD_PURE="", CC=str(project / "cc"))
     assert compiled_in(project) == []
     assert "the C compiler failed" in (project / "coord" / "not_compiled.txt").read_text()
@@ -172,7 +172,7 @@ def test_compiled_modules_and_what_they_share_are_within_coord(project):
     assert done.stdout == f"one {project}/installed/coord/one{SUFFIX}\n"
 
 
-def test_what_compiles_is_asked_for_only_where_something_is_compiled(project):
+def test_the_compiler_is_required_only_if_something_is_compiled(project):
     """Else who only wants to try coord waits for mypy."""
     hook = "get_requires_for_build_wheel"
     assert "mypy" in str(build(project, hook, COORD_PURE=""))

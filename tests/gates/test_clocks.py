@@ -27,7 +27,7 @@ def readings(text):
     "text",
     ["import os, time as t", "from time import monotonic", "datetime.now()", "loop.call_later(1)"],
 )
-def test_a_reading_is_found(text):
+def test_the_gate_finds_a_call_of_a_clock(text):
     assert len(list(readings(text))) == 1
 
 

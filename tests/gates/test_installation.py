@@ -94,7 +94,7 @@ def write(path, text):
     path.write_text(text)
 
 
-def test_programs_pickles_and_tests_of_the_releases_go_on(installed):
+def test_programs_pickles_and_tests_of_the_releases_still_work(installed):
     installed.python("-c", OLDER_PROGRAM)
     write(installed.folder / "test_older.py", OLDER_TEST)
     plugin = ("-p", "client.testing.pytest_plugin", "-o", "trio_mode=true")
@@ -103,7 +103,7 @@ def test_programs_pickles_and_tests_of_the_releases_go_on(installed):
 
 @pytest.mark.parametrize("is_namespace", [True, False])
 @pytest.mark.parametrize("where", ["beside", "installed", "editable"])
-def test_whatever_else_is_called_client_goes_first(installed, where, is_namespace):
+def test_another_module_named_client_takes_precedence(installed, where, is_namespace):
     folders = {"beside": installed.folder, "installed": installed.site}
     own = folders.get(where, installed.folder / "elsewhere") / "client"
     write(own / "api.py", "WHOSE = 'theirs'")
@@ -120,7 +120,7 @@ def test_bytecode_that_an_upgrade_has_left_is_no_package(installed):
     installed.python("-c", OLDER_PROGRAM)
 
 
-def test_another_program_loads_one_small_module_and_asks_it_last(installed):
+def test_an_unrelated_program_loads_only_the_alias_finder_which_comes_last(installed):
     program = "import sys; print(sys.meta_path[-1].__name__, *sys.modules)"
     last, *modules = installed.python("-c", program).split()
     ours = [name for name in modules if "coord" in name and "editable" not in name]

@@ -52,7 +52,7 @@ def found(pattern):
     return [(name, each) for name, text in PAGES.items() for each in re.findall(pattern, text)]
 
 
-def test_a_link_leads_somewhere():
+def test_each_link_of_the_pages_has_a_target():
     assert [link for link in found(r"\]\((?!https:)([^)]*)\)") if not leads_somewhere(*link)] == []
 
 

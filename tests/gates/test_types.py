@@ -152,7 +152,7 @@ def test_right_programs_pass(errors, kind):
 
 
 @pytest.mark.parametrize("flavour", FLAVOURS)
-def test_each_slip_is_found_and_nothing_else(errors, flavour):
+def test_the_type_checkers_find_each_planted_mistake_and_nothing_else(errors, flavour):
     planted = {line for line in PROGRAMS[f"slips_{flavour}"].splitlines() if "# slip" in line}
     assert set(errors[f"slips_{flavour}"]) == planted
 

@@ -34,7 +34,7 @@ def test_a_wheel_that_needs_a_newer_glibc_is_refused(tag):
         wheels.check_glibc(Path(f"coord-0-cp313-cp313-{tag}.whl"))
 
 
-def test_a_step_that_fails_tells_its_command_and_output():
+def test_a_failed_step_reports_its_command_and_output():
     with pytest.raises(wheels.ReleaseError, match=r" -c .* failed:\nno space"):
         wheels.run(sys.executable, "-c", "raise SystemExit('no space')")
 
@@ -50,7 +50,7 @@ def test_the_trial_passes_with_a_coord_that_works_and_is_compiled_as_expected(tm
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="wheels are made on Linux")
-def test_it_begins_only_with_its_tool_and_an_empty_folder(tmp_path):
+def test_the_command_needs_micromamba_and_an_empty_output_folder(tmp_path):
     command = (sys.executable, wheels.__file__, "--out", str(tmp_path))
     assert "micromamba is not on PATH" in run(*command, PATH=str(tmp_path)).stderr
     wheels.script(Path(tmp_path, "micromamba"), "false")

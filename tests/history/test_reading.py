@@ -85,7 +85,7 @@ CASES = {
 
 
 @pytest.mark.parametrize(("script", "path", "told"), CASES.values(), ids=CASES)
-def test_it_tells_what_happened(night, script, path, told):
+def test_the_history_lists_each_change_of_a_znode(night, script, path, told):
     night.run(script)
     assert night.told(path) == told
 
@@ -121,7 +121,7 @@ def test_it_tells_what_happened(night, script, path, told):
         ),
     ],
 )
-def test_what_the_backup_has_counts(night, before, script, path, told):
+def test_the_history_begins_with_the_state_of_the_backup(night, before, script, path, told):
     night.run(before)
     night.back_up()
     night.archive.keep(1)
@@ -129,7 +129,7 @@ def test_what_the_backup_has_counts(night, before, script, path, told):
     assert night.told(path) == told
 
 
-def test_it_names_who_wrote_and_no_hash(night, tmp_path):
+def test_the_history_names_the_writer_and_shows_no_hash(night, tmp_path):
     night.run("auth digest ann:secret; set /app a; 2: login bob; 2: setacl /app digest:bob:HASH:3")
     _, by_ann, by_bob = night.changes("/app")
     assert by_ann.author == Author(1, ("digest:ann",), "127.0.0.1")
@@ -145,7 +145,7 @@ def test_it_names_who_wrote_and_no_hash(night, tmp_path):
     assert [each.author for each in audited[-2:]] == [Author(1, ("x509:a",), "h:7"), by_bob.author]
 
 
-def test_later_backups_are_passed_and_a_gap_is_told(night):
+def test_later_backups_are_skipped_and_a_gap_is_reported(night):
     night.run("wait 1000; set /app a; create /app/gone")
     night.back_up()
     night.run("wait 1000; set /app b")
@@ -207,7 +207,7 @@ def test_both_bounds_are_included(night):
         assert read_history(night.folder, "/app", until=until).latest.data == b"d"
 
 
-def test_a_version_of_several_lives_is_named_by_its_zxid(night):
+def test_a_version_of_a_recreated_znode_is_named_by_its_zxid(night):
     night.run("set /app a; set /app b; delete /app; create /app c; set /app d")
     history = read_history(night.folder, "/app")
     assert history.version(2).data == b"b"
@@ -224,7 +224,7 @@ def test_a_version_is_the_znodes_own_and_may_precede_the_period(night):
     assert [history.version(number).data for number in (0, 1)] == [b"0", b"a"]
 
 
-def test_what_is_no_path_is_refused(night):
+def test_an_invalid_path_is_refused(night):
     with pytest.raises(ValueError, match="'app' is not a valid znode path"):
         read_history(night.folder, "app")
 

@@ -15,7 +15,7 @@ def night(tmp_path, monkeypatch):
     made.close()
 
 
-def test_below_means_below_the_slash(night):
+def test_a_subtree_excludes_siblings_with_a_longer_name(night):
     night.run("create /app/a; create /apple; create /app/a/b")
     paths = [each.path for each in night.changes("/app", is_recursive=True)]
     assert paths == ["/app", "/app/a", "/app/a/b"]
@@ -46,7 +46,7 @@ def test_a_subtree_is_stale_after_a_skipped_write_at_any_depth():
         (b"/n-0000000001", False, True),  # its number depends on all that is below the root
     ],
 )
-def test_no_write_is_skipped_if_any_may_change_what_is_asked_for(path, is_recursive, is_whole):
+def test_no_write_is_skipped_if_any_write_may_affect_the_query(path, is_recursive, is_whole):
     assert ReplayScope(path, is_recursive=is_recursive).is_whole == is_whole
 
 

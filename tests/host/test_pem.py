@@ -48,7 +48,9 @@ __all__ = ["folder"]
         ),
     ],
 )
-def test_what_others_would_refuse_is_refused_here_with_its_key_all_at_once(folder, names, fault):
+def test_certificate_files_that_peers_would_refuse_are_refused_at_once_with_their_keys(
+    folder, names, fault
+):
     with pytest.raises(credentials.CredentialError) as caught:
         credentials.contexts(files(folder, names))
     assert "\n".join(caught.value.faults).replace(f"{folder}/", "") == fault
@@ -71,7 +73,7 @@ def test_files_that_change_are_read_again_and_bad_ones_change_nothing(tmp_path):
 
 
 @pytest.mark.parametrize(("days", "said"), [(29, "tls_certificate = "), (31, "")])
-def test_a_certificate_that_ends_soon_is_told_while_it_opens_connections(tmp_path, days, said):
+def test_a_certificate_that_expires_soon_is_warned_of_while_it_still_works(tmp_path, days, said):
     Authority(tmp_path).sign("replica", not_after=datetime.now(UTC) + timedelta(days))
     for authorities in ("authority", ""):
         found = credentials.trouble(files(tmp_path, f"replica replica {authorities}"), time.time())
@@ -79,7 +81,7 @@ def test_a_certificate_that_ends_soon_is_told_while_it_opens_connections(tmp_pat
         assert said in found
 
 
-def test_so_is_one_of_who_signed_it_and_a_host_that_is_not_named(folder):
+def test_an_expiring_issuer_and_a_host_that_the_certificate_lacks_are_warned_of(folder):
     chain, then = files(folder, "chain chain authority"), datetime(2999, 12, 20, tzinfo=UTC)
     assert "chain.pem ends" in credentials.trouble(chain, then.timestamp(), "127.0.0.1")
     assert "does not name 10.0.0.1 in its" in credentials.trouble(chain, time.time(), "10.0.0.1")

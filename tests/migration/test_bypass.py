@@ -21,7 +21,7 @@ CONS = """\
 """
 
 
-def test_owners_and_writers_are_told_from_other_clients_and_from_those_of_the_relay():
+def test_owners_and_writers_are_distinguished_from_other_and_relayed_clients():
     assert Census(tuple(connections_in(CONS)), ()).without({0x1D}).described(owner=0x1C) == [
         "owner past the relay: 10.0.0.7:4300 (session 0x1c)",
         "writing past the relay: 10.0.0.5:4100 (session 0x1a)",
@@ -29,13 +29,13 @@ def test_owners_and_writers_are_told_from_other_clients_and_from_those_of_the_re
     ]
 
 
-async def test_a_server_that_does_not_tell_is_named():
+async def test_a_server_that_lists_no_clients_is_named():
     (port,) = reserve_ports(1)
     (line,) = (await take_census([("127.0.0.1", port)])).described()
     assert line.startswith(f"cannot list the clients of 127.0.0.1:{port}")
 
 
-async def test_each_change_of_the_census_is_told_once(monkeypatch, autojump_clock):
+async def test_each_change_of_the_census_is_reported_once(monkeypatch, autojump_clock):
     async def look_up(host):
         return [host]
 

@@ -35,7 +35,9 @@ class Taking:
             each.settle(Reply(0, 0, 0, b""))
 
 
-async def test_who_may_not_place_znodes_hears_so_before_any_is_read(servers: Ensemble) -> None:
+async def test_a_missing_right_to_place_znodes_is_reported_before_any_is_read(
+    servers: Ensemble,
+) -> None:
     async with servers.connect() as zk:
         with pytest.raises(NoAuth):
             await Copy(zk, zk, lambda _done, _total: None).check_target()
@@ -58,7 +60,7 @@ async def test_hidden_children_and_masked_passwords_are_found(servers):
         assert copy.hidden() == ["/masked", "/parent"]
 
 
-async def test_who_comes_close_waits_for_a_source_that_is_slow(servers: Ensemble) -> None:
+async def test_catching_up_waits_for_a_slow_source(servers: Ensemble) -> None:
     async with servers.connect(1) as source, servers.connect(2, 3) as writer:
         target: Any = SimpleNamespace(_requests=Taking())
         copy = Copy(source, target, lambda _done, _total: None)

@@ -133,7 +133,7 @@ async def test_a_session_is_not_waited_for_longer_than_clients_wait(autojump_clo
             await relay.move(OWNER)
 
 
-async def test_that_no_server_takes_a_client_is_known_to_who_tells_how_far_it_is():
+async def test_the_relay_reports_once_that_no_server_took_a_client():
     relay = ClientRelay([], [])
     client, here = memory_stream_pair()
     await client.send_all(bytes(4))
@@ -141,7 +141,9 @@ async def test_that_no_server_takes_a_client_is_known_to_who_tells_how_far_it_is
     assert [relay.take_found_nobody(), relay.take_found_nobody()] == [True, False]
 
 
-async def test_who_was_silent_until_its_session_ended_is_told_so(autojump_clock):
+async def test_a_client_that_was_silent_beyond_its_timeout_is_told_that_it_has_expired(
+    autojump_clock,
+):
     """With a new one instead, it would believe that it still holds its locks."""
     relay = ClientRelay([], [])  # the old ensemble may be stopped
     relay.sessions[OWNER] = OldSession(b"", 4000, heard_at=trio.current_time())

@@ -96,7 +96,7 @@ def test_by_the_older_rules_no_acl_names_a_user_of_sasl():
     assert shell.run("create /a x auth::31") == "-114"
 
 
-def test_a_connection_gathers_only_so_many_identities_and_auth_stands_for_what_an_acl_may_hold():
+def test_identities_of_a_connection_and_the_expansion_of_auth_are_bounded():
     shell = MachineShell()
     answers = [shell.one(f"auth digest user{i}:x") for i in range(20)]
     assert shell.run("create /a x " + ",".join(f"auth::{i}" for i in range(1, 31))) == "-114"

@@ -22,7 +22,7 @@ from tests.operations.server import (
 from tests.operations.shell import MachineShell
 
 
-def test_a_change_of_members_is_refused_to_who_has_no_right_to_it():
+def test_a_change_of_members_needs_permission():
     """Only who may write the configuration may change it; what else is wrong is told first."""
     client = MachineShell().connection(1)
     server = "server.9=a:1:2:observer;3"

@@ -84,7 +84,7 @@ LONG_ACL = (Acl(1, Id("digest", "b:" + "x" * ACL_BYTES_MAX)),)
         (OpCode.SET_ACL, jute.encode(r.SetAclRequest("/a", LONG_ACL, -1)), InvalidAcl),
     ],
 )
-def test_what_cannot_be_is_refused_before_it_is_proposed(opcode, body, error):
+def test_an_invalid_request_is_refused_before_it_is_proposed(opcode, body, error):
     with pytest.raises(error):
         LAYOUTS[opcode].end(body, 0)
 
@@ -104,7 +104,7 @@ def end_of(read, body: bytes) -> int | None:
 @settings(deadline=None)
 @given(st.sampled_from(CLIENT_WRITES), BODIES)
 @example(CLIENT_WRITES[0], b"")
-def test_what_passes_is_what_can_be_decoded(row, body):
+def test_a_request_passes_exactly_if_it_can_be_decoded(row, body):
     end = end_of(lambda data: LAYOUTS[row.opcode].end(data, 0), body)
     request = EXCHANGES[row.opcode][0]
     decoded_end = end_of(lambda data: jute.decode(request, data)[1], body)
@@ -117,7 +117,7 @@ def test_what_passes_is_what_can_be_decoded(row, body):
 @pytest.mark.parametrize("record", [r.GetDataRequest, r.AddWatchRequest])
 @given(BODIES)
 @example(int_(1) + b"/" + int_(7))
-def test_a_pair_is_what_the_fields_are(record, body):
+def test_a_decoded_pair_equals_its_two_fields(record, body):
     def read(cut):
         try:
             return [*cut(body, 0)]

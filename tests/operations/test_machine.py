@@ -56,7 +56,7 @@ def begun() -> StateMachine:
     return machine
 
 
-def test_an_entry_has_the_layout_that_its_module_says_and_is_read_again():
+def test_an_entry_has_the_documented_layout_and_round_trips():
     operation = batch.encode_operation(batch.operation_head(1, 2, ()), b"\0\0\0\5body")
     assert operation == bytes.fromhex(
         "0000001a" "0000000000000001" "00000002" "0004" "00000000" "00000005"
@@ -104,7 +104,7 @@ def test_a_write_is_applied_once(title, restarts):
     assert machine.origin(7) == (0, 0)
 
 
-def test_before_the_first_configuration_there_is_nothing():
+def test_the_state_is_empty_before_the_first_configuration():
     machine = StateMachine(DictStore())
     assert not machine.is_founded
     assert (machine.zxid, machine.node_count, machine.origin(1)) == (0, 0, (0, 0))
@@ -114,7 +114,7 @@ def test_before_the_first_configuration_there_is_nothing():
     assert machine.digest == recompute_digest(machine.store)
 
 
-def test_every_write_is_told_in_the_order_changes_then_end_then_outcome():
+def test_a_write_reports_its_changes_then_a_sessions_end_then_its_outcome():
     machine = founded()
     audience = RecordingAudience()
     close = operation(OpCode.CLOSE_SESSION, r.CloseSessionRequest())
@@ -271,7 +271,7 @@ def mangled(draw) -> tuple[int, bytes]:
 @given(st.lists(mangled(), min_size=1, max_size=8))
 @example([(OpCode.SET_DATA, b"\0\0\0\2\xff\xfe\0\0\0\0\0\0\0\0")])
 @example([(OpCode.CREATE, b"\0\0\0\3/\xff\xfe" + jute.encode(r.SetAclRequest("", OPEN, 0)))])
-def test_whatever_check_lets_through_apply_handles(requests):
+def test_apply_handles_every_request_that_check_accepts(requests):
     machine, audience = founded(), RecordingAudience()
     writes = [ATTACH, create("/a"), create("/a/b", 1)]
     caller = Caller(1, (ADDRESS,), "watcher", lambda *event: None)

@@ -62,7 +62,7 @@ END = header(-1, done=True)
         (OpCode.MULTI_READ, header(OpCode.GET_DATA) + b"\0\0\0\1/\0"),
     ],
 )
-def test_what_cannot_be_read_is_refused_as_a_whole(opcode, body):
+def test_a_malformed_multi_is_refused_as_a_whole(opcode, body):
     shell = MachineShell()
     with pytest.raises(MarshallingError):
         shell.connection(1).ask_bytes(opcode, body)

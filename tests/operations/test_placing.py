@@ -32,7 +32,7 @@ def stat(shell, path):
     return StatRecord(*map(int, shell.run(f"stat {path} {fields}").split()))
 
 
-def test_a_znode_is_as_it_was_there(shell):
+def test_a_placed_znode_has_the_sources_data_and_stat(shell):
     hers = (Acl(31, Id("digest", "ann:hash")),)
     place(shell, "/a", acl=hers)
     place(shell, "/a/b", None)
@@ -50,7 +50,7 @@ def test_sequence_numbers_and_zxids_go_on(shell):
     assert shell.run("create2:2 /a/n-") == f"/a/n-0000000005 {0x201}"
 
 
-def test_one_that_changes_there_changes_here(shell):
+def test_placing_a_znode_again_updates_it(shell):
     shell.run("getw /a; existsw /a")
     place(shell, "/a")
     later = attrs.evolve(THERE, mzxid=0x300, version=5, num_children=0)
@@ -59,7 +59,7 @@ def test_one_that_changes_there_changes_here(shell):
     assert shell.run("events") == "created /a"
 
 
-def test_an_ephemeral_one_ends_with_its_session_here(shell):
+def test_a_placed_ephemeral_znode_ends_with_its_session(shell):
     place(shell, "/a")
     owner = shell.connection(2).session_id
     place(shell, "/a/mine", b"", attrs.evolve(THERE, ephemeral_owner=owner, num_children=0))
@@ -67,7 +67,7 @@ def test_an_ephemeral_one_ends_with_its_session_here(shell):
     assert shell.run("ls /a") == ""
 
 
-def test_quotas_count_it_and_do_not_refuse_it(shell):
+def test_quotas_count_a_placed_znode_and_do_not_refuse_it(shell):
     shell.run("create /a top; create /zookeeper/quota/a")
     shell.run("create /zookeeper/quota/a/zookeeper_limits countHardLimit=1")
     shell.run("create /zookeeper/quota/a/zookeeper_stats")
@@ -86,7 +86,7 @@ def test_quotas_count_it_and_do_not_refuse_it(shell):
         ("/a", attrs.evolve(THERE, ephemeral_owner=99), -112),
     ],
 )
-def test_what_cannot_be_is_not_placed(shell, path, stat, code):
+def test_an_impossible_znode_is_not_placed(shell, path, stat, code):
     assert error_of(place, shell, path, b"", stat) == code
 
 
@@ -107,7 +107,7 @@ def test_a_malformed_stat_or_count_is_refused(shell, stat, creates):
     assert error_of(shell.connection(1).ask, OpCode.PLACE, placed) == -8
 
 
-def test_it_is_for_the_super_user_and_for_replicas_that_all_know_it():
+def test_placing_needs_the_super_user_and_a_format_level_that_knows_it():
     assert error_of(place, MachineShell(), "/a") == -102
     older = MachineShell(attrs.evolve(SETTINGS, format_level=1))
     older.run("auth digest super:test")
@@ -132,7 +132,7 @@ def test_the_next_zxid_is_above_all_that_a_placed_stat_shows(shell, field):
     assert shell.run("create2 /b") == f"/b {0x901}"
 
 
-def test_its_data_counts_in_the_size_of_the_tree(shell):
+def test_the_data_of_a_placed_znode_count_in_the_size_of_the_tree(shell):
     machine = shell.server.machine
     place(shell, "/a", b"")
     before = machine.data_bytes

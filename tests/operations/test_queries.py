@@ -57,7 +57,7 @@ def test_the_empty_path_is_the_root(opcode):
     assert answer_of(opcode, text("") + b"\0") == answer_of(opcode, text("/") + b"\0")
 
 
-def test_an_empty_path_does_not_make_what_is_missing_the_root():
+def test_an_empty_path_does_not_turn_a_missing_znode_into_the_root():
     with pytest.raises(NoNode):
         answer_of(OpCode.GET_ACL, text("/b"))
 

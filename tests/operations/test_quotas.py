@@ -72,7 +72,7 @@ test_a_script_answers = answers(
 )
 
 
-def test_by_the_older_rules_they_are_znodes_like_any_other_until_all_know_the_newer_ones():
+def test_quota_znodes_are_ordinary_until_the_format_level_enforces_them():
     """Replicas of the first release, whose states are compared with ours, count nothing."""
     shell = MachineShell(attrs.evolve(SETTINGS, format_level=1))
     assert shell.run(limited("countHardLimit=2") + "; create /a/c") == "/a/c"

@@ -79,7 +79,7 @@ def test_a_close_deletes_the_ephemeral_nodes_in_order_of_their_paths_then_ends()
         ("close; expire 1; takeover", "-112"),
     ],
 )
-def test_who_has_lost_a_session_can_neither_write_nor_end_it(script, answer):
+def test_a_connection_that_has_lost_its_session_can_neither_write_nor_close_it(script, answer):
     assert MachineShell().run(script) == answer
 
 

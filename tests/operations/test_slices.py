@@ -133,7 +133,7 @@ def test_a_session_with_few_ephemeral_nodes_ends_in_one_step():
 
 
 @pytest.mark.parametrize("ending", ["close", "expire 1"])
-def test_one_with_many_ends_at_once_and_they_go_in_slices_also_across_restarts(ending):
+def test_a_large_session_ends_at_once_and_its_znodes_go_in_slices_across_restarts(ending):
     shell = owning(25)
     owner = shell.connection(1)
     shell.run(ending)
@@ -166,7 +166,7 @@ def test_the_work_of_a_slice_does_not_grow_with_the_session():
     assert most(500) == most(50)
 
 
-def test_what_others_made_in_the_place_of_its_nodes_is_not_swept():
+def test_a_sweep_spares_znodes_that_others_have_created_in_its_place():
     shell = owning(25)
     shell.run("close")
     for name in shell.run("2: ls /a").split():
@@ -267,7 +267,7 @@ def test_a_write_that_touches_nothing_of_an_ended_session_deletes_none_of_its_zn
     assert shell.machine.ephemeral_count == left
 
 
-def test_by_the_older_rules_all_is_one_step():
+def test_at_an_older_format_level_a_session_ends_in_one_step():
     shell = owning(25, SMALL, OLDER)
     shell.run(f"create {QUOTA}; create {LIMITS}; create {STATS}")
     assert shell.run(f"get {STATS}") == "count=26,bytes=26"
@@ -312,7 +312,7 @@ def test_a_container_with_data_from_before_level_10_is_kept_and_not_proposed_aga
     check(DataTree(shell.store))
 
 
-def test_a_restore_finishes_what_was_under_way():
+def test_a_restore_finishes_pending_sweeps_and_counts():
     shell = owning(25)
     shell.entry(f"create /a/p{n}" for n in range(25))
     shell.run(f"create {QUOTA}; create {LIMITS}; create {STATS}; close")
@@ -345,7 +345,7 @@ def test_a_quota_over_many_znodes_limits_their_number_at_once_and_their_bytes_wh
 
 
 @pytest.mark.parametrize("again", ["", f"; delete {STATS}; create {STATS}"])
-def test_what_two_leaders_have_counted_is_added_once_and_to_the_same_quota_alone(again):
+def test_the_counts_of_two_leaders_are_added_once_and_only_to_their_quota(again):
     shell = owning(30)
     shell.run(f"create {QUOTA}; create {LIMITS}; create {STATS}")
     late = list(shell.machine.counting())
@@ -407,7 +407,7 @@ class LookedAt(set):
         return super().__contains__(path)
 
 
-def test_the_nearest_quota_is_found_without_a_look_at_each_ancestor():
+def test_the_nearest_quota_is_found_without_reading_each_ancestor():
     tree, deep = DataTree(StrictStore()), b"/a" * 1000
     limited = (b"/a", b"/b", b"/a/a/a", b"/a/a/ab", b"/a" * 500, b"/c" * 2000)
     for path in limited:
@@ -491,7 +491,7 @@ def test_a_multi_that_would_keep_too_much_in_memory_fails_as_a_whole(fails):
     assert shell.run("stat /a num_children") == str(count if fails else 0)
 
 
-def test_a_look_for_what_has_lived_too_long_passes_emptied_containers_by():
+def test_the_search_for_expired_ttl_znodes_skips_emptied_containers():
     shell = SlicingShell()
     for n in range(0, ROWS_MAX + 100, 100):
         shell.entry(

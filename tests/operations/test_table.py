@@ -26,7 +26,7 @@ def test_every_operation_has_exactly_one_row():
 @pytest.mark.parametrize(
     "opcode", [*sorted(INTERNAL), OpCode.CHECK, *Internal, 10, 23, 108, 2**31 - 1, -(2**31)]
 )
-def test_no_client_may_ask_for_it(opcode):
+def test_an_internal_op_code_is_unimplemented_for_clients(opcode):
     shell = MachineShell()
     machine = shell.server.machine
     assert opcode not in table.ANSWERS | table.LAYOUTS

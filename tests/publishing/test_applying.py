@@ -25,7 +25,7 @@ async def zk(fake):
         yield client
 
 
-async def test_nothing_is_deleted_unless_asked_and_never_what_is_ephemeral(zk, tmp_path):
+async def test_nothing_is_deleted_unless_asked_and_never_an_ephemeral_znode(zk, tmp_path):
     await zk.put_many({"/app": b"root", "/app/old/deep": b"1", "/app/live/old": b"2"})
     await zk.create("/app/live/worker", ephemeral=True)
     assert (await apply(zk, tmp_path)).edits == []
@@ -67,7 +67,7 @@ async def test_new_znodes_get_the_acl_of_their_parent(fake, zk, tmp_path):
 
 
 @pytest.mark.parametrize("meanwhile", ["set", "create again", "delete", "create"])
-async def test_a_change_meanwhile_stops_all(zk, tmp_path, meanwhile):
+async def test_a_concurrent_change_stops_all_writes(zk, tmp_path, meanwhile):
     await zk.put("/app/a", b"old")
     write(tmp_path, {"a": b"1", "b": b"2", "c": b"3"})
     plan = await planned(zk, tmp_path)

@@ -64,7 +64,7 @@ async def test_a_file_that_is_saved_meanwhile_stays(zk, tmp_path, name):
     assert files_in(tmp_path) == {"a": b"0", "c": b"0", name: b"mine"}
 
 
-def test_git_tells_what_it_cannot_bring_back(tmp_path):
+def test_git_reports_the_files_that_it_could_not_restore(tmp_path):
     folder = tmp_path / "conf"
     write(folder, {"cl\u00e9an": b"", "edited": b"", "staged": b"", ".gitignore": b"ignored"})
     assert uncommitted(folder, [folder / "edited"]) == []

@@ -21,7 +21,7 @@ async def zk(fake):
         yield client
 
 
-async def test_the_root_is_without_zookeeper(fake, zk, tmp_path):
+async def test_the_root_subtree_omits_zookeeper(fake, zk, tmp_path):
     await zk.create("/a")
     await fetch(zk, tmp_path, "/")
     assert files_in(tmp_path) == {"a": b""}

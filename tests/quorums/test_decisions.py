@@ -56,7 +56,7 @@ SINGLE = {0: "0 1 2"}
         (MAJORITIES, "C A A / B B A", "No, No, Yes A / Yes B, No, No", "AB"),
     ],
 )
-def test_registers_decide_what_the_known_tables_say(shape, registers, table, values):
+def test_decision_tables_match_the_published_ones(shape, registers, table, values):
     found = decision_table(contents(registers), quorum_table(shape))
     assert shown(found) == table
     assert decided(found) == tuple(values)
@@ -99,7 +99,9 @@ def test_registers_decide_what_the_known_tables_say(shape, registers, table, val
         ({0: "0123 0124 0134 0234 1234"}, "", "A A B B", "No, No, No, No, No", {1: "free"}),
     ],
 )
-def test_what_a_client_concludes_and_may_write(shape, owned, read, table, writes):
+def test_a_client_concludes_and_may_write_what_the_published_tables_say(
+    shape, owned, read, table, writes
+):
     """`writes` has the next register sets, and "free", a value, or "" for neither."""
     found = client_table(contents(read), quorum_table(shape), frozenset(map(int, owned)))
     assert shown(found) == table
@@ -172,7 +174,7 @@ def check(count, epoch, reports, quorums):
     return True
 
 
-def test_four_servers_promise_what_brute_force_says():
+def test_promises_of_four_servers_imply_what_brute_force_says():
     """Epochs up to 4, and a quorum table that is drawn anew for each case."""
     chance = random.Random(15)
     sets = [mask_of(c) for size in (1, 2, 3, 4) for c in combinations(range(4), size)]

@@ -16,13 +16,13 @@ def read(text: str) -> Expression:
 
 
 @given(drawn.expressions())
-def test_it_holds_as_its_definition_says(expression):
+def test_an_expression_holds_as_its_definition_says(expression):
     for chosen in drawn.subsets():
         assert expression.holds(chosen) == drawn.meaning(expression, chosen)
 
 
 @given(drawn.expressions())
-def test_its_dual_holds_for_the_sets_that_meet_every_sufficient_one(expression):
+def test_the_dual_holds_for_the_sets_that_intersect_every_quorum(expression):
     sufficient = drawn.sufficient(expression)
     dual = expression.dual()
     for chosen in drawn.subsets():
@@ -48,7 +48,7 @@ def test_the_minimal_quorums_are_those_without_a_smaller_one(expression):
 
 
 @given(drawn.expressions(), st.sampled_from(drawn.subsets()))
-def test_what_lacks_is_empty_exactly_when_the_set_suffices(expression, chosen):
+def test_nothing_is_missing_exactly_when_the_set_is_a_quorum(expression, chosen):
     assert (lack(expression, chosen) == "") == drawn.meaning(expression, chosen)
 
 
@@ -63,7 +63,7 @@ def test_what_lacks_is_empty_exactly_when_the_set_suffices(expression, chosen):
         ("choose(2, 1*2, 3*4, 5*6)", {1}, "2 of 2, (2 of 3, 4), (2 of 5, 6)"),
     ],
 )
-def test_what_lacks_is_said_in_words(text, present, words):
+def test_the_missing_replicas_are_described_in_words(text, present, words):
     assert lack(read(text), mask_of(present)) == words
 
 

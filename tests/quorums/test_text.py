@@ -16,7 +16,7 @@ def quorums(*sets: str) -> set[int]:
 
 
 @given(drawn.texts())
-def test_what_is_read_prints_itself(drawn_text):
+def test_a_parsed_system_prints_a_text_that_parses_to_itself(drawn_text):
     text, count = drawn_text
     if refusal(count, text):
         return
@@ -42,7 +42,7 @@ def test_what_is_read_prints_itself(drawn_text):
         (4, "hierarchical [1=3,2] [3,4] groups=1", ("13", "14"), ("1", "34")),
     ],
 )
-def test_a_text_means_these_minimal_quorums(count, text, elects, replicates):
+def test_a_text_has_the_expected_minimal_quorums(count, text, elects, replicates):
     system = over(count, text)
     assert set(minimal_quorums(system.elects)) == quorums(*elects)
     assert set(minimal_quorums(system.replicates)) == quorums(*replicates)
@@ -60,7 +60,7 @@ def test_a_text_means_these_minimal_quorums(count, text, elects, replicates):
         (5, "simple L=4 R=2 F=4", 4, 2),
     ],
 )
-def test_a_text_means_these_sizes(count, text, election, replication):
+def test_a_text_has_the_expected_quorum_sizes(count, text, election, replication):
     system = over(count, text)
     assert isinstance(system, Counting)
     assert (system.election, system.replication) == (election, replication)
@@ -130,11 +130,11 @@ def test_groups_are_zookeepers_hierarchical_quorums():
         ("simple L=٣ R=2", "is not understood"),
     ],
 )
-def test_a_text_that_means_nothing_or_nothing_safe_is_refused(text, complaint):
+def test_a_meaningless_or_unsafe_text_is_refused(text, complaint):
     assert complaint in refusal(4, text)
 
 
-def test_who_votes_matters_for_what_a_text_may_say():
+def test_a_text_must_fit_the_number_of_voters():
     assert "even number" in refusal(3, "majority even")
     assert "at least one voter" in refusal(0, "majority")
 

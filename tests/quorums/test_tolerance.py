@@ -42,13 +42,13 @@ NINE = "hierarchical [1,2,3] [4,5,6] [7,8,9]"
         (FLEX, 5, "123", "the next failure may stop writes, and this leader could not be replaced"),
     ],
 )
-def test_how_many_may_fail_is_said_in_words(text, count, down, words):
+def test_the_tolerated_failures_are_described_in_words(text, count, down, words):
     voters = frozenset(range(1, count + 1))
     assert str(tolerance(LiveVoters(parse(text, voters), voters - {*map(int, down)}))) == words
 
 
 @given(systems(), systems(), st.frozensets(st.integers(1, 6)))
-def test_both_quorums_outlive_so_many_failures_and_not_always_one_more(one, other, down):
+def test_the_number_of_tolerated_failures_is_exact(one, other, down):
     bodies = [LiveVoters(system, frozenset(system.members) - down) for system in (one, other)]
     borne = tolerance(*bodies)
     up = frozenset().union(*(each.up for each in bodies))

@@ -59,7 +59,7 @@ def entries(served: Served) -> list[dict[str, Any]]:
         (OpCode.CLOSE_SESSION, None, [("closeSession", None, "OK")]),
     ],
 )
-def test_each_change_is_told_with_its_outcome(opcode, request_, told, served, client, entries):
+def test_each_change_is_logged_with_its_outcome(opcode, request_, told, served, client, entries):
     client.send(opcode, request_)
     served.commit()
     assert [(e["operation"], e.get("path"), e["result"]) for e in entries] == told
@@ -70,7 +70,7 @@ def test_every_write_of_a_client_has_a_name():
     assert writes <= audit.OPERATIONS.keys()
 
 
-def test_who_did_it_is_told_without_secrets_also_when_the_client_has_gone(served, client, entries):
+def test_the_writer_is_logged_without_secrets_even_after_it_has_gone(served, client, entries):
     client.connection.caller.identities = gathered(client.connection.caller.identities, BOB)
     client.send(OpCode.CREATE, CREATE)
     served.clients.closed(client.connection)
@@ -84,14 +84,14 @@ def test_who_did_it_is_told_without_secrets_also_when_the_client_has_gone(served
     assert "hash" not in str(entry)
 
 
-def test_who_only_looks_is_not_told(client, entries):
+def test_reads_are_not_logged(client, entries):
     client.get("/")
     look = r.AlterRequest(r.ReconfigRequest("ttl=true", None, None, -1), is_trial=True)
     frame = pack(">ii", 1, OpCode.ALTER) + jute.encode(look)
     assert [*audit.entries(client.connection.caller, "", frame, (0, -102, b""))] == entries == []
 
 
-def test_a_change_of_the_ensemble_and_a_path_that_is_no_text_are_told(served, client, entries):
+def test_a_change_of_the_ensemble_and_a_path_that_is_no_text_are_logged(served, client, entries):
     client.send_frame(pack(">iii", 1, OpCode.DELETE, 2) + b"/\xff" + pack(">i", -1))
     served.commit()
     client.connection.caller.identities += (SUPER,)

@@ -45,7 +45,7 @@ def test_each_volume_is_short_below_its_reserve_and_recovers_a_quarter_above_it(
         assert room.is_refused == is_refused
 
 
-def test_what_deletes_gave_back_is_room_but_for_half_and_what_the_next_flush_takes_is_none():
+def test_half_of_the_freed_pages_count_as_room_and_the_next_flush_does_not():
     for has_room in (space(0.6, reusable=0.5), space(1.5, unflushed=0.4)):
         assert has_room.leaves(RESERVE_BYTES)
     for short in (space(0.4, 5.0), space(1.5, unflushed=0.6), space(0.6, 5.0, unflushed=0.2)):
@@ -61,14 +61,14 @@ def test_the_reserve_of_a_small_volume_is_an_eighth_of_it_and_it_fills_below_two
         assert (room.log.is_filling, room.data.is_filling) == (is_filling, False)
 
 
-def test_who_has_room_in_the_file_alone_reads_why_that_is_not_enough():
+def test_the_warning_explains_why_free_pages_in_the_file_are_not_enough():
     room = DiskReserve()
     for reusable, why in ((0, "the last 512 MiB are for deletes"), (5, "256 MiB must be free on")):
         room.looked(space(0.4, reusable))
         assert why in room.warnings()[0]
 
 
-def test_on_a_small_volume_less_is_under_way_than_it_keeps_free():
+def test_pending_writes_on_a_small_volume_stay_below_its_reserve():
     """It was let in, and so it comes to the disk, whatever is refused by then."""
     served = Served()
     client = served.attached()
@@ -108,7 +108,7 @@ def client() -> ServedClient:
         (OpCode.CLOSE_SESSION, None, 0),
     ],
 )
-def test_what_takes_room_is_refused_and_never_proposed_and_the_rest_passes(
+def test_writes_that_need_room_are_refused_before_they_are_proposed_and_others_pass(
     client, opcode, request_, code
 ):
     client.send(opcode, request_)
@@ -138,7 +138,7 @@ def outcome(ensemble: ServedEnsemble, number: int) -> int:
     return error
 
 
-def test_who_has_no_room_refuses_and_all_do_while_no_replication_quorum_has_any(ensemble):
+def test_a_full_replica_refuses_writes_and_all_do_if_no_replication_quorum_has_room(ensemble):
     for number in (2, 3):
         ensemble[number].clients.disk_reserve.looked(space(0.1))
     ensemble.run(500)

@@ -8,7 +8,7 @@ from coord.replica.measurements import BOUNDS_MS, Latency, Measurements
 
 
 @given(st.lists(st.integers(0, 100_000)))
-def test_no_write_is_lost_or_said_to_be_quicker_than_it_was(took):
+def test_a_histogram_loses_no_write_and_understates_no_duration(took):
     latency = Latency()
     for each in took:
         latency.add(each)

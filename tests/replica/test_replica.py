@@ -33,7 +33,7 @@ def test_clients_that_never_pause_do_not_hold_up_the_reports(ensemble):
     assert len(client.xids()) == 3000
 
 
-def test_a_barrier_asked_of_a_leader_that_was_deposed_just_now_is_no_harm(ensemble):
+def test_a_barrier_that_is_asked_of_a_deposed_leader_does_no_harm(ensemble):
     old, other = ensemble.leader, ensemble.followers[0]
     ensemble.pause(old)
     ensemble.run(3000)
@@ -47,7 +47,7 @@ def test_a_barrier_asked_of_a_leader_that_was_deposed_just_now_is_no_harm(ensemb
     assert ensemble.leader == new
 
 
-def test_who_syncs_sees_what_a_follower_answered_before_the_leader_had_committed_it(ensemble):
+def test_a_sync_sees_a_write_that_a_follower_answered_before_the_leader_committed_it(ensemble):
     """Rule L6 of `leader`; here the leader reads the question before the follower's Ack."""
     leader, (behind, quick) = ensemble.leader, ensemble.followers
     reader, writer = ensemble.client(behind), ensemble.client(quick)
@@ -64,7 +64,7 @@ def test_who_syncs_sees_what_a_follower_answered_before_the_leader_had_committed
     assert [error for _xid, error, _body in reader.replies()] == [0, 0]
 
 
-def test_nothing_is_added_to_what_waits_for_a_slow_link(ensemble):
+def test_nothing_is_added_to_the_backlog_of_a_slow_link(ensemble):
     """Sent again and again, writes would pile up before it, and all signs of life behind them."""
     number = ensemble.followers[0]
     client = ensemble.client(number)
@@ -112,7 +112,7 @@ def test_a_transfer_goes_on_when_its_link_is_replaced(with_trees, monkeypatch):
     assert (ensemble.counts["snapshot installed"], ensemble.counts["snapshot sent"]) == (1, offered)
 
 
-def test_the_log_is_not_kept_for_who_is_sent_a_tree_and_stands_still(with_trees):
+def test_the_log_is_not_kept_for_a_stalled_receiver_of_a_snapshot(with_trees):
     """When it goes on, it is sent another one."""
     ensemble, behind = with_trees
     disk = ensemble.hosts[ensemble.leader].disk
@@ -130,7 +130,7 @@ def test_the_log_is_not_kept_for_who_is_sent_a_tree_and_stands_still(with_trees)
 
 
 @pytest.mark.parametrize("terms", [1, 2])
-def test_a_tree_arrives_whoever_leads_meanwhile(with_trees, terms):
+def test_a_snapshot_arrives_across_changes_of_the_leader(with_trees, terms):
     ensemble, behind = with_trees
     ensemble.plan = attrs.evolve(ensemble.plan, log_kept=99)
     sender = ensemble.leader
@@ -147,7 +147,7 @@ def test_a_tree_arrives_whoever_leads_meanwhile(with_trees, terms):
     assert ensemble.counts["snapshot installed"] == 1
 
 
-def test_who_lacks_its_state_does_not_wait_for_a_sender_that_stands_still(with_trees):
+def test_a_replica_without_a_state_does_not_wait_for_a_stalled_sender(with_trees):
     """Another one leads by then."""
     ensemble, lacking = with_trees
     ensemble.hosts[lacking].disk.distrust_tree()
@@ -158,7 +158,9 @@ def test_who_lacks_its_state_does_not_wait_for_a_sender_that_stands_still(with_t
 
 
 @pytest.mark.parametrize("counter", ["start", "first_pending"])
-def test_who_writes_under_numbers_that_were_used_lets_no_client_wait_for_nothing(ensemble, counter):
+def test_a_replica_that_reuses_write_numbers_stops_instead_of_stalling_its_clients(
+    ensemble, counter
+):
     """The clock was ahead when the last folder began, or an older one was put back."""
     ensemble.client(2)
     origin = ensemble[2].clients.origin
@@ -199,7 +201,7 @@ def offering():
 
 
 @pytest.mark.parametrize("is_known", [True, False])
-def test_who_has_no_lease_has_nothing_decided_without_the_leader(offering, is_known):
+def test_a_replica_without_a_lease_does_not_use_the_fast_path(offering, is_known):
     """It may be ending the session, and the answer would tell the client that it lives.
 
     After a pause in the middle of a round, the replica learns of that only from its clock.
@@ -216,7 +218,7 @@ def test_who_has_no_lease_has_nothing_decided_without_the_leader(offering, is_kn
     assert client.xids() == []
 
 
-def test_a_leader_that_hears_last_what_voters_decided_takes_nobodys_lease():
+def test_a_leader_that_learns_of_fast_decisions_last_ends_no_lease():
     """All the others are ahead of it, as long as somebody writes."""
     ensemble = ServedEnsemble.led(3, "simple L=2 R=2 F=3")
     home, slow = ensemble.followers
@@ -230,7 +232,7 @@ def test_a_leader_that_hears_last_what_voters_decided_takes_nobodys_lease():
 
 
 @pytest.mark.parametrize("is_leaders", [False, True])
-def test_a_disk_that_voters_do_not_wait_for_is_not_given_more_than_it_takes(offering, is_leaders):
+def test_the_backlog_of_a_slow_disk_outside_the_fast_quorum_is_bounded(offering, is_leaders):
     """What it is to store is kept in memory."""
     ensemble, _home, client = offering
     other = ensemble.followers[1]
@@ -246,7 +248,7 @@ def test_a_disk_that_voters_do_not_wait_for_is_not_given_more_than_it_takes(offe
     ensemble.until(ensemble.is_level)
 
 
-def test_times_are_the_leaders_whoever_decides(offering):
+def test_entries_carry_the_leaders_time_on_the_fast_path_too(offering):
     """Who waits for a lease compares two writes, of two replicas' clients."""
     ensemble, home, client = offering
     ensemble.hosts[home].clock.wall_offset_ms += 60_000
@@ -336,7 +338,7 @@ def test_only_a_gap_of_an_election_timeout_counts_as_a_pause(ensemble):
         assert follower.paused_ms == paused_ms
 
 
-def test_what_still_arrives_on_a_replaced_link_is_ignored(ensemble):
+def test_a_message_on_a_replaced_link_is_ignored(ensemble):
     follower = ensemble[ensemble.followers[0]].replica
     old = follower.links.ready[ensemble.leader]
     ensemble.network.dial_too(follower.id, ensemble.leader)

@@ -48,7 +48,7 @@ def test_a_session_that_its_home_reports_no_more_is_overdue_after_its_timeout():
 
 
 @pytest.mark.parametrize(("begun", "leases"), [(expiry_with_home, 1), (new_leader, 2)])
-def test_without_word_of_its_home_a_session_lives_a_lease_longer_without_a_home_two(begun, leases):
+def test_a_session_lives_one_more_lease_if_its_home_is_silent_and_two_without_a_home(begun, leases):
     assert 0 <= first_overdue_ms(begun(), 20_000) - TIMEOUT_MS - leases * LEASE_MS <= 20
 
 
@@ -83,7 +83,7 @@ def test_a_home_that_stood_still_has_time_to_hear_its_clients():
     assert list(expiry.overdue(back_ms + TIMEOUT_MS)) == [7]
 
 
-def test_what_an_old_home_says_before_it_knows_that_a_session_moved_counts_no_more():
+def test_a_late_report_of_the_old_home_does_not_count_for_a_moved_session():
     expiry = expiry_with_home()
     expiry.attached(7, TIMEOUT_MS, 3_900, 20)
     expiry.reported(3, 1_000, [7], 3_950, 20)
@@ -94,7 +94,7 @@ def test_what_an_old_home_says_before_it_knows_that_a_session_moved_counts_no_mo
 
 
 @pytest.mark.parametrize("until_ms", [2_000, 99_000])
-def test_who_is_behind_may_be_the_home_of_who_attached_since_but_not_for_ever(until_ms):
+def test_a_lagging_replica_keeps_newer_sessions_alive_only_for_a_bounded_time(until_ms):
     expiry = new_leader()
     expiry.attached(7, TIMEOUT_MS, 0, 20)
     end_ms = min(until_ms, TIMEOUT_MS) + TIMEOUT_MS + 2 * LEASE_MS
@@ -113,7 +113,7 @@ def test_a_report_ahead_of_the_leader_is_not_echoed_so_its_sessions_are_shown_ag
     assert leader.sessions.reported(HOME, level, leader.now_ms) is not None
 
 
-def test_who_resumes_a_session_with_a_shorter_timeout_gets_that():
+def test_a_session_that_is_resumed_with_a_shorter_timeout_gets_that_timeout():
     expiry = SessionExpiry(LEASE_MS)
     expiry.attached(7, 10 * TIMEOUT_MS, 0)
     expiry.attached(7, TIMEOUT_MS, 0)
@@ -183,7 +183,7 @@ DAY_MS = 86_400_000
 WALL_MS = 1_800_000_000_000
 
 
-def test_an_age_is_that_of_the_replicas_own_clock_whatever_time_of_day_is_borne():
+def test_ages_follow_the_replicas_own_clock_whatever_the_time_of_day():
     """What is older than its memory was as old at the beginning of that as the time of day tells.
     What was written while the clock was ahead is looked for after it was set right."""
     ages = WriteAges(10, WALL_MS, 0)
@@ -268,7 +268,7 @@ def test_a_node_from_while_the_clock_was_ahead_goes_in_time_also_under_another_l
     assert ask(ensemble, "/a") == NO_NODE
 
 
-def test_who_began_while_its_clock_was_ahead_and_leads_later_ends_no_node_too_early(ensemble):
+def test_a_leader_that_started_with_its_clock_ahead_expires_no_znode_early(ensemble):
     create(ensemble, "/a")
     heir = ensemble.followers[0]
     ensemble.stop(heir)

@@ -9,7 +9,7 @@ from coord.state.permissions import SUPER, authenticate
 @pytest.mark.parametrize(
     "name", ["SHA1", "sha", "MD5", "SHA224", "sha-256", "SHA512/256", "SHA3-384", "sha3_512"]
 )
-def test_a_hash_alone_is_enough_to_accept_its_password_and_no_other(name):
+def test_a_hash_accepts_its_password_and_no_other(name):
     (algorithm,) = algorithms_in(name)
     digest = digest_id(b"bob:secret", algorithm)
     algorithms = guessed([hash_size(digest)])
@@ -20,7 +20,7 @@ def test_a_hash_alone_is_enough_to_accept_its_password_and_no_other(name):
 
 
 @pytest.mark.parametrize("digest", ["bob:secret", "bob:x", "bob", "", f"bob:{'a' * 27}"])
-def test_what_is_no_hash_suggests_no_algorithm(digest):
+def test_a_text_that_is_no_hash_suggests_no_algorithm(digest):
     assert hash_size(digest) == 0
 
 

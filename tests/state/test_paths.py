@@ -12,7 +12,7 @@ ILLEGAL = [
 NO_UTF_8 = [b"/\xff", b"/\xc0\x80", b"/\xed\xa0\x80", b"/a\xc3"]
 
 
-def test_which_paths_and_names_are_legal():
+def test_legal_paths_and_names_are_accepted_and_others_refused():
     legal = [path.encode() for path in [*LEGAL, "/a b"]]
     illegal = [*(path.encode() for path in ILLEGAL), *NO_UTF_8]
     assert [path for path in (*legal, *illegal) if is_path(path)] == legal

@@ -52,13 +52,15 @@ def test_the_open_acl_is_compared_as_bytes():
         (acl((1, Id("ip", None))), (Id("ip", None),), 1, True),
     ],
 )
-def test_an_acl_permits_what_it_says_to_whom_it_names(list_, identities, needs, granted):
+def test_an_acl_grants_its_permissions_to_the_identities_that_it_names(
+    list_, identities, needs, granted
+):
     assert permissions.permits(list_, identities, needs) is granted
     if needs == 1:
         assert permissions.may_read(list_, identities) is granted
 
 
-def test_auth_becomes_who_one_is_and_doubles_go():
+def test_auth_expands_to_the_callers_identities_without_duplicates():
     asked = acl((1, Id("auth", "whatever")), (2, ANYONE), (2, ANYONE))
     assert fixed_acl(asked, (Id("ip", "1.2.3.4"), SUPER, BOB)) == acl((1, BOB), (2, ANYONE))
     alice = Id("x509", "CN=alice")
@@ -82,7 +84,7 @@ def ids(by_scheme):
 
 
 @pytest.mark.parametrize("who", [*ids(NAMED), *ids(REFUSED)], ids=str)
-def test_an_acl_keeps_what_it_may_name_and_cannot_name_everything(who):
+def test_an_acl_keeps_valid_ids_and_refuses_invalid_ones(who):
     with pytest.raises(InvalidAcl) if who in ids(REFUSED) else nullcontext():
         assert fixed_acl(acl((31, who)), ()) == acl((31, who))
 
@@ -98,7 +100,7 @@ def test_a_credential_need_not_be_text_and_a_certificate_needs_none():
     ("scheme", "credential"),
     [("world", b"x"), ("auth", b""), ("sasl", b"x"), ("x509", b""), (None, b"x"), ("digest", None)],
 )
-def test_other_ways_to_show_who_one_is_fail(scheme, credential):
+def test_other_authentication_schemes_fail(scheme, credential):
     with pytest.raises(AuthFailed):
         permissions.authenticate(scheme, credential, (), SUPER_DIGEST)
 

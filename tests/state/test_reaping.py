@@ -5,7 +5,7 @@ from coord.state.record import NodeKind
 from tests.state.trees import create, delete, founded
 
 
-def test_the_longest_due_are_named_first_and_no_more_than_asked():
+def test_the_longest_overdue_znodes_come_first_up_to_the_limit():
     tree = founded()
     for number in range(5):
         create(tree, b"/t%d" % number, NodeKind.TTL, ttl_ms=100 - number)
@@ -27,7 +27,7 @@ def test_a_node_is_reaped_only_as_it_was_seen_and_when_it_is_due():
     assert not is_reapable(tree.store.get(b"/p"), (3, 3), 99)
 
 
-def test_what_another_clock_calls_young_is_not_named_however_late_the_day_is():
+def test_a_znode_that_is_young_by_the_monotonic_clock_is_not_reaped():
     tree = founded()
     create(tree, b"/old", NodeKind.TTL, ttl_ms=10)
     create(tree, b"/young", NodeKind.TTL, ttl_ms=10)

@@ -32,7 +32,7 @@ def record(path=b"/a", data=b"hello", acl=OPEN_ACL, kind=NodeKind.PERSISTENT, tt
     return sealed(b"/a", new_head(kind, ttl_ms, acl) + buffer(data) + packed)
 
 
-def test_the_layout_is_what_the_module_says():
+def test_a_record_has_the_documented_layout():
     whole = record(kind=NodeKind.TTL, ttl_ms=77)
     rest = struct.pack(">BqqI", 3, 77, 0, len(OPEN_ACL)) + OPEN_ACL + buffer(b"hello")
     rest += struct.pack(">qqqqiiiqiiq", 1, 2, 3, 4, 5, 6, 7, 8, 5, 9, 10)
@@ -62,7 +62,7 @@ def test_counting_goes_on_beyond_32_bits():
     ("version", "following"),
     [(0, 1), (-1, 0), (-2, 0), (-3, -2), (INT_MAX, INT_MIN), (INT_MIN, INT_MIN + 1)],
 )
-def test_versions_go_round_and_never_become_any(version, following):
+def test_versions_wrap_around_and_never_become_minus_one(version, following):
     assert next_version(version) == following
     new, _ = znode.with_data(record(version=version), b"/a", buffer(b""), 1, 1)
     assert znode.stat_of(new).version == following

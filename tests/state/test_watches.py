@@ -27,7 +27,7 @@ def told(table: WatchTable, event: int, path: bytes) -> list:
     return list(dict.fromkeys(watcher for group in groups for watcher in group.watchers))
 
 
-def test_one_trigger_tells_each_watcher_once_in_the_order_they_came():
+def test_a_trigger_notifies_each_watcher_once_in_order_of_arrival():
     table = WatchTable()
     for watch in WatchKind:
         table.add("w", b"/a", watch)
@@ -59,7 +59,7 @@ def test_the_watches_of_one_watcher_have_a_budget():
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_random_watches_are_heard_as_a_plain_list_of_them_says(seed):
+def test_random_watches_fire_as_a_plain_list_of_them_would(seed):
     print(f"seed {seed}")
     rng = random.Random(seed)
     table = WatchTable()
@@ -125,7 +125,7 @@ def test_new_watches_sweep_as_many_dropped_ones_out():
         table.drop(watcher)
 
 
-def test_watches_take_about_what_they_count_for_also_when_most_have_gone():
+def test_watches_take_about_the_memory_that_they_are_charged():
     table = WatchTable()
     tracemalloc.start()
     try:

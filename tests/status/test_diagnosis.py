@@ -76,7 +76,7 @@ STOPPED = "writes stop: start replica 2 or 3 ("
         ([{"address": "z:2181", "server_state": "leader"}], NOT_SERVING, "no replica of coord"),
     ],
 )
-def test_it_says_what_is_wrong_what_works_and_what_to_do(rows, status, words):
+def test_the_diagnosis_says_what_is_wrong_what_works_and_what_to_do(rows, status, words):
     verdict = diagnose(rows)
     assert words in "\n".join(verdict.findings)
     assert verdict.status_for(2) == verdict.status_for(1, strict=True) == status
@@ -96,13 +96,13 @@ UNROUTED = SECOND_DOWN | {"fault": "No route to host"}
         (UNROUTED, "not heard: replica 2. "),
     ],
 )
-def test_nobody_is_told_to_start_a_replica_that_may_run(second, words):
+def test_the_diagnosis_never_advises_starting_a_replica_that_may_be_running(second, words):
     _works, finding = diagnose([replica(1, "leader", "1 3"), second, replica(3)]).findings
     assert finding.startswith(words)
     assert "network" in finding
 
 
-def test_at_a_host_that_is_cut_off_the_network_is_named():
+def test_the_diagnosis_blames_the_network_on_a_host_that_is_cut_off():
     findings = diagnose(
         [replica(1, "looking", "1"), SILENT, DOWN | {"fault": "timed out"}]
     ).findings
@@ -117,7 +117,7 @@ def test_at_a_host_that_is_cut_off_the_network_is_named():
         replica(3, "looking", "3", ensemble="1f", client_3="c3:2181"),  # it has missed its removal
     ],
 )
-def test_a_former_member_is_called_that(state, third):
+def test_a_former_member_is_reported_as_such(state, third):
     two = {"voters": "1 2", "client_1": "c1:2181", "commit_index": "9"}
     rows = [replica(1, state, "1 2", **two), replica(2, "looking", "1 2", **two), third]
     (finding,) = [each for each in diagnose(rows).findings if "former member" in each]
@@ -125,7 +125,7 @@ def test_a_former_member_is_called_that(state, third):
 
 
 @pytest.mark.parametrize("upgraded", [(), (1,), (2, 3)])
-def test_while_replicas_are_upgraded_nothing_seems_wrong(upgraded):
+def test_a_rolling_upgrade_raises_no_warning(upgraded):
     rows = [LEADER, replica(2), replica(3)]
     mixed = [row if int(row["coord_replica"]) in upgraded else older(row) for row in rows]
     assert diagnose(mixed) == diagnose(rows)

@@ -55,7 +55,7 @@ def quiet(three):
     return three
 
 
-def test_a_start_tells_who_is_there_and_who_leads(three):
+def test_a_start_logs_the_members_and_the_leader(three):
     leader = three.leader
     first, second = three.followers
     assert three.news(leader) == [
@@ -66,7 +66,7 @@ def test_a_start_tells_who_is_there_and_who_leads(three):
     assert three.news(first)[-1] == (INFO, f"replica {leader} leads (epoch 1)")
 
 
-def test_nothing_is_told_while_nothing_changes(quiet):
+def test_nothing_is_logged_while_nothing_changes(quiet):
     client = quiet.client(quiet.leader)
     for number in range(20):
         client.create(f"/{number}")
@@ -74,7 +74,7 @@ def test_nothing_is_told_while_nothing_changes(quiet):
     assert [quiet.news(number) for number in (1, 2, 3)] == [[], [], []]
 
 
-def test_newer_rules_that_come_into_force_are_told_as_the_end_of_the_way_back():
+def test_a_new_format_level_is_logged_as_the_end_of_downgrades():
     upgraded = LoggedEnsemble.led(3, founded_with={"format_level": 1})
     for number in (1, 2, 3):
         level, text = upgraded.news(number)[-1]
@@ -85,7 +85,7 @@ def test_newer_rules_that_come_into_force_are_told_as_the_end_of_the_way_back():
         assert not [line for line in again.look() if "release" in line.text]
 
 
-def test_a_leader_that_stands_still_is_told_as_silent(quiet):
+def test_a_stalled_leader_is_logged_as_silent(quiet):
     silent = quiet.leader
     quiet.pause(silent)
     quiet.run(4000)
@@ -135,7 +135,7 @@ def test_a_leader_that_hands_over_is_no_warning(quiet):
         ]
 
 
-def test_a_quorum_that_is_lost_names_who_would_mend_it_and_is_told_again_when_it_is_back(quiet):
+def test_a_lost_quorum_is_logged_with_the_replicas_to_start_and_so_is_its_return(quiet):
     leader = quiet.leader
     first, second = quiet.followers
     quiet.stop(first)
@@ -159,7 +159,7 @@ def test_a_quorum_that_is_lost_names_who_would_mend_it_and_is_told_again_when_it
     ]
 
 
-def test_who_is_missing_at_the_start_is_told_after_a_while():
+def test_a_replica_that_is_missing_at_the_start_is_logged_after_a_delay():
     ensemble = LoggedEnsemble(3)
     ensemble.stop(2, 3)
     ensemble.run(4000)
@@ -174,7 +174,7 @@ def test_who_is_missing_at_the_start_is_told_after_a_while():
     assert missing(replica) == f"{OUTSIDE} (coord member add), or start replicas 2 and 3"
 
 
-def test_who_is_refused_or_has_lost_its_disk_wants_nobody_started():
+def test_a_refused_replica_or_one_with_a_new_disk_advises_starting_no_peer():
     ensemble = LoggedEnsemble(3)
     ensemble.stop(2, 3)
     links = ensemble[1].replica.links
@@ -189,7 +189,7 @@ def test_who_is_refused_or_has_lost_its_disk_wants_nobody_started():
     assert missing(ensemble[1].replica) == EMPTY
 
 
-def test_a_snapshot_is_told_once_it_has_arrived():
+def test_a_snapshot_is_logged_once_it_has_arrived():
     ensemble = LoggedEnsemble.led(3, flush_every=1)
     leader, peer = ensemble.leader, ensemble.followers[0]
     ensemble.news(leader)
@@ -203,7 +203,7 @@ def test_a_snapshot_is_told_once_it_has_arrived():
     assert ensemble.news(leader) == [(INFO, text)]
 
 
-def test_who_is_sent_the_tree_for_long_does_not_say_that_nobody_leads():
+def test_a_replica_that_receives_a_long_snapshot_does_not_log_a_missing_leader():
     ensemble = LoggedEnsemble.led(5, flush_every=1)
     (empty, away, *_), client = ensemble.followers, ensemble.client(ensemble.leader)
     ensemble.stop(away)
@@ -221,7 +221,7 @@ def test_who_is_sent_the_tree_for_long_does_not_say_that_nobody_leads():
     assert ERROR not in {level for level, _text in ensemble.news(empty)}
 
 
-def test_a_large_tree_that_comes_is_told_each_time_that_it_is_twice_as_large(quiet, monkeypatch):
+def test_an_arriving_snapshot_is_logged_each_time_that_its_size_doubles(quiet, monkeypatch):
     for mebibytes in (63, 64, 65, 127, 128, 1500, 0):
         monkeypatch.setattr(Transfers, "incoming", (2, mebibytes * MIB))
         quiet.run(100)
@@ -231,9 +231,7 @@ def test_a_large_tree_that_comes_is_told_each_time_that_it_is_twice_as_large(qui
 
 @pytest.mark.parametrize("lasting_ms", [500, 0])  # who was refused for a moment asks why, too
 @pytest.mark.parametrize(("look", "disk"), [("looked", "disk"), ("looked_at_log", "log's disk")])
-def test_a_disk_that_is_short_is_told_with_the_figures_of_that_moment(
-    quiet, look, disk, lasting_ms
-):
+def test_a_nearly_full_disk_is_logged_with_its_figures(quiet, look, disk, lasting_ms):
     room = quiet[1].clients.disk_reserve
     for free_mib in (100, 90, 80, 4000, 3000):
         getattr(room, look)(Space(100_000 * MIB, free_mib * MIB, 0, 0))
@@ -254,7 +252,7 @@ def test_disks_that_leave_no_quorum_are_an_error_everywhere(quiet):
         assert quiet.news(1) == [told]
 
 
-def test_what_goes_to_and_fro_all_night_fills_no_log_and_leaves_the_truth():
+def test_a_flapping_replica_does_not_flood_the_log_and_its_last_state_is_logged():
     topic, here, gone = Topic(), Line(INFO, "here"), Line(WARNING, "gone")
     told = [line for turn in range(1000) for line in topic.see(gone if turn % 2 else here, turn)]
     assert told == [here, gone] * (event_log.LINES_AT_ONCE // 2)
@@ -264,7 +262,7 @@ def test_what_goes_to_and_fro_all_night_fills_no_log_and_leaves_the_truth():
     assert line.text == "here (990 earlier changes omitted)"
 
 
-def test_a_quorum_that_stays_away_is_told_what_is_left_to_do_once(quiet):
+def test_a_lasting_loss_of_the_quorum_logs_the_advice_once(quiet):
     quiet.stop(2, 3)
     quiet.run(50_000)
     assert HOPELESS not in quiet.lines[1]
@@ -389,7 +387,7 @@ def test_a_pause_does_not_count_as_time_without_a_quorum(quiet):
         assert (ERROR in {level for level, _text in quiet.news(leader)}) == is_told
 
 
-def test_the_time_between_two_looks_of_an_idle_replica_does_not_count_either(quiet):
+def test_the_time_between_two_checks_of_an_idle_replica_is_no_outage(quiet):
     leader = quiet.leader
     log = quiet.logs.pop(quiet[leader])
     quiet.run(4000)
@@ -407,7 +405,7 @@ def test_a_leader_that_still_commits_only_warns_of_a_missing_election_quorum():
     assert (level, text[:17]) == (WARNING, "writes go on, but")
 
 
-def test_a_lost_vote_is_told(quiet):
+def test_a_lost_vote_is_logged(quiet):
     leader, (lost, other) = quiet.leader, quiet.followers
     quiet.stop(other)  # so the vote cannot be given back
     quiet.hosts[lost].wipe()

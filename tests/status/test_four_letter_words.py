@@ -154,7 +154,7 @@ def test_every_line_of_mntr_is_a_name_and_a_number_of_one_type():
     assert {name for name, kind in types.items() if kind is str} == TEXT_KEYS | floats
 
 
-def test_all_that_mntr_told_in_texts_is_told_by_a_word_of_its_own():
+def test_each_text_that_mntr_once_had_is_answered_by_a_word_of_its_own():
     leading = next(status for status in moments() if status.mode == "leader")
     lines = dict(line.split("\t") for line in answer_to("tell", leading).splitlines())
     assert lines["zk_coord_voters"] == "1 2 3"

@@ -17,7 +17,7 @@ from tests.support.commands import run
 __all__ = ["status"]
 
 
-def test_the_metrics_are_as_prometheus_wants_them():
+def test_promtool_accepts_the_metrics():
     if shutil.which("promtool") is None:
         pytest.skip("promtool is not installed: it comes with the package prometheus")
     for moment in moments():

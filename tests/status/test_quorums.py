@@ -56,7 +56,7 @@ def test_before_the_founding_all_voters_are_missed_though_a_majority_runs():
     assert uncommitted_slots(rows) == voted_slots(rows) == []
 
 
-def test_while_a_change_is_half_way_who_is_to_leave_is_missed_too():
+def test_during_a_change_a_leaving_voter_is_missed_too():
     five = ServedEnsemble.led(5)
     leader, (near, *gone) = five.leader, five.followers
     five.pause(*gone)

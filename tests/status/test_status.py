@@ -10,7 +10,7 @@ from tests.replica.ensemble import ServedEnsemble
 from tests.status.moments import exported
 
 
-def test_what_is_committed_and_not_on_a_majority_yet_is_exported():
+def test_committed_entries_that_no_majority_has_yet_are_exported():
     """Where one of three replicates, each write that the others miss counts until they have it."""
     ensemble = ServedEnsemble.led(3, "simple L=3 R=1")
     leader = ensemble.leader
@@ -29,7 +29,7 @@ def test_what_is_committed_and_not_on_a_majority_yet_is_exported():
     assert all(majority_lag(ensemble[number].node) == 0 for number in (1, 2, 3))
 
 
-def test_what_a_fast_quorum_has_decided_is_on_a_majority():
+def test_an_entry_decided_by_a_fast_quorum_is_on_a_majority():
     ensemble = ServedEnsemble.led(5, "simple L=3 R=3 F=4")
     client = ensemble.client(ensemble.followers[0])
     for number in range(20):
@@ -48,7 +48,7 @@ def test_clients_over_tls_are_listed_apart():
     assert found == [[f"0x{each.connection.session_id:x}"] for each in (plain, secure)]
 
 
-def test_a_reset_is_for_people_and_monitoring_counts_on():
+def test_a_reset_clears_the_words_figures_and_not_the_metrics():
     ensemble = ServedEnsemble.led(1)
     ensemble.client(1).create("/a")
     ensemble.run(100)

@@ -3,7 +3,7 @@
 from tests.storage.flips import play
 
 
-def test_spoilt_files_are_found_out_or_show_what_was_written(tmp_path):
+def test_damaged_files_are_detected_or_read_as_written(tmp_path):
     outcomes = play(22, 6, tmp_path)
     print(outcomes)
     assert sum(outcomes.values()) == 22

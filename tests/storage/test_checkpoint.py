@@ -48,7 +48,7 @@ def trees(open_tree, limits):
 
 
 @pytest.mark.parametrize("limits", [SMALL, LARGE])
-def test_a_flush_is_cut_off_nowhere_and_seen_whole_or_not_at_all(trees, tmp_path, limits):
+def test_an_interrupted_checkpoint_is_seen_whole_or_not_at_all(trees, tmp_path, limits):
     """What LMDB committed is what a power cut leaves: every commit is synced before it returns.
 
     The folder is copied after each commit, and in between, when nothing was synced since; each copy

@@ -37,7 +37,7 @@ def test_the_log_is_shown_up_to_the_damage_and_says_where_it_ended(path, start):
         start()  # alone, with nobody to mend it
 
 
-def test_what_is_behind_the_damage_stays_until_entries_take_its_place(path, start):
+def test_entries_behind_the_damage_stay_until_others_replace_them(path, start):
     spoil(path, 7)
     storage = start(may_lack_tree=True)
     storage.log.write([persist(hard=HardState(2, 1, 8, 0, position_after(ENTRIES[9])))])
@@ -46,7 +46,7 @@ def test_what_is_behind_the_damage_stays_until_entries_take_its_place(path, star
     assert start(may_lack_tree=True).log.read(5, 10, 1 << 20) == ENTRIES[4:]
 
 
-def test_entries_that_come_again_take_the_place_of_all_behind_them(path, start):
+def test_entries_that_arrive_again_replace_all_behind_them(path, start):
     spoil(path, 7)
     storage = start(may_lack_tree=True)
     storage.log.write([persist(*ENTRIES[6:9])])
@@ -56,7 +56,7 @@ def test_entries_that_come_again_take_the_place_of_all_behind_them(path, start):
     assert storage.damaged_index == 10
 
 
-def test_where_the_log_is_cut_damaged_entries_go_too(path, start):
+def test_a_truncation_removes_damaged_entries_too(path, start):
     """Votes are dropped without another entry in their place."""
     spoil(path, 10)
     hard = HardState(1, 1, 8, 0, position_after(ENTRIES[7]))

@@ -41,7 +41,7 @@ def opened(path, map_bytes=1 << 30):
         (PermissionError(errno.EACCES, "denied"), StorageFailed),
     ],
 )
-def test_a_file_that_cannot_be_opened(tmp_path, monkeypatch, error, wanted):
+def test_a_file_that_cannot_be_opened_is_a_storage_error(tmp_path, monkeypatch, error, wanted):
     monkeypatch.setattr(lmdb, "open", raising(error))
     monkeypatch.setattr("coord.storage.lmdb_environment.free_bytes", lambda _: 1 << 40)
     with pytest.raises(wanted) as raised:
@@ -50,14 +50,14 @@ def test_a_file_that_cannot_be_opened(tmp_path, monkeypatch, error, wanted):
 
 
 @pytest.mark.parametrize("begin", [Environment.read, Environment.write])
-def test_a_transaction_that_cannot_begin(tmp_path, begin):
+def test_a_transaction_that_cannot_begin_is_a_storage_error(tmp_path, begin):
     environment = opened(tmp_path)
     environment.close()
     with pytest.raises(StorageFailed):
         begin(environment)
 
 
-def test_a_truncated_file_that_cannot_be_extended(tmp_path, monkeypatch):
+def test_a_truncated_file_that_cannot_be_extended_is_a_storage_error(tmp_path, monkeypatch):
     environment = opened(tmp_path)
     environment.database(b"state")
     environment.close()
@@ -78,7 +78,7 @@ def test_a_library_without_lmdb_0_9_is_refused(tmp_path, monkeypatch, version):
         opened(tmp_path)
 
 
-def test_an_identity_that_cannot_be_read_or_written(tmp_path, monkeypatch):
+def test_an_identity_that_cannot_be_read_or_written_is_a_storage_error(tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr("coord.storage.lmdb_environment.flush_file", failing_with(errno.ENOSPC))
         with pytest.raises(DataFolderError, match="cannot be written: No space"):
@@ -94,14 +94,14 @@ def test_a_file_system_without_locks_is_not_called_in_use(tmp_path, monkeypatch)
         DataFolder(tmp_path, 1)
 
 
-def test_a_tree_that_cannot_be_removed(start):
+def test_a_tree_that_cannot_be_removed_is_a_storage_error(start):
     folder = start().folder
     folder.tree_path("tree.7").touch()
     with pytest.raises(StorageFailed, match=r"cannot remove the unused tree .*tree\.7"):
         folder.remove_tree("tree.7")
 
 
-def test_a_flush_mark_that_cannot_be_written(tmp_path):
+def test_a_flush_mark_that_cannot_be_written_is_a_storage_error(tmp_path):
     mark = FlushMark(tmp_path)
     for _ in range(2):
         mark.close()
@@ -125,7 +125,7 @@ def test_a_short_write_of_the_write_ahead_file_is_a_full_disk(open_log, monkeypa
 
 
 @pytest.mark.parametrize("count", [0, 1], ids=["a record", "an entry"])
-def test_a_log_whose_map_is_full(open_log, monkeypatch, count):
+def test_a_full_map_of_the_log_is_a_storage_error(open_log, monkeypatch, count):
     monkeypatch.setattr("coord.storage.recovery.MAP_BYTES", 1 << 20)
     log = open_log()
     log.write([persist(ENTRIES[0])])
@@ -134,7 +134,7 @@ def test_a_log_whose_map_is_full(open_log, monkeypatch, count):
         log.stage([persist(*large)], 1, bytes(2 << 20))
 
 
-def test_a_received_tree_whose_map_is_full(tmp_path, monkeypatch):
+def test_a_full_map_of_a_received_tree_is_a_storage_error(tmp_path, monkeypatch):
     monkeypatch.setattr("coord.storage.snapshots.MAP_BYTES", 1 << 20)
     target = SnapshotWriter(tmp_path / "tree.2")
     with pytest.raises(DiskFull):

@@ -17,15 +17,15 @@ from coord.storage.file_systems import SCRATCH, doubts, kind_of, objection
         ("overlay", "container"),
     ],
 )
-def test_an_unfit_file_system_is_told_with_its_reason(kinds, why):
+def test_an_unfit_file_system_is_warned_of_with_the_reason(kinds, why):
     assert all(why in objection(kind) for kind in kinds.split())
 
 
-def test_local_ones_and_unknown_ones_are_not():
+def test_local_and_unknown_file_systems_get_no_warning():
     assert not any(map(objection, ("ext4", "xfs", "btrfs", "zfs", "f2fs", "")))
 
 
-def test_the_kind_is_that_of_the_mount_to_which_a_name_leads(tmp_path):
+def test_the_file_system_is_that_of_the_mount_behind_a_symlink(tmp_path):
     (tmp_path / "link").symlink_to("/proc/self")
     assert kind_of(tmp_path / "link") == "proc"
     assert kind_of(tmp_path / "missing") == ""

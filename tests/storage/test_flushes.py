@@ -71,13 +71,13 @@ def on_macos(request, monkeypatch):
 
 
 @pytest.mark.parametrize("is_large", [False, True])
-def test_a_whole_file(flushed, tmp_path, is_large):
+def test_a_whole_file_is_flushed_with_its_name(flushed, tmp_path, is_large):
     with whole_file(tmp_path / "file", is_large=is_large) as file:
         file.write(b"less than a buffer")
     assert flushed.has(tmp_path / "file")
 
 
-def test_a_new_data_folder_and_its_write_ahead_file(flushed, start):
+def test_a_new_data_folder_and_its_write_ahead_file_are_flushed(flushed, start):
     storage = start()
     storage.write_ahead()
     data = storage.folder.path
@@ -86,7 +86,7 @@ def test_a_new_data_folder_and_its_write_ahead_file(flushed, start):
     assert all(flushed.has_name(data / name) for name in names)
 
 
-def test_the_backup_and_each_log_file_of_an_archive(flushed, tmp_path):
+def test_each_file_of_a_followed_backup_is_flushed(flushed, tmp_path):
     followed = Followed(tmp_path)
     with closing(followed.archive) as archive, closing(followed.replica.storage):
         followed.replica.run("create /a 0")
@@ -99,7 +99,7 @@ def test_the_backup_and_each_log_file_of_an_archive(flushed, tmp_path):
             assert [path.name for path in files if not flushed.has(path)] == []
 
 
-def test_the_copies_of_a_rescue(flushed, tmp_path):
+def test_the_copies_of_a_rescue_are_flushed(flushed, tmp_path):
     StoredReplica(tmp_path / "data").storage.close()
     with closing(Rescue(tmp_path / "data")) as rescue:
         flushed.clear()
@@ -131,20 +131,20 @@ def test_the_scrub_of_an_archive_reads_the_disk_and_not_the_page_cache(tmp_path,
     assert {*dropped} == {path.stat().st_ino for path in files}
 
 
-def test_the_folder_of_a_new_log(flushed, open_log, tmp_path):
+def test_the_folder_of_a_new_log_is_flushed(flushed, open_log, tmp_path):
     open_log()
     assert flushed.has_name(tmp_path / "log")
 
 
-def test_the_drive_is_asked_to_empty_its_cache(on_macos):
+def test_a_flush_on_macos_empties_the_drives_cache(on_macos):
     assert on_macos(0) == [F_FULLFSYNC]
 
 
-def test_a_share_that_cannot_do_that_gets_the_plain_flush(on_macos):
+def test_a_share_without_full_flushes_gets_a_plain_one(on_macos):
     assert on_macos(errno.ENOTSUP) == [F_FULLFSYNC, "fsync"]
 
 
-def test_a_failure_is_raised(on_macos):
+def test_a_failed_flush_is_raised(on_macos):
     with pytest.raises(OSError, match="failed"):
         on_macos(errno.EIO)
 

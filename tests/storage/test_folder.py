@@ -42,7 +42,7 @@ def test_a_host_with_another_layout_is_refused_before_anything_is_stored(
 
 
 @pytest.mark.parametrize("name", ["lost+found", ".snapshot", "..data", "aquota.user", "myid"])
-def test_what_a_new_volume_brings_is_no_obstacle(tmp_path, name):
+def test_the_files_of_a_new_volume_do_not_block_a_start(tmp_path, name):
     for volume in (tmp_path, tmp_path / "log"):
         (volume / name).mkdir(mode=0, parents=True)
     for _ in range(2):

@@ -29,7 +29,7 @@ from tests.storage.samples import everything, fill, flush_all
 
 
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT, errno.EFBIG])
-def test_a_full_disk_is_told_from_one_that_fails(code, tmp_path, monkeypatch):
+def test_a_full_disk_is_distinguished_from_a_failing_one(code, tmp_path, monkeypatch):
     assert type(failure(lmdb.Error(f"commit: {os.strerror(code)}"), tmp_path)) is DiskFull
     assert type(failure(lmdb.DiskError("x"), tmp_path)) is DiskFull
     assert type(failure(lmdb.MapFullError("x"), tmp_path)) is DiskFull
@@ -42,7 +42,7 @@ def test_a_full_disk_is_told_from_one_that_fails(code, tmp_path, monkeypatch):
     sync_folder(Path("/proc/self"))  # one of a file system that syncs none
 
 
-def test_a_file_whose_end_was_lost_is_damaged_and_no_sudden_end(tmp_path):
+def test_a_truncated_file_is_damage_and_does_not_crash_the_process(tmp_path):
     tree = TreeStore.create(tmp_path / "tree")
     fill(tree, 2000)
     flush_all(tree, 1)
@@ -89,7 +89,7 @@ def addresses():
     resource.setrlimit(resource.RLIMIT_AS, before)
 
 
-def test_with_few_addresses_maps_are_smaller_and_leave_some(tmp_path, addresses):
+def test_a_small_address_space_gets_smaller_maps(tmp_path, addresses):
     """512 GiB is what the kernels of small boards have: 39 bits."""
     addresses(1 << 39)
     storage = Storage.open(tmp_path / "data", 1)

@@ -41,7 +41,7 @@ def test_the_birth_number_stays_and_the_start_counter_rises(log, open_log, tmp_p
 
 
 @either_way
-def test_what_was_staged_and_not_committed_is_lost(log, open_log):
+def test_a_staged_write_that_was_not_committed_is_lost(log, open_log):
     log.write([persist(*history(2))])
     log.stage([persist(*history(1, after=position_after(history(2)[-1])), hard=HardState(5, 5, 3))])
     assert log.last_index == 2
@@ -171,7 +171,7 @@ def test_damage_in_the_logs_own_state_is_found(log, open_log, tmp_path, name):
 
 
 @either_way
-def test_votes_behind_the_log_are_told_from_it(log, open_log):
+def test_votes_behind_the_log_are_not_taken_for_entries(log, open_log):
     first, second = map(position_after, history(2))
     hard = HardState(1, 1, 1, 1, second, VoteState(behind=first, window=3, closed=1))
     log.write([attrs.evolve(persist(*history(2)), hard=hard)])
@@ -202,7 +202,7 @@ def test_a_long_reason_for_distrust_is_cut_between_characters(log, open_log):
 
 
 @either_way
-def test_a_stop_writes_what_waits_and_how_far_it_is_committed(log, open_log):
+def test_a_stop_writes_pending_entries_and_the_commit_index(log, open_log):
     entries = history(4)
     hard = attrs.evolve(log.hard, promised=1, commit_index=1, reach=position_after(entries[-1]))
     log.write([persist(*entries[:2])])

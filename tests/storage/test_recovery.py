@@ -54,19 +54,19 @@ def test_without_the_chain_of_entries_a_torn_write_may_pass_for_a_whole_one(tmp_
         play(tmp_path, cuts=500, seed=1)
 
 
-def test_without_its_checksum_a_torn_write_ahead_counts(tmp_path, monkeypatch):
+def test_without_its_checksum_a_torn_frame_would_be_accepted(tmp_path, monkeypatch):
     monkeypatch.setattr(write_ahead, "crc32", lambda _: 7)
     with pytest.raises((AssertionError, IndexError, DamagedLog)):
         play(tmp_path, cuts=500, seed=1)
 
 
-def test_what_is_behind_a_torn_write_does_not_count(tmp_path, monkeypatch):
+def test_frames_behind_a_torn_write_do_not_count(tmp_path, monkeypatch):
     monkeypatch.setattr(recovery, "_choose_frames", lambda _, frames, __: ([*frames.values()], 0))
     with pytest.raises((AssertionError, DamagedEntry)):
         play(tmp_path, cuts=500, seed=1)
 
 
-def test_a_disk_that_lost_entries_before_keeps_what_was_written_since(open_log, tmp_path):
+def test_a_disk_that_lost_entries_earlier_keeps_later_writes(open_log, tmp_path):
     """What is wrong with the state before, too, is damage: others mend it, and nothing is torn."""
     log = open_log()
     entries = history(6)
@@ -82,9 +82,7 @@ def test_a_disk_that_lost_entries_before_keeps_what_was_written_since(open_log, 
     assert open_log().hard.promised == 2
 
 
-def test_a_write_that_has_torn_only_the_head_of_an_older_state_tells_that_the_last_was_flushed(
-    open_log, tmp_path
-):
+def test_a_torn_older_meta_page_proves_that_the_last_write_was_flushed(open_log, tmp_path):
     log, file, entries = open_log(), tmp_path / "log" / "data.mdb", history(3)
     log.write([persist(entries[0])])
     flushed = (tmp_path / "log" / FLUSHED).read_bytes()
@@ -98,7 +96,7 @@ def test_a_write_that_has_torn_only_the_head_of_an_older_state_tells_that_the_la
     assert open_log().last_index == 2
 
 
-def test_what_is_wrong_with_a_flushed_state_is_damage_and_not_a_power_cut(tmp_path):
+def test_a_fault_in_a_flushed_state_is_damage_and_not_a_torn_write(tmp_path):
     """Whatever the last write held may have been acknowledged: it is not taken for torn."""
     *_, cut = islice(writes(tmp_path, random.Random(1)), 10)
     flushed = (tmp_path / "log" / FLUSHED).read_bytes()
@@ -112,7 +110,7 @@ def test_what_is_wrong_with_a_flushed_state_is_damage_and_not_a_power_cut(tmp_pa
 
 
 @pytest.mark.parametrize("ahead", [False, True])
-def test_what_a_flush_could_not_write_never_was(open_log, failing_disk, ahead):
+def test_a_write_whose_flush_failed_is_gone_after_a_restart(open_log, failing_disk, ahead):
     """The kernel may hold the lost pages for clean: the next start would find them, and no disk."""
     log = open_log()
     entries = history(3)
@@ -130,7 +128,7 @@ def test_what_a_flush_could_not_write_never_was(open_log, failing_disk, ahead):
     assert open_log().last_index == 2
 
 
-def test_what_a_start_could_not_flush_never_was(open_log, failing_disk, tmp_path):
+def test_a_start_whose_flush_fails_leaves_the_log_unchanged(open_log, failing_disk, tmp_path):
     open_log().write([persist(*history(2))])
     number = numbers(tmp_path)
     with failing_disk(), pytest.raises(StorageFailed):

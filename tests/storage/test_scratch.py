@@ -5,9 +5,7 @@ import shutil
 from coord.storage.scratch import scratch_folder
 
 
-def test_the_next_one_removes_what_was_left_and_nothing_of_the_living_or_of_others(
-    tmp_path, monkeypatch
-):
+def test_a_new_scratch_folder_removes_only_those_of_dead_processes(tmp_path, monkeypatch):
     with scratch_folder("kind-", tmp_path) as living:
         shutil.copytree(living, tmp_path / "kind-copy")
         (tmp_path / "kind-left").mkdir()

@@ -48,7 +48,7 @@ def opened(path):
     return TreeStore.open(path, checked_bytes_max=0)
 
 
-def test_it_is_served_from_the_start_and_flushed_and_sent_when_all_was_looked_at(made, path):
+def test_a_tree_is_served_during_its_scrub_and_flushed_or_sent_only_after_it(made, path):
     tree = opened(path)
     assert everything(tree) == made[1]
     assert tree.get(b"/parent1/nobody") is None
@@ -65,7 +65,7 @@ def test_it_is_served_from_the_start_and_flushed_and_sent_when_all_was_looked_at
     tree.close()
 
 
-def test_a_range_that_is_gone_through_while_the_rest_is_looked_at_goes_on(made, path):
+def test_a_range_read_goes_on_during_the_scrub(made, path):
     tree = opened(path)
     listing = tree.row_listing(Table.SESSIONS, b"")
     first = listing.take(10)
@@ -91,7 +91,7 @@ def flipped(path, rng):
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_no_answer_is_wrong_while_a_damaged_tree_is_looked_at(made, path, seed):
+def test_no_answer_is_wrong_during_the_scrub_of_a_damaged_tree(made, path, seed):
     nodes, rows = made[1]
     whole = (path / "data.mdb").read_bytes()
     names = {parent: set() for parent in nodes}
@@ -124,7 +124,7 @@ def test_no_answer_is_wrong_while_a_damaged_tree_is_looked_at(made, path, seed):
     assert found, "some of it was in use"
 
 
-def test_pages_are_looked_at_once_and_those_asked_for_first(path):
+def test_each_page_is_checked_once_and_requested_pages_first(path):
     scrub = Scrub(path / "data.mdb", DATABASES)
     following = scrub.look(b"nodes", b"")
     assert scrub.look(b"nodes", following[:-1]) == following, "between the two lies no other page"

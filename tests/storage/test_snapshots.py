@@ -54,7 +54,7 @@ def test_an_export_is_the_tree_of_one_moment_while_writes_and_flushes_go_on(tree
     copy.close()
 
 
-def test_what_comes_does_not_pile_up_before_the_disk(chunks, target, monkeypatch):
+def test_received_chunks_do_not_pile_up_before_the_disk(chunks, target, monkeypatch):
     """Else the end of a large tree takes so long that the sender takes the disk for a hung one."""
     monkeypatch.setattr(snapshots, "UNSYNCED_BYTES_MAX", 5000)
     unsynced = [0]
@@ -67,7 +67,7 @@ def test_what_comes_does_not_pile_up_before_the_disk(chunks, target, monkeypatch
     assert max(unsynced) < 5000 + max(map(len, chunks))
 
 
-def test_two_transfers_share_one_view_and_let_go_of_it(tree, tmp_path):
+def test_two_transfers_share_one_view_and_release_it(tree, tmp_path):
     first, second = SnapshotReader.begin(tree), SnapshotReader.begin(tree)
     flush_all(tree, 6)
     one, two = list(first), list(second)
@@ -95,7 +95,7 @@ def test_nothing_is_exported_while_an_old_flush_is_unfinished(tree, open_tree):
     export.close()
 
 
-def test_a_transfer_may_take_any_time_but_ends_when_nobody_goes_on_with_it(tree):
+def test_a_transfer_may_take_any_time_but_ends_when_it_stalls(tree):
     now = [0.0]
     export = SnapshotReader.begin(tree, clock=lambda: now[0])
     for _ in range(3):

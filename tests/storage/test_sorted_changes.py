@@ -86,7 +86,7 @@ def gathered(records, bounds):
     return changes
 
 
-def test_ends_are_known_of_the_first_thousands_of_parents(tree):
+def test_name_bounds_are_kept_for_the_first_thousands_of_parents(tree):
     with tree.file.environment.read() as transaction:
         bounds = NameBounds(transaction, tree.file.nodes)
         parents = [b"/some/parent%d" % number for number in range(10_000)]

@@ -142,7 +142,9 @@ def test_a_tree_that_came_meanwhile_stays_until_the_log_names_it(storage, leader
         storage.discard(name)
 
 
-def test_a_crash_before_that_write_keeps_the_old_tree_one_after_it_the_new(storage, leader, start):
+def test_a_crash_keeps_the_old_tree_before_the_logs_write_and_the_new_one_after_it(
+    storage, leader, start
+):
     storage.log.write([persist(*history(3))])
     name, point = receive(storage, leader)
     storage = start()
@@ -215,7 +217,7 @@ def test_a_received_tree_takes_the_place_of_one_that_is_not_trusted(storage, lea
 
 
 @pytest.mark.parametrize("known", [b"members", b""])
-def test_a_trimmed_log_is_whole_without_its_tree_if_it_knows_who_counts(storage, start, known):
+def test_a_trimmed_log_is_whole_without_its_tree_if_it_has_the_configuration(storage, start, known):
     storage.log.write([persist(*ENTRIES, hard=HardState(1, 1, 6))])
     flush_at(storage, ENTRIES[4], known)
     storage.log.write([], trim_to=3, configuration=storage.tree.configuration)

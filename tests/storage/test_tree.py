@@ -85,7 +85,7 @@ def test_a_moment_stays_as_it_is_whatever_changes_and_is_flushed_meanwhile(tree)
     assert view._holders == 0
 
 
-def test_listings_that_are_closed_let_go_of_what_they_read(tree):
+def test_a_closed_listing_releases_its_view(tree):
     fill(tree, 30)
     flush_all(tree, 1)
     listings = [tree.listing(b"/"), tree.listing(b"/"), tree.row_listing(Table.SESSIONS, b"")]

@@ -179,7 +179,7 @@ def sorted_names(store):
     return {path: sorted(store.children(path)) for path in everything(store)[0]}
 
 
-def test_both_stores_do_the_same_whatever_happens(tmp_path_factory):
+def test_the_tree_store_agrees_with_the_dict_store_on_random_operations(tmp_path_factory):
     Stores.root = tmp_path_factory.mktemp("trees")
     Stores.number = 0
     stateful.run_state_machine_as_test(

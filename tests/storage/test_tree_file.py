@@ -13,7 +13,7 @@ def tree(open_tree):
 
 
 @pytest.mark.parametrize("last", [b"b", b"x" * NAME_MAX, b"x" * 600, b"\xff"])
-def test_what_lies_behind_the_last_name_is_missing_until_it_is_flushed(tree, open_tree, last):
+def test_a_name_beyond_the_last_flushed_one_is_missing_until_it_is_flushed(tree, open_tree, last):
     """After two looks in vain the tree knows where the names of a parent's children end."""
     plant(tree)
     there = {b"/parent", b"/parent/a", b"/parent/" + last, b"/parenu", b"/parenu/z"}
@@ -34,7 +34,7 @@ def test_what_lies_behind_the_last_name_is_missing_until_it_is_flushed(tree, ope
     assert tree.get(missing[3]) is None, "not what LMDB had"
 
 
-def test_pages_that_deletes_gave_back_are_known(tree):
+def test_pages_that_deletes_have_freed_are_counted(tree):
     fill(tree, 5000, value=b"v" * 500)
     flush_all(tree, 1)
     full = tree.file.reusable_bytes

@@ -41,7 +41,7 @@ def files_up_to(size):
     resource.setrlimit(resource.RLIMIT_FSIZE, limits)
 
 
-def test_lmdb_gets_small_writes_with_the_first_that_finds_no_room(log, open_log, tmp_path):
+def test_small_writes_reach_lmdb_when_the_write_ahead_file_is_full(log, open_log, tmp_path):
     changed = []
     for number, entry in enumerate(ENTRIES):
         before = (tmp_path / "log" / "data.mdb").read_bytes()
@@ -54,7 +54,7 @@ def test_lmdb_gets_small_writes_with_the_first_that_finds_no_room(log, open_log,
     assert log.hard.reach == position_after(ENTRIES[-1])
 
 
-def test_what_is_large_or_much_goes_into_lmdb_at_once(log, tmp_path, monkeypatch):
+def test_large_or_many_writes_go_into_lmdb_at_once(log, tmp_path, monkeypatch):
     monkeypatch.setattr(write_ahead, "FILE_BYTES", 1 << 20)
     before = (tmp_path / "log" / AHEAD).read_bytes()
     large = history(1, size=FRAME_BYTES_MAX)
@@ -71,14 +71,14 @@ def test_a_backlog_is_trimmed_as_quickly_as_ever(log):
     assert log.base.index > 500
 
 
-def test_a_disk_without_room_for_the_file_does_without(start):
+def test_a_disk_without_room_for_the_write_ahead_file_works_without_it(start):
     storage = start()
     with files_up_to(10), pytest.raises(StorageError):
         storage.write_ahead()
     assert not storage.log.writes_ahead
 
 
-def test_a_write_that_found_room_for_a_part_of_it_is_none(log, open_log):
+def test_a_partly_written_frame_does_not_count(log, open_log):
     write(log, ENTRIES[0])
     with files_up_to(2 * PAGE_BYTES), pytest.raises(StorageError, match="no room"):
         write(log, *history(1, after=position_after(ENTRIES[0]), size=9000))
@@ -108,7 +108,7 @@ def test_a_write_counts_when_those_before_it_are_flushed_too(log, open_log, monk
     assert log.last_index == open_log().last_index == (0 if fails else 2)
 
 
-def test_what_a_client_writes_is_no_frame(log, open_log):
+def test_a_clients_data_cannot_pass_for_a_frame(log, open_log):
     """An old frame's second page begins with bytes that a client chose."""
     write(log, ENTRIES[0])
     log.distrust_tree("", b"")  # any transaction: another cycle

@@ -45,7 +45,7 @@ CASES = {
 
 
 @pytest.mark.parametrize(("before", "after", "lines"), CASES.values(), ids=CASES)
-def test_it_shows(before, after, lines):
+def test_a_difference_shows_the_changed_lines(before, after, lines):
     assert difference(before, after) == lines
 
 

@@ -6,6 +6,6 @@ from coord.text.duration import seconds_of
 
 
 @pytest.mark.parametrize("text", ["", " ", "s", "1s and"])
-def test_a_duration_needs_a_number_and_nothing_else(text):
+def test_a_duration_without_a_number_or_with_extra_words_is_refused(text):
     with pytest.raises(ValueError, match="is no time"):
         seconds_of(text)

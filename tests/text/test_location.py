@@ -38,7 +38,7 @@ def test_a_path_is_expanded_as_in_a_shell(monkeypatch, text, path):
         ("a\0b", "a path must not be blank"),
     ],
 )
-def test_what_is_not_known_is_refused_by_its_name(monkeypatch, text, reason):
+def test_an_unknown_or_empty_variable_is_refused_by_name(monkeypatch, text, reason):
     monkeypatch.setenv("EMPTY", "")
     monkeypatch.delenv("NOWHERE", raising=False)
     with pytest.raises(ValueError, match=reason):

@@ -12,7 +12,7 @@ ENCODINGS = ["utf-8", "utf-8-sig", "utf-16", "utf-32"]
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 @pytest.mark.parametrize("encoding", [*ENCODINGS, "utf-16-be", "utf-32-be"])
-def test_a_text_is_the_same_in_every_encoding_that_can_be_told(tmp_path, encoding, end):
+def test_a_text_reads_the_same_in_every_detectable_encoding(tmp_path, encoding, end):
     mark = "\ufeff" if encoding.endswith("-be") else ""
     data = (mark + TEXT.replace("\n", end)).encode(encoding)
     file = tmp_path / "text"
@@ -41,7 +41,7 @@ def test_another_encoding_is_named_with_its_line(data, sentence):
         assert str(caught.value) == f"{sentence}; save the text as UTF-8 and try again"
 
 
-def test_a_line_is_there_before_the_next_one_is_written():
+def test_a_line_is_yielded_before_the_next_one_is_written():
     class Slow(io.BytesIO):
         def readline(self, size=-1, /):
             line = super().readline(size)
@@ -60,7 +60,7 @@ def test_a_line_is_there_before_the_next_one_is_written():
         ("id = 1\nname = ", "at end of document)"),
     ],
 )
-def test_what_nobody_can_see_in_an_editor_is_named(tmp_path, text, sentence):
+def test_invisible_characters_are_named(tmp_path, text, sentence):
     file = tmp_path / "text"
     file.write_text(text)
     with pytest.raises(ValueError, match=r"^not valid TOML: .*(at line 2|at end)") as caught:

@@ -63,7 +63,7 @@ def test_a_port_may_be_left_out_where_one_is_known(text):
         ("a." * 130 + "a:2888", "at most 253 letters"),
     ],
 )
-def test_a_slip_is_refused_in_a_line_that_names_it(text, cause):
+def test_a_malformed_address_is_refused_in_a_line_that_names_it(text, cause):
     for port in (None, 2181):
         with pytest.raises(ValueError, match=cause) as caught:
             Address.parse(text, port)
@@ -89,5 +89,5 @@ def test_a_wildcard_is_known_however_it_is_written(host, is_wildcard):
         ("bücher.example", "xn--bcher-kva.example"),
     ],
 )
-def test_certificates_name_a_host_without_what_belongs_to_this_one(host, name):
+def test_the_name_for_certificates_omits_the_interface_of_an_address(host, name):
     assert certified_name(host) == name

@@ -110,7 +110,7 @@ def test_a_refusal_is_of_zeros():
 
 
 @pieces
-def test_what_comes_behind_the_greeting_is_kept_until_the_session_is_there(pieces):
+def test_requests_behind_the_handshake_are_kept_until_the_session_exists(pieces):
     """Java clients send auth and setWatches without waiting for the response."""
     server = ServerConnection()
     behind = [bytes([n]) * 8 for n in range(3)]
@@ -121,7 +121,7 @@ def test_what_comes_behind_the_greeting_is_kept_until_the_session_is_there(piece
     assert server.receive(stream[-1:]) == behind[-1:]
 
 
-def test_what_is_kept_is_bounded():
+def test_requests_behind_the_handshake_are_bounded():
     server = _attaching_server()
     assert server.receive(bytes(connection.KEPT_BYTES_MAX)) == []
     with pytest.raises(FrameError):
@@ -211,7 +211,7 @@ NEVER_SENT = {
 @pytest.mark.parametrize(
     ("made", "garbage"), [(made, each) for made, sent in NEVER_SENT.items() for each in sent]
 )
-def test_what_the_other_end_never_sends_is_a_frame_error_and_closes(pieces, made, garbage):
+def test_an_unexpected_frame_is_an_error_and_closes_the_connection(pieces, made, garbage):
     end = made()
     with pytest.raises(FrameError):
         _received(end, pieces(garbage))
@@ -240,7 +240,7 @@ TRANSITIONS: dict[Any, Any] = {**connection.SERVER_TRANSITIONS, **connection.CLI
     ("state", "step"),
     [(a, b) for a, b in itertools.product(IN, CALLS) if type(a).__name__[0] == type(b).__name__[0]],
 )
-def test_what_an_end_says_is_possible_where_its_table_says_so(state, step):
+def test_each_end_may_send_only_what_its_state_table_allows(state, step):
     end = IN[state]()
     if (state, step) in TRANSITIONS:
         CALLS[step](end)
@@ -251,7 +251,7 @@ def test_what_an_end_says_is_possible_where_its_table_says_so(state, step):
         assert end.state is state
 
 
-def test_nothing_leads_out_of_closed():
+def test_no_transition_leaves_the_closed_state():
     assert not {ServerState.CLOSED, ClientState.CLOSED} & {state for state, _ in TRANSITIONS}
 
 
@@ -285,7 +285,7 @@ def test_requests_and_replies_leave_nothing_in_either_end(pieces):
     assert twice((server, client), episode, may_differ=may_differ) == ([322, 8], [b"ab"])
 
 
-def test_an_end_that_lets_go_keeps_nothing_of_an_incomplete_request():
+def test_a_released_end_keeps_nothing_of_an_incomplete_request():
     server = _open_server()
     server.receive(encode_frame(bytes(100))[:50])
     assert (server.unfinished_bytes, server.wanted_bytes) == (50, 104)
@@ -293,7 +293,7 @@ def test_an_end_that_lets_go_keeps_nothing_of_an_incomplete_request():
     assert (server.unfinished_bytes, server.wanted_bytes) == (0, 0)
 
 
-def test_an_end_that_is_let_go_keeps_no_part_of_a_greeting():
+def test_a_released_end_keeps_no_part_of_a_handshake():
     server = connection.ServerConnection()
     server.receive(b"\0\0")
     assert server.kept_bytes == 2

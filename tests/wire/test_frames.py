@@ -11,7 +11,7 @@ from coord.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_f
 
 
 @given(st.lists(st.binary(max_size=40)), st.lists(st.integers(0, 60)))
-def test_it_does_not_matter_where_the_stream_is_cut(bodies, cuts):
+def test_frames_are_the_same_wherever_the_stream_is_cut(bodies, cuts):
     stream = b"".join(map(encode_frame, bodies))
     buffer = FrameBuffer()
     frames: list[bytes] = []

@@ -19,7 +19,7 @@ def _part(opcode: int, body: bytes = b"") -> bytes:
     return jute.encode(MultiHeader(opcode, done=False, error=-1)) + body
 
 
-def test_the_header_at_the_end_ends_it_whatever_else_it_says():
+def test_the_closing_header_ends_a_multi_whatever_its_other_fields():
     data = jute.encode(MultiHeader(14, done=True, error=7))
     assert jute.decode_all(MultiRequest, data) == MultiRequest(())
     assert jute.decode_all(MultiReply, data) == MultiReply(())
@@ -45,7 +45,7 @@ def test_a_multi_without_an_end_is_a_decode_error():
         jute.decode(MultiRequest, multi.encode_multi((CHECK, CHECK))[: -len(END)])
 
 
-def test_what_a_multi_holds_is_what_the_op_codes_hold_elsewhere():
+def test_the_parts_of_a_multi_have_the_records_of_their_op_codes():
     for opcode, request in (multi.WRITES | multi.READS).items():
         assert EXCHANGES[opcode][0] is request
     for opcode, reply in multi.RESULTS.items():

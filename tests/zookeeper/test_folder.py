@@ -23,7 +23,7 @@ LOG = b"ZKLG" + (2).to_bytes(4) + bytes(1000)
         ({"log.300000001": LOG}, 2, "holds no snapshot, and the logs begin with 0x300000001"),
     ],
 )
-def test_a_folder_without_its_snapshots_or_logs_is_told(tmp_path, files, status, said):
+def test_a_folder_without_its_snapshots_or_logs_is_reported(tmp_path, files, status, said):
     for name, data in files.items():
         (tmp_path / name).write_bytes(data)
     done = CliRunner().invoke(import_, [str(tmp_path), str(tmp_path / "backup")])

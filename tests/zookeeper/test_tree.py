@@ -92,7 +92,9 @@ def test_a_create_below_a_znode_that_the_snapshot_has_lost_already_is_skipped(tr
 @pytest.mark.parametrize(
     ("body", "left"), [(b"", [b"/", b"/named"]), (jute.encode(CloseSession((b"/named",))), [b"/"])]
 )
-def test_a_session_ends_with_what_it_owns_and_what_a_newer_server_names(tree, tmp_path, body, left):
+def test_a_closed_session_loses_its_own_znodes_and_those_that_the_record_names(
+    tree, tmp_path, body, left
+):
     owned = create(b"/owned", is_ephemeral=True)
     write_log(tmp_path, {1: owned, 2: create(b"/named"), 3: (OpCode.CLOSE_SESSION, body)})
     found = replayed(tree, tmp_path)

@@ -23,7 +23,7 @@ def guardian(sent):
     return made
 
 
-def test_a_later_deadline_replaces_the_one_before_and_the_end_of_the_command_any(guardian, sent):
+def test_a_later_deadline_replaces_an_earlier_one_and_the_commands_end_cancels_it(guardian, sent):
     guardian.read(b"100.0")
     guardian.read(b"110.0")
     assert guardian.act(99.9) == pytest.approx(9.1)
@@ -32,7 +32,7 @@ def test_a_later_deadline_replaces_the_one_before_and_the_end_of_the_command_any
     assert sent == []
 
 
-def test_once_it_has_signalled_nothing_takes_it_back(guardian, sent):
+def test_a_guardian_that_has_sent_a_signal_ignores_later_deadlines(guardian, sent):
     guardian.read(b"100.0")
     guardian.act(99.5)
     guardian.read(b"200.0")
@@ -41,7 +41,7 @@ def test_once_it_has_signalled_nothing_takes_it_back(guardian, sent):
     assert not guardian.was_requested
 
 
-def test_a_group_that_the_holder_wants_ended_is_no_loss(guardian, sent):
+def test_ending_the_group_at_the_holders_request_is_no_loss_of_the_lock(guardian, sent):
     guardian.read(b"100.0")
     guardian.read(b"end 50.5")
     guardian.act(50.0)
@@ -49,7 +49,7 @@ def test_a_group_that_the_holder_wants_ended_is_no_loss(guardian, sent):
     assert guardian.was_requested
 
 
-def test_before_it_knows_a_group_it_sends_nothing(sent):
+def test_the_guardian_sends_no_signal_before_it_knows_the_process_group(sent):
     Guardian(1.0, lambda *signal: sent.append(signal)).kill()
     assert sent == []
 
@@ -87,7 +87,7 @@ def test_each_signal_is_sent_once_and_in_time(monkeypatch, inputs, signals, stat
     assert (guardian.watch(take), sent) == (status, signals)
 
 
-def test_its_clock_runs_on_while_the_machine_sleeps(monkeypatch):
+def test_the_guardians_clock_runs_while_the_machine_sleeps(monkeypatch):
     clocks = SimpleNamespace(CLOCK_MONOTONIC=1, CLOCK_BOOTTIME=7, clock_gettime=float)
     monkeypatch.setattr("coord.cli.child.guardian.time", clocks)
     assert clock() == clocks.CLOCK_BOOTTIME

@@ -67,7 +67,7 @@ def test_a_missing_program_is_refused_before_a_server_is_asked(monkeypatch, tmp_
         holding(command=[str(tmp_path / "gone")]).main()
 
 
-def test_what_nohup_ignores_stays_ignored_for_the_command(monkeypatch):
+def test_a_signal_that_nohup_ignores_stays_ignored_for_the_command(monkeypatch):
     run = holding(command=["true"])
     monkeypatch.setattr(signal, "getsignal", (handlers := {}).get)
     run._hangups = SimpleNamespace(

@@ -31,7 +31,7 @@ def test_a_missing_program_differs_from_one_that_is_not_executable(tmp_path):
     ],
 )
 @pytest.mark.parametrize("by_path", [False, True])
-def test_a_script_that_cannot_start_is_told_why(  # noqa: PLR0913
+def test_a_script_that_cannot_start_is_reported_with_the_cause(  # noqa: PLR0913
     tmp_path, monkeypatch, capsys, content, mode, status, words, by_path
 ):
     (script := tmp_path / "job").write_bytes(content)

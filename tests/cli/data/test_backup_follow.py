@@ -120,7 +120,7 @@ async def test_backups_are_copied_in_turn_and_only_a_whole_one_pushes_out_anothe
     assert (trio.current_time() - begun_s, len(backups_in(archive.folder))) == (pytest.approx(2), 2)
 
 
-async def test_a_bridge_stays_if_the_next_gap_is_a_log_that_was_removed(guarded, archive):
+async def test_a_backup_after_a_gap_stays_if_the_next_gap_is_a_removed_log(guarded, archive):
     follower = Following(FlushingClient(guarded), archive, 1e9, 7, None)
     for _ in range(2):
         await follower._bridge_gap()

@@ -91,7 +91,7 @@ def test_quorums_that_no_longer_fit_come_with_a_hint(kit, words, hint):
     assert (status, line.endswith(" with --quorums")) == (1, hint is not None), line
 
 
-def test_the_list_names_the_leader_and_who_is_away(kit):
+def test_the_list_names_the_leader_and_the_members_that_are_down(kit):
     async def stop_a_follower(_zk):
         kit.servers.stop(max({1, 2, 3} - {kit.servers.leader}))
         await trio.sleep(5)
@@ -113,7 +113,7 @@ def test_the_list_names_the_leader_and_who_is_away(kit):
         ("voter", True, False, "behind"),
     ],
 )
-def test_the_state_of_a_member(role, is_whole, is_level, state):
+def test_the_list_describes_the_state_of_each_member(role, is_whole, is_level, state):
     told = attrs.evolve(NEW.told(role), is_whole=is_whole, is_level=is_level)
     assert module._state(told) == state
 
@@ -143,7 +143,9 @@ def test_an_error_of_the_client_is_one_line(kit, monkeypatch, error, status, wor
         ("'digest_algorithm=SHA256' is unknown", False, 1, "knows only SHA-1"),
     ],
 )
-async def test_a_leader_that_keeps_refusing(autojump_clock, refusal, is_busy, status, words):
+async def test_a_leader_that_keeps_refusing_is_reported(
+    autojump_clock, refusal, is_busy, status, words
+):
     class RefusedReconfig(ReconfigClient):
         async def _ask(self, wanted, *, is_trial):
             return SimpleNamespace(refusal=refusal, is_busy=is_busy)
@@ -211,7 +213,7 @@ async def test_a_new_member_must_run_without_foreign_data(
         await module.require_running(OneMember("observer"), NEW)
 
 
-async def test_a_member_with_a_leader_may_take_long_and_votes_only_then(
+async def test_a_new_member_may_take_long_to_catch_up_and_votes_only_then(
     autojump_clock, monkeypatch
 ):
     answering(monkeypatch, {"coord_leader": "1"})
@@ -296,7 +298,7 @@ async def test_a_learner_that_votes_by_now_has_made_the_same_change(servers):
     assert _shape(learner) == _shape(voter)
 
 
-async def test_a_voter_that_returns_changes_what_may_fail_and_a_look_needs_a_leader(servers):
+async def test_a_preview_counts_a_returning_voter_and_needs_a_leader(servers):
     async with servers.connect() as zk:
         whole = (await ReconfigClient(zk).look()).after
         first, *others = whole.members

@@ -33,7 +33,7 @@ def test_reading_this_hosts_files_leaves_logging_on(monkeypatch, tmp_path):
         (None, "0.0.0.0:2", "0.0.0.0:3", "127.0.0.1:2"),
     ],
 )
-def test_where_this_hosts_replica_is_reached(plain, tls, told, reached):
+def test_status_finds_the_address_of_this_hosts_replica(plain, tls, told, reached):
     plain, tls, told = (each and Address.parse(each) for each in (plain, tls, told))
     config = SimpleNamespace(listen=plain, tls_client_address=tls, own=SimpleNamespace(client=told))
     assert str(own_host._local_address(config)) == reached

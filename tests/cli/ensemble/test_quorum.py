@@ -130,7 +130,7 @@ def test_a_bad_option_is_named(arguments, complaint):
     assert complaint in run(*arguments, exit_code=2)
 
 
-def test_what_if_says_what_goes_on_and_what_the_next_failure_stops():
+def test_whatif_says_what_still_works_and_what_the_next_failure_stops():
     said = run("whatif", "grid [[1,2],[3,4]]", "--down", "4")
     assert "if 1 fails too, this stops: commits, reads" in said
     assert "if 2 fails too, this stops: elections" in said
@@ -175,11 +175,11 @@ def test_a_file_that_is_no_matrix_is_refused(tmp_path, content, complaint):
 
 
 @pytest.mark.parametrize("written", ["30d", "720", "720h", "29d24h", "43200m"])
-def test_a_time_alone_is_one_in_hours(written):
+def test_a_time_without_a_unit_is_in_hours(written):
     assert told("check", "majority", "--mttf", written) == told("check", "majority")
 
 
-def test_the_pages_delays_give_the_figures_that_stand_below_them(tmp_path):
+def test_the_manuals_delays_give_the_manuals_figures(tmp_path):
     path = tmp_path / "delays.txt"
     path.write_text(
         page("operating/quorums").partition("# two sites, 20 ms apart\n")[2].partition("```")[0]

@@ -40,7 +40,7 @@ async def reconfig(servers):
         yield ReconfigClient(zk)
 
 
-async def test_who_may_fail_is_said_before_anything_changes(servers):
+async def test_a_preview_says_how_many_failures_each_phase_tolerates(servers):
     async with servers.connect() as zk:
         reconfig = ReconfigClient(zk)
         reply = await reconfig.preview("quorums=simple L=4 R=2")
@@ -56,7 +56,7 @@ async def test_who_may_fail_is_said_before_anything_changes(servers):
             await reconfig.change("quorums=simple L=4 R=2")
 
 
-async def test_who_is_away_is_missed_in_each_phase(servers, reconfig):
+async def test_a_preview_counts_replicas_that_are_down_in_each_phase(servers, reconfig):
     away = [replica for replica in servers.replicas if replica != servers.leader][:2]
     for replica in away:
         servers.stop(replica)
@@ -110,13 +110,13 @@ async def test_a_change_whose_reply_is_lost_is_made_once(servers, reconfig):
         ("status --hosts 127.0.0.1:none", "127.0.0.1:none"),
     ],
 )
-def test_wrong_usage_is_refused_before_anybody_is_asked(arguments, complaint):
+def test_wrong_usage_is_refused_before_a_replica_is_contacted(arguments, complaint):
     done = CliRunner().invoke(main, arguments.split())
     assert done.exit_code == 2
     assert complaint in done.output
 
 
-def test_the_way_to_other_quorums_is_a_list_of_commands_or_names_the_step_that_is_blocked():
+def test_a_quorum_migration_lists_its_commands_or_names_the_blocked_step():
     done = CliRunner().invoke(main, "quorum migrate majority 'simple L=4 R=2' --new-replicas 5")
     assert done.exit_code == 0
     commands = [line for line in done.output.splitlines() if line[:1].isdigit()]

@@ -23,7 +23,7 @@ def written(rows, quorums):
     return f"[registers]\n{registers}[quorums]\n{starts}"
 
 
-def test_a_state_table_and_a_quorum_table_are_explained(tmp_path):
+def test_explain_prints_the_state_table_and_the_quorum_table(tmp_path):
     [content] = blocks(page("operating/quorums"), "toml")
     assert "{1,2} Yes A" in explain(tmp_path, content).output
     broken = explain(tmp_path, written(("C A A", "B B A"), {"R0": MAJORITIES}))
@@ -31,7 +31,7 @@ def test_a_state_table_and_a_quorum_table_are_explained(tmp_path):
     assert broken.exit_code == 1
 
 
-def test_what_a_reader_may_conclude_is_shown_where_registers_have_owners(tmp_path):
+def test_explain_shows_a_readers_conclusions_if_registers_have_owners(tmp_path):
     content = 'owned = ["R0"]\n' + written(("A ? ?",), {"R0": MAJORITIES})
     done = explain(tmp_path, content)
     assert "{0,1} Maybe A   {0,2} Maybe A   {1,2} Any" in done.output

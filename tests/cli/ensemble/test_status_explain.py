@@ -21,7 +21,7 @@ def replica(number, *, adopted, promised, entries, durable=0):
     }
 
 
-def test_an_entry_that_a_later_leader_has_not_seen_can_no_more_be_decided():
+def test_an_entry_that_a_later_leader_has_not_seen_cannot_be_decided_any_more():
     """2 and 3 went on without 1, and both hold nil in its epoch, as their promise says."""
     one = replica(1, adopted=E1, promised=E1, entries=f"8:{E1}")
     others = [replica(number, adopted=0, promised=E2, entries="", durable=7) for number in (2, 3)]
@@ -32,7 +32,7 @@ def test_an_entry_that_a_later_leader_has_not_seen_can_no_more_be_decided():
     assert {str(found) for found in slot.table[1].values()} == {"Any"}
 
 
-def test_what_is_not_on_the_disk_is_not_written_and_what_was_adopted_carries_the_rest():
+def test_only_flushed_entries_count_and_an_adopted_epoch_covers_earlier_entries():
     one = replica(1, adopted=E3, promised=E3, entries=f"8:{E1} 9:{E3}", durable=8)
     two = replica(2, adopted=E3, promised=E3, entries=f"8:{E1} 9:{E3}")
     first, second = uncommitted_slots([one, two])
@@ -41,7 +41,7 @@ def test_what_is_not_on_the_disk_is_not_written_and_what_was_adopted_carries_the
     assert second.registers == ({1: "_", 2: "3.1", 3: "?"},)
 
 
-def test_an_entry_that_a_replica_has_and_does_not_tell_is_unknown():
+def test_an_entry_that_a_replica_does_not_report_is_unknown():
     one = replica(1, adopted=E1, promised=E1, entries=f"8:{E1} 9:{E1}")
     two = replica(2, adopted=E1, promised=E1, entries=f"9:{E1}")  # just restarted
     first, second = uncommitted_slots([one, two])
@@ -49,7 +49,7 @@ def test_an_entry_that_a_replica_has_and_does_not_tell_is_unknown():
     assert second.registers == ({1: "1.1", 2: "1.1", 3: "?"},)
 
 
-def test_committed_entries_observers_and_the_silent_are_left_out():
+def test_committed_entries_observers_and_silent_replicas_are_left_out():
     assert uncommitted_slots([{"fault": "refused"}]) == []
     one = replica(1, adopted=E1, promised=E1, entries=f"6:{E1} 7:{E1}")
     assert uncommitted_slots([one]) == []

@@ -69,7 +69,7 @@ def replying(*answers):
         ({"server_state": "leader"}, None),
     ],
 )
-def test_a_fault_is_told_in_the_users_words(monkeypatch, answer, fault):
+def test_a_failed_query_is_reported_in_plain_words(monkeypatch, answer, fault):
     monkeypatch.setattr(asking, "monitor", replying(answer))
     assert asking._answer(Address("a", 1), "", None).get("fault") == fault
 

@@ -8,7 +8,7 @@ from coord.cli.run.lock import elect, lock
 
 
 @pytest.mark.parametrize(("command", "what"), [(lock, "lock"), (elect, "lead")])
-def test_lock_and_elect_hold_what_their_names_say(monkeypatch, command, what):
+def test_lock_takes_a_lock_and_elect_a_leadership(monkeypatch, command, what):
     held = []
     monkeypatch.setattr("coord.cli.run.lock._hold", lambda *given: held.append(given))
     assert CliRunner().invoke(command, "/a true").exit_code == 0
@@ -16,7 +16,7 @@ def test_lock_and_elect_hold_what_their_names_say(monkeypatch, command, what):
 
 
 @pytest.mark.parametrize(("command", "what"), [(lock, "lock"), (elect, "lead")])
-def test_lock_and_elect_hold_what_their_options_say(monkeypatch, command, what):
+def test_lock_and_elect_pass_their_options_to_the_recipe(monkeypatch, command, what):
     made = []
     monkeypatch.setattr(Holding, "main", lambda self: made.append(self))
     options = "--hosts a:1 --no-wait --session-timeout 4s --data me --layout kazoo"

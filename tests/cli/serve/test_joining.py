@@ -13,14 +13,14 @@ from coord.wire.requests import MemberTold
 from tests.backups.restores import config
 
 
-def test_who_joins_by_an_option_alone_is_told_what_comes_of_it(caplog, tmp_path):
+def test_joining_by_the_option_alone_logs_a_warning(caplog, tmp_path):
     for hosts, key, told in (("a:1", "", 1), ("a:1", "b:1", 0), ("", "b:1", 0), ("", "", 0)):
         caplog.clear()
         assert joining(config(tmp_path, join=key), hosts).join == (hosts or key)
         assert len(caplog.messages) == told
 
 
-async def test_who_joins_by_a_string_with_a_slip_cannot_start_and_is_told_why(tmp_path):
+async def test_a_malformed_join_string_stops_the_start_with_the_reason(tmp_path):
     with pytest.raises(StartError, match="join: tls_cafile: unknown key"):
         await joined(config(tmp_path, join="127.0.0.1:1?tls_cafile=ca.pem"))
 

@@ -29,7 +29,7 @@ def record(level, text, *values, **extra):
     return LOG.makeRecord(LOG.name, level, "", 0, text, values, None, extra=extra)
 
 
-def test_a_line_has_its_time_with_the_zone_its_level_and_who_says_it_but_for_a_last_word():
+def test_a_text_line_has_time_zone_level_and_replica_except_for_a_fatal_message():
     line = TextLine().format(record(30, "%s is lost", "it", replica=2))
     time, level, message = line.split(" ", 2)
     assert datetime.fromisoformat(time).utcoffset() is not None
@@ -37,7 +37,7 @@ def test_a_line_has_its_time_with_the_zone_its_level_and_who_says_it_but_for_a_l
     assert TextLine().format(record(50, "no such file")) == "coord: no such file"
 
 
-def test_json_has_the_same_in_fields():
+def test_a_json_line_has_the_same_content_in_fields():
     fields = json.loads(JsonLine().format(record(20, "started", replica=3)))
     assert datetime.fromisoformat(fields.pop("time")).utcoffset() is not None
     assert fields == {"level": "INFO", "replica": 3, "message": "started"}
@@ -63,7 +63,7 @@ def test_an_entry_of_the_audit_log_is_json_in_either_form(form):
         ("x" * (CHARACTERS_MAX + 1), "x" * CHARACTERS_MAX + "..."),
     ],
 )
-def test_whatever_somebody_says_stays_in_its_line(said, shown):
+def test_no_message_can_break_out_of_its_line(said, shown):
     assert printable(said) == shown
     assert TextLine().format(record(20, "%s", said)).endswith(f"INFO {shown}")
 

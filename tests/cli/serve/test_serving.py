@@ -14,11 +14,11 @@ from coord.server import StartError, StopError
         (ExceptionGroup("", [StopError("twice"), StopError("twice")]), STOPPED, ["twice"]),
     ],
 )
-def test_what_was_foreseen_is_one_sentence(error, status, lines):
+def test_an_expected_failure_is_reported_in_one_sentence(error, status, lines):
     assert reasons(error) == (status, lines)
 
 
-def test_a_fault_of_coord_is_one_line_that_shows_where_it_is():
+def test_an_internal_error_is_one_line_with_its_file_and_line():
     def fail():
         raise KeyError("gone")
 

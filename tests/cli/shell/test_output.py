@@ -28,7 +28,7 @@ async def test_the_stat_is_written_as_zkcli_writes_it(shell, capfd):
     assert results[19] == "dataVersion = 1"
 
 
-async def test_as_json_each_result_event_and_fault_is_one_value_a_line(shell, capfd):
+async def test_with_json_each_result_event_and_error_is_one_line(shell, capfd):
     """Data that is no text is in base64."""
     shell.output.as_json = True
     await (await shell.zk()).create("/b", b"\xff\x00")

@@ -107,7 +107,7 @@ def test_lines_with_passwords_are_not_written_to_the_file(tmp_path):
     assert path.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_user_without_a_home_has_a_prompt_without_old_lines(monkeypatch):
+def test_the_prompt_works_without_a_home_folder(monkeypatch):
     """As in a container that runs under a number of its own: no HOME, no line in /etc/passwd."""
 
     def nobody(number):

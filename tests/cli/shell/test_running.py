@@ -42,7 +42,7 @@ async def test_a_command_whose_servers_do_not_answer_ends(monkeypatch, capsys, a
     assert "no server of one:1 answers" in capsys.readouterr().err
 
 
-async def test_where_no_server_answers_a_command_ends_in_time(shell, fake, capfd):
+async def test_a_command_ends_in_time_if_no_server_answers(shell, fake, capfd):
     await shell.connection.close()
     fake.down = {-1}
     await shell.connection.open(f"zk://{HOSTS}?auth=digest:ann:secret")
@@ -56,7 +56,7 @@ async def test_a_script_may_come_from_windows(shell, capfd, encoding):
     assert await outcome(shell, capfd) == ["/a", "Zoë 动物"]
 
 
-async def test_nothing_is_done_of_a_file_in_an_unknown_encoding(shell, capfd):
+async def test_no_line_of_a_script_in_an_unknown_encoding_is_run(shell, capfd):
     await run_script(shell, io.BytesIO(b"create /a\nset /a Zo\xeb\n"))
     names, fault = await outcome(shell, capfd, "ls /")
     assert names == "zookeeper"
@@ -65,7 +65,7 @@ async def test_nothing_is_done_of_a_file_in_an_unknown_encoding(shell, capfd):
     )
 
 
-async def test_a_script_runs_from_where_its_file_stands_up_to_quit(shell, capfd):
+async def test_a_script_runs_from_the_files_current_position_up_to_quit(shell, capfd):
     script = io.BytesIO(b"create /a\ncreate /b\nquit\ncreate /c\n")
     script.readline()
     await run_script(shell, script)

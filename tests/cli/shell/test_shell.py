@@ -160,7 +160,7 @@ ls / | p | zookeeper
 
 
 @pytest.mark.parametrize("session", SESSIONS.values(), ids=SESSIONS)
-async def test_the_shell_answers_so(shell, capfd, session):
+async def test_each_scripted_session_prints_the_expected_lines(shell, capfd, session):
     for line in session.strip().splitlines():
         typed, *expected = line.split(" | ")
         found = await outcome(shell, capfd, typed)

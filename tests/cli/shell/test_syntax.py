@@ -33,7 +33,7 @@ def test_words_are_split_as_in_zkcli(line, words):
     assert split(" ".join(map(quoted, words))) == (words, "")
 
 
-def test_options_stand_anywhere_and_together_but_not_behind_two_dashes():
+def test_options_may_stand_anywhere_and_be_combined_except_after_two_dashes():
     row = COMMANDS["create"]
     given = row.read(["-se", "/a", "-t", "5", "data"])
     assert (given.words, given.flags, given.values) == (("/a", "data"), {"s", "e"}, {"t": "5"})

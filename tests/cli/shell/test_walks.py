@@ -70,7 +70,7 @@ async def test_no_acl_is_set_after_the_first_that_is_refused(shell, capfd, acl, 
     assert [path for path in paths if (await zk.get_acls(path))[0] == new] == paths[:700]
 
 
-async def test_paths_that_no_transaction_holds_together_are_deleted(shell, fake, capfd):
+async def test_deleteall_splits_paths_that_do_not_fit_into_one_transaction(shell, fake, capfd):
     zk = await shell.zk()
     await zk.put_many({f"/t/{n:05000}": b"" for n in range(300)})
     assert await outcome(shell, capfd, "deleteall /t") == []

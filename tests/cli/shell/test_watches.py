@@ -85,7 +85,7 @@ class Forbidding:
         raise NoAuth(path)
 
 
-async def test_a_watch_that_may_not_go_on_is_told_and_ends_alone(shell, capfd):
+async def test_a_watch_that_loses_its_permission_is_reported_and_ends_alone(shell, capfd):
     await shell.watches.read(cast("Client", Forbidding()), "/a", or_creation=True)
     assert await outcome(shell, capfd) == [
         "coord: the watch of /a has ended with the error NoAuth: set it again to see later changes"
@@ -94,7 +94,7 @@ async def test_a_watch_that_may_not_go_on_is_told_and_ends_alone(shell, capfd):
     assert shell.status == 0
 
 
-async def test_the_end_of_the_last_of_several_watches_is_waited_for(shell, capfd):
+async def test_the_shell_waits_for_the_last_of_several_watches_to_end(shell, capfd):
     await outcome(shell, capfd, "create /a", "get -w /a")
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:

@@ -38,7 +38,7 @@ def kit(monkeypatch, night):
         ("/none --until 0xffff", 0, "no change of /none is known in that time"),
     ],
 )
-def test_list(kit, night, words, status, last_line):
+def test_history_lists_the_versions_of_a_znode(kit, night, words, status, last_line):
     ended, lines = kit.run(history, f"{words} --from {night.folder}")
     assert (ended, last_line in lines[-1]) == (status, True), lines
 
@@ -57,7 +57,7 @@ def test_list(kit, night, words, status, last_line):
         ("/p --to 0 --yes", 1, "somebody has changed /p since", b"b"),
     ],
 )
-def test_revert(kit, night, words, status, last_line, data):
+def test_revert_restores_an_earlier_version(kit, night, words, status, last_line, data):
     ended, lines = kit.run(history, f"revert {words} --from {night.folder}")
     assert (ended, last_line in lines[-1], kit.found) == (status, True, data), lines
 

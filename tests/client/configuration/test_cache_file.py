@@ -72,7 +72,7 @@ async def test_a_restart_during_a_bad_release_has_the_last_valid_one(fake, kept,
             assert config.is_stale
 
 
-async def test_the_file_does_not_paper_over_a_lack_of_rights(fake, kept, started):
+async def test_the_file_does_not_hide_a_missing_permission(fake, kept, started):
     async with fake.connect(auth=ANN) as ann:
         await ann.set_acls("/app", MINE)
     async with started() as config:

@@ -113,5 +113,5 @@ async def test_a_reason_does_not_quote_a_secret_that_was_cut_or_escaped(fake, ot
 
 
 @pytest.mark.parametrize("data", [b"", b"[]", b'{"name": 1}', b"\xff", b'{"using": 1}'])
-def test_other_data_are_no_report(data):
+def test_foreign_data_are_not_taken_for_a_report(data):
     assert ReaderReport.read(client.Znode(data, client.Stat(*[0] * 11))) is None

@@ -8,7 +8,7 @@ from tests.client.waiting import contenders
 __all__ = ["zk"]
 
 
-async def test_a_lock_that_nobody_enters_is_noticed_where_it_is_written(zk):
+async def test_a_lock_that_is_never_entered_warns_at_its_line(zk):
     with pytest.warns(RuntimeWarning, match="did nothing: write `async with`") as told:
         zk.lock("/x")
     assert told[0].filename == __file__
@@ -22,7 +22,7 @@ async def test_a_lock_that_nobody_enters_is_noticed_where_it_is_written(zk):
 @pytest.mark.parametrize(
     ("name", "ask"), [("transaction", "delete"), ("batch", "get"), ("snapshot", "get")]
 )
-async def test_what_is_collected_and_never_sent_is_noticed(zk, name, ask):
+async def test_a_transaction_or_batch_that_is_never_sent_warns(zk, name, ask):
     getattr(zk, name)()  # of nothing, nothing is missed
     collected = getattr(zk, name)()
     getattr(collected, ask)("/a")

@@ -49,7 +49,7 @@ async def test_a_task_that_takes_one_lock_after_the_other_keeps_none(servers, zk
 
 
 @in_asyncio
-async def test_what_the_body_raises_comes_out_as_it_was(servers, zk):
+async def test_an_exception_of_the_body_propagates_unchanged(servers, zk):
     with pytest.raises(StopIteration):
         async with zk.lock("/lock"):
             next(iter(()))
@@ -64,7 +64,7 @@ async def test_the_first_state_needs_no_loop_and_a_loop_ends_with_its_iteration(
 
 
 @in_asyncio
-async def test_who_is_cancelled_leaves_nothing_behind(servers, zk):
+async def test_a_cancelled_task_leaves_nothing_behind(servers, zk):
     async with servers.connect() as other, other.lock("/lock"):
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(zk.lock("/lock").__aenter__(), 0.05)
@@ -88,7 +88,7 @@ async def test_a_leader_works_in_the_task_that_asked_for_it(servers, zk):
 
 
 @in_asyncio
-async def test_functions_for_recipes_may_be_coroutines(servers, zk):
+async def test_callbacks_of_recipes_may_be_coroutines(servers, zk):
     async def change(data):
         return data + (await zk.get("/a")).data
 
@@ -99,7 +99,7 @@ async def test_functions_for_recipes_may_be_coroutines(servers, zk):
 
 
 @in_asyncio
-async def test_who_is_cancelled_from_outside_stays_so(servers, zk):
+async def test_a_task_that_is_cancelled_from_outside_stays_cancelled(servers, zk):
     async def work(hold, held, seconds):
         async with hold:
             held.set()
@@ -134,7 +134,7 @@ async def test_a_body_that_a_loss_has_cancelled_can_use_the_client_to_clean_up(s
     assert await zk.exists("/cleaned") is not None
 
 
-def test_a_body_that_nothing_cancels_is_named(caplog, monkeypatch):
+def test_a_body_that_cannot_be_cancelled_is_named_in_the_log(caplog, monkeypatch):
     @in_asyncio
     async def go_on(servers, zk):
         lock = zk.lock("/lock")
@@ -171,7 +171,7 @@ def test_a_body_that_blocks_its_loop_writes_nothing_after_a_loss(caplog, monkeyp
     block()
 
 
-def test_what_is_held_in_a_loop_that_was_closed_is_given_back(monkeypatch):
+def test_holds_of_a_closed_loop_are_released(monkeypatch):
     @in_asyncio
     async def take_it(servers, zk):
         lock = zk.lock("/lock")
@@ -187,7 +187,7 @@ def test_what_is_held_in_a_loop_that_was_closed_is_given_back(monkeypatch):
 
 
 @in_asyncio
-async def test_who_resigns_ends_the_body_without_an_error(servers, zk):
+async def test_resigning_ends_the_body_without_an_error(servers, zk):
     async with zk.lead("/service") as term:
         term.resign()
         await asyncio.sleep(60)
@@ -204,7 +204,7 @@ async def test_a_health_check_runs_in_the_loop(servers, zk):
         await me.registered()
 
 
-def test_who_takes_a_client_of_another_kind_or_asks_a_block_for_what_it_gives_is_told():
+def test_a_client_of_the_wrong_flavour_and_a_block_that_is_not_entered_raise_errors():
     with pytest.raises(RuntimeError, match="for Trio, which is not running"):
         asyncio.run(client.connect("one").__aenter__())
     with pytest.raises(RuntimeError, match="for asyncio, which does not run here"):

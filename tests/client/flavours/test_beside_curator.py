@@ -38,7 +38,7 @@ def curator(contender, hosts):
 
 
 @pytest.mark.parametrize("layout", ["coord", "curator"])
-def test_one_of_both_is_inside_and_one_leads(zk, curator, layout):
+def test_our_locks_and_elections_exclude_curators(zk, curator, layout):
     with ThreadPoolExecutor() as threads:
         with zk.lock("/x", layout=layout):
             assert curator("try") == "false"
@@ -62,7 +62,7 @@ def test_one_of_both_is_inside_and_one_leads(zk, curator, layout):
         pass
 
 
-def test_both_share_read_locks_and_semaphores(zk, curator):
+def test_read_locks_and_semaphores_are_shared_with_curator(zk, curator):
     with zk.read_lock("/x", layout="curator") as ours:
         assert curator("try read") == "true"
         assert is_taken(ours.upgrade(wait=False))
@@ -86,7 +86,7 @@ def test_both_share_read_locks_and_semaphores(zk, curator):
     assert not is_taken(zk.semaphore("/s", 1, layout="curator", wait=False))
 
 
-def test_each_pair_of_a_recipe_of_ours_and_one_of_curators_on_one_path(zk, curator):
+def test_each_of_our_recipes_excludes_each_of_curators_on_one_path(zk, curator):
     recipes = ("mutex", "reader", "writer", "latch", "semaphore")  # LeaderSelector is a mutex
     ours_entered, theirs_entered = set(), set()
     for ours, theirs in product(OURS, recipes):

@@ -37,7 +37,7 @@ def go(program, hosts):
 
 
 @pytest.mark.parametrize("hold", ["lock", "read_lock", "lead"])
-def test_it_is_kept_out_of_our_own_layout_and_holds_nobody_up(hosts, zk, go, hold):
+def test_a_go_lock_is_kept_out_of_our_layout_and_blocks_no_contender(hosts, zk, go, hold):
     with getattr(zk, hold)("/x"):
         assert "strconv.Atoi" in go("lock")
     assert not is_taken(zk.lock("/x", wait=False))
@@ -52,7 +52,7 @@ def test_it_is_kept_out_of_our_own_layout_and_holds_nobody_up(hosts, zk, go, hol
             assert unlocked.result()[1] == DONE
 
 
-def test_it_takes_turns_with_the_layout_zk(zk, go):
+def test_a_go_lock_takes_turns_with_ours_in_the_layout_zk(zk, go):
     with ThreadPoolExecutor() as threads:
         with zk.lock("/x", layout="zk"):
             waiting = threads.submit(go, "lock")

@@ -45,7 +45,7 @@ def is_taken(hold):
         ("lead", lambda *given: Election(*given).lock),
     ],
 )
-def test_one_of_both_is_inside_and_the_other_waits(zk, kazoo, ours, theirs, layout):
+def test_our_lock_and_kazoos_exclude_each_other(zk, kazoo, ours, theirs, layout):
     take = partial(getattr(zk, ours), "/x", b"ours", layout=layout)
     lock = theirs(kazoo, "/x", "theirs")
     with ThreadPoolExecutor() as threads:
@@ -62,7 +62,7 @@ def test_one_of_both_is_inside_and_the_other_waits(zk, kazoo, ours, theirs, layo
             assert "theirs" not in lock.contenders()
 
 
-def test_who_holds_in_kazoos_layout_is_seen_by_both(zk, kazoo):
+def test_both_libraries_list_the_holder_of_a_lock_in_kazoos_layout(zk, kazoo):
     lock, election = Lock(kazoo, "/x", "theirs"), Election(kazoo, "/svc", "theirs")
     with zk.lock("/x", b"ours", layout="kazoo"), zk.lead("/svc", b"ours", layout="kazoo"):
         assert lock.contenders() == election.contenders() == ["ours"]
@@ -70,7 +70,7 @@ def test_who_holds_in_kazoos_layout_is_seen_by_both(zk, kazoo):
         assert next(iter(zk.observe("/svc", layout="kazoo"))).data == b"theirs"
 
 
-def test_both_read_together_and_an_upgrade_waits_for_all(zk, kazoo):
+def test_readers_of_both_libraries_share_and_an_upgrade_waits_for_all(zk, kazoo):
     reading, writing = ReadLock(kazoo, "/x"), WriteLock(kazoo, "/x")
     with zk.read_lock("/x", layout="kazoo") as ours:
         with reading:
@@ -82,7 +82,7 @@ def test_both_read_together_and_an_upgrade_waits_for_all(zk, kazoo):
 
 
 @layouts
-def test_a_semaphore_lets_nobody_in_beside_the_others(zk, kazoo, layout):
+def test_a_semaphore_that_is_shared_with_kazoo_keeps_its_limit(zk, kazoo, layout):
     theirs = Semaphore(kazoo, "/s", "theirs", max_leases=1)
     with zk.semaphore("/s", 1, b"ours", layout=layout):
         assert not theirs.acquire(blocking=False)
@@ -101,7 +101,7 @@ def test_a_semaphore_lets_nobody_in_beside_the_others(zk, kazoo, layout):
 
 
 @pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow")  # kazoo's, from Python 3.12 on
-def test_one_of_both_has_a_lease(zk, kazoo):
+def test_our_lease_and_kazoos_exclude_each_other(zk, kazoo):
     a_minute, no_time = timedelta(seconds=60), timedelta(seconds=-60)
     with zk.lease("/l", 60):
         assert not kazoo.NonBlockingLease("/l", a_minute, "theirs")
@@ -112,7 +112,7 @@ def test_one_of_both_has_a_lease(zk, kazoo):
         assert not kazoo.NonBlockingLease("/l", a_minute, "theirs")
 
 
-def test_counters_and_barriers_are_the_same(zk, kazoo):
+def test_counters_and_barriers_are_shared_with_kazoo(zk, kazoo):
     theirs = kazoo.Counter("/count")
     with ThreadPoolExecutor() as threads:
         adding = [threads.submit(theirs.__add__, 1) for _ in range(3)]  # it counts in place
@@ -131,7 +131,7 @@ def test_counters_and_barriers_are_the_same(zk, kazoo):
     zk.barrier("/gate").wait()
 
 
-def test_kazoo_gets_nothing_of_our_queue_for_an_entry(zk, kazoo):
+def test_kazoo_takes_no_znode_of_our_queue_for_an_entry(zk, kazoo):
     zk.queue("/q").put(b"ours")
     with pytest.raises(NotEmptyError):
         kazoo.Queue("/q").get()
@@ -182,7 +182,7 @@ def kazoo_takes(kazoo, recipe, path):
 
 
 @pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow")  # kazoo's, from Python 3.12 on
-def test_each_pair_of_a_recipe_of_ours_and_one_of_kazoos_on_one_path(zk, kazoo):
+def test_each_of_our_recipes_excludes_each_of_kazoos_on_one_path(zk, kazoo):
     locks = ("Lock", "ReadLock", "WriteLock")
     ours_entered, theirs_entered = set(), set()
     for ours, theirs in product(OURS, (*locks, "Semaphore", "NonBlockingLease")):

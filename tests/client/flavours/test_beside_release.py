@@ -30,7 +30,7 @@ trio.run(main)
 
 
 @pytest.mark.parametrize("revision", RELEASES)
-def test_one_of_both_is_inside_and_a_queue_is_shared(hosts, zk, tmp_path, revision):
+def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, tmp_path, revision):
     if not has(revision):
         pytest.skip(f"this clone has no history: {revision} is not in it")
     program = [sys.executable, "-c", PROGRAM]

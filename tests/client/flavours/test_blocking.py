@@ -41,7 +41,7 @@ def test_the_program_of_a_user_runs(zk):
     usage.recipes(zk)
 
 
-def test_failures_whose_answers_nobody_has_kept_are_told_in_the_log_alone(zk, caplog):
+def test_unread_failures_of_a_batch_are_only_logged(zk, caplog):
     with zk.batch() as batch:
         kept = batch.set("/none", b"")
     with pytest.raises(client.NoNode, match="/none"):
@@ -52,7 +52,7 @@ def test_failures_whose_answers_nobody_has_kept_are_told_in_the_log_alone(zk, ca
     assert "1 NoNode; first /none" in caplog.text
 
 
-def test_an_error_is_the_same_wherever_it_is_caught_also_from_another_process():
+def test_error_classes_are_the_same_in_every_flavour_and_survive_pickling():
     for cls in list(vars(client).values()):
         if isinstance(cls, type) and issubclass(cls, Exception):
             assert getattr(blocking, cls.__name__) is getattr(client.asyncio, cls.__name__) is cls
@@ -68,14 +68,14 @@ def test_a_thread_does_not_wait_for_itself(servers, zk):
             pass
 
 
-def test_who_enters_a_block_that_somebody_is_in_does_not_end_it(zk):
+def test_entering_an_open_block_again_is_refused_and_keeps_the_lock(zk):
     with (lock := zk.lock("/lock")) as held:
         with pytest.raises(RuntimeError, match="entered before"), lock:
             pass
         held.check()
 
 
-def test_a_lost_lock_ends_what_the_body_waits_for(servers, zk):
+def test_a_lost_lock_interrupts_the_call_that_the_body_waits_in(servers, zk):
     told = threading.Event()
     with pytest.raises(client.LockLost, match="expired"), zk.lock("/lock") as held:
         held.on_lost(told.set)
@@ -95,7 +95,7 @@ def test_another_thread_in_the_context_of_a_body_hears_of_the_loss(servers, zk):
             waiting.result()
 
 
-def test_a_lost_lock_is_told_at_the_next_use_and_once_more_by_its_block(servers, zk):
+def test_a_lost_lock_raises_at_the_next_call_and_again_at_the_end_of_its_block(servers, zk):
     (other := zk.lock("/other")).__enter__()
     with pytest.raises(client.LockLost), zk.lock("/lock"), ThreadPoolExecutor() as threads:
         servers.expire(zk)
@@ -119,7 +119,7 @@ def test_a_body_that_goes_on_after_a_loss_is_named_and_writes_nothing(zk, caplog
     assert len(set(map(str, caught.traceback))) == len(caught.traceback)  # only this use
 
 
-def test_nobody_is_let_in_beside_a_body_that_goes_on(servers, zk):
+def test_a_lost_lock_is_not_released_while_its_body_still_runs(servers, zk):
     def come_too():
         with servers.connect() as other, blocking.fail_after(0.05), other.lock("/lock"):
             raise AssertionError
@@ -133,7 +133,7 @@ def test_nobody_is_let_in_beside_a_body_that_goes_on(servers, zk):
     assert isinstance(coming.exception(), TimeoutError)
 
 
-def test_a_generator_that_is_closed_in_the_thread_of_the_clients_gives_its_lock_back(servers, zk):
+def test_a_generator_that_is_closed_in_the_clients_thread_releases_its_lock(servers, zk):
     def hold():
         with zk.lock("/lock"):
             yield
@@ -145,13 +145,13 @@ def test_a_generator_that_is_closed_in_the_thread_of_the_clients_gives_its_lock_
 
 
 @pytest.mark.parametrize("error", [KeyError("mine"), StopIteration("mine")])
-def test_what_the_body_raises_comes_out_as_it_was(request, zk, error):
+def test_an_exception_of_the_body_propagates_unchanged(request, zk, error):
     with pytest.raises(type(error)) as caught, zk.lock("/lock"):
         raise error
     assert [each.name for each in caught.traceback] == [request.node.originalname]
 
 
-def test_who_resigns_ends_the_body_without_an_error(zk):
+def test_resigning_ends_the_body_without_an_error(zk):
     with zk.lead("/service") as term:
         term.resign()
         zk.sync()
@@ -172,13 +172,13 @@ def test_a_leader_works_in_the_thread_that_asked_for_it(servers, zk):
     assert [thread for _, thread in terms] == [threading.current_thread()] * 2
 
 
-def test_functions_for_recipes_run_where_the_recipe_was_called(zk):
+def test_callbacks_of_recipes_run_in_the_calling_thread(zk):
     zk.create("/a", b"1")
     assert zk.value("/value").update(lambda data: data + zk.get("/a").data) == b"1"
     assert zk.typed("/a", int).update(lambda number: number + len(zk.get_children("/value"))) == 1
 
 
-def test_a_change_is_not_missed_that_comes_while_a_function_is_asked(zk):
+def test_wait_until_notices_a_change_during_its_predicate(zk):
     def is_there(tree):
         zk.put("/a", b"1")
         cache.sync()
@@ -202,7 +202,7 @@ def test_an_interrupt_leaves_nothing_behind(servers, zk):
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # a finalizer's
-def test_wherever_interrupts_come_the_lock_is_free_afterwards(zk):
+def test_the_lock_is_free_after_an_interrupt_at_any_point(zk):
     def interrupt(frame, event, _called):
         never = event == "c_call" or (event, frame.f_code.co_name) == ("return", "__enter__")
         if next(left, None) is None and not never:  # no signal comes just there
@@ -225,9 +225,7 @@ def test_wherever_interrupts_come_the_lock_is_free_afterwards(zk):
             pass
 
 
-def test_nothing_runs_after_a_block_where_python_would_pass_over_an_interrupt(
-    zk, without_collector
-):
+def test_no_finalizer_that_could_swallow_an_interrupt_runs_after_a_block(zk, without_collector):
     run = []
     with zk.lock("/lock"):
         sys.setprofile(lambda frame, event, _argument: run.append((event, frame.f_code.co_name)))
@@ -250,7 +248,7 @@ def test_an_entry_is_not_done_when_an_interrupt_comes_around_its_body(zk, functi
         assert again.attempt == 2
 
 
-def test_nobody_leaves_for_longer_than_it_may(servers, zk):
+def test_leaving_a_double_barrier_obeys_a_lost_lock_and_a_time_limit(servers, zk):
     def stay(path):
         with other.double_barrier(path, 2):
             list(other.watch("/nothing"))
@@ -264,13 +262,13 @@ def test_nobody_leaves_for_longer_than_it_may(servers, zk):
             pass
 
 
-def test_who_cannot_have_a_thread_for_clients_does_not_wait_for_one(monkeypatch):
+def test_connect_fails_if_the_clients_thread_cannot_start(monkeypatch):
     monkeypatch.delattr(select, "epoll")  # as gevent does
     with pytest.raises(AttributeError, match="epoll"):
         bridge.TrioThread.begin()
 
 
-def test_a_session_that_outlives_the_caller_has_nothing_of_its_context():
+def test_a_session_that_outlives_its_caller_keeps_none_of_its_context_variables():
     @asynccontextmanager
     async def look():
         yield request.get()

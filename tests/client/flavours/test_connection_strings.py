@@ -147,7 +147,7 @@ def no_settings(monkeypatch):
 
 
 @pytest.mark.parametrize(("text", "meant"), READ.items())
-def test_all_read_it_alike(text, meant):
+def test_all_flavours_and_commands_parse_a_connection_string_alike(text, meant):
     assert [read(text) for read in READERS] == [meant] * len(READERS)
     assert ClientConfig.of(for_any_client(text)) == meant, "the command of `coord lock`"
     if "?" in text or meant.tls:
@@ -163,7 +163,7 @@ def test_a_chroot_is_the_one_that_kazoo_reads(chroot):
 
 
 @pytest.mark.parametrize(("text", "cause"), REFUSALS)
-def test_all_refuse_it_with_the_cause(text, cause):
+def test_all_flavours_and_commands_refuse_a_malformed_string_with_the_cause(text, cause):
     for read in READERS:
         with pytest.raises(ClientConfigError, match=re.escape(cause)) as caught:
             read(text)
@@ -187,7 +187,7 @@ def test_each_command_refuses_before_it_connects(command):
         assert "Traceback" not in done.stderr
 
 
-def test_with_settings_or_without_it_is_one_lock_in_each_flavour_and_command(hosts, zk):
+def test_settings_in_the_string_do_not_change_which_lock_is_taken(hosts, zk):
     text = f"{hosts}?session_timeout=6s"
 
     async def see(connect):

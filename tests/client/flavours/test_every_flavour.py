@@ -25,20 +25,20 @@ async def taken(request, beside_threads):
 
 @pytest.mark.parametrize("name", ["set", "set, a version", "create what is there", "transaction"])
 @pytest.mark.parametrize("lose", ["drop_reply", "drop_request"])
-async def test_what_is_said_of_a_write_is_true(fake, zk, taken, name, lose):
+async def test_the_reported_outcome_of_a_write_is_true(fake, zk, taken, name, lose):
     await judge(fake, through(taken, zk), lose, name)
 
 
 @pytest.mark.parametrize("mishap", ["none", "the reply to the create is lost", "another is first"])
 @pytest.mark.parametrize("name", ["lock", "semaphore"])
-async def test_who_is_interrupted_leaves_nothing_behind(fake, zk, taken, name, mishap):
+async def test_an_interrupted_call_leaves_nothing_behind(fake, zk, taken, name, mishap):
     case, how = CASES[name], {"cancelled_at": partial(interrupted_at, taken)}
     if mishap == "another is first":
         mishap, how["prepare"] = "none", partial(leaving_soon, path=case.foreigner)
     assert await leaves_nothing(fake, through(taken, zk), case.attempt, mishap, **how) > 3
 
 
-async def test_no_body_begins_that_hears_of_its_hold_when_that_is_lost(zk, taken):
+async def test_no_body_begins_with_a_hold_that_is_lost_already(zk, taken):
     @asynccontextmanager
     async def lost():
         async with zk.lock("/x") as held:
@@ -50,7 +50,7 @@ async def test_no_body_begins_that_hears_of_its_hold_when_that_is_lost(zk, taken
             raise AssertionError
 
 
-async def test_a_change_that_comes_as_its_watcher_is_interrupted_is_given_again(fake, zk, taken):
+async def test_a_state_that_arrives_during_an_interrupt_is_delivered_again(fake, zk, taken):
     remote = SimpleNamespace(_thread=taken.thread)
     following = partial(taken.flavour.call, remote, partial(Iteration.__anext__, zk.watch("/a")))
     for number in range(1, 9):

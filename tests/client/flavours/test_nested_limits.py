@@ -62,11 +62,11 @@ async def nest(servers, hold, limit, too_slow):
             pass
 
 
-async def test_in_trio(servers, hold):
+async def test_the_earliest_of_nested_limits_counts_in_trio(servers, hold):
     await nest(servers, hold, trios_limit, trio.TooSlowError)
 
 
-def test_in_asyncio(hold):
+def test_the_earliest_of_nested_limits_counts_in_asyncio(hold):
     async def run():
         async with client.asyncio.entered(testing.ensemble(replicas=1)) as servers:
             await nest(servers, hold, asyncio.timeout, TimeoutError)
@@ -74,7 +74,7 @@ def test_in_asyncio(hold):
     asyncio.run(run())
 
 
-def test_in_threads(hold):
+def test_the_earliest_of_nested_limits_counts_in_threads(hold):
     with (
         blocking.entered(testing.ensemble(replicas=1)) as servers,
         servers.connect() as zk,

@@ -28,7 +28,7 @@ def test_a_shared_counter_follows_its_client_to_a_new_connection():
     assert counter._target == "the child's counter"
 
 
-def test_a_shared_client_is_connected_when_it_is_used():
+def test_a_shared_client_connects_at_its_first_use():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         hosts = f"127.0.0.1:{silent.getsockname()[1]}"
         shared = blocking.shared(hosts, session_timeout=20)

@@ -86,7 +86,7 @@ def test_the_loss_of_an_outer_hold_ends_the_wait_to_leave_a_block(zk, monkeypatc
     assert waited == []
 
 
-def test_a_block_tells_once_that_it_was_entered(zk):
+def test_a_block_reports_its_entry_once(zk):
     entered, ended, body = SimpleQueue(), SimpleQueue(), Body(zk._thread, list)
     Block(body, partial(nullcontext, 7), (entered.put, ended.put), ThreadAsker(None)).life.start()
     assert entered.get(timeout=60).unwrap() == 7

@@ -42,7 +42,7 @@ async def ann(fake, created):
     assert [path for path, acl in created if acl != HERS] == []
 
 
-async def test_operations_create_znodes_and_ancestors_with_it(ann):
+async def test_operations_create_znodes_and_ancestors_with_the_default_acl(ann):
     await ann.create("/a/b/c", makepath=True)
     await ann.ensure_path("/deep" * 12)
     await ann.put("/d/e", b"")
@@ -54,7 +54,7 @@ async def test_operations_create_znodes_and_ancestors_with_it(ann):
 
 
 @layouts
-async def test_locks_elections_and_semaphores_create_theirs_with_it(ann, layout):
+async def test_locks_elections_and_semaphores_create_znodes_with_the_default_acl(ann, layout):
     async with (
         ann.lock("/a/lock", layout=layout) as held,
         ann.read_lock("/b/table", layout=layout),
@@ -64,7 +64,7 @@ async def test_locks_elections_and_semaphores_create_theirs_with_it(ann, layout)
         await held.client.create("/e/result", makepath=True)
 
 
-async def test_the_other_recipes_create_theirs_with_it(ann):
+async def test_the_other_recipes_create_znodes_with_the_default_acl(ann):
     async with (
         ann.lease("/a/lease", 60),
         ann.member("/b/group"),
@@ -92,7 +92,7 @@ async def test_an_acl_that_is_given_takes_precedence(fake):
         assert (await zk.get_acls("/a"))[0] == list(client.OPEN_ACL)
 
 
-async def test_a_client_without_a_login_can_neither_change_her_leader_nor_take_her_lock(
+async def test_a_client_without_a_login_cannot_disturb_a_protected_leader_or_lock(
     autojump_clock,
 ):
     async with testing.ensemble(1) as servers, servers.connect(**ANN) as zk:
@@ -105,7 +105,7 @@ async def test_a_client_without_a_login_can_neither_change_her_leader_nor_take_h
                     pass
 
 
-def test_it_is_read_from_a_call_the_environment_a_url_and_toml(tmp_path):
+def test_the_default_acl_is_read_from_a_call_the_environment_a_url_and_toml(tmp_path):
     (file := tmp_path / "client.toml").write_text(
         'hosts = "a"\ndefault_acl = ["auth::cdrwa", "world:anyone:r"]'
     )
@@ -129,7 +129,7 @@ def test_it_is_read_from_a_call_the_environment_a_url_and_toml(tmp_path):
         ("digest:ann:ab cd=:r", "%2B"),
     ],
 )
-def test_a_wrong_one_is_refused_without_showing_it(written, advice):
+def test_an_invalid_default_acl_is_refused_without_being_shown(written, advice):
     with pytest.raises(ClientConfigError, match=f"default_acl: .*{advice}") as caught:
         ClientConfig("a", default_acl=written)
     assert "secret" not in str(caught.value)

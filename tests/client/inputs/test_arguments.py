@@ -158,7 +158,7 @@ async def test_the_invalid_argument_of_a_transaction_is_named(zk):
     ("path", "meant"),
     [("", "/name"), ("a", "/a"), ("/a/", "/a"), ("//a", "/a"), ("/a//b", "/a/b"), ("a/b/", "/a/b")],
 )
-async def test_a_path_that_others_may_write_otherwise_is_refused_here(zk, path, meant):
+async def test_a_path_that_is_not_canonical_is_refused(zk, path, meant):
     """kazoo takes these for the path named, Java's client refuses them: nobody makes two znodes."""
     with pytest.raises(ValueError, match=f"no path: write '{meant}'"):
         await zk.get(path)
@@ -224,7 +224,7 @@ async def in_batch(zk):
         *((lambda zk, use=use: getattr(zk, use)("/"), "root") for use in OF_NO_ROOT),
     ],
 )
-async def test_an_argument_that_cannot_be_is_named_with_what_would_be_right(zk, call, right):
+async def test_an_invalid_argument_is_named_with_what_is_allowed(zk, call, right):
     with pytest.raises(ValueError, match=right):
         await call(zk)
     assert await zk.exists("/a") is None

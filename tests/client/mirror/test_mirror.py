@@ -179,7 +179,7 @@ def test_znodes_that_change_in_every_round_trip_do_not_hold_up_the_states_for_go
     assert world.mirror.published > before
 
 
-def test_one_that_spoiled_a_cut_is_read_in_each_round_while_it_changes_and_not_longer():
+def test_a_znode_that_spoiled_a_snapshot_is_reread_only_while_it_keeps_changing():
     world = MirroredServer(0)
     world.put("/r", "/r/1", "/r/2", "/r/3", "/r/4", "/r/5")
     world.settle()

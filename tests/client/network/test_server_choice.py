@@ -60,7 +60,7 @@ def test_two_servers_share_half_of_the_session_timeout_within_bounds(session_tim
     assert servers.patience(session_timeout) == seconds
 
 
-async def test_a_connection_that_stands_too_late_is_closed(fake):
+async def test_a_connection_that_opens_too_late_is_closed(fake):
     async def open_stream(host, port):
         with trio.CancelScope(shield=True):  # as an attempt that notices too late
             await trio.sleep(0.3)

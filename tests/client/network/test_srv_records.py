@@ -53,7 +53,7 @@ def names(monkeypatch):
     return resolver.nameservers[0]
 
 
-async def test_the_lowest_priority_comes_first_and_within_it_chance_by_weight(names, nursery):
+async def test_servers_are_ordered_by_priority_and_then_at_random_by_weight(names, nursery):
     with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as listening:
         await listening.bind(("127.0.0.1", 0))
         names.port = listening.getsockname()[1]
@@ -123,7 +123,9 @@ def test_status_asks_the_servers_of_a_service(names):
     assert f"{NAME}: the DNS says" in done.stderr
 
 
-async def test_who_finds_no_server_by_a_name_is_told_why(fake, names, monkeypatch):
+async def test_a_service_name_without_servers_raises_an_error_with_the_cause(
+    fake, names, monkeypatch
+):
     names.records = ["0 0 0 ."]
     with pytest.raises(client.Away, match=f"{NAME}: the DNS says that there is no such service"):
         await fake.connect(NAME, connect_timeout=3).__aenter__()

@@ -18,7 +18,7 @@ STRANGER = 77
 
 
 @at_real_servers
-async def test_a_barrier_holds_everybody_up_from_its_closing_to_its_opening(zk, other):
+async def test_a_closed_barrier_blocks_all_waiters_until_it_opens(zk, other):
     barrier = zk.barrier("/gates/b")
     await barrier.wait()
     assert not await barrier.open()
@@ -34,7 +34,7 @@ async def test_a_barrier_holds_everybody_up_from_its_closing_to_its_opening(zk, 
     assert not await barrier.is_closed()
 
 
-async def test_a_block_keeps_it_closed_and_opens_it_however_it_ends(zk):
+async def test_a_block_keeps_the_barrier_closed_and_opens_it_however_it_ends(zk):
     barrier = zk.barrier("/b")
     with pytest.raises(ZeroDivisionError):
         async with barrier.closed():
@@ -54,7 +54,7 @@ async def test_a_block_keeps_it_closed_and_opens_it_however_it_ends(zk):
 
 
 @pytest.mark.parametrize("quietly", [False, True])
-async def test_it_stays_closed_when_the_session_of_who_closed_it_is_lost(fake, zk, quietly):
+async def test_a_barrier_stays_closed_when_its_closers_session_expires(fake, zk, quietly):
     async with zk.barrier("/b").closed():
         fake.expire(zk.session.id, quietly=quietly)
         if not quietly:
@@ -65,7 +65,7 @@ async def test_it_stays_closed_when_the_session_of_who_closed_it_is_lost(fake, z
 
 
 @pytest.mark.parametrize("is_alone", [False, True])
-async def test_it_is_opened_later_where_no_server_will_do_it(fake, nursery, is_alone):
+async def test_a_barrier_is_opened_later_if_no_server_is_available(fake, nursery, is_alone):
     async with fake.connect(read_only=True) as zk:
         async with zk.barrier("/b").closed():
             if is_alone:
@@ -83,7 +83,7 @@ async def test_it_is_opened_later_where_no_server_will_do_it(fake, nursery, is_a
 
 
 @pytest.mark.parametrize("kind", ["barrier", "lease"])
-async def test_it_is_opened_before_the_client_ends_where_a_connection_comes_in_time(fake, kind):
+async def test_a_closing_client_opens_its_barrier_if_it_reconnects_in_time(fake, kind):
     """No session owns it: what a client that ends does not open stays closed for ever."""
     async with fake.connect(close_timeout=3) as zk:
         async with zk.barrier("/b").closed() if kind == "barrier" else zk.lease("/b", 10):
@@ -101,7 +101,7 @@ async def test_a_client_that_ends_without_servers_gives_up_in_time_and_says_so(f
 
 
 @pytest.mark.parametrize("kind", mishaps.KINDS)
-async def test_nobody_gets_through_a_closed_barrier_whatever_gets_lost(fake, zk, kind):
+async def test_no_lost_message_lets_a_waiter_pass_a_closed_barrier(fake, zk, kind):
     for name, mishap in mishaps.everywhere((OpCode.EXISTS, OpCode.SYNC), kind):
         await zk.barrier("/b").close()
         mishap(fake)
@@ -117,7 +117,7 @@ async def test_nobody_gets_through_a_closed_barrier_whatever_gets_lost(fake, zk,
             fake.tree.delete("/b")
 
 
-async def test_a_server_that_lags_behind_lets_nobody_through(fake, zk):
+async def test_a_lagging_server_lets_no_waiter_pass_a_closed_barrier(fake, zk):
     # It learns of the barrier by the sync only, which is what a sync is for.
     fake.before(OpCode.SYNC, lambda: fake.tree.put("/b", b""))
     with pytest.raises(trio.TooSlowError), trio.fail_after(5):
@@ -147,7 +147,7 @@ class Party:
 
 
 @at_real_servers
-async def test_all_begin_together_and_go_on_together(fake, zk, other):
+async def test_members_of_a_double_barrier_enter_and_leave_together(fake, zk, other):
     party = Party(3)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(party.take_part, zk, 1)
@@ -162,7 +162,7 @@ async def test_all_begin_together_and_go_on_together(fake, zk, other):
     assert fake.tree["/d/round"].data == b""
 
 
-async def test_who_comes_too_late_waits_for_the_next_round(zk):
+async def test_a_late_member_waits_for_the_next_round(zk):
     party = Party(2)
     async with trio.open_nursery() as nursery:
         for _ in range(4):
@@ -173,7 +173,7 @@ async def test_who_comes_too_late_waits_for_the_next_round(zk):
     assert tokens[0] == tokens[1] < tokens[2] == tokens[3]
 
 
-async def test_who_has_lost_its_place_before_the_round_begins_takes_another(fake, zk, other):
+async def test_a_member_that_loses_its_znode_before_the_round_joins_again(fake, zk, other):
     def first():
         return f"/d/members/{fake.tree.names('/d/members')[0]}"
 
@@ -195,7 +195,7 @@ async def test_who_has_lost_its_place_before_the_round_begins_takes_another(fake
 
 
 @pytest.mark.parametrize("error", [client.LockLost, ZeroDivisionError])
-async def test_who_is_lost_or_fails_inside_keeps_nobody(fake, zk, other, error):
+async def test_a_member_that_fails_inside_does_not_block_the_others(fake, zk, other, error):
     party = Party(2, ended=2)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(party.take_part, other, 60)
@@ -221,7 +221,7 @@ async def test_a_round_whose_members_all_died_does_not_stop_the_next(fake, zk):
 
 
 @pytest.mark.parametrize("kind", mishaps.KINDS)
-async def test_a_round_is_a_round_whatever_gets_lost(fake, zk, other, kind):
+async def test_a_round_keeps_its_members_whatever_message_is_lost(fake, zk, other, kind):
     requests = (OpCode.MULTI, OpCode.CREATE2, OpCode.GET_DATA, OpCode.GET_CHILDREN2)
     for name, mishap in mishaps.everywhere(requests, kind):
         party = Party(2)

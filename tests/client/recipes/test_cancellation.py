@@ -76,7 +76,7 @@ def runs(cases, some, rest):
 
 
 @pytest.mark.parametrize(("case", "mishap"), runs(CASES, SOME, MISHAPS))
-async def test_what_is_free_is_free_afterwards(fake, zk, case, mishap):
+async def test_cancelling_at_any_checkpoint_leaves_a_free_recipe_free(fake, zk, case, mishap):
     assert await leaves_nothing(fake, zk, case.attempt, mishap, prepare=case.prepare) > 3
 
 
@@ -84,13 +84,13 @@ async def test_what_is_free_is_free_afterwards(fake, zk, case, mishap):
     ("case", "mishap"),
     runs([name for name in CASES if CASES[name].foreigner], SOME[:1], WHILE_ONE_WAITS),
 )
-async def test_what_is_held_by_another_is_free_when_that_one_has_left(fake, zk, case, mishap):
+async def test_cancelling_a_waiter_at_any_checkpoint_leaves_nothing_behind(fake, zk, case, mishap):
     prepare = partial(leaving_soon, path=case.foreigner)
     assert await leaves_nothing(fake, zk, case.attempt, mishap, prepare=prepare) > 5
 
 
 @pytest.mark.parametrize(("name", "seed"), [("member", 0), ("claim", 1)])
-async def test_what_background_tasks_hold_is_free_afterwards(fake, zk, name, seed):
+async def test_cancelling_releases_the_holds_of_background_tasks(fake, zk, name, seed):
     # In different orders of the tasks: the one that watches may not have run at all yet.
     mishaps.make_repeatable(seed)
     case = CASES[name]
@@ -98,7 +98,7 @@ async def test_what_background_tasks_hold_is_free_afterwards(fake, zk, name, see
     assert await leaves_nothing(fake, zk, case.attempt, "none", **how) > 20
 
 
-async def test_a_parent_that_is_missing_is_made_at_any_checkpoint(fake, zk):
+async def test_cancelling_while_a_missing_parent_is_created_leaves_nothing_behind(fake, zk):
     def prepare(fake):
         for path in ("/x/queue", "/x"):
             if path in fake.tree:

@@ -46,7 +46,7 @@ async def test_an_upgrade_behind_a_writer_is_described_as_waiting(fake, zk):
 
 # As others see it.
 @at_real_servers
-async def test_holders_and_those_that_wait_can_be_seen(fake, zk, other):
+async def test_a_description_lists_holders_and_waiters(fake, zk, other):
     async def stay(lock):
         async with lock:
             await trio.sleep_forever()

@@ -42,7 +42,7 @@ async def test_instances_are_picked_in_turn_by_their_weights(fake, zk):
         assert 150 < picked(service, 1000)["a"] < 350
 
 
-async def test_the_least_used_is_picked(fake, zk):
+async def test_the_least_used_instance_is_picked(fake, zk):
     put(fake, "a", "b")
     async with zk.discover("/svc", "least_used") as service:
         with service.using() as first, service.using() as second:
@@ -113,14 +113,14 @@ async def test_an_instance_is_in_the_list_while_its_check_passes(fake, zk, caplo
     assert caplog.text.count("fails its check") == 3  # once for each reason
 
 
-def test_a_check_that_gives_what_is_to_be_awaited_has_it_awaited():
+def test_a_health_check_that_returns_an_awaitable_is_awaited():
     async def check(answer):
         return answer
 
     assert not trio.run(HealthCheck(lambda: check(False), 60).passes, "mine")
 
 
-async def test_an_instance_that_fails_on_end_is_ejected_for_longer_each_time(fake, zk):
+async def test_an_instance_that_keeps_failing_is_ejected_for_longer_each_time(fake, zk):
     put(fake, "bad", "good")
     async with zk.discover("/svc", eject_after=3, eject_seconds=5) as service:
         fail(service, 2)
@@ -143,7 +143,9 @@ async def test_an_instance_that_fails_on_end_is_ejected_for_longer_each_time(fak
         assert "bad" in picked(service, 9)
 
 
-async def test_a_doubtful_instance_is_better_than_none_and_a_new_one_is_not_doubtful(fake, zk):
+async def test_an_ejected_instance_is_picked_if_there_is_no_other_and_a_new_one_is_healthy(
+    fake, zk
+):
     put(fake, "bad")
     async with zk.discover("/svc", eject_after=1) as service:
         fail(service, 1)
@@ -183,7 +185,7 @@ async def test_without_an_instance_there_is_none_to_pick_but_one_may_be_waited_f
         assert (await service.wait()).address == "a:80"
 
 
-async def test_instances_are_picked_by_what_they_say_also_without_servers(fake, zk):
+async def test_instances_are_filtered_by_their_data_also_while_disconnected(fake, zk):
     put(fake, "a", labels={"zone": "1"})
     put(fake, "b", labels={"zone": "2"})
     async with zk.discover("/svc") as service:
@@ -194,7 +196,7 @@ async def test_instances_are_picked_by_what_they_say_also_without_servers(fake, 
         assert service.stale_since is not None
 
 
-async def test_what_is_no_instance_is_left_out_and_named(fake, zk):
+async def test_a_znode_that_is_no_instance_is_skipped_and_reported(fake, zk):
     put(fake, "a")
     bad = {
         "json": b"{",

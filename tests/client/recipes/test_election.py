@@ -42,7 +42,7 @@ async def test_leaders_follow_each_other_and_are_seen(zk, layout):
     assert [name for name, _ in terms] == [b"a", b"b", b"c"]
 
 
-async def test_those_who_stand_behind_wake_no_observer(fake, zk, other):
+async def test_a_new_candidate_wakes_no_observer(fake, zk, other):
     async with zk.observe("/svc") as leaders, zk.lead("/svc", b"a"):
         assert (await anext(leaders)).data == b"a"
         [connection] = (each for each in fake.connections if each.session.id == zk.session.id)
@@ -57,7 +57,7 @@ async def test_those_who_stand_behind_wake_no_observer(fake, zk, other):
 
 
 @layouts
-async def test_a_leader_may_say_something_else_of_itself(fake, zk, other, layout):
+async def test_a_leader_can_update_its_value(fake, zk, other, layout):
     async with zk.lead("/svc", b"starting", layout=layout) as term:
         leaders = other.observe("/svc", layout=layout)
         assert (await anext(leaders)).data == term.value == b"starting"
@@ -75,7 +75,7 @@ async def test_a_leader_may_say_something_else_of_itself(fake, zk, other, layout
     assert await anext(leaders) is None  # who observes goes on in another session
 
 
-async def test_one_that_leads_no_longer_says_nothing_and_displaces_nobody(fake, zk):
+async def test_a_former_leader_can_neither_update_its_value_nor_name_a_successor(fake, zk):
     with pytest.raises(client.LockLost, match="deleted"):
         async with zk.lead("/svc", b"a") as term:
             fake.before(OpCode.SET_DATA, lambda: fake.tree.delete(term.guard().path))
@@ -103,7 +103,7 @@ MEETINGS = {
 
 
 @pytest.mark.parametrize("meet", MEETINGS.values(), ids=MEETINGS)
-async def test_one_that_resigns_may_say_who_leads_next(fake, zk, meet):
+async def test_a_resigning_leader_can_name_its_successor(fake, zk, meet):
     """Those before that one stand behind it then, and all have greater tokens than before."""
     led: list[tuple[bytes, int]] = []
 
@@ -125,7 +125,7 @@ async def test_one_that_resigns_may_say_who_leads_next(fake, zk, meet):
     assert tokens == sorted(tokens)
 
 
-async def test_one_that_resigns_to_nobody_or_may_displace_nobody_goes_on(fake, zk):
+async def test_a_leader_keeps_its_term_if_it_cannot_resign_to_the_successor(fake, zk):
     async with zk.lead("/svc", b"a") as term:
         with pytest.raises(LookupError):
             await term.resign_to(b"a")
@@ -141,13 +141,13 @@ async def test_one_that_resigns_to_nobody_or_may_displace_nobody_goes_on(fake, z
             await term.resign_to(b"b")
 
 
-def test_both_of_curators_elections_find_ours_by_their_own_word():
+def test_both_of_curators_elections_recognise_our_candidates():
     names = ELECTIONS["coord"].names("write", "marker", 1)
     assert {"latch", "lock"} <= {name.split("-")[-2] for name in names}
 
 
 # Leading again and again.
-async def test_the_leader_runner_stands_again_after_each_loss(fake, zk):
+async def test_run_leader_rejoins_the_election_after_each_loss(fake, zk):
     terms = []
 
     async def work(term):

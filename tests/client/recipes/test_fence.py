@@ -71,7 +71,7 @@ async def test_a_stored_fence_is_for_all_clients_and_outlives_lost_replies(fake,
     assert await zk.fence("/fences/a").highest() == 7
 
 
-async def test_an_order_that_was_let_through_and_comes_late_is_refused(zk):
+async def test_a_fence_refuses_an_admitted_write_that_arrives_late(zk):
     fence = zk.fence("/fence")
     with pytest.raises(client.BadVersion):
         async with zk.transaction() as order:

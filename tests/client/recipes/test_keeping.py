@@ -76,7 +76,7 @@ async def test_a_kept_znode_outlives_sessions_and_goes_when_nobody_renews_it(ser
         assert (await other.get("/a")).data == b"theirs"  # that of another stays
 
 
-async def test_what_another_writes_while_its_keeper_leaves_stays(fake, zk, caplog):
+async def test_a_keeper_that_leaves_does_not_delete_another_clients_data(fake, zk, caplog):
     async with zk.keep("/a", b"1", 60):
         fake.before(OpCode.DELETE, lambda: fake.tree.put("/a", b"theirs"))
     assert (fake.tree["/a"].data, caplog.text) == (b"theirs", "")

@@ -39,7 +39,7 @@ async def sleeper(fake, suspensions):
         yield zk
 
 
-async def test_one_holds_it_and_the_next_has_a_greater_token(timed, zk, other):
+async def test_a_lease_has_one_holder_and_the_next_has_a_greater_token(timed, zk, other):
     timed.refuse_next(OpCode.SET_DATA, client.NotReadOnly.code)  # it waits, as a lock does
     async with zk.lease("/l", TERM, b"me") as lease:
         (name,) = terms(timed)
@@ -60,7 +60,7 @@ async def test_cancelling_its_scope_ends_the_body_and_the_term(timed, zk):
 
 
 @pytest.mark.parametrize("quietly", [False, True])
-async def test_it_outlives_its_session(timed, zk, quietly):
+async def test_a_lease_outlives_its_session(timed, zk, quietly):
     """Also where a renewal finds out that the session has ended."""
     async with zk.lease("/l", TERM) as lease:
         for _ in range(3):
@@ -69,7 +69,7 @@ async def test_it_outlives_its_session(timed, zk, quietly):
         lease.check()
 
 
-async def test_what_is_renewed_outlives_a_time_of_slow_answers_and_one_of_reads_alone(timed):
+async def test_a_renewed_lease_outlives_slow_answers_and_a_read_only_period(timed):
     async def open_stream(host, port):
         stream = await timed.open_stream(host, port)
         stream.receive_stream.receive_some_hook = partial(trio.sleep, 1.5)
@@ -84,7 +84,7 @@ async def test_what_is_renewed_outlives_a_time_of_slow_answers_and_one_of_reads_
             lease.check()
 
 
-async def test_who_waits_gets_it_at_once_when_it_is_given_back(timed, zk, other):
+async def test_a_waiter_gets_a_released_lease_at_once(timed, zk, other):
     got_at = []
 
     async def wait_for_it():
@@ -109,7 +109,7 @@ async def test_a_standby_remembers_only_the_last_renewal(timed, zk, other, nurse
         assert len(lease._source._ends) == 1
 
 
-async def test_it_has_ended_for_other_tasks_as_soon_as_its_body_has(timed, zk):
+async def test_other_tasks_see_a_lease_as_ended_as_soon_as_its_body_has_ended(timed, zk):
     async def look(lease):
         assert lease.seconds_left() == 0
 
@@ -203,7 +203,9 @@ async def test_a_lease_is_taken_once_whatever_gets_lost(timed, zk, kind):
 
 
 @pytest.mark.parametrize("at", [1, 10.5])  # just before who waits looks again, too
-async def test_a_clock_that_jumps_ahead_ends_no_term_for_who_waits(timed, zk, other, nursery, at):
+async def test_a_clock_that_jumps_ahead_does_not_shorten_a_waiters_wait(
+    timed, zk, other, nursery, at
+):
     right = timed.tree.now_ms
     async with zk.lease("/l", TERM) as lease:
         nursery.start_soon(is_waited_for, other.lease("/l", TERM), 6 * TERM)

@@ -27,7 +27,7 @@ from tests.client.waiting import contenders, is_taken, is_waited_for, leave, unt
     ],
     ids=["lock", "semaphore"],
 )
-async def test_one_that_leaves_wakes_one_only(fake, zk, nursery, take, reads_max):
+async def test_a_release_wakes_only_one_waiter(fake, zk, nursery, take, reads_max):
     async def contend():
         async with fake.connect() as own, take(own):
             await trio.sleep(1)
@@ -44,7 +44,7 @@ async def test_one_that_leaves_wakes_one_only(fake, zk, nursery, take, reads_max
     assert reads() - before <= reads_max
 
 
-async def test_a_lock_costs_one_look_and_two_writes_and_nothing_to_who_tries_beside_it(fake, zk):
+async def test_a_lock_costs_one_read_and_two_writes_and_a_failed_try_writes_nothing(fake, zk):
     await zk.ensure_path("/x")
     before = fake.requests.copy()
     async with zk.lock("/x", b"me") as held:
@@ -77,7 +77,9 @@ TRIES = {
 
 
 @pytest.mark.parametrize(("hold", "attempt"), TRIES.values(), ids=TRIES)
-async def test_trying_looks_first_and_writes_nothing_in_vain(fake, zk, other, hold, attempt):
+async def test_a_try_reads_first_and_writes_nothing_if_the_lock_is_held(
+    fake, zk, other, hold, attempt
+):
     async with hold(other):
         zxid = fake.tree.zxid
         assert await is_taken(attempt(zk))
@@ -143,7 +145,7 @@ async def test_an_error_of_the_body_comes_out_and_is_kept_when_the_lock_is_lost_
 
 
 @pytest.mark.parametrize("quietly", [False, True])
-async def test_one_that_waited_while_its_session_was_expired_joins_anew(fake, zk, other, quietly):
+async def test_a_waiter_whose_session_expires_joins_the_queue_again(fake, zk, other, quietly):
     """Quietly: the session is gone before the holder leaves, and its server has not told."""
     owners = []
 
@@ -212,7 +214,9 @@ async def test_a_lock_of_which_a_znode_is_deleted_has_one_holder(fake, deleted, 
     assert stays == expected
 
 
-async def test_one_that_has_lost_an_alias_does_not_go_in_beside_who_knows_it_so(fake, zk, other):
+async def test_a_waiter_that_has_lost_an_alias_does_not_enter_beside_a_kazoo_holder(
+    fake, zk, other
+):
     came: list[tuple[str, float]] = []
 
     async def stay(who, layout):
@@ -236,7 +240,9 @@ async def test_one_that_has_lost_an_alias_does_not_go_in_beside_who_knows_it_so(
     ("numbers", "has_order"),
     [(["2147483647"], True), (["2147483647"] * 2, False), (["-2147483648"], False)],
 )
-async def test_nobody_is_let_in_where_zookeeper_has_no_number(fake, zk, layout, numbers, has_order):
+async def test_a_lock_is_refused_once_sequence_numbers_have_overflowed(
+    fake, zk, layout, numbers, has_order
+):
     """All that come then have the same one, or one below zero: the last may look like the first."""
     await zk.ensure_path("/x")
     for owner, number in enumerate(numbers):
@@ -253,7 +259,7 @@ async def test_nobody_is_let_in_where_zookeeper_has_no_number(fake, zk, layout, 
 
 
 # Release.
-async def test_a_try_in_vain_whose_connection_breaks_leaves_nothing(fake, zk):
+async def test_a_failed_try_whose_connection_breaks_leaves_no_znode(fake, zk):
     # The lock looked free, somebody else was quicker, and the deletion meets a dead connection.
     await zk.ensure_path("/x")
     quicker = "0" * 32 + "-" + "0" * 15 + "9-0000000000"
@@ -282,7 +288,7 @@ async def test_giving_up_while_no_server_answers_takes_a_second_at_most(fake, zk
 
 
 # Several at once.
-async def test_several_locks_come_all_in_the_order_of_their_paths(fake, zk):
+async def test_lock_all_takes_its_locks_in_the_order_of_their_paths(fake, zk):
     async with zk.lock_all(["/b", "/a", "/c"], b"me") as helds:
         assert [each.path for each in helds] == ["/a", "/b", "/c"]
         assert all(len(contenders(fake, each.path)) == 1 for each in helds)
@@ -292,7 +298,7 @@ async def test_several_locks_come_all_in_the_order_of_their_paths(fake, zk):
     assert [fake.tree.names(path) for path in ("/a", "/b", "/c")] == [[], [], []]
 
 
-async def test_when_one_of_several_is_taken_or_lost_none_is_kept(fake, zk, other):
+async def test_lock_all_keeps_no_lock_if_one_is_taken_or_lost(fake, zk, other):
     async with other.lock("/b"):
         assert await is_taken(zk.lock_all(["/a", "/b"], wait=False))
         assert fake.tree.names("/a") == []

@@ -38,7 +38,7 @@ async def test_a_member_is_seen_while_its_block_runs(fake, zk, other):
 
 
 @at_real_servers
-async def test_a_new_session_registers_anew_with_what_was_said_last(fake, zk):
+async def test_a_new_session_registers_the_member_with_its_latest_data(fake, zk):
     async with zk.member("/group", b"1", name="me") as member:
         await member.update(b"2")
         token = member.token
@@ -71,7 +71,7 @@ async def test_a_member_knows_when_it_is_not_registered_and_removes_its_own_rema
         assert fake.tree[PATH].owner == zk.session.id != before
 
 
-async def test_what_is_said_is_written_once_it_can_be_and_what_another_hand_wrote_stays(fake, zk):
+async def test_an_update_is_written_after_an_outage_and_foreign_data_stay(fake, zk):
     async with zk.member("/group", b"1", name="me") as member:
         leave(fake)
         with pytest.raises(trio.TooSlowError), trio.fail_after(1):
@@ -106,7 +106,7 @@ async def test_the_znode_of_an_earlier_process_is_taken_over_with_its_session(fa
         assert fake.tree.names("/group") == []
 
 
-async def test_who_leaves_does_not_take_away_what_is_anothers(fake, zk):
+async def test_a_member_that_leaves_does_not_delete_another_clients_znode(fake, zk):
     async with zk.member("/group", name="me"):
         leave(fake)
         fake.tree.delete(PATH)
@@ -140,7 +140,7 @@ async def test_a_refusal_ends_the_block(fake, zk):
 
 
 @pytest.mark.parametrize("kind", mishaps.KINDS)
-async def test_a_lost_reply_leaves_one_znode_with_what_was_said_last(fake, zk, kind):
+async def test_a_lost_reply_leaves_one_znode_with_the_latest_data(fake, zk, kind):
     requests = (OpCode.CREATE2, OpCode.SET_DATA, OpCode.EXISTS, OpCode.SYNC, OpCode.DELETE)
     for name, mishap in mishaps.everywhere(requests, kind):
         mishap(fake)

@@ -61,7 +61,7 @@ async def test_the_limit_0_closes_a_semaphore(zk):
 # Semaphores.
 @at_real_servers
 @layouts
-async def test_as_many_are_inside_as_the_limit_says(fake, zk, other, layout):
+async def test_a_semaphore_admits_as_many_holders_as_its_limit(fake, zk, other, layout):
     room = Room()
     async with trio.open_nursery() as nursery:
         for number in range(8):
@@ -105,7 +105,7 @@ async def test_a_raised_limit_lets_more_in_and_a_lowered_one_takes_none_away(zk,
     assert room.came[-1] == "late"
 
 
-async def test_the_limit_that_stands_there_counts(fake, zk):
+async def test_the_stored_limit_overrides_the_argument(fake, zk):
     with pytest.raises(ValueError, match="no limit yet"):
         await zk.semaphore("/s").__aenter__()
     async with zk.semaphore("/s", 1):
@@ -116,7 +116,7 @@ async def test_the_limit_that_stands_there_counts(fake, zk):
     assert ephemerals(fake) == []
 
 
-async def test_who_has_lost_its_place_in_the_door_takes_no_permit(fake, zk):
+async def test_a_contender_that_has_lost_its_place_at_the_door_takes_no_permit(fake, zk):
     # Its znode in the door is deleted between its look at the permits and its own permit.
     async with zk.semaphore("/s", 1):
         pass
@@ -133,7 +133,7 @@ async def test_who_has_lost_its_place_in_the_door_takes_no_permit(fake, zk):
         assert "/permits/" in permit
 
 
-async def test_whatever_a_semaphore_writes_may_lose_its_reply(fake, zk):
+async def test_a_semaphore_survives_the_loss_of_any_reply(fake, zk):
     for opcode in (OpCode.SET_DATA, OpCode.MULTI):
         fake.drop_reply(opcode)
         async with zk.semaphore(f"/s{opcode}", 2):

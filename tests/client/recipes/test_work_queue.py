@@ -75,7 +75,7 @@ async def test_entries_are_worked_on_in_the_order_they_were_put(fake, zk, queue)
 
 @at_real_servers
 @pytest.mark.parametrize("error", [ZeroDivisionError, client.LockLost], ids=["fails", "kills"])
-async def test_what_fails_or_kills_is_there_again_and_dead_in_the_end(fake, zk, error, caplog):
+async def test_a_failing_entry_is_redelivered_and_finally_dead(fake, zk, error, caplog):
     queue = zk.queue("/q", attempts=3)
     id_ = await queue.put(b"bad")
     tokens = []
@@ -111,7 +111,7 @@ async def test_an_entry_in_its_last_attempt_is_not_dead_while_that_goes_on(fake,
     assert await queue.dead() == []
 
 
-async def test_who_gives_up_a_claim_it_never_got_does_not_take_away_anothers(fake):
+async def test_giving_up_a_claim_that_was_never_granted_spares_another_workers_claim(fake):
     async with fake.connect("one:1") as zk, fake.connect("two:2") as other:
         await zk.queue("/q").put(b"1")
         fake.drop_request(OpCode.MULTI, then=lambda: fake.down.add(1))
@@ -158,7 +158,7 @@ async def test_buckets_take_a_bounded_number_of_entries_and_go_when_empty(fake, 
 
 
 @pytest.mark.parametrize("kind", mishaps.KINDS)
-async def test_a_put_is_done_once_whatever_gets_lost_even_if_the_entry_is_gone(fake, queue, kind):
+async def test_a_put_is_applied_once_whatever_is_lost_even_if_the_entry_is_gone(fake, queue, kind):
     consumed: list[str] = []
 
     def consume():
@@ -247,7 +247,7 @@ async def test_an_entry_whose_end_cannot_be_marked_stays(fake, zk, queue):
     assert await zk.exists("/result") is None
 
 
-async def test_who_has_lost_a_claim_cannot_finish_the_entry(fake, zk, other, queue):
+async def test_a_worker_that_has_lost_its_claim_cannot_finish_the_entry(fake, zk, other, queue):
     # The process stood still: its session is over and another has the entry, but it runs on.
     await queue.put(b"1")
     with pytest.raises(client.LockLost):
@@ -267,7 +267,7 @@ async def test_who_has_lost_a_claim_cannot_finish_the_entry(fake, zk, other, que
 
 
 @pytest.mark.parametrize("kind", mishaps.KINDS)
-async def test_an_effect_is_there_once_whatever_gets_lost(fake, zk, queue, kind):
+async def test_an_effect_is_applied_once_whatever_message_is_lost(fake, zk, queue, kind):
     for name, mishap in mishaps.everywhere(ASKED, kind):
         await queue.put(b"1")
         fake.before(OpCode.MULTI, lambda mishap=mishap: mishap(fake))

@@ -87,7 +87,7 @@ async def judge(fake, zk, lose, name):
 
 @pytest.mark.parametrize("name", WRITES)
 @pytest.mark.parametrize("lose", KINDS)
-async def test_what_is_said_of_a_write_is_true(fake, zk, lose, name):
+async def test_the_reported_outcome_of_a_write_is_true(fake, zk, lose, name):
     await judge(fake, zk, lose, name)
 
 
@@ -100,7 +100,9 @@ async def test_what_is_said_of_a_write_is_true(fake, zk, lose, name):
         ("drop_reply", 0, None, UNKNOWN),  # it is gone
     ],
 )
-async def test_a_set_beside_that_of_another(fake, zk, lose, version, theirs, error):
+async def test_a_lost_set_beside_another_clients_set_raises_the_right_error(
+    fake, zk, lose, version, theirs, error
+):
     await zk.create("/a", b"1")
     getattr(fake, lose)(OpCode.SET_DATA, lambda: interfere(fake, theirs))
     with pytest.raises(error):
@@ -229,7 +231,7 @@ async def test_an_ephemeral_create_does_not_pass_into_a_new_session(fake, zk):
     assert fake.tree.names("/") == []
 
 
-async def test_two_tasks_that_make_the_same_one_are_not_both_told_that_they_did(fake, zk):
+async def test_only_one_of_two_tasks_that_create_the_same_znode_succeeds(fake, zk):
     outcomes = []
     for first in (fake.drop_reply, lambda opcode: fake.before(opcode, lambda: None)):
         first(OpCode.CREATE2)
@@ -242,7 +244,7 @@ async def test_two_tasks_that_make_the_same_one_are_not_both_told_that_they_did(
     assert outcomes == [UNKNOWN, UNKNOWN, None, EXISTS]
 
 
-async def test_a_task_that_is_told_while_another_decides_made_it_alone(fake, zk):
+async def test_a_task_whose_create_succeeds_while_another_is_in_doubt_is_the_creator(fake, zk):
     outcomes = []
     async with trio.open_nursery() as nursery:
         fake.drop_request(OpCode.CREATE2)
@@ -251,7 +253,7 @@ async def test_a_task_that_is_told_while_another_decides_made_it_alone(fake, zk)
     assert outcomes == [None, UNKNOWN]
 
 
-async def test_a_task_that_gave_up_may_have_made_it(fake, zk):
+async def test_a_task_that_gave_up_may_have_created_the_znode(fake, zk):
     outcomes = []
     with trio.CancelScope() as given_up:
         fake.drop_reply(OpCode.CREATE2, then=given_up.cancel)
@@ -261,7 +263,7 @@ async def test_a_task_that_gave_up_may_have_made_it(fake, zk):
     assert outcomes == [UNKNOWN]
 
 
-async def test_a_transaction_that_lost_its_reply_may_have_made_it(fake, zk):
+async def test_a_transaction_that_lost_its_reply_may_have_created_the_znode(fake, zk):
     outcomes, both = [], zk.transaction()
     both.create("/e", b"me", ephemeral=True)
     fake.drop_reply(OpCode.MULTI)
@@ -271,7 +273,7 @@ async def test_a_transaction_that_lost_its_reply_may_have_made_it(fake, zk):
     assert outcomes == [UNKNOWN]
 
 
-async def test_what_is_known_of_it_leaves_no_doubt_for_the_next_time(fake, zk):
+async def test_a_decided_create_leaves_no_doubt_for_the_next_one(fake, zk):
     outcomes = []
     for drop in (fake.drop_reply, fake.drop_request) * 2:
         drop(OpCode.CREATE2)
@@ -291,7 +293,7 @@ async def test_a_doubt_about_one_znode_does_not_spread_to_another(fake, zk):
 
 
 # Where the connection or the session is gone.
-async def test_what_was_not_carried_out_is_sent_again_also_in_the_next_session(fake, zk):
+async def test_a_write_that_was_not_applied_is_sent_again_also_in_the_next_session(fake, zk):
     # The connection breaks while the request still waits for the writer.
     await zk.create("/a", b"1")
     fake.drop_request(OpCode.EXISTS, then=fake.cut)
@@ -305,7 +307,7 @@ async def test_what_was_not_carried_out_is_sent_again_also_in_the_next_session(f
 
 @pytest.mark.parametrize("name", ["set", "create", "create, numbered", "delete", "permissions"])
 @pytest.mark.parametrize("is_alone", [False, True])
-async def test_where_nothing_can_be_read_nothing_is_decided(fake, name, is_alone):
+async def test_the_outcome_is_unknown_if_no_server_can_be_read(fake, name, is_alone):
     opcode, write, _, _ = WRITES[name]
     async with fake.connect(read_only=is_alone, when_away="wait" if is_alone else "fail") as zk:
         await zk.create("/a", b"1")

@@ -15,7 +15,7 @@ async def test_a_lost_put_of_unchanged_data_is_sent_again(fake, zk):
     assert (await zk.put("/a", b"1")).version == 1
 
 
-async def test_of_many_znodes_each_is_put_that_can_be(fake, zk):
+async def test_put_many_writes_every_znode_that_it_can(fake, zk):
     await zk.create("/a", b"1")
     await zk.create("/mine", ephemeral=True)
     wanted = {"/a": b"2"} | {f"/b/{number % 7}/{number}": b"3" for number in range(600)}
@@ -44,7 +44,7 @@ async def test_put_many_does_not_repeat_a_write_that_was_applied(fake, zk):
 
 @pytest.mark.parametrize("opcode", [OpCode.SET_DATA, OpCode.CREATE2])
 @pytest.mark.parametrize("theirs", [b"theirs", None])
-async def test_a_put_undoes_nothing_that_came_after_it(fake, zk, opcode, theirs):
+async def test_a_repeated_put_overwrites_no_later_write(fake, zk, opcode, theirs):
     if opcode == OpCode.SET_DATA:
         await zk.create("/a", b"1")
     fake.drop_reply(opcode, lambda: interfere(fake, theirs))

@@ -37,7 +37,7 @@ MEETINGS = {
 
 
 @pytest.mark.parametrize(("meet", "seconds"), MEETINGS.values(), ids=MEETINGS)
-async def test_a_server_that_will_not_do_is_not_waited_for(fake, meet, seconds):
+async def test_an_unusable_server_is_skipped_without_waiting(fake, meet, seconds):
     """The next one is tried beside it, after a quarter of a second."""
 
     async def open_stream(host, port):
@@ -48,7 +48,7 @@ async def test_a_server_that_will_not_do_is_not_waited_for(fake, meet, seconds):
         assert trio.current_time() <= seconds
 
 
-async def test_a_server_is_told_what_the_client_has_seen(fake, zk):
+async def test_a_reconnect_sends_the_last_zxid_that_the_client_has_seen(fake, zk):
     """So one that has seen less does not serve it: time does not run backwards."""
     for number in range(3):
         _, made = await zk.create(f"/{number}", include_data=True)
@@ -105,16 +105,14 @@ async def test_servers_that_do_not_serve_are_named_in_error_and_log(autojump_clo
     assert trio.current_time() == pytest.approx(6)
 
 
-async def test_a_fault_of_what_opens_streams_comes_out_as_it_is(autojump_clock):
+async def test_an_error_of_open_stream_propagates_unchanged(autojump_clock):
     connecting = client.connect("one", open_stream=lambda host, _port: fail(KeyError(host)))
     with pytest.raises(KeyError, match="one"):
         await connecting.__aenter__()
 
 
 @pytest.mark.parametrize("instruments", [[], [client.Instrument()]], ids=["plain", "observed"])
-async def test_when_away_requests_fail_at_once_if_told_so_but_not_what_goes_on_for_long(
-    fake, instruments
-):
+async def test_when_away_fail_fails_requests_at_once_but_not_watches(fake, instruments):
     connected = fake.connect(when_away="fail", instruments=instruments)
     async with connected as zk, zk.watch("/a") as states:
         assert await anext(states) is None
@@ -191,7 +189,7 @@ async def test_after_a_time_on_a_read_only_server_the_session_is_resumed_if_it_l
     assert states.names == ["CONNECTED", "AWAY", "READ_ONLY", "CONNECTED", "CLOSED"]
 
 
-async def test_states_are_told_in_order(fake):
+async def test_state_changes_are_reported_in_order(fake):
     states = States()
     async with fake.connect(instruments=[states]) as zk:
         fake.expire(zk.session.id)
@@ -201,7 +199,7 @@ async def test_states_are_told_in_order(fake):
     assert zk.state is State.CLOSED
 
 
-async def test_a_client_without_servers_tells_since_when_and_why_and_hammers_none(fake, zk):
+async def test_a_disconnected_client_reports_since_when_and_why_and_backs_off(fake, zk):
     await trio.sleep(3)
     assert str(zk.standing) == "connected for 3.0 s"
     leave(fake)
@@ -212,7 +210,7 @@ async def test_a_client_without_servers_tells_since_when_and_why_and_hammers_non
     assert len(fake.dialled) < 300
 
 
-async def test_the_end_waits_for_requests_that_wait_for_their_turn(fake):
+async def test_closing_waits_for_queued_requests(fake):
     """Requests that others made before the block ended are sent, not dropped."""
     async with trio.open_nursery() as nursery:
         async with fake.connect(in_flight=1) as zk:
@@ -235,7 +233,7 @@ async def test_the_end_waits_for_requests_that_wait_for_their_turn(fake):
         (True, "1 without an outcome, first: create2 /b (waits 0.5 s)"),
     ],
 )
-async def test_the_end_comes_in_time_and_says_what_it_leaves(fake, caplog, is_away, left):
+async def test_closing_ends_in_time_and_logs_what_it_leaves(fake, caplog, is_away, left):
     """Elsewhere stopping waits for ever: while connecting, while suspended, under full load."""
     caplog.set_level(logging.DEBUG, "client")
     failed = []
@@ -263,7 +261,7 @@ async def test_the_end_comes_in_time_and_says_what_it_leaves(fake, caplog, is_aw
     ]
 
 
-async def test_no_request_is_taken_after_the_end_began(fake):
+async def test_a_closing_client_takes_no_new_request(fake):
     async def late(zk):
         await until_quiet()
         assert zk.state is State.CLOSED
@@ -276,7 +274,7 @@ async def test_no_request_is_taken_after_the_end_began(fake):
     assert fake.tree.names("/") == []
 
 
-async def test_the_end_waits_for_a_connection_for_earlier_requests_but_takes_no_later_ones(fake):
+async def test_closing_waits_for_a_connection_for_earlier_requests_only(fake):
     async def late(zk):
         await until_quiet()
         with pytest.raises(client.ClientClosed):
@@ -292,7 +290,7 @@ async def test_the_end_waits_for_a_connection_for_earlier_requests_but_takes_no_
     assert fake.tree.names("/") == ["early"]
 
 
-async def test_no_read_of_a_thread_is_sent_while_the_end_waits_for_replies(fake):
+async def test_a_closing_client_sends_no_read_of_a_thread(fake):
     async def late(zk):
         await until_quiet()
         assert not zk._calls.loop.post_now(Pending(OpCode.SYNC, SyncRequest("/")))
@@ -304,7 +302,7 @@ async def test_no_read_of_a_thread_is_sent_while_the_end_waits_for_replies(fake)
         nursery.start_soon(late, zk)
 
 
-async def test_all_steps_of_the_end_share_its_time_limit(fake, zk):
+async def test_all_steps_of_closing_share_one_time_limit(fake, zk):
     fake.mute = {OpCode.CLOSE_SESSION}
     await zk._calls.loop.close(finish=partial(trio.sleep, 0.75))
     assert trio.current_time() == pytest.approx(1)

@@ -177,7 +177,7 @@ async def test_an_event_of_an_unknown_type_wakes_nobody():
     assert not waiter.is_raised
 
 
-async def test_a_watch_that_another_iterator_needs_is_not_taken_back(fake, zk):
+async def test_a_watch_that_another_iterator_needs_is_not_removed(fake, zk):
     async with zk.watch("/a") as one:
         async with zk.watch("/a") as other:
             await anext(one)
@@ -227,7 +227,7 @@ async def test_one_time_watches_of_a_tree_are_set_again_after_the_program_remove
         assert (await anext(states))["/b"].data == b"new"
 
 
-async def test_a_cancelled_question_for_a_watch_leaves_nobody_without_one(fake, zk):
+async def test_cancelling_one_request_for_a_watch_leaves_the_other_readers_theirs(fake, zk):
     async with zk.watch("/a") as states, zk.events("/a") as events:
         fake.mute = {OpCode.ADD_WATCH}
         assert await says_nothing(events, 1)
@@ -237,7 +237,9 @@ async def test_a_cancelled_question_for_a_watch_leaves_nobody_without_one(fake, 
 
 
 @pytest.mark.parametrize("unknown", [set(), {OpCode.ADD_WATCH}])
-async def test_who_takes_a_watch_back_and_does_not_wait_ends_none(fake, zk, nursery, unknown):
+async def test_removing_a_watch_while_it_is_being_added_ends_no_iterator(
+    fake, zk, nursery, unknown
+):
     fake.unknown = unknown
     async with zk.watch_tree("/a") as states:
         with trio.CancelScope() as scope:

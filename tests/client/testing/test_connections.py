@@ -32,7 +32,9 @@ async def test_a_request_right_behind_a_dropped_one_uses_up_no_mishap(servers):
         assert [each.is_set() for each in dropped] == [True, False]
 
 
-async def test_a_request_whose_reply_is_dropped_is_carried_out_and_none_that_is_dropped(servers):
+async def test_a_dropped_reply_follows_an_applied_request_and_a_dropped_request_is_not_applied(
+    servers,
+):
     async with servers.connect() as zk, servers.connect() as other:
         dropped = servers.drop_next_reply(zk)
         await other.create("/other")

@@ -49,7 +49,7 @@ async def test_fixture(zk):
 
 
 @pytest.mark.parametrize(("has_trio", "package"), [(False, "coord.client"), (True, "client")])
-def test_it_needs_one_line(tmp_path, has_trio, package):
+def test_the_plugin_needs_one_line_in_conftest(tmp_path, has_trio, package):
     [line] = re.findall(r"pytest_plugins = .*", pytest_plugin.__doc__ or "")
     (tmp_path / "conftest.py").write_text(line.replace("coord.client", package))
     (tmp_path / "test_it.py").write_text(TESTS + WITH_PYTEST_TRIO * has_trio)
@@ -68,7 +68,7 @@ def test_this_suite_runs_where_pytest_asyncio_is_installed(tmp_path):
     run_python("-m", "pytest", "--collect-only", "tests/test_lazy.py", PYTHONPATH=str(tmp_path))
 
 
-async def test_who_waits_for_ever_is_told_where(request, autojump_clock):
+async def test_a_test_that_hangs_is_reported_with_the_place(request, autojump_clock):
     with pytest.raises(trio.TooSlowError, match=r"test_pytest_plugin.py:\d+ still waits"):
         async with pytest_plugin.in_memory(request.config, str(request.path)):
             await trio.sleep_forever()

@@ -79,7 +79,9 @@ def test_one_seed_is_one_run(caplog):
 
 
 @pytest.mark.parametrize("prove", ["sync", "ping"])
-async def test_who_is_cut_off_with_the_leader_ends_before_another_one_begins(servers, prove):
+async def test_a_holder_that_is_cut_off_with_the_leader_ends_before_the_next_one_begins(
+    servers, prove
+):
     """The leader goes on to answer, and leads nobody."""
     leader = await servers.elected()
     others = [replica for replica in servers.replicas if replica != leader]
@@ -106,7 +108,9 @@ async def test_who_is_cut_off_with_the_leader_ends_before_another_one_begins(ser
         servers.heal()
 
 
-async def test_a_session_outlives_everything_and_who_is_cut_off_does_not_hear_of_its_end(servers):
+async def test_a_session_survives_restarts_and_a_cut_off_client_does_not_hear_of_its_expiry(
+    servers,
+):
     async with servers.connect() as zk:
         before = zk.session
         await zk.create("/e", ephemeral=True)
@@ -169,7 +173,7 @@ async def test_one_replica_is_an_ensemble_and_so_are_quorums_of_other_shapes(aut
         await zk.set("/a", b"1")
 
 
-async def test_what_cannot_be_is_refused(servers):
+async def test_impossible_arguments_are_refused(servers):
     for verb in (servers.pause, servers.stop, servers.partition):
         with pytest.raises(ValueError, match="none of this ensemble"):
             verb(4)
@@ -200,12 +204,12 @@ async def test_an_exception_of_the_body_comes_out_as_it_was_raised(servers):
     assert servers.requests[OpCode.CLOSE_SESSION] == 2
 
 
-async def test_who_is_cancelled_before_it_begins_does_not_wait_for_ever(autojump_clock):
+async def test_starting_an_ensemble_in_a_cancelled_scope_does_not_hang(autojump_clock):
     with trio.move_on_after(0):
         await testing.ensemble().__aenter__()
 
 
-async def test_whose_ensemble_was_replaced_by_an_empty_one_goes_on_in_a_new_session(servers):
+async def test_a_client_whose_ensemble_was_replaced_by_an_empty_one_opens_a_new_session(servers):
     ensembles, seen = [servers], []
 
     async def watch(zk):

@@ -55,7 +55,7 @@ async def ask(address, request: bytes) -> bytes:
             return b"".join([piece async for piece in stream])
 
 
-async def test_a_get_is_answered_without_its_query_be_it_in_steps_and_a_head_without_body(address):
+async def test_get_ignores_the_query_and_head_has_no_body(address):
     response = await ask(address, LAST)
     assert response.startswith(b"HTTP/1.1 200 ")
     assert response.endswith(b"\r\n\r\nthis is /x")
@@ -102,14 +102,14 @@ async def test_options_leaves_the_connection_open_for_the_next_request(address):
         (b"GET / HTTP/1.1\r\nHost: a\r\nX: " + b"x" * (HEAD_BYTES_MAX + 4096), b"431"),
     ],
 )
-async def test_what_is_no_request_for_a_page_is_refused_and_closed(address, request_bytes, status):
+async def test_a_malformed_request_is_refused_and_closed(address, request_bytes, status):
     response = await ask(address, request_bytes)
     assert response.startswith(b"HTTP/1.1 " + status)
     assert b"\r\nConnection: close\r\n" in response
 
 
 @pytest.mark.parametrize("sent", [b"", GET[:10]])
-async def test_connections_that_ask_for_nothing_keep_nobody_out(address, sent):
+async def test_idle_connections_keep_no_client_out(address, sent):
     async with contextlib.AsyncExitStack() as stack:
         streams = []
         for _ in range(CONNECTIONS_MAX + 3):
@@ -122,7 +122,7 @@ async def test_connections_that_ask_for_nothing_keep_nobody_out(address, sent):
             assert (await streams[-1].receive_some()).startswith(b"HTTP/1.1 200")
 
 
-async def test_the_connection_that_asked_for_nothing_for_the_longest_time_makes_room(address):
+async def test_the_connection_that_was_idle_longest_makes_room(address):
     async with contextlib.AsyncExitStack() as stack:
         streams = [
             await stack.enter_async_context(await trio.open_tcp_stream(*address))
@@ -230,7 +230,7 @@ async def test_a_probe_gets_the_status_of_its_page_and_a_get_has_no_body(nursery
 
 
 @pytest.mark.parametrize(("seconds", "size"), [(RESPONSE_S + 1, 0), (0, DISCARDED_BYTES_MAX)])
-async def test_a_refused_client_is_heard_out_within_limits(nursery, mock_clock, seconds, size):
+async def test_a_refused_request_is_drained_within_limits(nursery, mock_clock, seconds, size):
     admin = Admin([], answer)
     client = talking_to(admin, nursery)
     await client.send_all(b"nonsense\r\n\r\n")

@@ -28,7 +28,7 @@ def checkpointer(tmp_path, monkeypatch):
         yield made
 
 
-def test_who_reads_the_log_learns_at_once_that_a_received_tree_has_left_a_gap(checkpointer):
+def test_a_reader_of_the_log_learns_at_once_of_the_gap_that_a_snapshot_leaves(checkpointer):
     """Or a followed backup would lack all of that until somebody writes again."""
     install_tree(checkpointer)
     assert checkpointer.entries(50, 1 << 20) == []
@@ -36,7 +36,7 @@ def test_who_reads_the_log_learns_at_once_that_a_received_tree_has_left_a_gap(ch
         checkpointer.entries(9, 1 << 20)
 
 
-def test_a_large_tree_is_looked_at_in_slices_before_it_is_flushed_or_sent(tmp_path):
+def test_a_large_tree_is_scrubbed_in_slices_before_it_is_flushed_or_sent(tmp_path):
     flushed, applied = history(2)
     with closing(Storage.open(tmp_path, 1)) as storage:
         storage.log.write([persist(flushed, applied)])
@@ -64,7 +64,7 @@ def test_on_a_small_volume_a_checkpoint_is_due_earlier(checkpointer):
     checkpointer.stop()
 
 
-def test_where_the_disk_is_short_what_was_deleted_is_checkpointed_soon(checkpointer):
+def test_on_a_nearly_full_disk_deletes_are_checkpointed_soon(checkpointer):
     (entry,) = history(1)
     for free, is_due in ((GIB, False), (0, True)):
         checkpointer._room().looked(Space(GIB, free, 0, 0))
@@ -169,7 +169,7 @@ def test_a_large_memtable_causes_a_checkpoint_even_after_small_entries(held):
     assert advance(held)
 
 
-def test_who_reads_the_log_gets_no_votes_in_place_of_applied_entries(held):
+def test_a_reader_of_the_log_gets_no_votes_in_place_of_applied_entries(held):
     entries = history(2)
     votes = VoteState(position_after(entries[0]), window=1)
     hard = HardState(1, 1, 1, 0, position_after(entries[1]), votes)
@@ -191,7 +191,7 @@ def test_a_large_memtable_holds_the_log_back_only_during_a_scrub_or_a_checkpoint
     assert held.overloaded
 
 
-def test_who_reads_the_log_gets_no_entry_that_may_be_uncommitted(held):
+def test_a_reader_of_the_log_gets_no_entry_that_may_be_uncommitted(held):
     entries = history(2)
     held._storage.log.write([persist(*entries)])
     apply(held, 1)

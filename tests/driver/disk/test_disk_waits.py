@@ -30,7 +30,7 @@ def write(waits, ms, wanted, size=100):
 
 
 @pytest.mark.parametrize(("before", "now"), [*permutations(DISKS, 2)])
-def test_the_loop_waits_for_a_disk_as_long_as_nobody_minds_and_notices_a_change(before, now):
+def test_the_loop_flushes_a_quick_disk_itself_and_notices_when_its_speed_changes(before, now):
     waits = DiskWaits()
     for disk in (before, now):
         for _ in range(2 * WRITES_BEFORE_ANOTHER_LOOK):

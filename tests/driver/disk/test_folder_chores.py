@@ -36,7 +36,9 @@ def watched(storage):
         ("identity.json", """`echo '{"format": 2, "replica": 1}' > """),
     ],
 )
-def test_what_is_moved_away_is_told_once_and_again_when_it_is_back(storage, tmp_path, name, way):
+def test_a_file_that_is_moved_away_is_logged_once_and_again_when_it_is_back(
+    storage, tmp_path, name, way
+):
     files, lines = watched(storage)
     away = (storage.folder.path / name).rename(tmp_path / "away")
     for _ in range(2):
@@ -49,7 +51,7 @@ def test_what_is_moved_away_is_told_once_and_again_when_it_is_back(storage, tmp_
     assert (files.warning, lines[-1].text) == ("", "the files of the data folder are back")
 
 
-def test_a_copy_in_the_place_of_the_folder_is_told_and_left_alone(storage, tmp_path):
+def test_a_copy_in_the_place_of_the_folder_is_logged_and_left_alone(storage, tmp_path):
     files, _lines = watched(storage)
     shutil.copytree(storage.folder.path.rename(tmp_path / "away"), storage.folder.path)
     files.look()

@@ -108,7 +108,7 @@ async def test_a_client_takes_a_backup_piece_by_piece(replica):
     assert len(again) == behind - 1 > 2
 
 
-async def test_it_holds_all_that_was_applied_when_it_was_asked_for(replica, autojump_clock):
+async def test_a_backup_holds_all_that_was_applied_when_it_was_requested(replica, autojump_clock):
     replica.run("create /c x")
     for is_scrubbing in (True, True, False):  # a large tree takes its time after a start
         replica.server.machine._view.access.backups._checkpointer.is_scrubbing = is_scrubbing
@@ -122,7 +122,7 @@ async def test_it_holds_all_that_was_applied_when_it_was_asked_for(replica, auto
 
 
 @pytest.mark.parametrize("goes_on", [True, False])
-async def test_the_next_client_has_its_turn_when_one_is_done_or_does_not_go_on(
+async def test_the_next_client_has_its_turn_when_a_backup_ends_or_stalls(
     replica, autojump_clock, goes_on
 ):
     ask(replica, 0)
@@ -137,7 +137,7 @@ async def test_the_next_client_has_its_turn_when_one_is_done_or_does_not_go_on(
 
 
 @pytest.mark.parametrize("acl", ["digest:ann:hash:31", "world:anyone:1,digest:ann:hash:31"])
-async def test_it_shows_nobody_more_than_reads_do(replica, acl):
+async def test_a_backup_needs_the_right_to_read_every_znode(replica, acl):
     replica.run(f"create /secret x {acl}")
     replica.flush()
     with pytest.raises(NoAuth):
@@ -151,7 +151,7 @@ def guarded(tmp_path):
     yield from offering(tmp_path / "guarded", SETTINGS, "create /secret x digest:ann:hash:31")
 
 
-async def test_where_there_is_a_super_user_it_is_for_that_one(guarded):
+async def test_only_the_super_user_takes_backups_if_there_is_one(guarded):
     with pytest.raises(NoAuth):
         taken(guarded)
     guarded.run("auth digest super:test")
@@ -180,7 +180,7 @@ async def test_the_super_user_may_follow_the_log_from_any_place_that_it_has(repl
     assert len(entries(guarded, 2).entries) == 2
 
 
-async def test_it_is_known_up_to_when_a_follower_has_stored_all(guarded, autojump_clock):
+async def test_a_follower_learns_up_to_which_time_it_has_all_writes(guarded, autojump_clock):
     """Who asks for the same again, as where its disk is full, has not."""
     times = iter(range(1, 9))
     backups, told = LiveBackups(ManualCheckpointer(guarded), clock=times.__next__), []
@@ -200,7 +200,7 @@ async def test_it_is_known_up_to_when_a_follower_has_stored_all(guarded, autojum
         backups.entries(4)
 
 
-async def test_who_follows_finds_the_log_that_grew_while_the_backup_was_taken(guarded):
+async def test_a_follower_finds_the_log_that_grew_during_its_backup(guarded):
     guarded.run("auth digest super:test")
     guarded.flush()
     room = DiskReserve()

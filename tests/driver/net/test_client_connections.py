@@ -83,12 +83,12 @@ def is_taken_for_a_crash(end, tls=None):
 
 
 @pytest.mark.parametrize("end", [fin, reset, reset_that_a_send_meets])
-def test_only_fin_counts(end):
+def test_only_fin_counts_as_an_orderly_close(end):
     assert is_taken_for_a_crash(end) == (end is fin)
 
 
 @pytest.mark.parametrize("end", [fin, reset, reset_that_a_send_meets, end_of_tls])
-def test_only_fin_counts_under_tls(end, tmp_path):
+def test_only_fin_counts_as_an_orderly_close_under_tls(end, tmp_path):
     tls = contexts(Authority(tmp_path).files("replica"))
     assert is_taken_for_a_crash(end, tls) == (end is fin)
 

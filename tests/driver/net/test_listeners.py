@@ -94,12 +94,12 @@ def serve_one(clients, said=b"a request", then=lambda: None):
         return there.recv(9)
 
 
-def test_who_says_no_more_after_a_word_is_answered_however_long_that_takes():
+def test_a_four_letter_word_is_answered_however_long_that_takes():
     clients = Served().clients
     assert serve_one(clients, b"dump", partial(clients.answer_commands, str.encode)) == b"dump"
 
 
-def test_a_fault_that_a_request_brings_up_ends_its_connection_alone():
+def test_an_internal_error_in_a_request_ends_only_its_connection():
     """Else its client would end one replica after the other."""
     clients = Faulty(TypeError("int expected"))
     assert serve_one(clients) == b""
@@ -108,7 +108,7 @@ def test_a_fault_that_a_request_brings_up_ends_its_connection_alone():
     assert "test_listeners.py" in reason
 
 
-def test_what_is_wrong_with_the_disk_ends_the_replica_whoever_meets_it():
+def test_a_disk_error_ends_the_replica_in_whichever_task_it_is_raised():
     with pytest.raises(DamagedTree):
         serve_one(Faulty(DamagedTree("the znode /a is damaged")))
 
@@ -152,7 +152,7 @@ async def test_a_name_that_means_loopback_only_here_is_warned_of(
     assert ["resolves only to loopback" in line for line in lines] == [True] * is_warned
 
 
-async def test_only_subjects_of_a_bearable_length_become_identities(tmp_path):
+async def test_an_overlong_certificate_subject_becomes_no_identity(tmp_path):
     async def accept(_sock, _context):
         return SimpleNamespace(subjects=(longest, longest + "x"))
 

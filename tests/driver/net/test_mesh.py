@@ -174,7 +174,7 @@ def deafen(sock):
 
 
 @pytest.mark.parametrize("said", [b"", LENGTH.pack(1) + b"?"])
-async def test_who_opens_a_link_and_does_not_say_who_it_is_is_cut(autojump_clock, tmp_path, said):
+async def test_a_link_without_a_hello_is_cut(autojump_clock, tmp_path, said):
     async with opened(1, tmp_path) as listeners:
         with listeners.connect() as silent, listeners.connect() as member:
             silent.sendall(said)
@@ -190,7 +190,7 @@ async def test_who_opens_a_link_and_does_not_say_who_it_is_is_cut(autojump_clock
             assert ("it is not a replica" in str(listeners.warnings)) == bool(said)
 
 
-async def test_only_who_has_said_who_it_is_may_leave_a_long_frame_unfinished(tmp_path):
+async def test_only_a_link_with_a_hello_may_leave_a_long_frame_unfinished(tmp_path):
     async with opened(1, tmp_path) as listeners:
         with listeners.connect() as stranger, listeners.connect() as member:
             replica = listeners.replica
@@ -267,7 +267,7 @@ async def test_a_probe_is_answered_without_a_line_in_the_log(tmp_path):
             assert (probe.recv(1), listeners.warnings) == (b"", [])
 
 
-async def test_a_hello_without_an_answer_is_given_up_and_told_the_second_time(tmp_path):
+async def test_an_unanswered_hello_is_given_up_and_logged_the_second_time(tmp_path):
     async with opened(2, tmp_path) as listeners:
         with socket.create_server(listeners.peer):
             await listeners.serve_until(lambda: listeners.warnings, 30)
@@ -277,7 +277,9 @@ async def test_a_hello_without_an_answer_is_given_up_and_told_the_second_time(tm
 
 
 @pytest.mark.parametrize(("lower", "higher"), [*pairwise(STEPS), *pairwise(STEPS[::-1])])
-async def test_tls_between_replicas_begins_and_ends_at_one_after_the_other(tmp_path, lower, higher):
+async def test_tls_between_replicas_is_turned_on_and_off_one_replica_at_a_time(
+    tmp_path, lower, higher
+):
     """Whoever is to dial gets in at one that is a step ahead, or behind."""
     files, ports = Authority(tmp_path).files("replica"), reserve_ports(4)
     async with (

@@ -41,7 +41,7 @@ def test_a_socket_is_ready_for_what_it_is_watched_for(watcher, pair):
     assert watcher.poll(0, 9) == []
 
 
-def test_more_than_a_round_may_serve_take_turns(watcher):
+def test_more_ready_sockets_than_a_round_serves_take_turns(watcher):
     with ExitStack() as stack:
         ends = [stack.enter_context(end) for _ in range(3) for end in socket.socketpair()]
         for end in ends:

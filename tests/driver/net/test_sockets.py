@@ -72,7 +72,7 @@ def listening(stack, address):
 
 @needs_ipv6
 @pytest.mark.parametrize("caller", ["127.0.0.1", "::1"])
-def test_a_listener_for_all_addresses_tells_each_caller_as_it_is_called(stack, port, caller):
+def test_a_wildcard_listener_reports_each_callers_own_address(stack, port, caller):
     """One that has come over IPv4 is told so, as in the ACLs that name it."""
     poller, seen = Poller(), []
 
@@ -93,7 +93,7 @@ def test_a_listener_for_all_addresses_tells_each_caller_as_it_is_called(stack, p
     ("why", "descriptors_max", "lines"),
     [(errno.ENOSPC, 1 << 30, 1), (errno.ENOTCONN, 1 << 30, 0), (errno.ENOTCONN, 3, 1)],
 )
-def test_who_is_turned_away_for_a_limit_of_the_host_is_told_and_not_who_has_gone(
+def test_a_caller_refused_for_a_limit_of_the_host_is_logged_and_one_that_left_is_not(
     stack, port, why, descriptors_max, lines
 ):
     poller, said = Poller(), []
@@ -123,7 +123,7 @@ async def test_a_replica_without_a_descriptor_left_reaches_nobody_and_goes_on(po
     assert soft - 64 <= client_descriptors() < soft
 
 
-def test_all_addresses_are_those_of_ipv4_on_a_host_that_has_no_others(stack, port, names):
+def test_a_wildcard_means_ipv4_on_a_host_without_ipv6(stack, port, names):
     names.known["::"] = [NOBODYS]
     (sock,) = listening(stack, Address("::", port))
     assert sock.getsockname() == ("0.0.0.0", port)
@@ -136,7 +136,7 @@ def test_every_address_of_a_name_is_listened_at_once(stack, port, names):
     assert places == ["127.0.0.1", "::1"]
 
 
-def test_a_port_in_use_is_told_with_its_key_and_address(stack, port):
+def test_a_port_in_use_is_reported_with_its_key_and_address(stack, port):
     listening(stack, Address("127.0.0.1", port))
     with pytest.raises(sockets.ListenError) as caught:
         sockets.listen("peer_address", Address("127.0.0.1", port))
@@ -152,16 +152,14 @@ def test_a_port_in_use_is_told_with_its_key_and_address(stack, port):
         ("peer_address", '"0.0.0.0:2888" means every address'),
     ],
 )
-def test_an_address_that_this_host_does_not_have_is_told_with_what_to_write(key, advice):
+def test_an_address_that_this_host_lacks_is_reported_with_advice(key, advice):
     with pytest.raises(sockets.AbsentError) as caught:
         sockets.listen(key, Address(NOBODYS, 2888))
     assert f"{key}: cannot listen on {NOBODYS}:2888: this host has no such" in str(caught.value)
     assert advice in str(caught.value)
 
 
-async def test_an_address_is_waited_for_and_said_until_it_is_this_hosts(
-    port, names, autojump_clock
-):
+async def test_a_missing_address_is_logged_and_waited_for(port, names, autojump_clock):
     before, here = {"zk-0.zk": [NOBODYS]}, {"zk-0.zk": ["127.0.0.1"]}
     names.coming = [{}, {}, {}, before, before, before, before, here, here]
     names.coming += [{}, {}, {NOBODYS: ["127.0.0.1"]}]  # a network that comes up late
@@ -197,18 +195,18 @@ async def test_a_name_is_followed_to_where_it_moves(stack, port, names, last):
         (["10.0.0.1"], {"b": ["10.0.0.2"]}, False),
     ],
 )
-async def test_a_host_with_its_name_as_loopback_hides_from_others(names, means, others, expected):
+async def test_a_host_whose_name_resolves_to_loopback_is_detected(names, means, others, expected):
     names.known = {"a": means, **others}
     assert await sockets.is_hidden(Address("a", 2888), [Address("b", 2888)]) == expected
 
 
-async def test_nobody_there_and_a_name_that_means_nothing_are_told_apart(port, names):
+async def test_a_refused_connection_and_an_unknown_name_are_distinguished(port, names):
     assert await sockets.connect(Address("127.0.0.1", port)) is None
     with pytest.raises(sockets.UnknownNameError, match="the name is not known"):
         await sockets.connect(Address("nowhere", port))
 
 
-def test_a_client_socket_tells_what_waits_in_it(stack):
+def test_a_client_socket_reports_its_unread_bytes(stack):
     ours, theirs = map(stack.enter_context, socket.socketpair())
     ours.setblocking(False)
     clients = SimpleNamespace(opened=lambda *_shown: None)

@@ -54,7 +54,7 @@ def linked(pair, good):
     return dialer, acceptor
 
 
-def test_what_follows_a_handshake_waits_in_the_kernel_where_it_wakes_the_hub(pair, good):
+def test_bytes_behind_a_handshake_stay_in_the_kernel_and_wake_the_poller(pair, good):
     dialer = TlsSocket(pair[0], good.peer_dialer, "127.0.0.1")
     acceptor = TlsSocket(pair[1], good.peer_listener)
     while not dialer.shake_hands():
@@ -68,7 +68,7 @@ def test_what_follows_a_handshake_waits_in_the_kernel_where_it_wakes_the_hub(pai
     assert receive(acceptor) is None
 
 
-def test_more_than_the_kernel_takes_is_counted_until_it_is_gone_and_the_end_comes_last(pair, good):
+def test_output_beyond_the_kernels_buffer_is_counted_and_precedes_the_close(pair, good):
     dialer, acceptor = linked(pair, good)
     outgoing = send_buffer_of(dialer)
     parts = [bytes([number % 251]) * 50_000 for number in range(40)] + [b"x" * 1_000_000]
@@ -93,7 +93,7 @@ def test_more_than_the_kernel_takes_is_counted_until_it_is_gone_and_the_end_come
     still_open.close()
 
 
-def test_who_reads_one_frame_and_waits_for_the_socket_misses_none_in_the_same_record(pair, good):
+def test_no_frame_is_missed_that_shares_a_tls_record_with_another(pair, good):
     dialer = TlsSocket(pair[0], good.peer_dialer, "127.0.0.1")
     options = {"server_side": True, "do_handshake_on_connect": False}
     with good.peer_listener.wrap_socket(pair[1], **options) as reader:
@@ -110,7 +110,7 @@ def test_who_reads_one_frame_and_waits_for_the_socket_misses_none_in_the_same_re
 
 
 @pytest.mark.parametrize("size", [SHORT_BYTES, SHORT_BYTES + 1])
-def test_what_is_more_than_a_short_request_comes_whole_without_tls_too(pair, size):
+def test_a_long_request_arrives_whole_without_tls_too(pair, size):
     pair[0].send(bytes(size))
     assert [receive(pair[1]), receive(pair[1])] == [bytes(size), None]
     pair[0].send(bytes(size))
@@ -119,7 +119,7 @@ def test_what_is_more_than_a_short_request_comes_whole_without_tls_too(pair, siz
 
 
 @pytest.mark.parametrize("said", [b"GET / HTTP", b"\0\0\0\x2d\0\0\0\0", b"\x16\x03\x01\xff\xff"])
-def test_what_is_no_tls_is_known_by_its_first_bytes(pair, good, said):
+def test_plain_text_is_recognised_by_its_first_bytes(pair, good, said):
     acceptor = TlsSocket(pair[1], good.peer_listener)
     pair[0].send(said)
     with pytest.raises(ConnectionError, match="does not speak TLS"):
@@ -127,14 +127,14 @@ def test_what_is_no_tls_is_known_by_its_first_bytes(pair, good, said):
 
 
 @pytest.mark.parametrize("accept", [Handshakes().accept, lambda sock, _context: speaks_tls(sock)])
-async def test_who_does_not_finish_in_time_is_cut(pair, good, autojump_clock, accept):
+async def test_a_handshake_that_does_not_finish_in_time_is_cut(pair, good, autojump_clock, accept):
     with pytest.raises(HandshakeError, match="no handshake"):
         await accept(pair[1], good.client_listener)
     assert trio.current_time() == pytest.approx(HANDSHAKE_S, abs=0.1)
     assert pair[0].recv(1) == b""
 
 
-async def test_who_is_refused_is_told_why_though_more_of_it_was_unread(pair, good, foreign):
+async def test_a_refused_peer_gets_the_alert_although_its_input_was_unread(pair, good, foreign):
     stranger = TlsSocket(pair[0], foreign, "127.0.0.1")
 
     async def dial():
@@ -152,7 +152,7 @@ async def test_who_is_refused_is_told_why_though_more_of_it_was_unread(pair, goo
     assert "unknown ca" in stranger.fault
 
 
-async def test_a_certificate_is_waited_for_by_who_starts_before_its_time(tmp_path, autojump_clock):
+async def test_a_replica_waits_for_a_certificate_that_is_not_valid_yet(tmp_path, autojump_clock):
     """So does a host whose clock is behind until NTP sets it."""
     authority, lines = Authority(tmp_path), []
     files = authority.files("replica")
@@ -163,7 +163,7 @@ async def test_a_certificate_is_waited_for_by_who_starts_before_its_time(tmp_pat
     contexts(files)
 
 
-def test_a_fault_is_said_once_and_again_only_when_it_was_away_for_long():
+def test_a_tls_error_is_logged_once_and_again_only_after_a_long_pause():
     lines: list[str] = []
     times = (0.0, 1.0, SAID_AGAIN_S, 2 * SAID_AGAIN_S, 3 * SAID_AGAIN_S + 1)
     complaints = Complaints(lines.append, chain(times, repeat(times[-1])).__next__)

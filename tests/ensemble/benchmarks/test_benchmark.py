@@ -140,7 +140,7 @@ def test_etcd_is_measured_beside_coord(tmp_path):
 
 
 @needs_etcd
-def test_what_etcd_refuses_or_does_not_find_ends_the_run(tmp_path):
+def test_an_error_from_etcd_ends_the_run(tmp_path):
     create = next(etcd.creates(b"/p"))
     no_key = etcd.put(0)._replace(message=b"")
     with etcd.EtcdEnsemble(tmp_path, 1, tick_ms=0) as ensemble:
@@ -183,7 +183,7 @@ def test_a_short_run_of_the_benchmark_of_the_client_compares_all_ways(tmp_path, 
     assert "at most: await 0.50, batch 0.33" in capsys.readouterr().out
 
 
-def test_what_cannot_be_measured_is_told_before_the_run(tmp_path, monkeypatch, capsys):
+def test_a_benchmark_that_cannot_run_says_so_at_the_start(tmp_path, monkeypatch, capsys):
     monkeypatch.setattr(plot, "MISSING", plot.MISSING or plot.NEEDED)
     monkeypatch.setenv("PATH", str(tmp_path))
     refused = {

@@ -25,7 +25,7 @@ def servers():
 
 
 @pytest.mark.parametrize("name", neighbours.ROWS)
-def test_a_row_measures_all_that_is_wanted_of_it(name, servers):
+def test_each_row_measures_all_of_its_figures(name, servers):
     row = neighbours.ROWS[name]
     with Trial(servers.ensemble) as trial:
         row.load(trial, max(1, row.size // 1000))

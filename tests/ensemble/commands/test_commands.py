@@ -116,7 +116,7 @@ def test_commands_for_a_running_ensemble_say_in_one_line_why_they_fail(coord):
         assert words in done.stdout
 
 
-def test_serve_says_in_one_line_each_why_it_cannot(tmp_path):
+def test_serve_says_in_one_line_why_it_cannot_start(tmp_path):
     ensemble = CoordEnsemble(tmp_path, 1)
     config = Path(ensemble.command(1)[-1])
     config.write_text('colour = "red"\nheartbeat_ms = "fast"\n' + config.read_text())

@@ -86,7 +86,7 @@ def status_text(host):
     return coord_here("config", "status", host.path, "--hosts", host.hosts).stdout
 
 
-def test_it_outlasts_an_outage_and_starts_in_one_without_a_needless_reload(ensemble, host):
+def test_follow_outlasts_an_outage_and_starts_in_one_without_a_needless_reload(ensemble, host):
     first = host.follow()
     host.reports("uses")
     ensemble.kill(1)

@@ -76,7 +76,7 @@ def test_of_several_ensembles_none_is_chosen(shell):
     ("command", "status"),
     [("status", 1), ("shell -- ls /", 69), ("lock /a -- true", 69), ("member list", 69)],
 )
-def test_a_command_that_finds_nobody_says_that_neither_is_set(shell, command, status):
+def test_a_command_that_finds_no_server_says_that_no_hosts_are_set(shell, command, status):
     done = shell(f"coord {command}")
     assert done.returncode == status
     assert "neither --hosts nor COORD_HOSTS is set" in done.stderr

@@ -139,7 +139,7 @@ def test_later_starts_keep_new_writes_and_refuse_files_that_have_changed(written
 
 
 @pytest.mark.zookeeper
-def test_several_servers_with_data_name_a_way_that_works(written, tmp_path):
+def test_several_servers_with_data_are_refused_with_advice_that_works(written, tmp_path):
     three = [Container(tmp_path / str(n), written, ZOO_MY_ID=str(n)) for n in (1, 2, 3)]
     for own in three:  # as in docker-solr/docker-solr-examples
         own.variables["ZOO_SERVERS"] = " ".join(
@@ -201,7 +201,7 @@ def test_a_mounted_file_and_the_flags_beside_it_count(tmp_path):
         ("ZOO_SERVERS", "zoo1:2888:3888,zoo2:2888:3888", "ZOO_SERVERS"),
     ],
 )
-def test_what_it_would_be_unsafe_to_skip_is_refused(name, value, named, tmp_path):
+def test_a_setting_that_would_be_unsafe_to_ignore_is_refused(name, value, named, tmp_path):
     assert named in Container(tmp_path, **{name: value}).refusal()
 
 

@@ -95,7 +95,7 @@ class SlowYes(io.StringIO):
         return super().readline()
 
 
-def test_a_bad_night_is_told_and_reverted(ensemble, client, follow, tmp_path):
+def test_a_series_of_bad_changes_is_listed_and_reverted(ensemble, client, follow, tmp_path):
     client.create("/app/config", b'{"pool": {"size": 10}, "debug": false}', makepath=True)
     source = ("/app/config", follow())
     with pairs(ensemble.hosts):
@@ -127,7 +127,9 @@ def test_a_bad_night_is_told_and_reverted(ensemble, client, follow, tmp_path):
     assert (data, stat.version) == (good.encode(), 6)
 
 
-def test_revert_never_writes_over_what_the_user_has_not_seen(client, follow, monkeypatch, tmp_path):
+def test_revert_overwrites_no_change_that_the_user_has_not_seen(
+    client, follow, monkeypatch, tmp_path
+):
     def make_anew():
         client.delete("/r")
         client.create("/r", b"theirs")

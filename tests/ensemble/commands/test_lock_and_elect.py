@@ -61,7 +61,7 @@ def test_the_command_finds_its_token_and_the_znode_to_check(coord, base, tmp_pat
     assert environment["COORD_HOSTS"] == coord.hosts
 
 
-async def test_without_waiting_one_is_told_that_another_holds_it(coord, base, capfd):
+async def test_no_wait_reports_that_the_lock_is_held(coord, base, capfd):
     async with connect(coord.hosts) as zk, zk.lock(f"{base}/lock"):
         assert await holding(coord.hosts, f"{base}/lock", "true").run() == 75
     assert "is held by another" in capfd.readouterr().err
@@ -99,7 +99,7 @@ def test_a_znode_that_somebody_deletes_ends_the_command_with_69(coord, base, cap
     assert "was lost: its znode was deleted" in capfd.readouterr().err
 
 
-def test_what_cannot_be_started_or_held_is_refused(coord, base, capfd):
+def test_a_missing_command_or_an_impossible_lock_is_refused(coord, base, capfd):
     for path, command, status, words in [
         (f"{base}/l", "no-such-program", 127, "No such file"),
         (f"{base}/l", os.devnull, 126, "Permission denied"),

@@ -74,7 +74,7 @@ def test_the_readmes_example_runs_with_dev_which_returns_its_status_and_leaves_n
             assert client.connect_ex(address) != 0
 
 
-def test_what_stands_beside_kazoo_is_there():
+def test_each_name_in_the_table_for_kazoos_users_exists():
     rows = [
         row.split(" | ")[1]
         for row in page("moving/from-kazoo").splitlines()

@@ -37,7 +37,7 @@ def unix(request, tmp_path):
     return environment_like(request.param, tmp_path)
 
 
-def test_what_is_to_be_hidden_is_hidden(unix):
+def test_pretending_another_system_hides_linuxs_calls(unix):
     assert run(sys.executable, "-c", LOOK, **unix).stdout.split() == ["False"] * 6 + ["True"]
 
 
@@ -69,7 +69,7 @@ def windows(tmp_path, coord):
     return environment_like("win32", tmp_path) | {"COORD_HOSTS": coord.hosts}
 
 
-def test_on_windows_what_needs_a_server_says_where_to_run_it(windows):
+def test_on_windows_a_server_command_says_where_to_run_it(windows):
     done = run(*COORD, "dev", **windows)
     assert done.returncode == 2
     assert "in WSL or in a container" in done.stderr

@@ -101,7 +101,7 @@ def test_an_undo_takes_the_mark_of_an_older_client_for_no_release(servers, zk):
     assert (zk.get("/marked", sync=True).data, zk.get_children("/marked")) == (b"1", [])
 
 
-def test_a_reader_sees_only_what_it_may_read_then_and_now(servers, zk, monkeypatch):
+def test_a_reader_sees_only_versions_that_it_may_read_then_and_now(servers, zk, monkeypatch):
     zk.create("/acl")
     zk.create("/acl/opened", b"secret", acl=ONLY_ANN)
     zk.set("/acl/opened", b"public")

@@ -22,7 +22,7 @@ for line in sys.stdin:
 """
 
 
-def test_the_prompt_completes_tells_events_and_keeps_its_lines(coord, base, tmp_path):
+def test_the_prompt_completes_prints_events_and_keeps_its_history(coord, base, tmp_path):
     patient = coord_after("from coord.cli.shell import prompt; prompt.COMPLETED_WITHIN_S = 60")
     with PseudoTerminal(*patient, "shell", "--hosts", coord.hosts, home=tmp_path) as terminal:
         terminal.read_until(r"event: Connected")
@@ -57,7 +57,9 @@ def test_the_prompt_completes_tells_events_and_keeps_its_lines(coord, base, tmp_
 
 
 @pytest.mark.parametrize("options", [(), ("--json",)])
-def test_a_long_command_shows_a_bar_but_in_json_and_ends_at_ctrl_c(coord, base, tmp_path, options):
+def test_a_long_command_shows_a_bar_except_with_json_and_ends_at_ctrl_c(
+    coord, base, tmp_path, options
+):
     command = "shell", "--hosts", coord.hosts, *options, "--", "deleteall", "-b", "1", base
     with blocking.connect(coord.hosts) as zk:
         zk.put_many({f"{base}/{n}": b"" for n in range(3000)})

@@ -20,5 +20,5 @@ def test_random_requests_get_the_replies_that_zookeeper_gives(addresses, seed):
     run(addresses, seed, 600)
 
 
-def test_what_is_not_compared_is_documented():
+def test_each_exception_to_the_comparison_is_documented():
     assert [each for each in DOCUMENTED if each not in page("moving/differences")] == []

@@ -159,7 +159,7 @@ def new(disk, tmp_path_factory):
         yield made
 
 
-def test_each_znode_is_as_it_was_and_ephemeral_ones_end_as_with_their_sessions(disk, new):
+def test_imported_znodes_are_unchanged_and_ephemeral_ones_end_with_their_sessions(disk, new):
     assert len(disk.seen) > SNAPSHOT_EVERY
     for path, seen in disk.seen.items():
         if path not in ("/living", "/zookeeper/config"):
@@ -194,7 +194,7 @@ def files(folder, kind):
     return sorted(folder.glob(f"{kind}.*"), key=lambda path: int(path.suffix[1:], 16))
 
 
-def test_a_snapshot_that_was_written_during_changes_comes_to_the_same(folder):
+def test_a_fuzzy_snapshot_imports_to_the_same_state(folder):
     """The newest one, under the name of an older one, has all that can be in that too early."""
     expected, snapshots = znodes(folder), files(folder, "snapshot")
     assert len(snapshots) > 2
@@ -228,14 +228,16 @@ def compress_snapshot(folder):
         (compress_snapshot, 0, ""),
     ],
 )
-def test_a_server_may_have_fallen_at_any_moment(disk, folder, change, lost, said):
+def test_the_folder_of_a_server_that_crashed_at_any_moment_is_imported(
+    disk, folder, change, lost, said
+):
     change(folder)
     told = imported(folder)
     assert told.startswith(f"zxid 0x{disk.zxid - lost:x}, ")
     assert said in told
 
 
-def test_a_snapshot_alone_will_do_and_so_will_one_that_is_newer_than_the_logs(folder):
+def test_a_snapshot_is_imported_without_logs_or_with_older_logs(folder):
     with scratch_tree(folder.parent) as tree:
         newest_snapshot(tree, folder, lambda *_: None)
         newest_zxid = max(tree.zxid, tree.newest_zxid)
@@ -245,7 +247,7 @@ def test_a_snapshot_alone_will_do_and_so_will_one_that_is_newer_than_the_logs(fo
             assert imported(folder).startswith(f"zxid 0x{newest_zxid:x}, ")
 
 
-def test_a_snapshot_written_during_changes_whose_log_is_lost_is_told(folder):
+def test_a_fuzzy_snapshot_without_its_log_is_reported(folder):
     *_, older, newest = files(folder, "snapshot")
     newest.replace(older)
     for log in files(folder, "log"):
@@ -278,7 +280,7 @@ def empty(folder):
         (empty, 2, "holds no ZooKeeper data: name the dataDir"),
     ],
 )
-def test_what_is_missing_or_damaged_is_named(folder, change, status, said):
+def test_missing_and_damaged_files_are_named(folder, change, status, said):
     change(folder)
     done = coord_here("import", str(folder), str(folder / "backup"))
     assert done.returncode == status
@@ -295,7 +297,7 @@ def test_logs_may_have_a_folder_of_their_own(disk, folder, tmp_path):
     assert imported(folder, "--logs", str(logs.parent)).startswith(f"zxid 0x{disk.zxid:x}, ")
 
 
-def test_zookeeper_goes_on_with_what_is_exported(disk, tmp_path):
+def test_zookeeper_starts_from_an_export(disk, tmp_path):
     """All that was imported comes back as it was, Stats included."""
     imported(disk.folder)
     backup, data = disk.folder / "backup", tmp_path / "1" / "data"

@@ -94,7 +94,7 @@ def test_zkcli_shows_and_changes_the_members(ensemble, tmp_path):
     assert "dataVersion = -1" in output.lines
 
 
-def test_servers_that_move_one_by_one_are_found_and_told(ensemble):
+def test_servers_that_move_one_by_one_are_found_and_listed(ensemble):
     """Each has its new addresses in its own file only."""
     for replica in (1, 2, 3):
         process = ensemble.processes[replica]

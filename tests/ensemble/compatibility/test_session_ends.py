@@ -16,7 +16,7 @@ def fill(owner: Probe, paths: list[str]) -> None:
 
 
 @pytest.mark.parametrize("count", [1, 3000, 50_000])
-def test_whoever_learns_of_the_end_of_a_session_finds_none_of_its_znodes(ensemble, count):
+def test_a_client_that_learns_of_a_sessions_end_finds_none_of_its_znodes(ensemble, count):
     def connected(replica: int, **told) -> Probe:
         return Probe(ensemble.address(replica), seconds=PATIENCE_S, timeout_ms=LONG_MS, **told)
 

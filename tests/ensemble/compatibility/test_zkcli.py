@@ -4,7 +4,7 @@ from tests.ensemble.zkcli import compare, needs_zkcli
 
 
 @needs_zkcli
-def test_coord_shell_means_by_every_command_what_zkcli_means(coord):
+def test_each_command_of_coord_shell_behaves_as_in_zkcli(coord):
     theirs, ours, their_tree, our_tree = compare(coord.hosts)
     assert ours == theirs
     assert our_tree == their_tree

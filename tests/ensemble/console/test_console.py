@@ -86,7 +86,7 @@ def address_of(ensemble, replica, session):
     return re.search(rf"/(\S+)\[1\].*sid=0x{session:x},", ensemble.ask(replica, "cons"))[1]
 
 
-def test_what_users_wrote_stays_text_and_times_are_in_the_browsers_zone(ensemble, tab, zk):
+def test_users_data_stay_text_and_times_are_in_the_browsers_zone(ensemble, tab, zk):
     zk.create(f"/odd/{NAME}", DATA.encode(), makepath=True)
     lock = zk.Lock(f"/odd/{NAME}/{'long' * 30}", DATA)
     lock.acquire()
@@ -362,7 +362,7 @@ def test_an_edit_changes_no_byte_but_the_edited_one(ensemble, tab, zk):
         assert zk.get(path)[0] == data.replace(b"a=1", b"a=2")
 
 
-def test_a_delete_names_what_goes_and_takes_nothing_else(ensemble, tab, zk):
+def test_a_delete_lists_its_znodes_and_deletes_no_others(ensemble, tab, zk):
     for path in ("/old/a/b", "/old/c", "/older"):
         zk.create(path, makepath=True)
     tab.open(ensemble.console(2, "tree/old"))
@@ -392,7 +392,7 @@ def test_a_delete_names_what_goes_and_takes_nothing_else(ensemble, tab, zk):
     assert (zk.exists("/old"), bool(zk.exists("/older"))) == (None, True)
 
 
-def test_a_dialog_that_opens_before_the_last_one_has_told_of_its_end_is_filled(ensemble, tab, zk):
+def test_a_dialog_is_filled_even_if_it_opens_before_the_last_ones_close_event(ensemble, tab, zk):
     zk.create("/twice")
     tab.open(ensemble.console(2, "tree/twice"))
     sign_in(tab)
@@ -485,7 +485,7 @@ def visit_the_other_views(tab, name, banner):
     tab.shows(".summary")
 
 
-def test_a_healthy_ensemble_is_shown_as_it_says_with_its_past(ensemble, tab, zk):
+def test_a_healthy_ensemble_is_shown_with_its_state_and_its_charts(ensemble, tab, zk):
     def has_past():
         zk.set("/", b"")
         return any(

@@ -11,7 +11,7 @@ from tests.support.processes import wait_for
 from tests.support.servers import PATIENT_MS, CoordEnsemble
 
 
-def test_what_was_acknowledged_survives_changed_bytes(tmp_path):
+def test_acknowledged_writes_survive_flipped_bits(tmp_path):
     done = play(tmp_path, 5, 2)
     print(done.outcomes)
     assert done.flips >= 5

@@ -12,7 +12,7 @@ WRITES_MIN = 10
 """Of 170 that are usual: where the machine itself stands still, there are fewer."""
 
 
-def test_who_is_far_behind_gets_a_snapshot_and_writes_go_on(tmp_path):
+def test_a_follower_that_is_far_behind_gets_a_snapshot_while_writes_go_on(tmp_path):
     with CoordEnsemble(tmp_path) as ensemble:
 
         def write(leader):

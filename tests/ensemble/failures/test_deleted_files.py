@@ -36,7 +36,7 @@ class WithAdminAddresses(CoordEnsemble):
         wait_for(lambda: text in self.processes[replica].output, f"replica {replica}: {text}")
 
 
-def test_all_data_folders_are_deleted_and_the_way_out_loses_nothing(tmp_path):
+def test_deleting_all_data_folders_under_running_replicas_is_recoverable(tmp_path):
     with WithAdminAddresses(tmp_path) as ensemble, kazoo(ensemble.hosts) as zk:
         zk.create("/before")
         for replica in ensemble.ids:

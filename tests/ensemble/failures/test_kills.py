@@ -31,7 +31,7 @@ def by_votes(ensemble):
     return sum(int(ensemble.metrics(i)["zk_coord_entries_by_votes_total"]) for i in ensemble.ids)
 
 
-def test_what_voters_decided_without_the_leader_outlives_it(tmp_path):
+def test_entries_decided_by_votes_survive_a_kill_of_the_leader(tmp_path):
     with (
         CoordEnsemble(tmp_path, 3, tick_ms=PATIENT_MS, quorums="simple L=2 R=2 F=3") as ensemble,
         Storm(ensemble, writers=2) as storm,

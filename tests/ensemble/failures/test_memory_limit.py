@@ -77,7 +77,7 @@ def descriptors():
 @pytest.mark.parametrize(
     "load", [watch_long_paths, leave_replies_unread, leave_requests_unfinished]
 )
-def test_the_replica_lives_and_a_modest_client_keeps_its_watch(tmp_path, load):
+def test_a_replica_survives_a_greedy_client_and_a_modest_one_keeps_its_watch(tmp_path, load):
     limited = ("prlimit", f"--data={LIMIT_BYTES}")
     ensemble = CoordEnsemble(
         tmp_path, 1, wrapper=lambda _replica: limited, local_sessions="upgrade"

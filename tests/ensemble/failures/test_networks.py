@@ -42,7 +42,7 @@ def runs(request, tmp_path_factory):
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_writes_go_on(runs, case):
+def test_writes_go_on_through_faults_of_the_dns_and_of_proxies(runs, case):
     if "upgrade" in case and not has(RELEASE):
         pytest.skip(f"this clone has no history: {RELEASE} is not in it")
     done = runs[case].result()

@@ -33,7 +33,7 @@ os.write(os.open(folder + "/direct", os.O_WRONLY | os.O_CREAT | os.O_DSYNC), b"k
 """
 
 
-def test_a_power_cut_keeps_what_was_synced_and_nothing_else(tmp_path):
+def test_a_simulated_power_cut_keeps_exactly_the_synced_data(tmp_path):
     """The test of the tool itself."""
     trace, folder, after = tmp_path / "trace", tmp_path / "data", tmp_path / "after"
     process = subprocess.Popen([*tracer(trace), sys.executable, "-c", PROGRAM, str(folder)])

@@ -42,6 +42,6 @@ def test_clients_of_all_kinds_exclude_each_other_over_a_kill_and_stops(tmp_path)
         ([attrs.evolve(FIRST, token=3), SECOND], {}, "do not grow"),
     ],
 )
-def test_what_must_not_happen_is_found(bodies, deleted, found):
+def test_the_checker_finds_each_kind_of_violation(bodies, deleted, found):
     with pytest.raises(Overlap, match=found):
         verify(bodies, deleted)

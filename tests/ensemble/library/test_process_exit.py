@@ -152,7 +152,7 @@ def is_free(hosts, path):
 
 
 @pytest.mark.parametrize("path", ["/lock", "/lease", "/leader", "/task", "/in_trio", "/worker"])
-def test_a_body_is_told_and_its_hold_is_free_at_once(coord, path):
+def test_at_exit_a_body_is_told_and_its_hold_is_released_at_once(coord, path):
     said = run_python("-c", BEGINNING + TOLD, path, COORD_HOSTS=coord.hosts)
     assert [line for line in said.splitlines() if "leadership" not in line] == ["the process ends"]
     assert is_free(coord.hosts, path)

@@ -66,11 +66,11 @@ def test_the_lock_of_a_killed_holder_passes_soon(servers, zk, flavour):
 
 @pytest.mark.skipif(not has_ipv6(), reason="there is no IPv6")
 @pytest.mark.parametrize("host", ["[::1]", "[::ffff:127.0.0.1]"])
-def test_it_passes_soon_over_ipv6(servers, zk, host):
+def test_the_lock_of_a_killed_holder_passes_soon_over_ipv6(servers, zk, host):
     assert passes_soon(zk, f"{host}:{servers.client_ports[1]}")
 
 
-def test_it_passes_soon_over_tls(servers, zk):
+def test_the_lock_of_a_killed_holder_passes_soon_over_tls(servers, zk):
     certificate, key = servers.authority.sign("holder")
     files = f"tls_ca={servers.authority.path}&tls_certificate={certificate}&tls_key={key}"
     assert passes_soon(zk, f"{servers.tls_hosts(1)}?{files}")

@@ -107,7 +107,7 @@ def test_commands_answer_with_zookeepers_names(tmp_path):
 
 
 @pytest.mark.parametrize("kind", [AdminEnsemble, ZooKeeperPages])
-def test_watches_sizes_digests_and_resets_are_told_as_by_zookeeper(kind, tmp_path):
+def test_watches_sizes_digests_and_resets_are_reported_as_by_zookeeper(kind, tmp_path):
     if kind is ZooKeeperPages:
         require_zookeeper()
     with kind(tmp_path, 1) as ensemble, kazoo(ensemble.hosts) as zk:

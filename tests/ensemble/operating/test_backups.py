@@ -44,7 +44,7 @@ def pairs(hosts):
         client.delete("/pair", recursive=True)
 
 
-def test_a_backup_under_load_is_one_moment_with_which_an_ensemble_begins(coord, tmp_path):
+def test_a_backup_under_load_is_consistent_and_founds_an_ensemble(coord, tmp_path):
     file = str(tmp_path / "backup")
     with pairs(coord.hosts) as acknowledged:
         before = acknowledged[-1]
@@ -83,7 +83,7 @@ def value_at(folder, config, zxid):
     return int(data_of(found))
 
 
-def test_every_write_can_be_gone_back_to_though_the_follower_is_killed(tmp_path, monkeypatch):
+def test_every_write_can_be_restored_although_the_backups_follower_is_killed(tmp_path, monkeypatch):
     monkeypatch.setitem(ENVIRONMENT, "COORD_AUTH", f"digest:{SUPER}")
     folder, config = tmp_path / "kept", tmp_path / "new" / "1" / "coord.toml"
     CoordEnsemble(tmp_path / "new", 1)

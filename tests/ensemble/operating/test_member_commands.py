@@ -50,7 +50,7 @@ def refused(*arguments):
     return line
 
 
-def test_what_cannot_be_is_refused_and_changes_nothing(ensemble, monkeypatch):
+def test_an_impossible_change_is_refused_and_changes_nothing(ensemble, monkeypatch):
     wait_until_in_step(ensemble, FOUNDERS)
     before = coord_here("member", "list").stdout
     with monkeypatch.context() as briefly:

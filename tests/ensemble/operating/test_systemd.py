@@ -12,7 +12,7 @@ from tests.support.servers import CoordEnsemble
 LINE = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}[+-]\d\d:\d\d ([A-Z]+ replica 1: .*)")
 
 
-def test_systemd_hears_who_serves_and_each_line_has_its_time(tmp_path):
+def test_systemd_is_told_when_a_replica_serves_and_each_log_line_has_its_time(tmp_path):
     ensemble = CoordEnsemble(tmp_path)
     process, data = ensemble.processes[1], tmp_path / "1" / "data"
     data.mkdir()

@@ -128,7 +128,9 @@ def writing(client, path):
         thread.join()
 
 
-def test_a_migration_finds_the_algorithm_and_names_who_writes_past_it(old, tmp_path, monkeypatch):
+def test_a_migration_finds_the_algorithm_and_names_clients_that_bypass_it(
+    old, tmp_path, monkeypatch
+):
     monkeypatch.setitem(ENVIRONMENT, "COORD_AUTH", f"digest:{SUPER}")
     (port,) = reserve_ports(1)
     with (

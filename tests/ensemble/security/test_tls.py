@@ -112,7 +112,7 @@ def test_a_process_frees_its_locks_at_exit_over_tls_too(secure, alice):
     assert is_free(secure.hosts, "/tls")
 
 
-def test_who_joins_may_ask_at_either_entrance(secure):
+def test_a_joining_replica_may_ask_at_the_plain_or_the_tls_port(secure):
     own = load(secure.folder / "1" / "coord.toml")
     for hosts in (secure.hosts, secure.tls_hosts(1, 2)):
         asking = attrs.evolve(own, join=hosts, replicas=own.replicas[:1])
@@ -128,7 +128,7 @@ def test_nothing_is_restored_beside_replicas_that_speak_tls_alone(secure, capsys
     assert "start this replica with its empty folder" in capsys.readouterr().err
 
 
-def test_kazoo_reads_and_writes_over_tls_and_is_who_its_certificate_says(secure, alice):
+def test_kazoo_works_over_tls_with_the_identity_of_its_certificate(secure, alice):
     with secure.kazoo(alice, 1, 2, 3) as zk:
         data = bytes(range(256)) * 4000
         zk.create("/large", data)
@@ -182,7 +182,9 @@ def test_a_wrong_certificate_is_refused_in_one_line_and_disturbs_nobody(
         assert secure.metrics(1)["zk_coord_epoch"] == epoch
 
 
-def test_a_replica_of_another_authority_is_refused_until_that_is_mended(secure, tmp_path, alice):
+def test_a_replica_of_another_authority_is_refused_until_its_certificate_is_replaced(
+    secure, tmp_path, alice
+):
     secure.kill(3)
     stranger = Authority(tmp_path)
     presented = secure.identities[3] = (*stranger.sign("foreign"), stranger.path)
@@ -204,7 +206,7 @@ def test_a_replica_of_another_authority_is_refused_until_that_is_mended(secure, 
     secure.wait_until_serving([3])
 
 
-def test_the_last_replica_lets_clients_read_that_ask_for_no_more(tmp_path):
+def test_the_last_replica_serves_read_only_clients_over_tls(tmp_path):
     with TlsEnsemble(tmp_path, tick_ms=2000) as secure:  # read-only after a tick and a half
         alice = secure.authority.sign("alice")
         with secure.kazoo(alice, 3) as writer:

@@ -8,7 +8,7 @@ from tests.proofs.exploration.walks import RARE, Walk
 from tests.proofs.exploration.window_faults import FAULTS, first_find
 
 
-def test_walks_hold_the_rules_and_meet_all_that_is_rare():
+def test_walks_keep_the_rules_and_reach_every_rare_state():
     happened = Counter()
     for seed in range(25):  # more: python -m tests.proofs.exploration.walks --seeds A:B
         walk = Walk(seed)

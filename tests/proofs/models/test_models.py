@@ -41,11 +41,11 @@ def test_a_broken_variant_is_found(fault):
     assert searched(fault.model).broken == fault.breaks
 
 
-def test_the_clean_model_comes_to_what_it_is_about():
+def test_the_correct_model_reaches_the_states_that_it_is_about():
     assert searched(REACHED[-1]).broken == 0
 
 
-def test_no_read_is_stale_that_a_replication_quorum_cannot_miss():
+def test_no_read_is_stale_if_it_intersects_every_replication_quorum():
     """One elects, so that a majority does not show who leads; but all three must replicate."""
     found = searched(SizedModel(counted(1, 3, 2), epochs=2, variant=("READS_ONLY",)))
     assert found.broken is None

@@ -66,7 +66,7 @@ def test_with_delays_the_site_with_most_replicas_is_where_commits_are_quick():
     assert found[0].commit_wait <= 0.5
 
 
-def test_what_never_can_replace_its_leader_is_marked_by_an_infinite_wait():
+def test_a_system_that_cannot_replace_its_leader_has_an_infinite_wait():
     found = {a.text: a for a in plan(3, Assumptions(), Objective.LATENCY)}
     assert found["simple L=3 R=1"].failover_wait == float("inf")
     assert found["majority"].failover_wait < 10

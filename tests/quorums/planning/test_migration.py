@@ -33,11 +33,11 @@ def told(step: Step) -> str:
         (("grid [[1],[2]]", 2), ("grid [[1],[2],[3]]", 3), ["+3 grid [[1],[2],[3]]"]),
     ],
 )
-def test_the_way_is_the_shortest_of_those_that_bear_most(old, new, steps):
+def test_a_migration_is_the_shortest_of_those_that_tolerate_most_failures(old, new, steps):
     assert [told(step) for step in migration(system(*old), system(*new))] == steps
 
 
-def test_a_change_that_needs_who_is_down_is_blocked():
+def test_a_change_that_needs_a_replica_that_is_down_is_blocked():
     five, majority = system("simple L=4 R=2", 5), system("majority", 5)
     [step] = migration(five, majority, down=[1, 2, 3])
     assert step.obstacle.startswith("writes stop: start replica 1, 2 or 3")

@@ -4,7 +4,7 @@ from coord.quorums import parse
 from coord.quorums.planning import look_ahead
 
 
-def test_the_next_failure_that_hurts_is_named_with_what_stops():
+def test_the_outlook_names_the_next_critical_failure_and_what_it_stops():
     outlook = look_ahead(parse("replication=1*3+2*4", (1, 2, 3, 4)), [4])
     assert outlook.now.commits
     assert outlook.now.elects
@@ -15,7 +15,7 @@ def test_the_next_failure_that_hurts_is_named_with_what_stops():
     ]
 
 
-def test_what_has_stopped_is_told_with_what_lacks_and_stops_no_more():
+def test_the_outlook_names_what_has_stopped_and_which_replicas_are_missing():
     outlook = look_ahead(parse("majority", (1, 2, 3)), [2, 3])
     assert not outlook.now.commits
     assert not outlook.now.elects

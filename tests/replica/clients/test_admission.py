@@ -98,7 +98,7 @@ def test_a_session_that_has_ended_or_was_another_replicas_alone_has_expired():
         assert client.welcome().timeout_ms == 0
 
 
-def test_who_asked_just_before_the_lease_ran_out_is_closed_when_reads_begin():
+def test_a_connection_that_waits_for_a_lease_is_closed_when_read_only_mode_begins():
     served = Served()
     client = served.client()
     client.connect(read_only=True)
@@ -133,14 +133,14 @@ def test_clients_wait_for_a_leader_until_the_replica_is_read_only(served):
     ],
     ids=["to write", "of an old client", "ahead of this state", "with a newer session"],
 )
-def test_who_cannot_be_served_here_is_closed_without_a_word(served, asked):
+def test_a_client_that_cannot_be_served_is_closed_without_a_reply(served, asked):
     client = served.client()
     client.connect(**asked)
     assert client.is_cut
     assert client.received_frames() == []
 
 
-def test_who_only_reads_is_told_so_and_reads_what_was_applied(served):
+def test_a_read_only_client_is_told_so_and_reads_the_applied_state(served):
     client = greeted(served)
     assert client.session.read_only is True
     assert client.session.timeout_ms == 4000
@@ -153,7 +153,7 @@ def test_who_only_reads_is_told_so_and_reads_what_was_applied(served):
     assert missing[1] == -101
 
 
-def test_requests_sent_behind_the_greeting_are_answered_in_order(served):
+def test_requests_sent_behind_the_handshake_are_answered_in_order(served):
     client = served.client()
     served.pass_time(0, is_led=True)
     served.pass_time(LEASE_OVER_MS)
@@ -173,7 +173,7 @@ def test_requests_sent_behind_the_greeting_are_answered_in_order(served):
         *(OpCode.MULTI, OpCode.CHECK, OpCode.SYNC, OpCode.RECONFIG),
     ],
 )
-def test_what_needs_a_leader_gets_not_read_only_whatever_it_holds(served, opcode):
+def test_a_request_that_needs_a_leader_gets_not_read_only(served, opcode):
     """As a ZooKeeper 3.8.0 in read-only mode was seen to do."""
     client = greeted(served)
     client.send(opcode)
@@ -182,7 +182,7 @@ def test_what_needs_a_leader_gets_not_read_only_whatever_it_holds(served, opcode
     assert not served.clients.origin.pending
 
 
-def test_a_reader_pings_shows_who_it_is_and_closes(served):
+def test_a_read_only_client_can_ping_authenticate_and_close(served):
     client = greeted(served)
     client.send(OpCode.PING, xid=-2)
     client.send(OpCode.AUTH, AuthRequest(0, "digest", b"user:password"), xid=-4)
@@ -231,7 +231,7 @@ def test_a_reader_that_is_silent_for_its_timeout_is_cut(served):
     assert len(served.clients.admission.readers) == 1
 
 
-def test_a_state_that_is_not_to_be_trusted_is_read_by_nobody(served):
+def test_a_distrusted_state_is_not_served(served):
     reader = greeted(served)
     served.clients.admission.suspend(served.clients.now_ms)
     assert reader.is_cut
@@ -251,7 +251,7 @@ def test_an_ensemble_that_was_never_founded_has_nothing_to_be_read():
     assert client.received_frames() == []
 
 
-def test_who_has_given_up_a_replica_is_not_cut_elsewhere_when_that_is_back(ensemble):
+def test_a_client_that_has_moved_on_is_not_cut_when_its_old_replica_returns(ensemble):
     home, other = ensemble.followers
     first, late, back = (ServedClient(ensemble[each]) for each in (other, home, other))
     first.connect()
@@ -352,7 +352,7 @@ def is_let_in(served: Served, host: str = "10.0.0.1") -> bool:
     return not client.is_cut
 
 
-def test_a_reader_that_leaves_after_a_refused_write_is_sent_on_once(served):
+def test_a_reader_that_leaves_after_a_refused_write_is_redirected_once(served):
     """ClickHouse does so, and then dials the same replicas in the same order."""
     for _ in range(2):
         leave_after(served, OpCode.MULTI)
@@ -361,7 +361,7 @@ def test_a_reader_that_leaves_after_a_refused_write_is_sent_on_once(served):
         assert is_let_in(served), "no replica may have a quorum"
 
 
-def test_no_other_reader_is_sent_on(served):
+def test_no_other_reader_is_redirected(served):
     leave_after(served, OpCode.WHO_AM_I)
     staying = greeted(served)
     staying.send(OpCode.MULTI)
@@ -389,7 +389,7 @@ def test_only_the_newest_refused_readers_are_remembered(served):
     assert [is_let_in(served, host) for host in hosts[:2]] == [True, False]
 
 
-def test_without_read_only_mode_every_client_is_sent_on():
+def test_without_read_only_mode_every_client_is_redirected():
     served = Served(read_only_mode=False)
     served.pass_time(LEASE_OVER_MS)
     served.pass_time(READ_ONLY_AFTER_MS + 1)

@@ -59,7 +59,7 @@ def test_reads_are_answered_as_their_client_takes_the_answers(served, client, be
     assert client.connection.queue_bytes == 0
 
 
-def test_a_replica_rests_when_all_is_answered_that_stood_behind_a_sync(served):
+def test_a_replica_goes_idle_once_all_requests_behind_a_sync_are_answered(served):
     pauses = served.clients.back_pressure
     served.attached().ask([sync(1), get(2, "/small")])
     served.pass_barrier()
@@ -86,7 +86,7 @@ def test_a_write_behind_long_answers_waits_for_them_and_they_do_not_see_it(serve
     assert seen == b"1"
 
 
-def test_what_a_client_has_just_written_counts_as_long(served, client):
+def test_a_read_of_data_that_the_client_has_just_written_counts_as_long(served, client):
     writes = put(0, b"y" * LARGE), put(COUNT, b"2")
     client.ask([writes[0], *(get(xid, "/small") for xid in range(1, COUNT)), writes[1]])
     served.commit()
@@ -114,7 +114,7 @@ def test_writes_between_short_reads_are_all_on_their_way_at_once(served, client)
     assert client.connection.owed_bytes == 0
 
 
-def test_pings_events_and_writes_of_others_pass_a_client_that_takes_nothing(served, client, other):
+def test_pings_events_and_others_writes_pass_a_client_that_does_not_read(served, client, other):
     client.exists("/small", watch=True)
     client.ask([get(xid) for xid in range(10, 10 + COUNT)])
     client.send(OpCode.PING, xid=-2)
@@ -124,7 +124,7 @@ def test_pings_events_and_writes_of_others_pass_a_client_that_takes_nothing(serv
     assert len(other.xids()) == 1
 
 
-def test_many_clients_that_take_nothing_cost_one_reply_each(served):
+def test_many_clients_that_do_not_read_cost_one_reply_each(served):
     clients = [served.attached() for _ in range(300)]
     for client in clients:
         client.ask([get(xid) for xid in range(10)])
@@ -176,7 +176,7 @@ def not_read_from(served: Served) -> ServedClient:
     return client
 
 
-def test_a_client_that_only_takes_what_is_sent_keeps_its_session(served, client):
+def test_a_client_that_only_reads_its_replies_keeps_its_session(served, client):
     client.ask([get(xid) for xid in range(COUNT)])
     for _ in range(10):
         client.take()
@@ -185,7 +185,7 @@ def test_a_client_that_only_takes_what_is_sent_keeps_its_session(served, client)
     assert touched_by_tick(served) == set()
 
 
-def test_a_client_that_takes_nothing_is_cut_after_ten_seconds_and_not_for_a_pause_of_ours(served):
+def test_a_client_that_does_not_read_is_cut_after_ten_seconds_not_counting_our_pauses(served):
     client = served.attached()
     client.ask([get(xid) for xid in range(COUNT)])
     touched_by_tick(served)
@@ -205,7 +205,7 @@ def test_a_client_that_has_to_finish_a_request_before_it_reads_is_read_from_furt
     assert client.connection.paused
 
 
-def test_what_waits_in_the_socket_of_a_client_that_is_not_read_from_keeps_its_session(served):
+def test_unread_requests_of_a_paused_client_keep_its_session_alive(served):
     client = served.attached()
     served.clients.back_pressure.park(client.connection)
     client.connection.pause()

@@ -20,7 +20,7 @@ def connection() -> Connection:
     return made
 
 
-def test_who_was_silent_for_a_whole_timeout_is_cut_unheard_and_may_resume_its_session(served):
+def test_a_client_that_was_silent_for_its_timeout_is_cut_and_may_resume_its_session(served):
     """The leader may be about to end it: an answer would say that it lives for a timeout more."""
     early, late = served.attached(), served.attached()
     session = late.session

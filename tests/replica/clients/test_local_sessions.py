@@ -39,7 +39,7 @@ def left(client: ServedClient) -> ConnectResponse:
     return client.session
 
 
-def test_it_costs_no_write_to_begin_to_come_back_and_to_close(local):
+def test_opening_resuming_and_closing_a_local_session_need_no_write(local):
     client, again = local.client(), local.client()
     first = greeted(client)
     client.exists("/")
@@ -54,7 +54,7 @@ def test_it_costs_no_write_to_begin_to_come_back_and_to_close(local):
     assert local.clients.origin.next_number == 1
 
 
-def test_it_writes_and_sees_its_own_writes_when_it_comes_back(local):
+def test_a_resumed_local_session_sees_its_own_writes(local):
     client, again = local.client(), local.client()
     greeted(client)
     client.create("/a")
@@ -72,7 +72,7 @@ def test_it_writes_and_sees_its_own_writes_when_it_comes_back(local):
     assert unpack_from(">iqi", reply) == (1, local.machine.zxid, 0)
 
 
-def test_what_it_wants_to_own_makes_it_one_of_the_ensemble(local):
+def test_an_ephemeral_znode_upgrades_a_local_session_to_a_global_one(local):
     client = local.client()
     session = greeted(client)
     client.create("/plain")
@@ -87,7 +87,7 @@ def test_what_it_wants_to_own_makes_it_one_of_the_ensemble(local):
     assert client.is_cut
 
 
-def test_one_that_is_kept_owns_nothing_alone_or_in_a_multi(local):
+def test_a_local_session_that_may_not_be_upgraded_owns_no_ephemeral_znode(local):
     local.clients.admission.local.mode = KEEP
     client = local.client()
     greeted(client)
@@ -102,7 +102,7 @@ def test_one_that_is_kept_owns_nothing_alone_or_in_a_multi(local):
     assert local.machine.session_count == 0
 
 
-def test_silence_and_a_wrong_password_end_it_or_keep_it_out(local):
+def test_silence_ends_a_local_session_and_a_wrong_password_does_not_resume_it(local):
     client, thief = local.client(), local.client()
     greeted(client)
     thief.connect(client.session.session_id, b"x" * 16)
@@ -117,7 +117,7 @@ def test_silence_and_a_wrong_password_end_it_or_keep_it_out(local):
 
 
 @pytest.mark.parametrize("stands_still", [False, True])
-def test_it_outlives_a_time_in_which_its_replica_could_not_hear_or_answer(ensemble, stands_still):
+def test_a_local_session_outlives_an_outage_of_its_replica(ensemble, stands_still):
     number = ensemble.followers[0]
     ensemble[number].clients.admission.local.mode = UPGRADE
     client = ServedClient(ensemble[number])
@@ -132,7 +132,7 @@ def test_it_outlives_a_time_in_which_its_replica_could_not_hear_or_answer(ensemb
     assert again.welcome().session_id == session
 
 
-def test_only_its_own_replica_knows_it_until_it_owns_something(ensemble):
+def test_only_its_own_replica_knows_a_local_session_until_it_owns_a_znode(ensemble):
     home, other = ensemble.followers
     ensemble[home].clients.admission.local.mode = UPGRADE
     poor, rich = ServedClient(ensemble[home]), ServedClient(ensemble[home])
@@ -151,13 +151,13 @@ def test_only_its_own_replica_knows_it_until_it_owns_something(ensemble):
     assert ensemble[home].clients.machine.ephemeral_count == 0
 
 
-def test_an_ensemble_with_an_older_release_has_none():
+def test_an_ensemble_with_an_older_release_has_no_local_sessions():
     machine = MachineShell(attrs.evolve(SETTINGS, format_level=1)).server.machine
     sessions = LocalSessions(Origin(1, 1), UPGRADE)
     assert not sessions.is_for(ConnectRequest(0, 0, 4000, 0, b"", None), machine)
 
 
-def test_what_it_wrote_before_it_went_elsewhere_is_not_done_much_later(ensemble):
+def test_writes_of_a_local_session_that_has_moved_are_not_applied_much_later(ensemble):
     number = ensemble.followers[0]
     home = ensemble[number].clients
     home.admission.local.mode = UPGRADE
@@ -175,7 +175,7 @@ def test_what_it_wrote_before_it_went_elsewhere_is_not_done_much_later(ensemble)
     assert home.machine.node_count == nodes
 
 
-def test_what_was_under_way_is_refused_once_its_client_was_told_elsewhere_that_it_is_over(ensemble):
+def test_pending_writes_are_refused_once_another_replica_has_reported_the_expiry(ensemble):
     home, other = ensemble.followers
     ensemble[home].clients.admission.local.mode = UPGRADE
     client, elsewhere = ServedClient(ensemble[home]), ServedClient(ensemble[other])
@@ -198,7 +198,7 @@ def test_what_was_under_way_is_refused_once_its_client_was_told_elsewhere_that_i
     assert not machine.expirable
 
 
-def test_its_timeout_counts_from_its_last_request_before_its_socket_broke(local):
+def test_a_local_sessions_timeout_counts_from_its_last_request(local):
     client = local.client()
     session_id = greeted(client)
     local.pass_time(1000, is_led=True)
@@ -235,7 +235,7 @@ def test_of_a_client_that_has_left_only_the_close_is_sent_again_as_it_was(local)
     assert (local.machine.store.get(b"/late"), local.machine.session_count) == (None, 0)
 
 
-def test_a_new_one_never_gets_the_id_of_a_session_that_lives(local):
+def test_a_new_local_session_never_gets_the_id_of_a_live_one(local):
     owner, silent = local.client(), local.client()
     taken = {greeted(owner), greeted(silent)}
     owner.create("/own", flags=1)
@@ -244,7 +244,7 @@ def test_a_new_one_never_gets_the_id_of_a_session_that_lives(local):
     assert greeted(local.client()) not in taken
 
 
-def test_none_begins_while_the_pending_writes_are_far_over_their_limit(local):
+def test_no_local_session_begins_while_pending_writes_are_far_over_their_limit(local):
     client = local.client()
     local.clients.origin.pending_bytes = BACKLOG_BYTES + 1
     client.connect()
@@ -263,7 +263,7 @@ def test_writes_are_withdrawn_only_on_the_connection_where_a_local_session_began
     assert is_withdrawn(InFlightRequest(connection, 1, OpCode.CREATE, 0, 0)) is expected
 
 
-def test_it_does_not_end_while_its_replica_has_no_lease(local):
+def test_a_local_session_does_not_end_while_its_replica_has_no_lease(local):
     """Its client could not have resumed it then."""
     client = local.client()
     session_id = greeted(client)
@@ -276,7 +276,7 @@ def test_it_does_not_end_while_its_replica_has_no_lease(local):
     assert session_id in local.clients.admission.local
 
 
-def test_its_connection_outlives_a_pause_of_its_replica(local):
+def test_the_connection_of_a_local_session_outlives_a_pause_of_its_replica(local):
     client = local.client()
     greeted(client)
     local.pass_time(2 * client.session.timeout_ms, is_led=True)

@@ -30,7 +30,9 @@ def watch(client: ServedClient, kibibytes: int) -> None:
 
 
 @limited(memory_bytes_max=MIB)
-def test_over_the_budget_who_takes_most_is_closed_and_not_who_asks(served, client, other):
+def test_over_the_budget_the_largest_consumer_is_closed_and_not_the_requester(
+    served, client, other
+):
     watch(other, 900)
     assert not other.is_cut
     client.exists("/mine", watch=True)
@@ -55,7 +57,7 @@ def test_a_host_with_many_small_connections_takes_more_than_a_large_one_elsewher
 
 
 @limited(memory_bytes_max=4 * MIB)
-def test_unread_replies_count(served, client):
+def test_unread_replies_count_against_the_budget(served, client):
     client.create("/large", bytes(MIB // 2))
     served.commit()
     readers = [served.attached() for _ in range(20)]
@@ -95,9 +97,7 @@ def test_the_watches_of_a_closed_connection_go_while_others_are_served(served, c
 
 @pytest.mark.parametrize("opcode", [OpCode.SET_WATCHES, OpCode.SET_WATCHES2])
 @pytest.mark.parametrize("count", [5, 2000], ids=["at once", "in slices"])
-def test_who_cannot_set_its_watches_again_is_closed_for_clients_ignore_that_error(
-    served, client, count, opcode
-):
+def test_a_client_whose_watches_cannot_be_set_again_is_closed(served, client, count, opcode):
     served.watches.add(client.connection, bytes(BUDGET_BYTES - 500), 1)
     paths = tuple(f"/{number}" for number in range(count))
     client.send(opcode, r.SetWatches2Request(0, (), paths, (), (), ()), xid=-8)
@@ -267,7 +267,7 @@ def test_a_long_request_has_its_time_anew_once_its_client_is_read_again(served, 
 
 @pytest.mark.parametrize("kind", ["connections", "watches", "held events"])
 @limited(memory_bytes_max=MIB)
-def test_what_grows_without_a_request_counts_too(served, client, kind):
+def test_memory_that_grows_without_a_request_counts_too(served, client, kind):
     if kind == "connections":
         for _ in range(MIB // CONNECTION_BYTES):
             served.client()

@@ -59,7 +59,7 @@ def answer(served: Served, parts: list[MultiOperation]) -> list | int:
     return error or results_in(body)
 
 
-def test_each_part_has_the_same_result_in_a_long_one_as_in_a_short_one(served):
+def test_each_part_has_the_same_result_in_a_long_multi_read_as_in_a_short_one(served):
     paths = ("/a", "/none", "/closed", "", "/", "no/slash", "/narrow")
     parts = [read(path) for path in paths for read in (get, ls)]
     short = answer(served, parts)
@@ -86,7 +86,7 @@ def test_a_batch_of_a_thousand_short_reads_is_answered_at_once(served, client):
     ],
     ids=["long lists", "many short lists", "many parts", "much data"],
 )
-def test_others_are_served_while_a_long_one_is_answered(served, client, other, parts, steps_min):
+def test_other_clients_are_served_during_a_long_multi_read(served, client, other, parts, steps_min):
     ask(client, parts)
     steps = 0
     while served.clients.back_pressure.sliced:
@@ -99,7 +99,7 @@ def test_others_are_served_while_a_long_one_is_answered(served, client, other, p
     assert len(results_in(body)) == len(parts)
 
 
-def test_a_long_one_shows_the_state_at_its_beginning(served, client, other):
+def test_a_long_multi_read_shows_the_state_at_its_beginning(served, client, other):
     zxid = served.machine.zxid
     ask(client, [get("/a"), ls("/wide"), get("/a"), ls("/a"), get("/b")])
     other.set("/a", b"new")
@@ -114,7 +114,7 @@ def test_a_long_one_shows_the_state_at_its_beginning(served, client, other):
     assert (sorted(wide.children), missing.code) == (WIDE, NoNode.code)
 
 
-def test_a_long_one_between_two_writes_sees_only_the_first(served, client):
+def test_a_long_multi_read_between_two_writes_sees_only_the_first(served, client):
     client.set("/a", b"first")
     ask(client, [ls("/wide"), get("/a")])
     client.set("/a", b"second")

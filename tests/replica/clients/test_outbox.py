@@ -35,7 +35,7 @@ def test_a_long_reply_raises_the_limit_of_unsent_bytes_until_all_is_sent(connect
     assert connection.outbox_bytes_max == limit
 
 
-def test_only_what_is_held_behind_one_long_reply_can_be_too_much(connection, monkeypatch):
+def test_only_output_behind_a_long_reply_counts_against_the_limit(connection, monkeypatch):
     monkeypatch.setattr(outbox, "OUTBOX_BYTES_MAX", 100)
     sliced = SlicedReplies()
     for size in (100, 100, 101):

@@ -11,7 +11,7 @@ from tests.replica.ensemble import superuser
 FOURTH = "server.4=p4:1:1001:participant;c4:1"
 
 
-def test_who_reads_the_configuration_at_its_event_has_it_with_the_reply_to_reconfig(ensemble):
+def test_a_client_that_reads_the_configuration_at_its_event_sees_the_new_one(ensemble):
     """As Curator's EnsembleTracker does, on the connection of who asked."""
     client = superuser(ensemble, ensemble.followers[0])
     client.get("/zookeeper/config", watch=True)

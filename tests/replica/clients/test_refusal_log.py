@@ -18,7 +18,7 @@ def lines(served: Served) -> list[str]:
     return served.warnings
 
 
-def test_a_request_over_the_limit_is_told_with_its_size_and_client(served, lines):
+def test_a_request_over_the_limit_is_logged_with_its_size_and_client(served, lines):
     for _ in range(1000):
         client = served.attached()
         served.clients.received(client.connection, pack(">i", 2_097_203) + b"part of it")
@@ -28,7 +28,7 @@ def test_a_request_over_the_limit_is_told_with_its_size_and_client(served, lines
     assert served.clients.refusal_log.count == 1000
 
 
-def test_a_request_that_cannot_be_read_is_told_and_its_client_stays(client, lines):
+def test_a_malformed_request_is_logged_and_its_client_stays(client, lines):
     client.send_frame(pack(">ii", 1, OpCode.SET_DATA) + b"\0\0")
     client.send_frame(pack(">ii", 2, OpCode.GET_DATA) + b"\0\0")
     assert [(xid, error) for xid, error, _ in client.replies()] == [(1, -5), (2, -5)]
@@ -44,27 +44,27 @@ def test_a_request_that_cannot_be_read_is_told_and_its_client_stays(client, line
         (b"\x7fELF\x01\x02\x03\x04\x05", r"it begins with b'\x7fELF\x01\x02\x03\x04'"),
     ],
 )
-def test_who_is_no_client_is_told_by_what_it_speaks(served, lines, sent, said):
+def test_a_connection_of_another_protocol_is_logged_with_that_protocol(served, lines, sent, said):
     stranger = ServedClient(served)
     served.clients.received(stranger.connection, sent)
     assert stranger.is_cut
     assert said in lines[0]
 
 
-def test_an_error_that_programs_expect_is_not_told(served, client, lines):
+def test_an_error_that_programs_expect_is_not_logged(served, client, lines):
     client.get("/missing")
     client.set("/missing", b"")
     served.commit()
     assert lines == []
 
 
-def test_a_quota_is_told_again_only_when_it_was_changed(served, lines):
+def test_an_exceeded_quota_is_logged_again_only_after_it_was_changed(served, lines):
     for limit, is_refused in [(9, True), (9, True), (9, False), (20, False)]:
         served.replies.over_quota(b"/a", "znodes", limit, is_refused=is_refused)
     assert len(lines) == 3
 
 
-def test_there_are_never_many_lines_and_what_goes_on_is_told_again_only_after_long():
+def test_refusals_are_logged_in_a_bounded_number_of_lines():
     """A later one tells how many were left out."""
     lines: list[str] = []
     now_ms = 0

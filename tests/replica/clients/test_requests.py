@@ -59,7 +59,9 @@ def test_an_unknown_op_code_is_refused_and_the_connection_closed(client):
 
 
 @pytest.mark.parametrize("local", ["off", "upgrade"])
-def test_who_has_seen_more_is_served_once_all_is_applied_that_the_ensemble_has_done(served, local):
+def test_a_client_that_has_seen_a_later_zxid_is_served_once_the_replica_has_caught_up(
+    served, local
+):
     served.clients.admission.local.mode = local
     client, stranger = served.client(), served.client()
     client.connect(seen=1 << 40)
@@ -83,7 +85,7 @@ def test_nothing_is_sent_after_a_connection_was_cut(served, client, other):
     assert client.received_frames() == []
 
 
-def test_what_follows_a_failed_auth_in_the_same_piece_is_not_done(served, client, other):
+def test_requests_behind_a_failed_auth_are_not_run(served, client, other):
     auth = jute.encode(AuthRequest(0, "nosuch", b""))
     write = jute.encode(CreateRequest("/a", b"", OPEN, 0))
     client.ask([pack(">ii", -4, OpCode.AUTH) + auth, pack(">ii", 1, OpCode.CREATE) + write])
@@ -94,7 +96,7 @@ def test_what_follows_a_failed_auth_in_the_same_piece_is_not_done(served, client
     assert [error for _xid, error, _body in other.replies()] == [-101]
 
 
-def test_who_says_nothing_is_cut(served, other):
+def test_a_connection_without_a_handshake_is_cut(served, other):
     client = served.client()
     served.pass_time(GREETING_MS, is_led=True)
     assert not client.is_cut
@@ -129,7 +131,7 @@ def test_the_clock_is_read_after_a_ping_has_come(served, client):
 
 
 # ---------------------------------------------------------------------- syncs, among other requests
-def test_a_refused_write_that_waits_for_its_turn_tells_the_state_it_is_answered_in(served, client):
+def test_a_queued_refusal_carries_the_zxid_at_which_it_is_answered(served, client):
     client.create("/a")
     client.send(1)  # a create without a body
     served.commit()
@@ -187,7 +189,7 @@ def lines(served: Served) -> list[str]:
 
 @pytest.mark.parametrize("ask", [ServedClient.sync, lambda client: client.set("/", b"")])
 @limited(require_auth=frozenset(("digest", "sasl")))
-def test_a_replica_may_demand_that_its_clients_say_who_they_are(served, lines, ask):
+def test_a_replica_may_require_clients_to_authenticate(served, lines, ask):
     stranger, bob = served.attached(), served.attached()
     bob.send(OpCode.AUTH, AuthRequest(0, "digest", b"bob:secret"), xid=-4)
     for client in (stranger, bob):
@@ -221,7 +223,7 @@ class InstantLogin(Login):
         return None, "bob"
 
 
-def test_who_tries_sasl_where_there_is_none_fails_at_once(client, lines):
+def test_sasl_fails_at_once_if_it_is_not_configured(client, lines):
     """ZooKeeper's own client reads a token behind the error, too."""
     client.send(OpCode.SASL, SaslRequest(b""))
     assert client.replies() == [(1, -115, jute.encode(SaslReply(None)))]

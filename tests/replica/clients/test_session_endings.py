@@ -132,7 +132,7 @@ def test_the_parents_of_a_session_are_found_however_many_they_are(scene):
         assert client.replies() == []
 
 
-def test_a_neighbour_who_touches_nothing_does_not_wait(scene):
+def test_a_request_that_touches_no_ended_session_does_not_wait(scene):
     watches = ["getw /top", "lsw /else", "addwatch /else 1", "addwatch /top 0", "existsw /none"]
     sent = [ask(scene.other, command) for command in watches]
     scene.begin()

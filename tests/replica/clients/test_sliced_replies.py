@@ -119,9 +119,7 @@ def test_others_are_served_after_every_few_thousand_names(served, client, other,
     assert store.open_listings == []
 
 
-def test_the_list_is_that_of_one_moment_and_what_changes_after_it_is_heard_behind_it(
-    served, client, other
-):
+def test_a_list_shows_one_moment_and_later_events_follow_it(served, client, other):
     zxid = served.machine.zxid
     client.send(OpCode.GET_CHILDREN2, r.GetChildren2Request("/wide", watch=True))
     other.create("/wide/later")
@@ -138,7 +136,7 @@ def test_the_list_is_that_of_one_moment_and_what_changes_after_it_is_heard_behin
 
 
 @pytest.mark.parametrize("opcode", [OpCode.SET_WATCHES, OpCode.SET_WATCHES2])
-def test_a_change_is_told_though_the_connection_broke_while_watches_were_set_again(served, opcode):
+def test_a_change_is_reported_though_the_connection_broke_during_set_watches(served, opcode):
     """Clients with many watches send them in parts, and go by the newest zxid that they heard."""
     none = [f"/{'long' * 20}{number}" for number in range(1000)]
     lists = ((), none, ()), (["/wide"], (), ())
@@ -157,7 +155,7 @@ def test_a_change_is_told_though_the_connection_broke_while_watches_were_set_aga
     assert [xid for xid, _ in zxids] == [-8, -1, -8]
 
 
-def test_pings_are_answered_meanwhile_and_all_else_waits(served, client):
+def test_during_a_long_reply_pings_are_answered_and_other_requests_wait(served, client):
     first = children(client)
     second = client.set("/wide", b"new")
     third = client.get("/wide")
@@ -178,7 +176,7 @@ def test_pings_are_answered_meanwhile_and_all_else_waits(served, client):
     assert client.is_cut
 
 
-def test_a_ping_that_passes_an_event_does_not_tell_of_the_state_that_it_led_to(served):
+def test_a_ping_that_overtakes_an_event_carries_the_zxid_from_before_it(served):
     lister, other = served.attached(), served.attached()
     lister.exists("/event", watch=True)
     lister.replies()
@@ -192,7 +190,7 @@ def test_a_ping_that_passes_an_event_does_not_tell_of_the_state_that_it_led_to(s
     assert lister.xids() == [listed, -1, -2]
 
 
-def test_what_was_asked_behind_an_own_write_keeps_its_order_among_events(served, client, other):
+def test_a_read_behind_the_clients_own_write_keeps_its_order_among_events(served, client, other):
     client.exists("/event", watch=True)
     client.replies()
     expected = [client.set("/wide", b"1"), children(client), client.set("/wide", b"2")]
@@ -265,7 +263,7 @@ def test_a_client_is_cut_when_many_of_its_lists_grew_long_between_its_own_writes
     assert "long replies" in served.warnings[0]
 
 
-def test_so_many_lists_are_under_way_at_once_and_all_are_answered(served, store):
+def test_a_bounded_number_of_lists_are_built_at_once_and_all_are_answered(served, store):
     clients = [served.attached() for _ in range(UNDER_WAY_MAX + 5)]
     for client in clients:
         children(client)

@@ -10,7 +10,7 @@ from tests.replica.served import Served, ServedClient, limited, resume_elsewhere
 KNOWN = 7
 
 
-def test_who_comes_too_soon_has_to_try_again_but_not_who_has_a_session():
+def test_the_throttle_refuses_new_sessions_but_not_resumed_ones():
     throttle = Throttle(ClientLimits(connects_max=2, connects_per_s=100))
     asked = [(0, 5), (0, 5), (0, 5), (KNOWN, 5), (0, 14), (0, 15), (0, 24), (KNOWN, 25), (0, 25)]
     answers = [throttle.admits(session, now_ms) for session, now_ms in asked]
@@ -21,7 +21,7 @@ def test_who_comes_too_soon_has_to_try_again_but_not_who_has_a_session():
 
 
 @limited(connections_per_host=2)
-def test_one_host_has_so_many_connections_at_most(served: Served):
+def test_the_connections_of_one_host_are_limited(served: Served):
     first, second, third = (served.client() for _ in range(3))
     assert [client.is_cut for client in (first, second, third)] == [False, False, True]
     for client in (first, third):
@@ -31,7 +31,7 @@ def test_one_host_has_so_many_connections_at_most(served: Served):
 
 
 @limited(connects_max=1)
-def test_who_has_to_try_again_is_closed_at_once(served: Served):
+def test_a_throttled_connection_is_closed_at_once(served: Served):
     first, second = served.client(), served.client()
     for client in (first, second):
         client.connect()

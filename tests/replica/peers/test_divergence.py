@@ -36,7 +36,9 @@ def compared(agree: dict[int, int], differ: dict[int, int]) -> DivergenceCheck:
         ({}, {2: 7, 3: 7}, {3}, 0, {3: 7}),  # one that is gone has no vote
     ],
 )
-def test_most_of_those_in_contact_are_believed(agree, differ, in_contact, leader_at, wrong):
+def test_the_majority_of_the_replicas_in_contact_decides_which_state_is_right(
+    agree, differ, in_contact, leader_at, wrong
+):
     check = compared(agree, differ)
     assert check.judge(in_contact, 0) == leader_at
     assert check.wrong == wrong
@@ -47,7 +49,7 @@ def test_most_of_those_in_contact_are_believed(agree, differ, in_contact, leader
 
 
 @pytest.mark.parametrize("agree", [{}, {3: 6}], ids=["unheard", "compared before"])
-def test_nobody_is_judged_before_all_were_compared_after_that_entry_or_a_while_has_passed(agree):
+def test_no_replica_is_judged_before_all_are_compared_or_a_timeout_has_passed(agree):
     patient, impatient = compared(agree, {2: 7}), compared(agree, {2: 7})
     for check in (patient, impatient):
         for now_ms in (1000, 1000 + WAIT_MS - 1):
@@ -101,7 +103,9 @@ def test_clients_are_turned_away_while_a_state_is_fetched(ensemble, reloading):
     assert status.warnings == ("it serves nobody: its state is fetched from the leader anew",)
 
 
-def test_who_fetches_its_state_votes_and_acknowledges_but_never_stands(ensemble, reloading):
+def test_a_replica_that_fetches_its_state_votes_and_acknowledges_but_never_stands(
+    ensemble, reloading
+):
     (other,) = {*ensemble.followers} - {reloading}
     leader = ensemble.leader
     ensemble.stop(other)

@@ -141,7 +141,7 @@ def test_a_stranger_whose_log_goes_further_joined_while_this_replica_was_away():
         (hello(4, 1), "shows a certificate that does not name the host of replica 4"),
     ],
 )
-def test_a_stranger_is_refused_with_one_line_however_often_it_comes(message, words):
+def test_a_stranger_is_refused_with_one_log_line_however_often_it_dials(message, words):
     met = Meeting(members=(1, 2, 3, 4))
     met.links.level = FORMAT_LEVEL
     (reason,) = {met.refusal(message).reason for _ in range(3)}
@@ -149,7 +149,7 @@ def test_a_stranger_is_refused_with_one_line_however_often_it_comes(message, wor
     assert met.lines == [f"refused a replica: {reason}"]
 
 
-def test_what_others_say_cannot_fill_or_forge_the_log_or_hide_what_is_wrong_with_a_member():
+def test_a_peer_cannot_flood_or_forge_the_log_or_hide_a_members_problem():
     met = Meeting()
     for stranger in range(10, 250):
         met.accept(hello(stranger, 1))
@@ -183,7 +183,7 @@ def test_a_refusal_counts_as_long_as_it_is_repeated():
         assert met.links.refusals == refusals
 
 
-def test_who_answers_in_the_place_of_another_is_refused():
+def test_a_replica_that_answers_at_anothers_address_is_refused():
     met = Meeting(3)
     assert met.dial(1, hello(2, 3)) is None
     assert "where replica 1 was expected" in met.lines[0]
@@ -197,7 +197,7 @@ def test_who_answers_in_the_place_of_another_is_refused():
         (RefusalGround.REMOVED, None, ""),  # it joins, and none of the others knows it yet
     ],
 )
-def test_a_replica_ends_that_has_no_place_here_as_all_others_say(ground, error, words):
+def test_a_replica_stops_once_all_others_refuse_it_as_foreign(ground, error, words):
     met = Meeting(3, has_joined=error is not None)
     assert met.dial(1, LinkRefusal("no", ground)) is None
     with pytest.raises(error, match=words) if error else nullcontext():
@@ -216,7 +216,9 @@ def test_a_replica_ends_that_has_no_place_here_as_all_others_say(ground, error, 
         (OLDER, ensemble_number(1001, 3), "serves", ""),  # it began with nothing
     ],
 )
-def test_a_later_ensemble_goes_on_unless_it_is_still_to_begin(older, later, trait, said, dials):
+def test_a_later_ensemble_survives_meeting_an_older_one_unless_it_has_not_begun(
+    older, later, trait, said, dials
+):
     """So nothing is lost that a restored one acknowledges, nor what the one before it did."""
     met = {1: Meeting(1, later, **{trait: True}), 2: Meeting(2, older, serves=True)}
     there, back = FakeTransport(), FakeTransport()
@@ -236,7 +238,7 @@ def test_an_ensemble_that_has_long_served_does_not_end_for_one_that_is_tried_bes
         tried.links.greeted(link, back.sent[0])
 
 
-def test_a_link_that_takes_nothing_is_cut():
+def test_a_link_whose_peer_does_not_read_is_cut():
     met, transport = Meeting(3), FakeTransport()
     met.links.ready[1] = Link(transport, 1)
     transport.unsent_bytes = 1 << 30
@@ -280,7 +282,7 @@ def heartbeat(epoch, stored):
         (ack(0x701, 90), DiskProgress(0x803, 0x701, 40), None),  # and so above a later promise
     ],
 )
-def test_a_replica_is_refused_that_shows_less_of_its_disk_than_it_has_said(said, shown, lack):
+def test_a_replica_is_refused_if_its_disk_has_lost_progress_that_it_reported(said, shown, lack):
     """An older copy of a disk has forgotten what counts."""
     met = Meeting()
     met.links.rollback_guard.hear(met.accept(hello(2, 1)).peer, said)
@@ -295,7 +297,7 @@ def test_a_replica_is_refused_that_shows_less_of_its_disk_than_it_has_said(said,
         assert refusal.ground == RefusalGround.OUTDATED
 
 
-def test_a_new_disk_is_not_measured_by_the_one_before():
+def test_a_new_disk_is_not_compared_with_the_old_disks_progress():
     """Whether it votes is decided by its disk id."""
     met = Meeting()
     met.links.rollback_guard.hear(met.accept(hello(2, 1)).peer, ack(0x701, 41))
@@ -309,7 +311,7 @@ def test_a_new_disk_is_not_measured_by_the_one_before():
     assert met.refusal(hello(2, 1)).ground == RefusalGround.OUTDATED
 
 
-def test_of_two_with_one_id_the_disk_that_votes_is_heard_and_the_first_of_others():
+def test_of_two_replicas_with_one_id_the_voting_disk_wins_and_else_the_first():
     founding = Meeting(leader=None, counts=lambda *_: True)
     follower, met = Meeting(leader=3), Meeting()
     for meeting, disk_id, others in (
@@ -326,7 +328,7 @@ def test_of_two_with_one_id_the_disk_that_votes_is_heard_and_the_first_of_others
     assert met.accept(hello(2, 1, disk_id=5)) is not None
 
 
-def test_a_replica_that_is_told_of_its_older_copy_ends():
+def test_a_replica_stops_when_it_learns_that_its_disk_is_an_older_copy():
     """Whether the other one has dialled, or says so behind the Hello that it was greeted with."""
     refusal = LinkRefusal("replica 3 comes with an older copy", RefusalGround.OUTDATED)
     with pytest.raises(OutdatedFolderError, match="Give this replica its newest folder"):
@@ -338,7 +340,7 @@ def test_a_replica_that_is_told_of_its_older_copy_ends():
         met.links.refused(link, refusal)
 
 
-def test_a_handshake_ends_what_was_held_against_a_peer():
+def test_a_handshake_clears_earlier_refusals_of_a_peer():
     met = Meeting(3)
     met.dial(1, LinkRefusal("no", RefusalGround.FOREIGN))
     met.links.mute.add(1)

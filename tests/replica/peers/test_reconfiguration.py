@@ -64,7 +64,7 @@ def voters(ensemble):
         (ReconfigRequest(None, None, "", -1), -8),
     ],
 )
-def test_what_cannot_be_is_refused_and_changes_nothing(ensemble, request_, code):
+def test_an_impossible_change_is_refused_and_changes_nothing(ensemble, request_, code):
     assert asked(ensemble, superuser(ensemble, 1), request_) == (code, b"")
     assert voters(ensemble) == (1, 2, 3)
 
@@ -98,7 +98,7 @@ def test_a_new_disk_is_ready_only_when_the_ensemble_can_spare_another_replica(en
     assert page("/ready", Status(ensemble[lost].replica)).status == 200
 
 
-def test_the_log_tells_what_becomes_of_whom(ensemble):
+def test_the_log_reports_each_members_change_of_role(ensemble):
     before = ensemble[1].node.configuration
     *rest, last = before.members
     for news, change in {
@@ -119,7 +119,7 @@ def alter(ensemble, client, wanted=None, *, is_trial=False):
     return jute.decode_all(AlterReply, body)
 
 
-def test_who_asks_is_told_what_would_be(ensemble):
+def test_a_preview_returns_the_configuration_that_would_result(ensemble):
     client = ensemble.client(2)
     now = alter(ensemble, client, is_trial=True)
     assert now.refusal == ""
@@ -133,7 +133,7 @@ def test_who_asks_is_told_what_would_be(ensemble):
     assert alter(ensemble, client, is_trial=True) == now, "nothing was changed"
 
 
-def test_who_asks_what_would_be_ends_no_window():
+def test_a_preview_closes_no_window():
     ensemble = ServedEnsemble.led(3, "simple L=2 R=2 F=3")
     client, node = superuser(ensemble, 1), ensemble[ensemble.leader].node
     ensemble.run(3000)
@@ -144,7 +144,7 @@ def test_who_asks_what_would_be_ends_no_window():
     assert alter(ensemble, client, "quorums=majority").after.quorums == "majority"
 
 
-def test_the_leadership_goes_to_whom_it_is_to_go(ensemble):
+def test_the_leadership_moves_to_the_requested_replica(ensemble):
     client = superuser(ensemble, ensemble.leader)
     heir = ensemble.followers[0]
     assert alter(ensemble, client, f"leader={heir}").refusal == ""
@@ -163,7 +163,7 @@ def test_the_super_user_and_the_lifetimes_change(ensemble):
     assert "is not user:hash" in alter(ensemble, client, "super_digest=secret").refusal
 
 
-def test_who_does_not_answer_is_not_told_to_be_there(ensemble):
+def test_a_silent_member_is_not_reported_as_present(ensemble):
     away = ensemble.followers[0]
     client = superuser(ensemble, ensemble.leader)
     ensemble.pause(away)
@@ -220,7 +220,7 @@ def test_a_leader_does_its_duties_also_while_reads_are_confirmed_all_the_time(en
     assert [error for _xid, error, _body in client.replies()] == [0]  # it has given that up
 
 
-def test_who_was_removed_and_has_ended_gets_no_vote_when_it_is_added_again(ensemble):
+def test_a_removed_replica_that_has_stopped_gets_no_vote_when_it_is_added_again(ensemble):
     left = ensemble.followers[0]
     client = superuser(ensemble, ensemble.leader)
     client.send(OpCode.RECONFIG, ReconfigRequest(None, str(left), None, -1))
@@ -246,7 +246,7 @@ def test_a_change_waits_for_the_end_of_the_one_before_it(ensemble):
     assert [member.id for member in configuration.members] == [1, 2, 3, 4, 5, 6]
 
 
-def test_what_a_removed_leader_does_not_do_any_more_the_next_one_does(ensemble):
+def test_the_next_leader_finishes_the_change_of_a_removed_leader(ensemble):
     removed = ensemble.leader
     client = superuser(ensemble, ensemble.followers[0])
     client.send(OpCode.RECONFIG, ReconfigRequest(None, str(removed), None, -1))
@@ -258,7 +258,7 @@ def test_what_a_removed_leader_does_not_do_any_more_the_next_one_does(ensemble):
 
 
 @pytest.mark.parametrize("joining", [None, "server.1=p1:1:1001:participant;c1:1"])
-def test_a_change_to_what_is_there_already_succeeds(ensemble, joining):
+def test_a_change_to_the_present_configuration_succeeds(ensemble, joining):
     """The reply to the first request may have been lost."""
     client = superuser(ensemble, 1)
     before = ensemble[1].clients.machine.zxid
@@ -317,7 +317,7 @@ def test_the_older_rules_hold_until_every_member_knows_newer_ones(quorums, away_
     assert len({ensemble[n].clients.machine.digest for n in (1, 2, 3)}) == 1
 
 
-def test_who_is_away_since_the_older_rules_can_be_removed_and_nobody_else():
+def test_an_absent_member_of_the_first_release_blocks_every_change_but_its_removal():
     ensemble = founded_by_the_first_release()
     client = superuser(ensemble, ensemble.leader)
     assert "a member still runs the first release" in alter(ensemble, client, "ttl=true").refusal
@@ -338,7 +338,7 @@ class ContainedEnsemble(ServedEnsemble):
         return tuple(attrs.evolve(m, **places) if m.id == number else m for m in members), quorums
 
 
-def test_where_a_founder_is_reached_the_ensemble_learns_from_the_files_of_the_others():
+def test_the_ensemble_learns_a_founders_address_from_the_files_of_the_others():
     ensemble = ContainedEnsemble.led(3)
     told = [(m.peer_address, m.client_address) for m in ensemble[1].node.configuration.members]
     assert told == [(f"p{n}:1", f"c{n}:1") for n in (1, 2, 3)]

@@ -80,7 +80,7 @@ def test_only_a_long_write_that_keeps_arriving_delays_an_election():
     assert watched.awaited == [2]
 
 
-def test_an_older_release_is_asked_what_it_knows():
+def test_a_link_to_an_older_release_is_probed_with_a_message_that_it_knows():
     watched = Watched(level=PINGS_LEVEL - 1, serves=False)
     watched.link.arriving_bytes = 1 << 20
     watched.wait(5000)

@@ -95,7 +95,7 @@ def test_a_peer_that_has_its_snapshot_keeps_the_log_that_grew_meanwhile(transfer
     assert transfers.lowest_index is None
 
 
-def test_who_takes_in_more_than_is_added_is_waited_for(transfers, leader, stock):
+def test_the_log_is_kept_for_a_receiver_that_is_gaining_on_the_leader(transfers, leader, stock):
     transfers.send(PEER, 1)
     leader.last_index, stock.applied_bytes = 1_000_000, 10 * module.CATCHING_UP_BYTES_MAX
     tell(transfers, PEER, SnapshotAnswer(1, 0))
@@ -104,7 +104,7 @@ def test_who_takes_in_more_than_is_added_is_waited_for(transfers, leader, stock)
     assert transfers.lowest_index == 990_000
 
 
-def test_the_log_is_not_kept_for_who_gives_up_nor_by_who_leads_no_more(transfers, leader):
+def test_the_log_is_released_when_the_receiver_gives_up_or_the_leader_is_deposed(transfers, leader):
     transfers.send(PEER, 1)
     tell(transfers, PEER, SnapshotAnswer(1, GIVE_UP))
     assert transfers.lowest_index is None
@@ -132,7 +132,9 @@ def test_the_log_is_not_kept_for_ever(transfers, leader, stock, peer, are_large)
 
 
 @pytest.mark.parametrize("is_filling", [False, True])
-def test_who_has_lost_its_link_is_waited_for_shortly_where_the_disk_fills(transfers, is_filling):
+def test_a_disconnected_receiver_is_waited_for_only_briefly_if_the_disk_is_filling(
+    transfers, is_filling
+):
     limit_ms = module.DIAL_MS_MAX if is_filling else module.STANDSTILL_MS_MAX
     transfers.send(PEER, 1)
     transfers.peer_lost(PEER)
@@ -142,7 +144,7 @@ def test_who_has_lost_its_link_is_waited_for_shortly_where_the_disk_fills(transf
 
 
 @pytest.mark.parametrize("stands_still", [False, True])
-def test_whoever_receives_is_told_that_a_transfer_is_broken_off(leader, stands_still):
+def test_the_receiver_is_told_when_a_transfer_is_aborted(leader, stands_still):
     """Then it may ask again. Nothing is kept for who stands still until it goes on."""
     frames: list[bytes] = []
     links = SimpleNamespace(send=lambda _peer, frame: frames.append(frame))
@@ -189,7 +191,7 @@ def test_an_offer_waits_while_another_sender_goes_on(leader):
         assert receiver.is_receiving == is_taken
 
 
-def test_a_sender_is_told_of_nothing_before_it_goes_on(leader):
+def test_a_receiver_acknowledges_nothing_on_a_new_link_before_the_sender_resumes(leader):
     """It may have begun another life, and a new tree under the old number."""
     said, stored = [], []
     links = SimpleNamespace(send=lambda _peer, frame: said.append(decode(frame).number))

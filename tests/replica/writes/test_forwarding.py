@@ -9,7 +9,7 @@ FRAME = encode(Forward(b"bundle"))
 
 
 @pytest.mark.parametrize("bundle", [b"", b"bundle", bytes(70_000)], ids=len)
-def test_the_short_way_gives_what_the_general_one_does(bundle):
+def test_the_fast_encoder_gives_the_same_bytes_as_the_general_one(bundle):
     assert encode_forward(bundle) == encode(Forward(bundle))
     assert decode_forward(encode_forward(bundle)) == Forward(bundle)
 

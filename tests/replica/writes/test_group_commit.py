@@ -21,7 +21,7 @@ from tests.replica.peers.test_reconfiguration import founded_by_the_first_releas
         ((CROWD, 0, 0), [(1, 6 + PATIENCE_MS, True)]),
     ],
 )
-def test_writes_wait_until_most_of_those_answered_are_back_or_patience_ends(answered, have_come):
+def test_writes_wait_until_most_answered_clients_are_back_or_a_timeout_passes(answered, have_come):
     batching = GroupCommit()
     assert batching.suffices(1, 0), "the first one"
     count, more, *foreign = answered
@@ -29,7 +29,7 @@ def test_writes_wait_until_most_of_those_answered_are_back_or_patience_ends(answ
     assert [(n, now_ms, batching.suffices(n, now_ms)) for n, now_ms, _ in have_come] == have_come
 
 
-def test_waits_that_do_not_pay_become_rare():
+def test_waits_that_gather_nothing_become_rare():
     batching = GroupCommit()
     waits = []
     for entry in range(1000):
@@ -41,7 +41,7 @@ def test_waits_that_do_not_pay_become_rare():
     assert len(waits) < 25
 
 
-def test_a_wait_that_paid_makes_the_next_ones_likely_again():
+def test_a_successful_wait_makes_the_next_ones_likely_again():
     batching = GroupCommit()
     batching.answered(10, 0, 0)
     assert batching.suffices(1, 10)
@@ -67,7 +67,7 @@ def test_a_wait_that_paid_makes_the_next_ones_likely_again():
         (100, 100, 1, False),  # one quick answer shows that they are near, and only busy
     ],
 )
-def test_others_that_always_answer_late_are_far(count, size, last_ms, is_far):
+def test_peers_that_always_acknowledge_late_count_as_far(count, size, last_ms, is_far):
     distance = write_path.PeerLatency()
     for index in range(1, count + 1):
         distance.stored(index, 100 * index)
@@ -76,7 +76,7 @@ def test_others_that_always_answer_late_are_far(count, size, last_ms, is_far):
     assert distance.is_far == is_far
 
 
-def test_what_follows_an_entry_under_way_has_waited_for_others_first():
+def test_writes_behind_an_entry_in_flight_have_waited_for_their_group_first():
     batching = GroupCommit()
     assert not batching.has_waited(5)
     assert not batching.has_waited(4 + PATIENCE_MS)

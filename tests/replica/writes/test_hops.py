@@ -19,7 +19,9 @@ MESSAGE_MS = 10.0
         ("simple L=3 R=3 F=4", 2, 2),  # voters commit without the leader
     ],
 )
-def test_a_write_waits_for_so_many_messages(quorums: str, at_leader: int, at_follower: int) -> None:
+def test_a_write_waits_for_the_expected_number_of_message_delays(
+    quorums: str, at_leader: int, at_follower: int
+) -> None:
     ensemble = VirtualEnsemble(5, quorums, Conditions(travel_ms=lambda _from, _to: MESSAGE_MS))
     places = {ensemble.first_leader: at_leader} | dict.fromkeys(ensemble.followers, at_follower)
     for place, messages in places.items():
@@ -28,7 +30,7 @@ def test_a_write_waits_for_so_many_messages(quorums: str, at_leader: int, at_fol
         assert client.run(overwrite, 2) == [messages * MESSAGE_MS] * 2
 
 
-def test_where_voters_disagree_the_leader_decides_and_tells() -> None:
+def test_the_leader_decides_a_collision_and_tells_the_voters() -> None:
     """Two messages until it sees that two writes have met, one to append both, and one to tell."""
     assert set(meet(5, "simple L=3 R=3 F=4", races=10)) == {(2, 2), (4, 4)}
 

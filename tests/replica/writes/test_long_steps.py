@@ -115,7 +115,7 @@ def test_a_replica_that_gets_a_snapshot_midway_ends_as_the_others():
 
 
 @pytest.mark.parametrize("is_leader_lost", [False, True])
-def test_some_leader_counts_for_a_quota_over_many_znodes(is_leader_lost):
+def test_the_current_leader_counts_a_quota_over_many_znodes(is_leader_lost):
     ensemble, owner = filled(3)
     store, stats = owner.served.clients.machine.store, f"{QUOTA}/zookeeper_stats"
     for path in (QUOTA, f"{QUOTA}/zookeeper_limits", stats):

@@ -165,7 +165,7 @@ async def race(seed):
 
 
 @pytest.mark.parametrize("seed", range(2))
-async def test_one_is_inside_however_go_stalls(autojump_clock, seed):
+async def test_there_is_one_holder_wherever_go_stalls(autojump_clock, seed):
     got_in = await race(seed)
     assert got_in["second"] == 0
     assert min(got_in[who] for who in ("go", "coord", "zk")) > 5
@@ -184,11 +184,11 @@ async def race_with_a_late_listing(zk, other):
     return one.got_in
 
 
-async def test_one_is_inside_when_go_lists_late(zk, other):
+async def test_there_is_one_holder_when_go_lists_late(zk, other):
     assert await race_with_a_late_listing(zk, other) == {"coord": 1}
 
 
-async def test_those_races_catch_a_pause_in_place_of_the_guard(zk, other, monkeypatch):
+async def test_the_races_fail_if_a_pause_replaces_the_guard(zk, other, monkeypatch):
     async def sweep(self, _names, queue):
         gone = [each.name for each in queue[1:] if may_be_go(each.name)]
         if self._place.path.endswith(queue[0].name):
@@ -283,7 +283,9 @@ async def test_a_released_client_of_the_layout_zk_that_holds_is_waited_for(
 
 @holds
 @markers
-async def test_a_try_that_failed_leaves_with_our_holder(fake, zk, other, hold, marker, caplog):
+async def test_the_stray_of_a_failed_try_is_deleted_when_our_holder_leaves(
+    fake, zk, other, hold, marker, caplog
+):
     async with getattr(zk, hold)("/x"):
         late = await GoLock(other, marker).join()
     assert fake.tree.names("/x") == [GUARD]
@@ -324,7 +326,9 @@ async def test_tries_at_the_head_of_the_queue_are_known_by_the_guard(
 
 
 @pytest.mark.parametrize("has_had_an_heir", [False, True])
-async def test_a_holder_that_is_killed_soon_after_has_deleted_it(fake, zk, other, has_had_an_heir):
+async def test_a_holder_that_is_killed_soon_has_already_deleted_the_stray(
+    fake, zk, other, has_had_an_heir
+):
     with suppress(Exception):  # it has lost the lock
         async with fake.connect() as killed, killed.lock("/x"):
             if has_had_an_heir:
@@ -336,7 +340,7 @@ async def test_a_holder_that_is_killed_soon_after_has_deleted_it(fake, zk, other
     assert fake.tree.names("/x") == [GUARD]
 
 
-async def test_a_holder_whose_heir_has_given_up_looks_itself(fake, zk, other):
+async def test_a_holder_sweeps_strays_itself_if_its_successor_has_given_up(fake, zk, other):
     async with zk.lock("/x"):
         assert await is_waited_for(other.lock("/x"), 0.5)
         assert not await GoLock(other).lock()
@@ -353,7 +357,7 @@ async def test_a_lost_connection_does_not_end_the_sweeping(fake, zk, other, mish
         assert GUARD in fake.tree.names("/x")
 
 
-async def test_without_permission_to_delete_it_is_waited_for(fake, zk, other, caplog):
+async def test_a_stray_that_may_not_be_deleted_is_waited_for(fake, zk, other, caplog):
     async with zk.lock("/x"):
         fake.refuse_next(OpCode.MULTI, NoAuth.code)
         assert not await GoLock(other).lock()
@@ -403,7 +407,7 @@ def test_curator_sorts_the_names_that_it_does_not_know_behind_every_number(table
     assert min(GUARD, *layout.names("write", layout.marker(), 1)) > "2147483647"
 
 
-def test_nobody_takes_the_guard_for_a_contender():
+def test_no_library_takes_the_guard_for_a_contender():
     assert not any(layout.contenders([GUARD]) for layout in SEEN.values())
     assert contender(GUARD.encode()) is None
     assert GUARD.rpartition("-")[2].rpartition("__")[2] == GUARD, "Go's error shows all of it"

@@ -51,7 +51,7 @@ async def sleeper(fake, suspensions):
     "take", [*KINDS.values(), MEMBER, lambda zk: zk.keep("/x"), lambda zk: zk.cache("/x")]
 )
 @pytest.mark.parametrize("away", [0, 7], ids=["", "after a loss"])
-async def test_what_outlives_its_client_is_lost(fake, zk, other, take, away):
+async def test_a_hold_that_outlives_its_client_is_lost(fake, zk, other, take, away):
     async def work(task_status):
         with pytest.raises((client.LockLost, client.ClientClosed), match=r"is closed|in time"):
             async with take(short):
@@ -69,7 +69,7 @@ async def test_what_outlives_its_client_is_lost(fake, zk, other, take, away):
 
 
 @pytest.mark.parametrize("take", [*KINDS.values(), lambda zk: zk.member("/x")])
-async def test_what_a_killed_program_held_is_given_back_once_its_session_is_resumed(fake, zk, take):
+async def test_holds_of_a_killed_program_are_released_when_its_session_is_resumed(fake, zk, take):
     async with fake.connect(close_timeout=0.1) as killed:
         exported = killed.export_session()
         mine = f"/taken/{exported.password.hex()}-0000000000"  # stays, whatever its name
@@ -103,7 +103,7 @@ async def test_a_body_that_goes_on_after_a_loss_is_named(zk, take, caplog, besid
     assert "await trio.to_thread.run_sync(work)" in caplog.text
 
 
-async def test_a_body_that_only_waits_for_what_it_gives_back_is_not_named(fake, zk, caplog):
+async def test_a_body_that_only_waits_for_its_release_is_not_named(fake, zk, caplog):
     with pytest.raises(client.LockLost):
         async with zk.lock("/x"), zk.lock("/y"), zk.lock("/z"):
             leave(fake)
@@ -113,7 +113,7 @@ async def test_a_body_that_only_waits_for_what_it_gives_back_is_not_named(fake, 
     assert "goes on" not in caplog.text
 
 
-async def test_the_end_of_a_connection_is_told_before_the_hold_ends(fake, zk):
+async def test_a_holder_hears_of_a_lost_connection_before_the_hold_ends(fake, zk):
     async with zk.lock("/x") as held:
         assert not held.is_suspended
         leave(fake)
@@ -160,7 +160,7 @@ async def test_no_body_begins_on_a_proof_from_before_a_standstill(fake, name, la
     assert asleep == [4, 60]
 
 
-async def test_nothing_is_acquired_any_more_while_the_client_ends(fake, nursery):
+async def test_a_closing_client_acquires_nothing(fake, nursery):
     acquired = []
 
     async def hold(zk, path):
@@ -181,7 +181,7 @@ async def test_nothing_is_acquired_any_more_while_the_client_ends(fake, nursery)
 # Given back.
 @kinds
 @pytest.mark.parametrize("is_cancelled", [False, True], ids=["ends", "is cancelled"])
-async def test_it_says_so_from_the_moment_when_its_release_begins(fake, zk, take, is_cancelled):
+async def test_a_hold_reports_its_end_as_soon_as_its_release_begins(fake, zk, take, is_cancelled):
     """A task that outlives the block asks all the time, while no release gets through.
 
     That is made up for as soon as there is a connection.
@@ -220,7 +220,7 @@ async def test_it_says_so_from_the_moment_when_its_release_begins(fake, zk, take
 
 
 @all_kinds
-async def test_a_guard_given_before_holds_no_longer(zk, other, take):
+async def test_a_guard_fails_after_the_release_of_its_hold(zk, other, take):
     """Nor does it where the next holder's znode is called the same."""
     guards: list[client.Guard] = []
 
@@ -249,7 +249,7 @@ async def commit(zk, guard):
     return len(await both.commit())
 
 
-async def test_a_term_a_reading_and_a_claim_give_nothing_away_afterwards(zk):
+async def test_a_term_a_read_lock_and_a_claim_refuse_their_methods_after_the_release(zk):
     async with zk.lead("/t", b"me") as term, zk.read_lock("/r") as reading:
         pass
     queue = zk.queue("/q")
@@ -267,7 +267,7 @@ async def test_a_term_a_reading_and_a_claim_give_nothing_away_afterwards(zk):
     assert await queue.size() == 1
 
 
-async def test_a_member_that_has_left_hears_so(fake, zk):
+async def test_a_member_that_has_left_refuses_updates(fake, zk):
     told: list[str] = []
 
     async def update(member):
@@ -368,7 +368,7 @@ async def test_no_body_begins_in_a_task_that_is_cancelled_as_it_leaves_the_door(
     ],
     ids=["lock", "semaphore", "lease", "claim"],
 )
-async def test_a_lost_message_does_not_make_what_is_free_look_taken(fake, zk, hold, drop, lost):
+async def test_a_lost_message_does_not_make_a_free_recipe_look_taken(fake, zk, hold, drop, lost):
     await zk.queue("/q").put(b"")
     getattr(fake, drop)(lost)
     assert not await is_taken(hold(zk))

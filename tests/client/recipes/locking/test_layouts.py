@@ -10,7 +10,7 @@ from tests.client.recipes.holds import CONTENDING
 
 
 @pytest.mark.parametrize("table", [LOCKS, SHARED, ELECTIONS])
-def test_each_name_of_a_layout_is_read_as_what_it_is(table):
+def test_each_contenders_name_is_parsed_by_its_layout(table):
     for layout in table.values():
         for kind in layout.prefixes:
             # ZooKeeper's servers with ids above 127 give sessions with negative ids.

@@ -73,7 +73,7 @@ async def test_tasks_of_one_client_stand_in_line_with_one_znode(fake, zk, other)
     assert zk._lines._lines == {}
 
 
-async def test_one_that_gives_up_in_line_lets_the_others_through(fake, zk):
+async def test_a_task_that_gives_up_in_line_lets_the_others_through(fake, zk):
     async with trio.open_nursery() as nursery, zk.lock("/x"):
         nursery.start_soon(is_waited_for, zk.lock("/x"))
         await trio.sleep(2)

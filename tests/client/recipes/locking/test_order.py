@@ -96,7 +96,9 @@ async def test_an_upgrade_waits_for_readers_and_is_not_given_up_between(fake, zk
 
 @layouts
 @pytest.mark.parametrize("first", ["upgrades", "writes"])
-async def test_an_upgrade_behind_who_wants_to_be_alone_would_deadlock(zk, other, layout, first):
+async def test_an_upgrade_behind_a_waiting_writer_is_refused_as_a_deadlock(
+    zk, other, layout, first
+):
     """Each would wait for the other to leave; the one that came first gets its turn then."""
     alone = trio.Event()
 

@@ -54,7 +54,7 @@ async def late(bound):
         lambda held: late(held.transaction()),
     ],
 )
-async def test_nothing_is_written_once_the_znode_of_the_hold_has_gone(fake, zk, write):
+async def test_a_bound_client_writes_nothing_once_the_holds_znode_is_gone(fake, zk, write):
     with pytest.raises(client.LockLost, match="deleted") as caught:
         async with zk.lock("/x") as held:
             fake.before(OpCode.MULTI, lambda: fake.tree.delete(held.guard().path))
@@ -80,7 +80,7 @@ async def test_a_transaction_of_a_hold_gives_the_results_of_its_writes(zk):
         assert "operation 2 of 2 (delete /a)" in caught.value.__notes__[0]
 
 
-async def test_nothing_goes_on_in_another_session(fake, zk):
+async def test_a_bound_client_sends_nothing_in_another_session(fake, zk):
     with pytest.raises(client.LockLost) as caught:
         async with zk.lock("/x") as held:
             fake.expire(zk.session.id)
@@ -111,7 +111,7 @@ async def test_a_lost_reply_is_decided_though_the_session_ended(fake, zk, drop, 
 
 
 @pytest.mark.parametrize("take", [t for k, t in KINDS.items() if k != "lease"])
-async def test_the_bound_client_sends_nothing_any_more(fake, zk, take):
+async def test_a_bound_client_sends_nothing_after_the_release(fake, zk, take):
     bound: list[Any] = []
     await held_once(zk, take, lambda held: bound.extend([held, held.client]))
     held, operations = bound

@@ -55,7 +55,9 @@ async def test_no_later_recipe_enters_beside_a_holder(zk, other, first):
         ("lease", "semaphore", "/x is in use as a lease"),
     ],
 )
-async def test_the_later_one_is_told_and_may_come_back_afterwards(zk, other, first, later, told):
+async def test_the_later_recipe_is_refused_and_may_come_back_afterwards(
+    zk, other, first, later, told
+):
     async with OURS[first](zk, "/x") as held:
         with pytest.raises(ValueError, match=told):
             async with OURS[later](other, "/x"):
@@ -95,7 +97,7 @@ async def test_a_lock_at_a_child_named_permits_is_no_semaphore(zk):
 
 
 @pytest.mark.parametrize("pair", ["lock semaphore", "lock lease", "lease semaphore"])
-async def test_of_two_that_come_together_at_most_one_enters(autojump_clock, pair):
+async def test_of_two_recipes_that_arrive_together_at_most_one_enters(autojump_clock, pair):
     inside, entries = set(), []
 
     async def take(name, zk, path, delay):

@@ -21,7 +21,7 @@ def counter(zk):
     return zk.counter("/c")
 
 
-async def test_no_mark_stays_behind_of_a_client_that_ends_at_once_or_gives_up(fake):
+async def test_a_client_that_closes_or_gives_up_leaves_no_mark(fake):
     async with fake.connect() as zk:
         await zk.counter("/c").add()
     assert fake.tree.names("/c") == []
@@ -75,7 +75,7 @@ async def test_a_mark_tells_our_change_from_that_of_another(fake, zk, counter):
     assert await zk.value("/c").get() == b"theirs"
 
 
-async def test_who_deletes_the_counter_meanwhile_makes_it_unknown(fake, zk, counter):
+async def test_deleting_the_counter_meanwhile_makes_the_outcome_unknown(fake, zk, counter):
     def delete_and_make_anew():
         for name in fake.tree.names("/c"):
             fake.tree.delete(f"/c/{name}")
@@ -88,7 +88,7 @@ async def test_who_deletes_the_counter_meanwhile_makes_it_unknown(fake, zk, coun
         await counter.add()
 
 
-async def test_who_was_in_doubt_for_too_long_does_not_guess(fake):
+async def test_an_outcome_that_was_in_doubt_for_too_long_is_unknown(fake):
     # Others sweep marks that are old: then a mark that is missing says nothing.
     asleep: list[float] = []
 
@@ -136,7 +136,7 @@ async def test_a_clock_that_jumps_ahead_makes_no_mark_old(fake, littered):
 
 
 @pytest.mark.parametrize("error", [client.NoAuth.code, client.NoNode.code])
-async def test_a_change_was_made_whatever_becomes_of_the_sweep(fake, littered, error):
+async def test_a_failed_sweep_of_marks_does_not_fail_the_change(fake, littered, error):
     fake.refuse_next(OpCode.GET_CHILDREN2, error)
     assert await littered.add() == 2
     fake.before(OpCode.GET_CHILDREN2, lambda: fake.refuse_next(OpCode.EXISTS, error))
@@ -164,7 +164,7 @@ async def test_a_change_returns_the_value_of_the_attempt_that_was_applied(
     assert await add_one(zk) == 2
 
 
-async def test_an_attempt_that_arrives_just_after_the_look_for_it_counts_once(
+async def test_an_attempt_that_arrives_just_after_the_check_for_it_counts_once(
     fake, zk, monkeypatch
 ):
     def arrive():

@@ -44,7 +44,7 @@ FIRST_SEED = {
 """Where a bug shows soon; the command begins at 0 for all."""
 
 
-def test_the_bank_has_what_its_modules_hold():
+def test_the_bank_lists_every_bug_of_its_modules():
     assert set(FIRST_SEED) < set(BANK)
 
 
