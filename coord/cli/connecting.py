@@ -35,6 +35,7 @@ NOT_KNOWN = (
 
 hosts_option = click.option(
     "--hosts",
+    metavar="HOSTS",
     default=lambda: os.environ.get("COORD_HOSTS", DEFAULT_HOSTS),
     show_default="COORD_HOSTS, else those of `coord dev`",
     help="The servers' client addresses (host:port,host:port), or a name with SRV records.",

@@ -60,11 +60,15 @@ class Running(abc.ABC):
             self._hangups = context.obj
         if self._hangups and self.command:
             self._hangups.keep_nohup()
+        status = None
         try:
             with explained({}):
-                sys.exit(trio.run(self.run))
+                status = trio.run(self.run)
         except* BrokenPipeError:  # as in `coord watch PATH | head -1`
+            pass
+        if status is None:
             end_after_failed_output(BrokenPipeError())
+        sys.exit(status)
 
     async def run(self) -> int:
         """Return the exit status."""

@@ -49,8 +49,8 @@ _options = combined(
         default="coord",
         type=click.Choice(LAYOUTS),
         help=(
-            "Name the znodes only as this library does; zk is go-zookeeper. The default also"
-            " excludes kazoo's and Curator's clients."
+            "Name the znodes only as this library does; zk is go-zookeeper. The default shares"
+            " PATH with kazoo and Curator."
         ),
     ),
     click.argument("path"),

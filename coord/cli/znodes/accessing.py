@@ -1,5 +1,6 @@
 """Runs `coord put`, `get`, `ls` and `rm`, each in a session of its own, with the shell's output."""
 
+import os
 import sys
 from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
@@ -36,6 +37,8 @@ class Access:
     """One run of a command on one path."""
 
     def __init__(self, hosts: str, path: str, *, as_json: bool) -> None:
+        if sys.stdout is None:  # closed, as by `>&-`
+            sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115
         self.hosts, self.path = hosts, path
         self.output = Output(as_json=as_json, colours=False)
 
@@ -112,12 +115,17 @@ class Access:
                 await work(zk)
                 nursery.cancel_scope.cancel()
 
+        is_interrupted, error = False, None
         try:
             run_connected(client_config(self.hosts), watched)
         except* KeyboardInterrupt:
-            sys.exit(INTERRUPTED)
+            is_interrupted = True
         except* (ZooKeeperError, trio.TooSlowError, ValueError, OSError) as group:
-            self._fail(first_error(group))
+            error = first_error(group)
+        if is_interrupted:
+            sys.exit(INTERRUPTED)
+        if error is not None:
+            self._fail(error)
 
     async def _watch_connection(self, zk: Client, is_endless: bool) -> None:  # noqa: FBT001
         was_away = False

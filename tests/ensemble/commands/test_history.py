@@ -143,9 +143,9 @@ def test_revert_overwrites_no_change_that_the_user_has_not_seen(
     revert = ("history", "revert", "/r", f"--from={tmp_path / 'copy'}", "--to=0")
     assert coord_here(*revert, "--dry-run").returncode == 0
     for stdin, why in (
-        (io.StringIO(), "needs --yes"),
+        (io.StringIO(), "add --yes"),
         (SlowYes(make_anew), "changed /r meanwhile"),
-        (io.StringIO("y\n"), "since the last write in the folder"),
+        (io.StringIO("y\n"), "since the last write in the history"),
     ):
         monkeypatch.setattr("sys.stdin", stdin)
         done = coord_here(*revert)
