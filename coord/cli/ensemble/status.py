@@ -19,7 +19,6 @@ from coord.cli.ensemble.status_explain import (
     slot_record,
     uncommitted_slots,
     voted_slots,
-    written,
 )
 from coord.cli.ensemble.status_queries import Row, ask_all
 from coord.cli.options import flag, json_option
@@ -139,7 +138,7 @@ def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
             "replica": row.get("coord_replica", "?"),
             "address": row["address"],
             "role": role,
-            "epoch": written(int(row.get("coord_epoch", "0")), " of "),
+            "epoch": str(int(row.get("coord_epoch", "0")) >> 16),  # as the log counts it
             "zxid": f"0x{int(row.get('coord_zxid', '0')):x}",
             "applied": applied,
             "lag": str(newest - int(applied)),

@@ -143,9 +143,9 @@ def _by_index(text: str) -> dict[int, str]:
     return {int(index): told for index, told in pairs}
 
 
-def written(epoch: int, separator: str = ".") -> str:
+def written(epoch: int) -> str:
     """Format an epoch as its counter and the id of the replica that owns it."""
-    return f"{epoch >> 16}{separator}{epoch >> 8 & 0xFF}"
+    return f"{epoch >> 16}.{epoch >> 8 & 0xFF}"
 
 
 def print_slots(slots: Sequence[LogSlot]) -> None:

@@ -58,9 +58,9 @@ def test_the_table_has_each_replicas_role_and_lag(monkeypatch):
     monkeypatch.setattr("coord.cli.ensemble.status.ask_all", ask_all)
     lines = CliRunner().invoke(status, ["--hosts", "c1,c2,c3"]).stdout.splitlines()
     assert [" ".join(line.split()) for line in lines[1:4]] == [
-        "1 c1:2181 leader 0 of 0 0x0 9 0 ?",
-        "2 c2:2181 looking, no leader 0 of 0 0x0 5 4 ?",
-        "3 c3:2181 former member 0 of 0 0x0 1 8 ?",
+        "1 c1:2181 leader 0 0x0 9 0 ?",
+        "2 c2:2181 looking, no leader 0 0x0 5 4 ?",
+        "3 c3:2181 former member 0 0x0 1 8 ?",
     ]
 
 
