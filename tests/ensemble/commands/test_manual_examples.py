@@ -2,6 +2,7 @@
 
 import re
 import runpy
+import shlex
 import socket
 import subprocess
 import sys
@@ -62,16 +63,28 @@ def test_an_example_prints_what_it_promises(hosts, tmp_path, monkeypatch, capsys
 
 def test_the_readmes_example_runs_with_dev_which_returns_its_status_and_leaves_nothing(tmp_path):
     program = tmp_path / "example.py"
-    program.write_text(f'{FIRST.values[0]}\nprint(os.environ["COORD_HOSTS"])\nraise SystemExit(7)')
+    ending = 'import os\nprint(os.environ["COORD_HOSTS"])\nraise SystemExit(7)'
+    program.write_text(2 * FIRST.values[0] + ending)
     port = dev_port()
     done = run_coord("dev", "--port", str(port), "--", sys.executable, str(program))
     assert done.returncode == 7, done.stdout + done.stderr
-    assert "holding, fencing token " in done.stdout
+    assert done.stdout.count("b'6'") == 2, "it can run twice"
     addresses = [("127.0.0.1", number) for number in range(port, port + 3)]
     assert ",".join(f"{host}:{number}" for host, number in addresses) in done.stdout
     for address in addresses:
         with socket.socket() as client:
             assert client.connect_ex(address) != 0
+
+
+def test_the_readmes_four_commands_run_as_typed(hosts):
+    lock, elect, put, watch = [
+        shlex.split(line, comments=True)[1:]
+        for line in blocks(PAGES["README.md"], "sh")[1].splitlines()
+    ]
+    typed = (lock, elect, put, [*watch, "--once"])
+    done = [run_coord(name, "--hosts", hosts, *words) for name, *words in typed]
+    assert [each.returncode for each in done] == [0, 0, 0, 0], done
+    assert [each.stdout.strip() for each in done] == ["only one runs", "I lead", "", "5"]
 
 
 def test_each_name_in_the_table_for_kazoos_users_exists():
