@@ -202,7 +202,7 @@ class Watchdog:
             return
         session.holds.add(hold)
         self._session = session
-        self.lookout.look(is_needed=True)
+        self.lookout.switch(is_needed=True)
         if session.proofs.deadline(hold.prove) < self._due:  # each look visits all holds
             self._news.set()
 
@@ -211,8 +211,8 @@ class Watchdog:
         try:
             while True:
                 was_woken, self._news = self._news.is_set(), trio.Event()
-                seconds = self._look()
-                self.lookout.look(is_needed=seconds < math.inf)
+                seconds = self._lose_overdue_holds()
+                self.lookout.switch(is_needed=seconds < math.inf)
                 if was_woken:  # else each of many short holds would wake this task
                     seconds = min(seconds, WATCH_SECONDS)
                 self._due = self._clock() + seconds
@@ -221,7 +221,7 @@ class Watchdog:
         finally:
             self.lookout.end()
 
-    def _look(self) -> float:
+    def _lose_overdue_holds(self) -> float:
         session = self._session
         if session is None or not session.holds:
             return math.inf

@@ -18,7 +18,7 @@ from coord.client._diagnosis.slips import refuse_block
 from coord.client._flavours.bridge import TrioThread, trio_thread
 from coord.client._flavours.proxies import Flavour
 from coord.client._network.dev_addresses import config_of
-from coord.client._process import exit_and_fork as ending
+from coord.client._process import exit_and_fork
 from coord.client._process.exit_and_fork import FORGETTERS, notice_fork
 from coord.client.client import running
 from coord.client.config import Overrides
@@ -200,5 +200,5 @@ def _forget_all() -> None:
         client.forget()
 
 
-ending.CLOSERS.append(_close_all)
+exit_and_fork.CLOSERS.append(_close_all)
 FORGETTERS.append(_forget_all)

@@ -42,8 +42,7 @@ from coord.client.conversion import strict_converter as strict_converter
 from coord.client.errors import MultiFailed, ReplyLost
 from coord.client.operations import Operations
 from coord.client.recipes._locking.local_waiters import Lines
-from coord.client.recipes._writes import exactly_once as once
-from coord.client.recipes._writes import multi
+from coord.client.recipes._writes import exactly_once, multi
 from coord.client.transactions import Guard, demanded
 from coord.client.znodes import MARK, Stat, child_of, new_marker, read_stat
 from coord.frozen import frozen
@@ -171,7 +170,7 @@ class Typed(Generic[T]):
         Our watches hide these children, "op-once-…"; other libraries see them.
         """
         guards = demanded(guard, self._calls)
-        operation = once.Operation(self._calls, self._full, "update")
+        operation = exactly_once.Operation(self._calls, self._full, "update")
         with await self._lines.take(f"{self._full} for a change", alone=True, wait=True):
             while True:
                 found = since or await self.get()
@@ -180,7 +179,7 @@ class Typed(Generic[T]):
                     value = await value
                 try:
                     return await self._replace(operation, found.stat, value, *guards)
-                except once.NotDone:
+                except exactly_once.NotDone:
                     continue
                 except BadVersion as error:
                     if since is not None:
@@ -198,7 +197,7 @@ class Typed(Generic[T]):
         return ConfigWatch(self._calls, self._full, self._cls, self._codec)
 
     async def _replace(
-        self, operation: once.Operation, stat: Stat, value: T, *guards: MultiOperation
+        self, operation: exactly_once.Operation, stat: Stat, value: T, *guards: MultiOperation
     ) -> T:
         """Make one attempt; raise BadVersion after a conflict, NotDone if the attempt was lost."""
         calls, data = self._calls, await self._encode(value)
@@ -209,7 +208,7 @@ class Typed(Generic[T]):
                 return await operation.replace(stat, value, data, *guards, multi.check(pin))
             except MultiFailed as failed:
                 if failed.place == len(guards):  # the pin is gone, with the znode or the session
-                    raise once.NotDone from None
+                    raise exactly_once.NotDone from None
                 raise failed.error from None
             finally:
                 calls.loop.discard(pin)
@@ -218,7 +217,7 @@ class Typed(Generic[T]):
             await multi.apply(calls, *guards, multi.set_data(self._full, data, stat.version))
         except ReplyLost as lost:
             if await LostWrite(calls, self._full, lost).set(data, stat.version) is None:
-                raise once.NotDone from lost
+                raise exactly_once.NotDone from lost
         return value
 
     async def _pin(self, pin: str, stat: Stat) -> None:
@@ -231,7 +230,7 @@ class Typed(Generic[T]):
         if is_throttled := ThrottledOp.code in (create.error, look.error):
             await trio.sleep(PAUSE_SECONDS)
         if is_throttled or create.is_lost or look.is_lost:
-            raise once.NotDone
+            raise exactly_once.NotDone
         self._demand_same(stat, look.decoded(read_stat, calls.user_path))
         if create.error:
             raise error_for(create.error, self._path)

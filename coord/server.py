@@ -185,19 +185,19 @@ class Server:
         for line in self._storage.warnings:
             self.warn(line)
         disk_space = resources.DiskSpace(self._storage, self.replica.disk_reserve)
-        disk_space.look()
+        disk_space.measure()
         nursery.start_soon(self._end_on_signal, signals)
         for task in (lifecycle.warm_up, self._create_write_ahead_file, reporter.watch_certificates):
             nursery.start_soon(task)
         chores = Chores(
             listeners.follow_members,
-            disk_space.look,
-            self._monitoring.open_files.look,
-            AddressFile(config.data_dir).look,
-            resources.MemoryTrimmer().look,
+            disk_space.measure,
+            self._monitoring.open_files.log_lost_files,
+            AddressFile(config.data_dir).write_if_changed,
+            resources.MemoryTrimmer().trim_if_grown,
             resources.collect_young,
-            self.backups.look,
-            LostDisks(self.replica, config.data_dir, is_alone=config.is_alone).look,
+            self.backups.close_abandoned,
+            LostDisks(self.replica, config.data_dir, is_alone=config.is_alone).update_file,
             reporter.report,
             *console_chores,
             *self._keep_history(nursery),
@@ -246,7 +246,7 @@ class Server:
         )
         nursery.start_soon(keeper.run)
         self.backups.history_piece = HistoryQueries(keeper, nursery).piece
-        return [keeper.look]
+        return [keeper.wake_if_behind]
 
     def _started(self) -> None:
         lifecycle.log_start(self.config, self.tell, self.warn, began_empty=self._began_empty)

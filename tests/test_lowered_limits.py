@@ -87,13 +87,13 @@ def test_a_follower_that_keeps_fewer_backups_removes_all_older_ones_at_once(tmp_
     with closing(followed.replica.storage):
         followed.replica.run("create /a 0")
         followed.back_up()
-        followed.archive.go_on_after_newest()
+        followed.writer.go_on_after_newest()
         for value in range(1, 6):
             followed.back_up()
             followed.replica.run(f"set /a {value}")
             followed.add_log()
         followed.fall()
-        with closing(followed.archive):
-            followed.archive.keep(1)
-        assert len(backups_in(followed.archive.folder)) == 1
+        with closing(followed.writer):
+            followed.writer.keep(1)
+        assert len(backups_in(followed.writer.folder)) == 1
         assert followed.at() == "5"

@@ -16,12 +16,10 @@ import trio
 
 from coord import client
 from coord.client import blocking, testing
-from coord.client._diagnosis import self_deadlock as askers
-from coord.client._diagnosis import standstill
+from coord.client._diagnosis import self_deadlock, standstill
 from coord.client._flavours import bridge
 from coord.client._flavours.asyncio_cancelling import Cancellation
-from coord.client._process import exit_and_fork as ending
-from coord.client._process import worker_threads as workers
+from coord.client._process import exit_and_fork, worker_threads
 from coord.client.testing.chance import decided_by
 from coord.driver import lifecycle
 
@@ -68,8 +66,8 @@ def test_without_trios_queue_an_interruption_is_raised_unchanged():
 
 def test_without_trios_cache_of_threads_a_fork_goes_on(monkeypatch):
     monkeypatch.delattr(trio._core, "_thread_cache")
-    workers._forget_workers()
-    assert trio.run(workers.run_blocking, int, "7") == 7
+    worker_threads._forget_workers()
+    assert trio.run(worker_threads.run_blocking, int, "7") == 7
 
 
 class TaskWithoutPrivateNames(asyncio.Task):
@@ -102,7 +100,7 @@ def zk():
 
 
 def test_without_the_frames_of_threads_a_thread_is_named_without_its_line(monkeypatch):
-    asker = askers.ThreadAsker(threading.current_thread())
+    asker = self_deadlock.ThreadAsker(threading.current_thread())
     assert __file__ in asker.describe()
     monkeypatch.setattr(standstill, "sys", SimpleNamespace())
     assert asker.describe() == f"the thread {threading.current_thread().name}"
@@ -114,7 +112,7 @@ def test_without_the_callbacks_of_a_stack_the_stack_itself_owns_the_block(zk, mo
         def enter_context(self, block):
             return type(block).__enter__(block)
 
-    monkeypatch.setattr(askers, "_STACKS", (Stack.enter_context.__code__,))
+    monkeypatch.setattr(self_deadlock, "_STACKS", (Stack.enter_context.__code__,))
     stack, block = Stack(), zk.lock("/a")
     stack.enter_context(block)
     with pytest.raises(RuntimeError, match="/a"):
@@ -123,7 +121,7 @@ def test_without_the_callbacks_of_a_stack_the_stack_itself_owns_the_block(zk, mo
 
 
 def test_with_other_bytecode_a_lock_still_excludes(zk, monkeypatch):
-    monkeypatch.setattr(askers, "opname", ["UNKNOWN"] * 256)
+    monkeypatch.setattr(self_deadlock, "opname", ["UNKNOWN"] * 256)
     with zk.lock("/a"), pytest.raises((client.TimedOut, RuntimeError)):
         zk.lock("/a", timeout=0.05).__enter__()
     with zk.lock("/a") as held:
@@ -136,8 +134,8 @@ def test_without_finalizers_of_multiprocessing_celery_is_still_heard(monkeypatch
     monkeypatch.setitem(sys.modules, "celery.signals", signals)
     monkeypatch.setattr(multiprocessing.process, "parent_process", object)
     monkeypatch.delattr(multiprocessing.util, "Finalize")
-    ending._watch_worker()
-    assert heard == [ending.PROCESS.end_worker]
+    exit_and_fork._watch_worker()
+    assert heard == [exit_and_fork.PROCESS.end_worker]
 
 
 def test_without_a_late_import_a_replica_finishes_loading(monkeypatch):

@@ -12,7 +12,7 @@ from coord.cli.data.restore import restore
 from coord.cli.serve.log_output import JsonLine, TextLine
 from coord.cli.znode_format import stat_text
 from coord.client import Stat, Znode
-from coord.client.recipes._locking import kazoo_lease as lease_holder
+from coord.client.recipes._locking import kazoo_lease
 from coord.config import credentials
 from tests.backups.followed_folders import FollowedFolder
 from tests.support.certificates import Authority
@@ -72,10 +72,10 @@ def test_a_znode_has_its_times_in_utc():
 
 def test_the_end_of_a_lease_is_shared_with_kazoo_in_utc():
     for moment in MOMENTS:
-        record = json.loads(lease_holder.record("marker", moment.timestamp() - 1))
+        record = json.loads(kazoo_lease.record("marker", moment.timestamp() - 1))
         assert record["end"] == f"{moment:%Y-%m-%dT%H:%M:%S}"
         kazoos = Znode(json.dumps(record | {"holder": "kazoo"}).encode(), stat_at(moment))
-        assert lease_holder.seconds_left(kazoos, int(moment.timestamp()) - 60) == 60
+        assert kazoo_lease.seconds_left(kazoos, int(moment.timestamp()) - 60) == 60
 
 
 def test_the_expiry_of_a_certificate_is_shown_in_utc(tmp_path):

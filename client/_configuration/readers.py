@@ -175,7 +175,7 @@ class ReleaseReporter:
         told = set(re.findall(r"\w+", " ".join(problems)))
         secret: set[str] = set()
 
-        async def look_at(file: tuple[str, Znode]) -> None:
+        async def check_secrecy(file: tuple[str, Znode]) -> None:
             path = (self._full.rstrip("/") + file[0]).rstrip("/") or "/"
             text = file[1].data.decode(errors="replace")
             quoted = told.intersection(re.findall(r"\w+", text))
@@ -190,7 +190,7 @@ class ReleaseReporter:
                     return
             secret.update(quoted)
 
-        await for_each(look_at, self._quoted.items())
+        await for_each(check_secrecy, self._quoted.items())
         parts = (each.partition(" @ $") for each in problems)
         return [
             re.sub(r"\w+", lambda word: "…" if word[0] in secret else word[0], text) + at + key

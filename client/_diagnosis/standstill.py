@@ -107,7 +107,7 @@ def _installed_in(folder: Path) -> set[str]:
 def watch_end(path: str, body: trio.lowlevel.Task, has_ended: Callable[[], bool]) -> None:
     """Log the line of a body whose lock is lost, unless the body ends within 1 s."""
 
-    async def look() -> None:
+    async def warn_until_ended() -> None:
         await trio.sleep(PATIENCE_SECONDS)
         while not has_ended():
             stack = traceback.StackSummary.extract(body.iter_await_frames())
@@ -121,7 +121,7 @@ def watch_end(path: str, body: trio.lowlevel.Task, has_ended: Callable[[], bool]
                 return
             await trio.sleep(PATIENCE_SECONDS)
 
-    trio.lowlevel.spawn_system_task(look)
+    trio.lowlevel.spawn_system_task(warn_until_ended)
 
 
 class Lookout(trio.abc.Instrument):
@@ -145,7 +145,7 @@ class Lookout(trio.abc.Instrument):
         self._is_idle = False
         self._turns += 1
 
-    def look(self, *, is_needed: bool) -> None:
+    def switch(self, *, is_needed: bool) -> None:
         """Turn the checks on or off, and forget the last finding."""
         self._blocked = None
         if is_needed != self._is_needed:
@@ -153,7 +153,9 @@ class Lookout(trio.abc.Instrument):
             change(self)
             self._is_needed = is_needed
         if self._thread is None and is_needed:
-            self._thread = threading.Thread(target=self._look, name="coord lookout", daemon=True)
+            self._thread = threading.Thread(
+                target=self._watch_loop, name="coord lookout", daemon=True
+            )
             self._thread.start()
 
     def explain(self, reason: str) -> str:
@@ -163,10 +165,10 @@ class Lookout(trio.abc.Instrument):
 
     def end(self) -> None:
         """Stop the thread."""
-        self.look(is_needed=False)
+        self.switch(is_needed=False)
         self._over.set()
 
-    def _look(self) -> None:
+    def _watch_loop(self) -> None:
         looked, turns = monotonic(), -1
         while not self._over.wait(PATIENCE_SECONDS):
             before, looked = looked, monotonic()

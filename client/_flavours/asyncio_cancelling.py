@@ -70,7 +70,7 @@ class Cancellation:
         self._tasks: dict[Task, _Progress] = {}
         task.cancel()
         self._follow(task)
-        self._loop.call_later(0, self._look)
+        self._loop.call_later(0, self._cancel_again)
 
     def withdraw(self) -> int:
         """Leave the task alone, for its body has ended; return its `cancelling()` without ours."""
@@ -89,7 +89,7 @@ class Cancellation:
             if child not in self._tasks:
                 self._follow(child)
 
-    def _look(self) -> None:
+    def _cancel_again(self) -> None:
         for task in [*self._tasks]:
             if task.done():
                 del self._tasks[task]
@@ -101,7 +101,7 @@ class Cancellation:
                 self._tasks[task].since = self._loop.time()
             self._follow(task)
         if self._tasks:
-            self._loop.call_later(next(self._pauses), self._look)
+            self._loop.call_later(next(self._pauses), self._cancel_again)
 
     def _is_due(self, task: Task) -> bool:
         if _is_undelivered(task) or _cancelled_children(task):

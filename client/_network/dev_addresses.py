@@ -17,7 +17,7 @@ from coord.frozen import frozen
 
 DEV_ADDRESSES: Final = tuple(("127.0.0.1", port) for port in (2181, 2182, 2183))
 ANSWER_SECONDS: Final = 5.0
-_MARK: Final = b"\nzk_coord_dev\t1\n"
+_DEV_LINE: Final = b"\nzk_coord_dev\t1\n"
 _ANSWER_MAX: Final = 1 << 16
 
 Addresses = tuple[tuple[str, int], ...]
@@ -90,4 +90,4 @@ async def _is_dev(stream: trio.abc.Stream) -> bool:
             await stream.send_all(b"tell\n")
             while len(told) < _ANSWER_MAX and (piece := await stream.receive_some()):
                 told += piece
-    return _MARK in told
+    return _DEV_LINE in told

@@ -18,7 +18,7 @@ import trio
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client.config import ClientConfigError, OpenStream, is_service
-from coord.host import dns as names
+from coord.host import dns
 from coord.host.pem import reason_of
 from coord.wire.address import Address
 
@@ -89,7 +89,7 @@ async def await_names(addresses: Sequence[tuple[str, int]]) -> None:
 
     async def look_up(host: str) -> None:
         with contextlib.suppress(OSError, UnicodeError):
-            await names.look_up(host)
+            await dns.look_up(host)
             nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:
@@ -99,9 +99,9 @@ async def await_names(addresses: Sequence[tuple[str, int]]) -> None:
 
 async def _places(host: str, port: int) -> tuple[tuple[str, int], ...]:
     if not _has_own_resolver():
-        return tuple((ip, port) for ip in await names.look_up(host))
+        return tuple((ip, port) for ip in await dns.look_up(host))
     found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    told = (socket.getnameinfo(place, names.IN_NUMBERS) for *_, place in found)
+    told = (socket.getnameinfo(place, dns.IN_NUMBERS) for *_, place in found)
     return tuple(dict.fromkeys((ip, int(service)) for ip, service in told))
 
 
@@ -156,7 +156,7 @@ class ServerList:
         """Resolve all names now, so that they are known if the DNS fails later."""
         if self._caches_names:
             for host, _port in self._order:
-                names.learn(host)
+                dns.learn(host)
 
     def patience(self, session_timeout: float) -> float:
         """Return the time limit of an attempt. All servers share half of the session timeout."""
@@ -207,7 +207,7 @@ class ServerList:
         return won[0]
 
     async def _try(self, address: tuple[str, int]) -> trio.abc.Stream | None:
-        is_unknown = self._caches_names and not names.is_known(address[0])
+        is_unknown = self._caches_names and not dns.is_known(address[0])
         if self._reasons.get(address, NO_NAME) == NO_NAME:
             self._reasons[address] = NO_NAME if is_unknown else "no answer yet"
         try:

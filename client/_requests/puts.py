@@ -85,7 +85,7 @@ class Puts:
 
         The first batch guesses whether to create or to set. The second corrects wrong guesses.
         """
-        await self._look_at({parent_of(path) for path in znodes} - self._is_new.keys())
+        await self._prepare_parents({parent_of(path) for path in znodes} - self._is_new.keys())
         writes = {
             path: self._write(path, data, is_new=self._is_new[parent_of(path)])
             for path, data in znodes.items()
@@ -100,7 +100,7 @@ class Puts:
         writes |= others
         return {path: each.loss for path, each in writes.items() if each.error != 0}
 
-    async def _look_at(self, parents: Collection[str]) -> None:
+    async def _prepare_parents(self, parents: Collection[str]) -> None:
         looks = {path: Pending(OpCode.EXISTS, ExistsRequest(path, watch=False)) for path in parents}
         await self._calls.exchange_all([*looks.values()])
 

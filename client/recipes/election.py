@@ -116,8 +116,8 @@ class Term(Held):
                 self._value = data
 
         await self._write(self._place.path, data, take)
-        for alias in self._place.aliases:
-            await self._write(alias, data)
+        for twin in self._place.twins:
+            await self._write(twin, data)
 
     async def _write(
         self, path: str, data: bytes, take: Callable[[Reply], None] | None = None

@@ -41,7 +41,7 @@ from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.watch_registry import WatchSet
 from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
-from coord.client.recipes._locking import kazoo_lease as lease_holder
+from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.acquiring import Queue
 from coord.client.recipes._locking.holding import Acquirer, BaseHold
 from coord.client.recipes._locking.leftovers import Place
@@ -77,9 +77,9 @@ class LeaseTerm(Place):
             if root.data != self.name.encode():
                 raise NoNode(self.path)
             ends = [multi.set_data(self.parent, b"", root.stat.version), multi.delete(self.path)]
-            version = await lease_holder.version(calls, self.parent, self.marker)
+            version = await kazoo_lease.version(calls, self.parent, self.marker)
             if version is not None:
-                ends.append(multi.delete(lease_holder.path_below(self.parent), version))
+                ends.append(multi.delete(kazoo_lease.path_below(self.parent), version))
             try:
                 await multi.commit(calls, *ends)
             except MultiFailed as failed:
@@ -168,17 +168,17 @@ class Lease(BaseHold):
     async def _write(self) -> bool:
         """Renew the term once; return False if the renewal is not confirmed."""
         term = self._place
-        version = await lease_holder.version(self._calls, term.parent, term.marker)
+        version = await kazoo_lease.version(self._calls, term.parent, term.marker)
         if version is None:
             raise NoNode(term.path)
         end = self._calls.loop.clock() + term.ahead + self.seconds
-        alias = lease_holder.path_below(term.parent)
+        twin = kazoo_lease.path_below(term.parent)
         # BadVersion: an earlier attempt arrived late, or kazoo has taken the lease.
         with suppress(ReplyLost, BadVersion):
             renewed, _ = await multi.apply(
                 self._calls,
                 multi.set_data(term.path, self._source.record),
-                multi.set_data(alias, lease_holder.record(term.marker, end), version),
+                multi.set_data(twin, kazoo_lease.record(term.marker, end), version),
             )
             term.ahead = renewed.stat.mtime / 1000 - self._calls.loop.clock()
             return True
@@ -242,8 +242,8 @@ class LeaseContender(Acquirer):
             return root.stat.mzxid  # it has begun, but the reply was lost
         left, ends = await self._term_before(root, watched)
         if left <= 0:
-            if theirs := await self.calls.find(lease_holder.path_below(self.parent)):
-                left = lease_holder.seconds_left(theirs, await self._now_ms() / 1000)
+            if theirs := await self.calls.find(kazoo_lease.path_below(self.parent)):
+                left = kazoo_lease.seconds_left(theirs, await self._now_ms() / 1000)
             if left <= 0:
                 return await self._replace_in_door(term, root, ends, wait=wait)
         if not wait:
@@ -271,9 +271,9 @@ class LeaseContender(Acquirer):
         """Begin the term under the lock (rule 5), unless kazoo has taken the lease meanwhile."""
         entry = await self.door.acquire(wait=wait)
         try:
-            path = lease_holder.path_below(self.parent)
+            path = kazoo_lease.path_below(self.parent)
             if theirs := await self.calls.find(path):
-                if lease_holder.seconds_left(theirs, await self._now_ms() / 1000) > 0:
+                if kazoo_lease.seconds_left(theirs, await self._now_ms() / 1000) > 0:
                     return None
                 ends = [*ends, multi.delete(path, theirs.stat.version)]
             return await self._replace(term, root, [*ends, multi.check(entry.path)])
@@ -287,9 +287,9 @@ class LeaseContender(Acquirer):
         term.ahead = await self._now_ms() / 1000 - clock()
         begin = multi.set_data(self.parent, term.name.encode(), root.stat.version)
         term.sent_at = clock()
-        alias = lease_holder.record(term.marker, term.sent_at + term.ahead + self.seconds)
+        twin = kazoo_lease.record(term.marker, term.sent_at + term.ahead + self.seconds)
         creates = [multi.create(self.calls, term.path, self.record)]
-        creates += lease_holder.creation(self.calls, self.parent, alias)
+        creates += kazoo_lease.creation(self.calls, self.parent, twin)
         try:
             with suppress(BadVersion, NoNode, NodeExists):  # another client was faster
                 begun, *_ = await multi.apply(self.calls, begin, *ends, *creates)
@@ -305,7 +305,7 @@ class LeaseContender(Acquirer):
             is_new = bool(self._ends)  # renewed while we waited: do not rely on the servers' clock
             age = 0 if is_new else max(0, await self._now_ms() - standing.stat.mtime_ms) / 1000
             self._ends.clear()
-            self._ends[renewal] = clock() + lease_holder.lasts(standing, self.seconds) - age
+            self._ends[renewal] = clock() + kazoo_lease.lasts(standing, self.seconds) - age
         return self._ends[renewal] - clock()
 
     async def _now_ms(self) -> int:

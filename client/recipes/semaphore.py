@@ -10,7 +10,7 @@ the door creates no permit. The multi also checks the version of the limit, so a
 from the moment when it is set.
 
 Other libraries may use the same path. kazoo takes every child of the path for a permit. We create
-one such child, an alias, for each of our permits, and the parents of the door and of the permits
+one such child, a twin, for each of our permits, and the parents of the door and of the permits
 are children too. So kazoo counts too many, and never exceeds the limit. We do not count kazoo's
 permits: we raise ValueError while kazoo holds or waits for one. One client of ours may have passed
 that check just before; kazoo's overcount leaves room for its permit. We also raise ValueError if we
@@ -123,9 +123,9 @@ class Semaphore(Acquirer):
                 is_watched = limit is not None and not is_watched  # news are mostly a free permit
                 count = await self._count(session, watched if is_watched else None)
         place = Place(session, self.permits, self.door.layout.marker())
-        if self.layout.alias is not None:
+        if self.layout.twin is not None:
             name = self.layout.name(place.marker, session.id)
-            place.aliases = (f"{self.root}/{self.layout.alias.format(name=name)}",)
+            place.twins = (f"{self.root}/{self.layout.twin.format(name=name)}",)
         async with self._attempt(place):
             await self._take(place, entry, count)
         return place
@@ -159,7 +159,7 @@ class Semaphore(Acquirer):
         root = Pending(OpCode.GET_DATA, GetDataRequest(self.root, watch))
         reads = [Pending(OpCode.SYNC, SyncRequest("/"))] if is_synced else []
         kazoos = Pending(OpCode.EXISTS, ExistsRequest(f"{self.root}-__lock__", watch=False))
-        reads += [root, permits, kazoos] if self.layout.alias else [root, permits]
+        reads += [root, permits, kazoos] if self.layout.twin else [root, permits]
         await self.calls.read_all(reads, session)
         return _Count(
             None if root.error else read_znode(root.reply.body),
@@ -195,7 +195,7 @@ class Semaphore(Acquirer):
         """
         calls, layout, session = self.calls, self.layout, own.session
         if count is not None and not count.is_kazoo_waiting and self.permits != self.root:
-            ours = 1 + (count.permits is not None) + (count.taken if layout.alias else 0)
+            ours = 1 + (count.permits is not None) + (count.taken if layout.twin else 0)
             if count.root is None or count.root.stat.num_children <= ours:
                 return
         listing = Listing(await calls.names(self.root, session))
@@ -228,7 +228,7 @@ class Semaphore(Acquirer):
         name = layout.name(place.marker, place.session.id)
         flag = CreateFlag.EPHEMERAL_SEQUENTIAL if layout.sequential else CreateFlag.EPHEMERAL
         wanted = [(f"{self.permits}/{name}", flag)]
-        wanted += [(alias, CreateFlag.EPHEMERAL) for alias in place.aliases]
+        wanted += [(twin, CreateFlag.EPHEMERAL) for twin in place.twins]
         requests = [CreateRequest(path, self.door.data, acl, each) for path, each in wanted]
         also = [multi.delete(entry.path)]
         if layout.stores_limit and count.root is not None:
@@ -250,7 +250,7 @@ class Semaphore(Acquirer):
             raise Displaced from failed
         entry.finish()
         # A lock or a lease that has come since the count did not see the permit.
-        ours = (count.permits is None) + (bool(layout.alias) or not is_container)
+        ours = (count.permits is None) + (bool(layout.twin) or not is_container)
         if (
             after.error != 0
             or count.root is None

@@ -20,7 +20,7 @@ from coord.client._inputs.arguments import refuse_fraction, refuse_odd_data
 from coord.client._requests.calls import Calls
 from coord.client.errors import MultiFailed
 from coord.client.recipes._locking.local_waiters import Lines
-from coord.client.recipes._writes import exactly_once as once
+from coord.client.recipes._writes import exactly_once
 from coord.client.transactions import Guard, demanded
 from coord.wire.errors import BadVersion, NoNode
 
@@ -82,7 +82,7 @@ class Value:
         self, name: str, change: Callable[[bytes], bytes | None], guard: Guard | None
     ) -> bytes | None:
         """Apply a change and return the new value; None if the function returned None."""
-        operation = once.Operation(self._calls, self._path, name)
+        operation = exactly_once.Operation(self._calls, self._path, name)
         guards = demanded(guard, self._calls)
         is_synced = False
         with await self._lines.take(f"{self._path} for a change", alone=True, wait=True):
@@ -99,7 +99,7 @@ class Value:
                     continue
                 try:
                     return await operation.replace(znode.stat, after, after, *guards)
-                except once.NotDone:
+                except exactly_once.NotDone:
                     continue
                 except MultiFailed as failed:
                     if 0 <= failed.place < len(guards):

@@ -44,8 +44,7 @@ from coord.client._requests.watch_registry import WatchSet
 from coord.client.errors import ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.leftovers import SharedName
-from coord.client.recipes._writes import exactly_once as once
-from coord.client.recipes._writes import multi
+from coord.client.recipes._writes import exactly_once, multi
 from coord.client.recipes.locks import Held
 from coord.client.session import Session
 from coord.client.transactions import Guard, Paths, Standing, Transaction, demanded
@@ -225,12 +224,12 @@ class Claim(Held):
 
     async def _end_with(self, writes: tuple[MultiOperation, ...]) -> list[Any]:
         """Delete the entry with some writes. After a lost reply, a mark shows whether we did."""
-        finish = once.Operation(self._calls, f"{self._source.root}/marks", "finish")
+        finish = exactly_once.Operation(self._calls, f"{self._source.root}/marks", "finish")
         own = self._place.deletes
         while True:
             try:
                 done = await finish.attempt(*own, *writes)
-            except once.NotDone:
+            except exactly_once.NotDone:
                 continue
             except MultiFailed as failed:
                 if failed.place < 0 and isinstance(failed.error, NoNode):
@@ -299,7 +298,7 @@ class Claims(Acquirer):
                 try:
                     if not wait:
                         await self.calls.sync(session)  # a replica that lags may lack an entry
-                    claimed = await self._look(session, watched, untried)
+                    claimed = await self._claim_next(session, watched, untried)
                 except SessionExpired:
                     continue
                 if claimed is not None:
@@ -309,7 +308,7 @@ class Claims(Acquirer):
                     raise WouldBlock(f"{path} has no entry to claim")
                 await watched.wait()
 
-    async def _look(
+    async def _claim_next(
         self, session: Session, watched: WatchSet, untried: dict[str, list[str]]
     ) -> Claimed | None:
         for bucket, free in untried.items():
@@ -483,7 +482,7 @@ class WorkQueue:
         Raises OutcomeUnknown when the queue was deleted while a reply was lost, NoNode when the
         hold of the `guard` has ended, and ValueError if kazoo has entries in the queue.
         """
-        operation = once.Operation(self._calls, f"{self._root}/marks", "put")
+        operation = exactly_once.Operation(self._calls, f"{self._root}/marks", "put")
         guards = demanded(guard, self._calls)
         if self._puts % SWEEP_EVERY == 0:
             self._claims.refuse_kazoos(await self._calls.names(self._root))
@@ -494,7 +493,7 @@ class WorkQueue:
             create = multi.create(self._calls, path, data, CreateFlag.PERSISTENT_SEQUENTIAL)
             try:
                 await operation.attempt(*guards, create)
-            except once.NotDone:
+            except exactly_once.NotDone:
                 continue
             except MultiFailed as failed:
                 if not isinstance(failed.error, NoNode) or 0 <= failed.place < len(guards):
@@ -558,10 +557,10 @@ class WorkQueue:
         # A new znode tells the servers' time. It is ephemeral in case its delete is lost.
         with suppress(ZooKeeperError):  # the put itself reports what is wrong
             folder = await self._calls.exists(marks)
-            if folder is None or folder.num_children < once.MARKS_MAX:
+            if folder is None or folder.num_children < exactly_once.MARKS_MAX:
                 return
             path, stat = await self._calls.create(
                 f"{marks}/now-", b"", CreateFlag.EPHEMERAL_SEQUENTIAL
             )
             self._calls.loop.post(OpCode.DELETE, DeleteRequest(path, -1))
-            await once.sweep(self._calls, folder, marks, stat.ctime_ms)
+            await exactly_once.sweep(self._calls, folder, marks, stat.ctime_ms)

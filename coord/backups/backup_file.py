@@ -85,13 +85,13 @@ class Backup:
         tree: TreeStore,
         taken_ms: int,
         least_index: int = 1,
-        look: Callable[[bytes], None] | None = None,
+        check_record: Callable[[bytes], None] | None = None,
     ) -> "Backup | None":
         """Begin a backup of the tree's last checkpoint.
 
         Returns None if that is older than `least_index`, or the tree is still being checked or
-        recovered after a start. `look` gets the record of each znode first, and may raise to end
-        the backup.
+        recovered after a start. `check_record` gets the record of each znode first, and may raise
+        to end the backup.
         """
         shared = tree.share(max(1, least_index))
         if shared is None:
@@ -116,7 +116,7 @@ class Backup:
         bare = attrs.evolve(configuration, settings=settings[4:-4], follows=b"")
         checkpoint = Checkpoint(checkpoint.position, bare.encode())
         rows_sent = {_SETTINGS_ROW: settings}
-        export = SnapshotReader(view, checkpoint, monotonic, rows_sent, look)
+        export = SnapshotReader(view, checkpoint, monotonic, rows_sent, check_record)
         return cls(summary, export)
 
     def __iter__(self) -> "Backup":

@@ -1,6 +1,6 @@
-"""An archive: a folder of backups and the log entries since, from which any moment is restored.
+"""A followed backup: a folder of backups and the log entries since, to restore any moment.
 
-`coord backup --follow` writes its files, and `archive_files` describes them. A *receipt* is an
+`coord backup --follow` writes its files, and `followed_files` describes them. A *receipt* is an
 empty file whose name records that another file exists. An entry's *chain* is a checksum over it and
 all earlier entries.
 
@@ -8,10 +8,10 @@ Rules
 
 1. A backup gets its name only when it is whole. A log file is only appended to: entries lost to
    damage are fetched again, into a later log file.
-2. File numbers rise, starting at the seconds since 1970. So if an archive is lost and begun again,
-   its new files do not overwrite older ones in a copy of it. The entries after a backup are in the
-   log files with the backup's number or a higher one. These may begin with entries that the backup
-   already contains.
+2. File numbers rise, starting at the seconds since 1970. So if a followed backup is lost and begun
+   again, its new files do not overwrite older ones in a copy of it. The entries after a backup are
+   in the log files with the backup's number or a higher one. These may begin with entries that the
+   backup already contains.
 3. Entries are stored unchanged, except for the key for session passwords. Where indexes or chains
    leave a gap, nothing is known about that time.
 """
@@ -30,8 +30,8 @@ from coord import jute
 from coord.backups.followed_files import (
     HEAD_BYTES,
     MAGIC,
-    ArchiveFiles,
     Damage,
+    FollowedFiles,
     KeptBackup,
     framed,
     kept_backup,
@@ -52,23 +52,23 @@ FILE_BYTES: Final = 16 << 20
 """A new log file begins after so many bytes, because tools such as rsync copy whole files."""
 
 
-class ArchiveError(StorageError):
-    """The archive is unusable, or lacks the wanted state; the text says why."""
+class FollowedBackupError(StorageError):
+    """The followed backup is unusable, or lacks the wanted state; the text says why."""
 
 
-class GapError(ArchiveError):
-    """The entries do not follow those in the archive, so a new backup is needed first."""
+class GapError(FollowedBackupError):
+    """The entries do not follow those in the followed backup, so a new backup is needed first."""
 
 
 def backups_in(folder: Path) -> list[KeptBackup]:
     """Return the backups with an intact beginning, the oldest first; raises OSError."""
-    return list(ArchiveFiles(folder).backups.values())
+    return list(FollowedFiles(folder).backups.values())
 
 
 class Trail:
     """Yields the entries that follow a backup, up to the end or the first gap."""
 
-    def __init__(self, files: ArchiveFiles, backup: KeptBackup) -> None:
+    def __init__(self, files: FollowedFiles, backup: KeptBackup) -> None:
         self._files = files
         self._backup = backup
         self.position = backup.position
@@ -123,7 +123,7 @@ class Trail:
             if of == ensemble and index <= self.position.index and number < self._end
         )
         end = min((number for number in files.backups if number > passed), default=sys.maxsize)
-        # A backup taken after a gap has an empty log file. In an archive without receipts, entries
+        # A backup taken after a gap has an empty log file. In a folder without receipts, entries
         # in that file are the only sign that an earlier file was truncated.
         last = end - 1 if end in files.receipts else end
         causes = [x for x in self._behind if passed <= x.number < end and not x.is_torn_end]
@@ -134,7 +134,7 @@ class Trail:
 
 @attrs.frozen
 class Stretch:
-    """A period of which the archive has every moment: from a backup to the entry at `end`."""
+    """A period of which every moment can be restored: from a backup to the entry at `end`."""
 
     since: KeptBackup
     end: LogPosition
@@ -147,13 +147,13 @@ class Stretch:
 def stretches_in(folder: Path, known: Sequence[Damage] = ()) -> list[Stretch]:
     """Return all stretches, the oldest first; raises OSError. `known` is damage found earlier."""
     while True:
-        files = ArchiveFiles(folder, known)
+        files = FollowedFiles(folder, known)
         found = _stretches_of(files)
-        if files.logs.keys() <= ArchiveFiles(folder).logs.keys():  # else files were just removed
+        if files.logs.keys() <= FollowedFiles(folder).logs.keys():  # else files were just removed
             return found
 
 
-def _stretches_of(files: ArchiveFiles) -> list[Stretch]:
+def _stretches_of(files: FollowedFiles) -> list[Stretch]:
     found: list[Stretch] = []
     ensemble, last = "", 0
     for backup in files.backups.values():
@@ -175,17 +175,17 @@ def _is_next(position: LogPosition, entry: LogEntry) -> bool:
     return entry.kind != EntryKind.OPERATIONS or follows(position.chain, entry)
 
 
-class ArchiveWriter:
-    """Adds to an archive, and locks it until `close`."""
+class FollowedWriter:
+    """Adds to a followed backup, and locks it until `close`."""
 
     def __init__(self, folder: Path, *, is_resumed: bool = True) -> None:
-        """Continue an archive, or create it; raises StorageError and OSError.
+        """Continue a followed backup, or create it; raises StorageError and OSError.
 
         Without `is_resumed`, the caller must run `resume` to its end before it adds anything.
         """
         folder.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
         self.folder = folder
-        in_use = ArchiveError(
+        in_use = FollowedBackupError(
             f"another process, such as `coord backup --follow`, is writing to {folder}; stop it or"
             " name another folder"
         )
@@ -196,16 +196,16 @@ class ArchiveWriter:
         self.log_bytes = 0
         """The bytes of entries since the newest backup."""
         self.loss: Damage | None = None
-        """The damage that hid entries after `position` when the archive was opened, if any."""
+        """The damage that hid entries after `position` when the folder was opened, if any."""
         if is_resumed:
             for _index in self.resume():
                 pass
 
     def resume(self) -> Iterator[int]:
-        """Find the archive's end; yield the index of each entry on the way."""
+        """Find the followed backup's end; yield the index of each entry on the way."""
         for unfinished in self.folder.glob(".*.backup.*"):
             unfinished.unlink()
-        files = ArchiveFiles(self.folder)
+        files = FollowedFiles(self.folder)
         for number, known_size in files.logs.items():  # the previous writer has ended
             log = files.path(number, "log")
             if log.exists() and (size := log.stat().st_size) > known_size:
@@ -272,7 +272,9 @@ class ArchiveWriter:
 
     def go_on_after_newest(self) -> None:
         """Continue after the newest backup, because entries before it are missing."""
-        assert self.newest is not None, "the archive must hold a backup before its log can continue"
+        assert self.newest is not None, (
+            "the followed backup must hold a backup before its log can continue"
+        )
         self.go_on_at(self.newest.position)
 
     def go_on_at(self, position: LogPosition) -> None:
@@ -296,10 +298,11 @@ class ArchiveWriter:
     def _remove(self, first: int, end: int) -> None:
         """Remove the files from number `first` to before `end`; no step may look like damage.
 
-        A receipt goes before its file, and a backup before its log file. At the archive's start the
-        oldest files go first, and in its middle the newest: else a gap would look like a lost file.
+        A receipt goes before its file, and a backup before its log file. At the followed backup's
+        start the oldest files go first, and in its middle the newest: else a gap would look like a
+        lost file.
         """
-        numbers = [number for number in ArchiveFiles(self.folder).logs if first <= number < end]
+        numbers = [number for number in FollowedFiles(self.folder).logs if first <= number < end]
         for number in reversed(numbers) if first else numbers:
             for kind in ("backup.of-*", "backup", "backup.damaged", "log.has-*", "log"):
                 for path in self.folder.glob(f"{number:010}.{kind}"):
@@ -312,7 +315,7 @@ class ArchiveWriter:
         os.close(self._lock)
 
     def _next_number(self) -> int:
-        return max(ArchiveFiles(self.folder).logs, default=int(time.time())) + 1
+        return max(FollowedFiles(self.folder).logs, default=int(time.time())) + 1
 
     def _begin_log(self, number: int = 0) -> BinaryIO:
         path = path_of(self.folder, number or self._next_number(), "log")

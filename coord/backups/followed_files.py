@@ -1,4 +1,4 @@
-"""Lists the files of an archive, and finds those that are missing or damaged.
+"""Lists the files of a followed backup, and finds those that are missing or damaged.
 
     NUMBER.backup               a backup, as `backups` describes it
     NUMBER.log                  a line of text, `coord log 1`, then entries of the log:
@@ -10,7 +10,7 @@ Rules
 
 1. A receipt is an empty file, created once what its name says is durable. It reveals a lost or
    truncated file, even the newest. A log gets a receipt when it begins and when it ends. Older
-   archives have no receipts. In all archives, each backup has a log with its number.
+   folders have no receipts. In all folders, each backup has a log with its number.
 2. A log may have a torn end: the first bytes of one record, or zeros in place of whole records, as
    after a power cut. Any other bad record is damage.
 3. A record has its length twice: at its start, and inside the entry. So a damaged length does not
@@ -47,7 +47,7 @@ _NAME: Final = re.compile(r"(\d{10})\.(backup|log)(?:\.has-(\d+)|\.of-(\w+)-at-(
 
 @attrs.frozen
 class Damage:
-    """A fault in one file of an archive."""
+    """A fault in one file of a followed backup."""
 
     path: Path
     fault: str
@@ -71,15 +71,15 @@ class Damage:
 
 @attrs.frozen
 class KeptBackup:
-    """A backup in an archive, and its position in the ensemble's log."""
+    """A backup in a followed backup, and its position in the ensemble's log."""
 
     number: int
     summary: BackupSummary
     position: LogPosition
 
 
-class ArchiveFiles:
-    """The files of an archive at one moment."""
+class FollowedFiles:
+    """The files of a followed backup at one moment."""
 
     def __init__(self, folder: Path, known: Iterable[Damage] = ()) -> None:
         """List the folder; raises OSError. `known`: damage that was found by reading files."""
@@ -102,7 +102,7 @@ class ArchiveFiles:
         self.places = dict(self.receipts)
         """The ensemble and the index of each backup, usable or not, where they are known."""
         for number in sorted(numbers):
-            self._look_at(number)
+            self._read_position(number)
 
     def path(self, number: int, kind: str) -> Path:
         """Return the path of a `backup` or a `log`."""
@@ -120,7 +120,7 @@ class ArchiveFiles:
         if len(data) < self.logs[number]:
             yield Damage(path, f"is cut off: it has {len(data)} of {self.logs[number]} bytes")
 
-    def _look_at(self, number: int) -> None:
+    def _read_position(self, number: int) -> None:
         path = self.path(number, "backup")
         try:
             found = kept_backup(path)

@@ -1,4 +1,4 @@
-"""Rereads the files of an archive, to find damage before a restore does."""
+"""Rereads the files of a followed backup, to find damage before a restore does."""
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -8,7 +8,7 @@ from typing import Final
 import attrs
 
 from coord.backups.backup_file import BackupError, read
-from coord.backups.followed_files import MISSING, ArchiveFiles, Damage, no_whole_backup, unreadable
+from coord.backups.followed_files import MISSING, Damage, FollowedFiles, no_whole_backup, unreadable
 from coord.storage.flushes import drop_cached
 
 NEWEST_LOGS: Final = 2
@@ -16,7 +16,7 @@ NEWEST_LOGS: Final = 2
 BYTES_PER_S: Final = 1 << 20
 """Each of those files is read at no more than this rate: a full one every 16 s."""
 READ_AGAIN_S: Final = 6 * 3600.0
-"""An unchanged file is reread after this time; each `look` rereads at most one."""
+"""An unchanged file is reread after this time; each `reread` rereads at most one."""
 
 
 @attrs.frozen
@@ -41,7 +41,7 @@ class _Reading:
         return now.changed_ns != self.changed_ns and not only_grows
 
 
-class ArchiveScrub:
+class FollowedScrub:
     """Remembers which files were read and when. `coord backup --follow` may write meanwhile."""
 
     def __init__(self, folder: Path) -> None:
@@ -49,14 +49,14 @@ class ArchiveScrub:
         self._read: dict[Path, _Reading] = {}
         self._told: set[Damage] = set()
 
-    def look(
+    def reread(
         self, now_s: float, advance: Callable[[int, int], None] = lambda _done, _all: None
     ) -> list[Damage]:
         """Read the files that are new, changed or due; return newly found damage. Raises OSError.
 
         `advance` gets the number of files read and the total.
         """
-        files = ArchiveFiles(self._folder)
+        files = FollowedFiles(self._folder)
         logs = [files.path(number, "log") for number in files.logs]
         paths = logs + [files.path(each, "backup") for each in (*files.backups, *files.unusable)]
         self._read = {path: self._read[path] for path in paths if path in self._read}
@@ -71,13 +71,13 @@ class ArchiveScrub:
                 self._read[path] = now
                 found += (each for each in _damage_in(files, path) if each not in self._told)
         if any(each.fault == MISSING for each in found):  # it may have just been removed as too old
-            kept = ArchiveFiles(self._folder).logs
+            kept = FollowedFiles(self._folder).logs
             found = [each for each in found if each.number in kept]
         self._told.update(found)
         return found
 
 
-def _damage_in(files: ArchiveFiles, path: Path) -> Iterator[Damage]:
+def _damage_in(files: FollowedFiles, path: Path) -> Iterator[Damage]:
     try:
         with path.open("rb") as file:
             # The page cache would hide that the disk has lost the bytes.

@@ -59,7 +59,7 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
         bring_up_to_date(storage.tree, log, min(hard.commit_index, last))
         # The stored commit index lags. But if this replica is the only voter, all that it has
         # stored is committed.
-        if _votes_alone(storage, hard):
+        if _is_only_voter(storage, hard):
             bring_up_to_date(storage.tree, log, last)
         elif not storage.tree.configuration:
             raise DataFolderError(
@@ -110,7 +110,7 @@ def _tree_alone(path: Path, fault: str) -> Iterator[TreeStore]:
         give_to_owner(path)
 
 
-def _votes_alone(storage: Storage, hard: HardState) -> bool:
+def _is_only_voter(storage: Storage, hard: HardState) -> bool:
     """Tell whether this replica was the only voter for all uncommitted entries."""
     encoded = storage.tree.configuration
     if not encoded:  # the first configuration is in force before it is known to be committed

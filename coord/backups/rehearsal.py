@@ -1,7 +1,8 @@
 """Rehearses a restore: into a scratch folder, which is then opened as a replica would.
 
-An empty file `SECONDS.rehearsed` in an archive records the last successful rehearsal. `coord backup
---follow` reports that time to the ensemble, whose metrics let an alert fire when rehearsals stop.
+An empty file `SECONDS.rehearsed` in a followed backup records the last successful rehearsal. `coord
+backup --follow` reports that time to the ensemble, whose metrics let an alert fire when rehearsals
+stop.
 """
 
 import os
@@ -37,7 +38,7 @@ def rehearse_file(file: BinaryIO, advance: Advance) -> BackupSummary:
 
 
 def rehearse_folder(folder: Path, advance: Advance) -> BackupSummary:
-    """Rehearse the restore of the newest state in an archive; raises what `restore` does."""
+    """Rehearse the restore of the newest state in a followed backup; raises what `restore` does."""
     with _data_folder() as data:
         return restore_moment(folder, WantedState(), data, _ALONE, advance).summary
 
@@ -57,7 +58,7 @@ def _data_folder() -> Iterator[Path]:
 
 
 def note_rehearsal(folder: Path, now_s: int) -> None:
-    """Record a successful rehearsal in an archive; raises OSError."""
+    """Record a successful rehearsal in a followed backup; raises OSError."""
     note = folder / f"{now_s:010}.rehearsed"
     note.touch(0o600)
     for earlier in folder.glob(_NOTES):
@@ -66,5 +67,5 @@ def note_rehearsal(folder: Path, now_s: int) -> None:
 
 
 def rehearsed_s(folder: Path) -> int:
-    """Return when the last good rehearsal of an archive was, in seconds since 1970; 0: never."""
+    """Return when the folder's last good rehearsal was, in seconds since 1970; 0: never."""
     return max((int(note.stem) for note in folder.glob(_NOTES)), default=0)

@@ -1,4 +1,4 @@
-"""Restores one moment from an archive: a backup, plus the log entries up to that moment.
+"""Restores one moment from a followed backup: a backup, plus the log entries up to that moment.
 
 An entry has the time of its leader's clock. If a wrong clock makes the wanted time ambiguous, the
 restore is refused, and the user must name a zxid.
@@ -15,8 +15,8 @@ import attrs
 
 from coord.backups.backup_file import Advance, BackupError, BackupSummary, shown_digest
 from coord.backups.catch_up import AppliedState, operations_in
-from coord.backups.followed_backup import ArchiveError, Trail
-from coord.backups.followed_files import ArchiveFiles, Damage, KeptBackup, no_whole_backup
+from coord.backups.followed_backup import FollowedBackupError, Trail
+from coord.backups.followed_files import Damage, FollowedFiles, KeptBackup, no_whole_backup
 from coord.backups.restore import NewEnsemble, restore
 from coord.consensus.log import EntryKind, LogEntry
 from coord.operations import batch
@@ -35,8 +35,8 @@ WRONG_CLOCK: Final = (
 )
 
 
-class LossError(ArchiveError):
-    """Damage in the archive makes the wanted state unreachable."""
+class LossError(FollowedBackupError):
+    """Damage in the followed backup makes the wanted state unreachable."""
 
     def __init__(self, damage: Damage, reached: BackupSummary | None = None) -> None:
         """`reached` is the last good state before the damage, if there is one."""
@@ -75,7 +75,7 @@ class Replay:
         """Raise StorageError if no backup is usable. `known` is damage found earlier."""
         self._folder = folder
         self._moment = moment
-        self._files = files = ArchiveFiles(folder, known)
+        self._files = files = FollowedFiles(folder, known)
         backups = list(files.backups.values())
         older = [backup for backup in backups if moment.has(backup)]
         if not older:
@@ -84,10 +84,10 @@ class Replay:
                 if number < first:
                     raise LossError(damage)
             if not backups:
-                raise ArchiveError(
+                raise FollowedBackupError(
                     f"{folder} holds no backup: name the folder of `coord backup --follow`"
                 )
-            raise ArchiveError(
+            raise FollowedBackupError(
                 f"{folder} has no state that is so old: `coord backup check {folder}` lists the"
                 " times that can be restored"
             )
@@ -98,7 +98,7 @@ class Replay:
         self.passed_over = [each for each in files.unusable.values() if each.number > number]
         """Newer backups that are damaged or missing."""
         self.is_at_end = False
-        """After `bring_forward`: whether the state is the archive's newest."""
+        """After `bring_forward`: whether the state is the followed backup's newest."""
         self._is_last = following is None
         # Another ensemble's entries do not follow this one's.
         is_same = following is not None and following.summary.ensemble == ensemble
@@ -120,14 +120,14 @@ class Replay:
             return older[-1]
         reached = [(_last_zxid(self._files, each), each) for each in newest.values()]
         if sum(last >= zxid for last, _backup in reached) > 1:
-            raise ArchiveError(
+            raise FollowedBackupError(
                 f"{self._folder} holds zxid 0x{zxid:x} of more than one ensemble: add --at with a"
                 " time at which the right ensemble served"
             )
         return max(reached, key=lambda each: each[0])[1]
 
     def bring_forward(self, tree: TreeStore) -> None:
-        """Apply what follows the backup; raises ArchiveError when the moment is not reached."""
+        """Apply what follows the backup; raises FollowedBackupError if the moment is missing."""
         state = AppliedState(tree)
         machine, latest_ms = state.machine, 0
         trail = Trail(self._files, self._backup)
@@ -166,7 +166,7 @@ class Replay:
         return batch.time_of(entry.payload) > moment.time_ms
 
     def _require_first_time(self, before: KeptBackup, wanted_ms: int) -> None:
-        """Raise ArchiveError if entries before the chosen backup have passed the wanted time."""
+        """Raise FollowedBackupError if entries before the backup have passed the wanted time."""
         if before.summary.ensemble != self.summary.ensemble:
             return
         later_ms = max(wanted_ms, self.summary.taken_ms + CLOCKS_APART_MS)
@@ -175,12 +175,12 @@ class Replay:
                 return
             time_ms = batch.time_of(entry.payload) if entry.kind == EntryKind.OPERATIONS else 0
             if later_ms < time_ms <= wanted_ms + NEAR_MS:
-                raise ArchiveError(WRONG_CLOCK)
+                raise FollowedBackupError(WRONG_CLOCK)
 
     def _require_right_clock(
         self, machine: StateMachine, latest_ms: int, later: Iterator[LogEntry]
     ) -> None:
-        """Raise ArchiveError if a wrong clock makes the wanted time ambiguous.
+        """Raise FollowedBackupError if a wrong clock makes the wanted time ambiguous.
 
         `latest_ms` is the latest time so far. The first of the `later` entries is past the wanted
         time. If times go back after that entry, the leader's clock was ahead, perhaps for hours.
@@ -191,26 +191,26 @@ class Replay:
         was_behind = machine.time_ms < latest_ms - CLOCKS_APART_MS
         near_ms = min(machine.time_ms, (self._moment.time_ms or 0) - NEAR_MS)
         if was_behind or _go_back(times, near_ms):
-            raise ArchiveError(
+            raise FollowedBackupError(
                 f"{WRONG_CLOCK}; the write after zxid 0x{machine.zxid:x} is the first with a later"
                 " time"
             )
 
     def _require_end(self, machine: StateMachine, trail: Trail) -> None:
-        """Raise ArchiveError unless the moment is where the entries end."""
+        """Raise FollowedBackupError unless the moment is where the entries end."""
         zxid = self._moment.zxid
         if zxid is not None and machine.zxid >= zxid:
             return
         if (loss := trail.loss()) is not None:
             raise LossError(loss, self._summary_of(machine))
         if zxid is not None:
-            raise ArchiveError(
+            raise FollowedBackupError(
                 f"{self._folder} lacks the writes between zxid 0x{machine.zxid:x} and 0x{zxid:x}:"
                 " `coord backup check` lists what can be restored"
             )
         is_gap = self._next is not None and self._next.position.index > trail.position.index
         if self._moment.time_ms is not None and is_gap:
-            raise ArchiveError(
+            raise FollowedBackupError(
                 f"{self._folder} lacks the writes just before the time of --at: `coord backup"
                 " check` lists the times that can be restored"
             )
@@ -224,7 +224,7 @@ def restore_moment(
     progress: Advance,
     warn: Callable[[str], None] = lambda _sentence: None,
 ) -> Replay:
-    """Found an ensemble in `data` from a moment of an archive; raises StorageError and OSError.
+    """Found an ensemble in `data` from a moment of `folder`; raises StorageError and OSError.
 
     If a backup is damaged, the one before it is used, with the entries since.
     """
@@ -250,7 +250,7 @@ def _go_back(times: Sequence[int], near_ms: int) -> bool:
     return False
 
 
-def _last_zxid(files: ArchiveFiles, backup: KeptBackup) -> int:
+def _last_zxid(files: FollowedFiles, backup: KeptBackup) -> int:
     """Return the last zxid that replay from a backup can reach, or slightly more.
 
     A write that a replica sent twice is applied once, but is counted twice here.

@@ -85,9 +85,9 @@ def _ask(host: str, port: int, word: str, tls: ssl.SSLContext | None, ip: str) -
 
 
 def _connected(host: str, port: int) -> socket.socket:
-    from coord.host import dns as names
+    from coord.host import dns
 
-    *others, last = names.look_up_blocking(host)
+    *others, last = dns.look_up_blocking(host)
     for ip in others:
         with suppress(OSError):
             return socket.create_connection((ip, port), timeout=TIMEOUT_S)

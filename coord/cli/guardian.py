@@ -5,6 +5,6 @@ from pathlib import Path
 
 if __name__ == "__main__":
     sys.path.append(str(Path(__file__).parents[2]))  # it runs without site-packages
-    from coord.cli.child.guardian import guard
+    from coord.cli.child.guardian import main
 
-    guard()
+    main()

@@ -43,7 +43,7 @@ NONCE_MAX: Final = (1 << 62) - 1
 """Nonces are random up to this number, so a reply from before a restart matches no pre-vote."""
 
 
-class PreVoteRound:
+class PreVotePoll:
     """One pre-vote, which asks whether an election quorum would promise an epoch.
 
     A pre-vote changes no state, so a replica that cannot win never raises the epoch or deposes a
@@ -247,10 +247,10 @@ class CandidateRole(Role):
         journal = self._node.journal
         known = [journal.commit_index]
         if self._history is not None:
-            known.append(self._promises[self._source].marks[-1].index)
+            known.append(self._promises[self._source].prefixes[-1].index)
         else:
-            ends = [promise.marks[-1] for promise in self._promises.values()]
-            known += [mark.index for mark in ends if journal.log.holds(mark)]
+            ends = [promise.prefixes[-1] for promise in self._promises.values()]
+            known += [prefix.index for prefix in ends if journal.log.holds(prefix)]
         return max(known)
 
     def _ask_also(self, membership: Membership) -> None:
@@ -260,8 +260,8 @@ class CandidateRole(Role):
         self._voters = tuple({*self._voters, *membership.other_voters})
 
     def _fetch(self) -> None:
-        marks = self._node.journal.marks() if self._history is None else (self._history.tip,)
-        self._node.send(self._source, Fetch(self.epoch, marks))
+        prefixes = self._node.journal.prefixes() if self._history is None else (self._history.tip,)
+        self._node.send(self._source, Fetch(self.epoch, prefixes))
 
     def _take_history(self, sender: int, message: History) -> Change | None:
         if not self._is_fetching or sender != self._source:

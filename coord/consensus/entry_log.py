@@ -140,14 +140,14 @@ class EntryLog:
             return ()
         return tuple(self._tail[self._written_index + 1 - self._tail_first :])
 
-    def mark_written(self) -> int:
+    def note_written(self) -> int:
         """Note that a Persist carries all changes so far; return the size of its new entries."""
         size, self._unwritten_bytes = self._unwritten_bytes, 0
         self._written_index = self.last.index
         self.truncate_after = self.snapshot = None
         return size
 
-    def mark_stored(self, last_index: int, size: int, pending: deque[PendingPersist]) -> None:
+    def note_stored(self, last_index: int, size: int, pending: deque[PendingPersist]) -> None:
         """Note that the disk ends at `last_index`; entries that a later write drops don't count."""
         self.unstored_bytes -= size
         is_installing = self.snapshot is not None

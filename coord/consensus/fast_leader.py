@@ -52,7 +52,7 @@ class WindowKeeper:
         """Whether a window is open or still closing."""
         return self._opened is not None
 
-    def release_log(self) -> bool:
+    def yield_log(self) -> bool:
         """Make the next `flush` close the window; tell whether the leader may append now."""
         self._is_log_wanted |= self.is_open
         return not self.is_open
@@ -233,6 +233,6 @@ class WindowKeeper:
         self._opened = self._closing = None
         self._words = {}
         pause_ms = self._pause_ms
-        if self._is_log_wanted:  # stay closed until the caller of `release_log` has tried again
+        if self._is_log_wanted:  # stay closed until the caller of `yield_log` has tried again
             pause_ms = max(pause_ms, self._node.settings.election_ms)
         self._open_ms = self._node.now_ms + pause_ms

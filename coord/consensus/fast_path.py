@@ -56,9 +56,9 @@ class FastPath:
         if self._keeper is None:
             self._keeper = WindowKeeper(self._node, self.voting, role)
 
-    def release_log(self) -> bool:
+    def yield_log(self) -> bool:
         """Begin to close the window, if one is open; tell whether the leader may propose now."""
-        return self._keeper is None or self._keeper.release_log()
+        return self._keeper is None or self._keeper.yield_log()
 
     def delays_barrier(self, token: int) -> bool:
         """Tell whether a read must wait for the end of a window; if so, keep it until then."""

@@ -148,9 +148,9 @@ class Voting:
         if not fresh or not self.has_epoch:
             return
         before = self._votes.entries[place - 1] if place else self._log.last
-        marks = tuple([LogPrefix(each.index, each.chain) for each in (before, *fresh)])
+        prefixes = tuple([LogPrefix(each.index, each.chain) for each in (before, *fresh)])
         self._sent_index = fresh[-1].index
-        message = Vote(self._epoch, self._votes.window, self._node.disk[1], marks)
+        message = Vote(self._epoch, self._votes.window, self._node.disk[1], prefixes)
         for peer in self._node.membership.other_voters:
             self._node.send_when_durable(peer, message)
         number = self._journal.number + (not self._votes.are_written)
@@ -170,11 +170,11 @@ class Voting:
             return
         disk, last = (sender, message.disk_id), self._log.last.index
         known = self.heard.get(disk, {})
-        known.update((before.chain, mark) for before, mark in pairwise(message.marks))
+        known.update((before.chain, prefix) for before, prefix in pairwise(message.prefixes))
         self.heard[disk] = {
-            chain: mark
-            for chain, mark in known.items()
-            if last < mark.index <= last + 2 * VOTES_MAX
+            chain: prefix
+            for chain, prefix in known.items()
+            if last < prefix.index <= last + 2 * VOTES_MAX
         }
         self._append_decided()
 

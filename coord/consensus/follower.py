@@ -24,7 +24,7 @@ F8. Fast path only: when two writes have collided, the leader's entries replace 
 from typing import ClassVar, Final
 
 from coord.consensus import checks
-from coord.consensus.candidate import PreVoteRound
+from coord.consensus.candidate import PreVotePoll
 from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.epochs import owner_of
 from coord.consensus.history import PartialHistory, whole_run
@@ -67,7 +67,7 @@ class FollowerRole(Role):
         self._heard_ms = node.now_ms - node.settings.election_ms
         self._election_ms = node.settings.election_ms
         self._patience_ms = node.draw_patience_ms()
-        self._pre_vote: PreVoteRound | None = None
+        self._pre_vote: PreVotePoll | None = None
         self._asked_ms = self._heard_ms
         """When the leader last asked this replica to take over. For one election timeout after
         that, heartbeats do not cancel the pre-vote: distant voters may take longer to answer."""
@@ -119,7 +119,7 @@ class FollowerRole(Role):
             case Heartbeat():
                 self._answer_heartbeat(sender, message)
             case Prepare() if not self._is_adopted:
-                self._node.send_when_durable(sender, self._promise(answered_round=0))
+                self._node.send_when_durable(sender, self._promise(answered_beat=0))
             case Fetch():
                 self._answer_fetch(sender, message)
             case PreVoteReply() if self._pre_vote is not None:
@@ -203,7 +203,7 @@ class FollowerRole(Role):
         is_stored = self._journal.durable.current_epoch == self.epoch
         reply = HeartbeatReply(
             epoch=self.epoch,
-            round=message.round,
+            beat=message.beat,
             sent_ms=message.sent_ms,
             disk_id=self._node.settings.disk_id,
             stored=self._log.durable_index if is_stored else -1,
@@ -211,7 +211,7 @@ class FollowerRole(Role):
         )
         self._node.send(sender, reply)
         if not self._is_adopted and self._history is None:
-            promise = self._promise(answered_round=message.round)
+            promise = self._promise(answered_beat=message.beat)
             self._node.send_when_durable(sender, promise)
 
     def _answer_fetch(self, sender: int, message: Fetch) -> None:
@@ -219,7 +219,7 @@ class FollowerRole(Role):
         log = self._log
         if self._is_adopted:
             return
-        shared = next((mark for mark in message.marks if log.holds(mark)), None)
+        shared = next((prefix for prefix in message.prefixes if log.holds(prefix)), None)
         entries: tuple[LogEntry, ...] = ()
         if shared is not None and shared.index < log.last.index:
             bytes_max = self._node.settings.limits.message
@@ -227,19 +227,19 @@ class FollowerRole(Role):
         before = shared or LogPrefix(log.base.index, log.base.chain)
         self._node.send(sender, History(self.epoch, before, log.last.index, entries))
 
-    def _promise(self, answered_round: int) -> Promise:
+    def _promise(self, answered_beat: int) -> Promise:
         current_epoch, last_index = self._journal.rank
         promise = Promise(
             epoch=self.epoch,
-            round=answered_round,
+            beat=answered_beat,
             disk_id=self._node.settings.disk_id,
             current_epoch=current_epoch,
             last_index=last_index,
-            marks=self._journal.marks(),
+            prefixes=self._journal.prefixes(),
             owed=0 if self._journal.owed is None else self._journal.owed.index,
         )
         votes = self._journal.votes
-        return promise if answered_round or votes is None else votes.added_to(promise)
+        return promise if answered_beat or votes is None else votes.added_to(promise)
 
     @property
     def _gathered_index(self) -> int:
@@ -292,7 +292,7 @@ class FollowerRole(Role):
         self._history = None
         self._needs_ack = True
         if not self._is_adopted and self.leader is not None:
-            promise = self._promise(answered_round=0)
+            promise = self._promise(answered_beat=0)
             self._node.send_when_durable(self.leader, promise)
         return is_needed
 
@@ -339,7 +339,7 @@ class FollowerRole(Role):
         if self._pre_vote is None:
             self._patience_ms = node.draw_patience_ms()
             self._retry_ms = node.settings.heartbeat_ms
-        self._pre_vote = PreVoteRound(node, succeeds)
+        self._pre_vote = PreVotePoll(node, succeeds)
         if self._pre_vote.is_won:
             return Stand()
         self._pre_vote.send()

@@ -84,7 +84,7 @@ class Journal:
         lost = self._lost_end
         return None if lost is None or lost.index <= self.log.last.index else lost
 
-    def marks(self) -> tuple[LogPrefix, ...]:
+    def prefixes(self) -> tuple[LogPrefix, ...]:
         """Return samples of this log, by which another replica finds where their logs agree.
 
         Each is an index and its chain. They go from the end down to the commit index, in doubling
@@ -220,7 +220,7 @@ class Journal:
         self.number += 1
         changed = hard if hard.reach.index != written.reach.index or hard != written else None
         persist = Persist(self.number, changed, log.truncate_after, entries, log.snapshot)
-        self._pending.append(PendingPersist(persist, hard, log.last.index, log.mark_written()))
+        self._pending.append(PendingPersist(persist, hard, log.last.index, log.note_written()))
         self._written = hard
         return persist
 
@@ -235,7 +235,7 @@ class Journal:
             self.durable, last_index = write.hard, write.last_index
             installed = write.snapshot or installed
             size += write.size
-        self.log.mark_stored(last_index, size, self._pending)
+        self.log.note_stored(last_index, size, self._pending)
         return installed
 
     def _hard_state(self) -> HardState:

@@ -33,7 +33,7 @@ from typing import ClassVar, Final
 import attrs
 
 from coord.consensus import checks
-from coord.consensus.candidate import PreVoteRound
+from coord.consensus.candidate import PreVotePoll
 from coord.consensus.configuration import Configuration
 from coord.consensus.entry_log import ENTRY_OVERHEAD
 from coord.consensus.invariants import require
@@ -86,14 +86,14 @@ class LeaderRole(Role):
         self._is_founding = self._journal.commit_index == 0
         self._uncommitted: deque[tuple[int, int]] = deque()
         self._uncommitted_bytes = 0
-        self._round = 0  # the number of the last heartbeat
+        self._last_beat = 0  # the number of the last heartbeat
         self._beat_ms = self._idle_ms = node.now_ms
         """When the last periodic heartbeat left; until when `pace` may have slowed them."""
         self._barriers: deque[tuple[int, int, int]] = deque()
         """The unconfirmed reads: the number of the heartbeat that each needs, token and index."""
         self._announced = self._announced_until = 0
         """The highest index announced as stored (L6), and the argument of `announce_stored`."""
-        self._renewal: PreVoteRound | None = None
+        self._renewal: PreVotePoll | None = None
         """The pre-vote for a higher epoch (L5)."""
         self._heir = 0
         """The only replica that may take over; 0 for any voter."""
@@ -232,7 +232,7 @@ class LeaderRole(Role):
         """
         require(self.is_established, "L2: no read is confirmed before the leader is established")
         index = max(self._journal.commit_index, self._announced)
-        self._barriers.append((self._round + 1, token, index))
+        self._barriers.append((self._last_beat + 1, token, index))
 
     def resign(self, heir: int = 0) -> None:
         """Stop proposing, and ask `heir` or else the most caught-up voter to take over.
@@ -297,10 +297,10 @@ class LeaderRole(Role):
         base = self._log.base.index
         may_begin = progress.flow is Flow.UNKNOWN or message.gathered >= base
         if progress.flow is not Flow.ENTRIES and message.gathered >= 0 and may_begin:
-            progress.begin(min(message.gathered, self._log.last.index), message.round)
+            progress.begin(min(message.gathered, self._log.last.index), message.beat)
         disk = progress.peer, message.disk_id
         self._contact_ms[disk] = progress.contact_ms
-        self._answered[disk] = progress.answered_round
+        self._answered[disk] = progress.answered_beat
         self._count(progress, message.disk_id)
 
     def _take_promise(self, progress: Progress, promise: Promise) -> None:
@@ -383,7 +383,7 @@ class LeaderRole(Role):
         if not self.is_resigning and any(p.is_fenced for p in self.progress.values()):
             for progress in self.progress.values():
                 progress.is_fenced = False
-            self._renewal = PreVoteRound(node, succeeds=self.epoch)  # L5
+            self._renewal = PreVotePoll(node, succeeds=self.epoch)  # L5
             self._renewal.send()
         self._beat()
         is_won = self._renewal is not None and self._renewal.is_won
@@ -469,17 +469,17 @@ class LeaderRole(Role):
         self._heartbeat()
 
     def _heartbeat(self) -> None:
-        self._round += 1
+        self._last_beat += 1
         message = self._heartbeat_message()
         for progress in self.progress.values():
-            progress.mark(self._round)
+            progress.note_heartbeat(self._last_beat)
             self._node.send(progress.peer, message)
 
     def _heartbeat_message(self) -> Heartbeat:
         return Heartbeat(
             ensemble=self._node.membership.ensemble,
             epoch=self.epoch,
-            round=self._round,
+            beat=self._last_beat,
             sent_ms=self._node.now_ms,
             initial=self._initial,
             commit_index=self._journal.commit_index,
@@ -493,9 +493,9 @@ class LeaderRole(Role):
         self._replication.follow_members()
         if barriers := self._barriers:
             # else wait for the answers to the last heartbeat first
-            if barriers[0][0] > self._round:
+            if barriers[0][0] > self._last_beat:
                 self._heartbeat()
-            answered = {**self._answered, self._node.disk: self._round}
+            answered = {**self._answered, self._node.disk: self._last_beat}
             reached = checks.read_confirmation_reaches(self._node.membership, answered)
             while barriers and barriers[0][0] <= reached:
                 _, token, index = barriers.popleft()

@@ -8,7 +8,7 @@ These fields mean the same in every message:
 - `ensemble`: the ensemble's number; 0 while the sender's log holds no configuration.
 - `epoch`: the epoch of the candidate or leader who sends the message, or who is answered.
 - `disk_id`: the sender's disk id.
-- `round`: the number of a heartbeat in its epoch, from 1.
+- `beat`: the number of a heartbeat in its epoch, from 1.
 - `initial`: the last index of the log with which the leader began. A member *adopts* the epoch by
   storing that log.
 - `before`: the prefix that `entries` follow.
@@ -100,12 +100,12 @@ class Promise:
 
     TAG = 4
     epoch: jute.Long
-    round: jute.Long
+    beat: jute.Long
     """0 in the answer to a Prepare."""
     disk_id: jute.Long
     current_epoch: jute.Long
     last_index: jute.Long
-    marks: jute.Items[LogPrefix]
+    prefixes: jute.Items[LogPrefix]
     """Prefixes of the sender's log, from its end down to its commit index."""
     owed: jute.Long
     """Where the log ended before damage cut it off; 0 if the log is whole."""
@@ -141,7 +141,7 @@ class Fetch:
 
     TAG = 6
     epoch: jute.Long
-    marks: jute.Items[LogPrefix]
+    prefixes: jute.Items[LogPrefix]
     """Prefixes that the candidate holds. The reply begins after the longest shared one."""
 
 
@@ -173,7 +173,7 @@ class Heartbeat:
     TAG = 11
     ensemble: jute.Long
     epoch: jute.Long
-    round: jute.Long
+    beat: jute.Long
     sent_ms: jute.Long
     """By the leader's clock; the reply repeats it."""
     initial: jute.Long
@@ -190,7 +190,7 @@ class HeartbeatReply:
 
     TAG = 12
     epoch: jute.Long
-    round: jute.Long
+    beat: jute.Long
     sent_ms: jute.Long
     disk_id: jute.Long
     stored: jute.Long
@@ -266,7 +266,7 @@ class Vote:
     epoch: jute.Long
     window: jute.Long
     disk_id: jute.Long
-    marks: jute.Items[LogPrefix]
+    prefixes: jute.Items[LogPrefix]
     """The prefix that the votes follow, and then the prefix that ends with each vote."""
 
 

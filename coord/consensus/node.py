@@ -94,7 +94,7 @@ class Node:
         self.may_apply = True
         """The driver clears this while it has entries left to apply, and then gets no more."""
         beat_ms = settings.heartbeat_ms
-        wait_ms = 0 if self._votes_alone else draw(beat_ms // 2, beat_ms)
+        wait_ms = 0 if self._is_only_voter else draw(beat_ms // 2, beat_ms)
         # doubled: a member with a higher id dials first, and this replica dials it only after a
         # delay
         if self.is_untried:
@@ -249,12 +249,12 @@ class Node:
         they may still have the data of an older ensemble.
         """
         is_new = self._log.last.index == self._log.base.index
-        return is_new and self._votes_alone and bool(self._state.membership.others)
+        return is_new and self._is_only_voter and bool(self._state.membership.others)
 
     @property
     def serves(self) -> bool:
         """Whether the ensemble is known to serve, or this replica alone can make it serve."""
-        return not self.is_untried and (self._votes_alone or self.established)
+        return not self.is_untried and (self._is_only_voter or self.established)
 
     @property
     def is_relied_on(self) -> bool:
@@ -262,7 +262,7 @@ class Node:
         return self.serves and self._state.now_ms - self._started_ms >= START_MS
 
     @property
-    def _votes_alone(self) -> bool:
+    def _is_only_voter(self) -> bool:
         return self._state.membership.voters == (self._settings.id,)
 
     def counts_before(self, replica: int, disk_id: int) -> bool:
@@ -572,7 +572,7 @@ class Node:
 
     def want_log(self) -> bool:
         """Begin to close the window, if one is open; tell whether the leader may propose now."""
-        return self._fast is None or self._fast.release_log()
+        return self._fast is None or self._fast.yield_log()
 
     @property
     def window(self) -> int:

@@ -34,16 +34,16 @@ class Progress:
         self.next = 0
         self.stored = self.voted = -1
         self.contact_ms = -1
-        self.answered_round = 0
+        self.answered_beat = 0
         self.told_commit = 0
         self.told_stored = 0
         self.needs_first_send = False
         self.is_fenced = False
         self.in_flight_bytes = 0
         self._in_flight: deque[tuple[int, int]] = deque()
-        self._started_round = -1
-        self._marked_round = 0
-        self._marked_index = 0
+        self._started_beat = -1
+        self._noted_beat = 0
+        self._noted_index = 0
 
     @property
     def is_adopted(self) -> bool:
@@ -64,20 +64,20 @@ class Progress:
         """Send nothing until the member reports."""
         self.flow = Flow.UNKNOWN
         self.told_stored = 0
-        self._started_round = -1
+        self._started_beat = -1
         self._clear_in_flight()
 
-    def begin(self, after: int, current_round: int) -> None:
+    def begin(self, after: int, heartbeat: int) -> None:
         """Send the entries after an index up to which both logs agree."""
         self.flow = Flow.ENTRIES
         self.next = after + 1
         self.needs_first_send = True
-        self._started_round = current_round
+        self._started_beat = heartbeat
         self._clear_in_flight()
 
     def has_begun_since(self, promise: Promise) -> bool:
         """Tell whether sending began in answer to this promise or a later one."""
-        return self.flow is Flow.ENTRIES and promise.round <= self._started_round
+        return self.flow is Flow.ENTRIES and promise.beat <= self._started_beat
 
     def await_snapshot(self) -> None:
         """Send no entries until the member has a snapshot."""
@@ -97,11 +97,11 @@ class Progress:
         if self.flow is Flow.ENTRIES and not self.needs_first_send:
             self.next = max(self.next, last + 1)
 
-    def mark(self, current_round: int) -> None:
+    def note_heartbeat(self, heartbeat: int) -> None:
         """Note which entries were sent before a heartbeat."""
-        if self.flow is Flow.ENTRIES and not self._marked_round:
-            self._marked_round = current_round
-            self._marked_index = self.next - 1
+        if self.flow is Flow.ENTRIES and not self._noted_beat:
+            self._noted_beat = heartbeat
+            self._noted_index = self.next - 1
 
     def report(self, stored: int, gathered: int) -> None:
         """Note how far the member's log is."""
@@ -114,12 +114,12 @@ class Progress:
     def answer(self, message: HeartbeatReply) -> None:
         """Note the answer to a heartbeat, and resend the entries that were lost before it."""
         self.report(message.stored, message.gathered)
-        self.answered_round = max(self.answered_round, message.round)
+        self.answered_beat = max(self.answered_beat, message.beat)
         self.contact_ms = max(self.contact_ms, message.sent_ms)
-        if not self._marked_round or message.round < self._marked_round:
+        if not self._noted_beat or message.beat < self._noted_beat:
             return
-        self._marked_round = 0
-        if self.flow is not Flow.ENTRIES or message.gathered >= self._marked_index:
+        self._noted_beat = 0
+        if self.flow is not Flow.ENTRIES or message.gathered >= self._noted_index:
             return
         if message.gathered < 0:
             self.pause()
@@ -130,7 +130,7 @@ class Progress:
     def _clear_in_flight(self) -> None:
         self._in_flight.clear()
         self.in_flight_bytes = 0
-        self._marked_round = 0
+        self._noted_beat = 0
 
 
 class Replication:
@@ -159,9 +159,9 @@ class Replication:
 
     def begin(self, progress: Progress, promise: Promise) -> None:
         """Begin to send a member what it lacks, judging by the log samples in its promise."""
-        shared = [mark.index for mark in promise.marks if self._log.holds(mark)]
+        shared = [prefix.index for prefix in promise.prefixes if self._log.holds(prefix)]
         if shared:
-            progress.begin(max(shared), promise.round)
+            progress.begin(max(shared), promise.beat)
         elif progress.flow is not Flow.SNAPSHOT:
             self._send_snapshot(progress)
 

@@ -2,7 +2,7 @@
 
 A contender is a client's znode in such a queue. Its name consists of a marker (a unique prefix), a
 tag such as `__lock__`, and a sequence number: see `coord.client.recipes._locking.layouts`. coord's
-client adds aliases, extra znodes that make its contenders visible to kazoo and Curator; they are
+client adds twins, extra znodes that make its contenders visible to kazoo and Curator; they are
 ignored.
 """
 
@@ -45,7 +45,7 @@ HEAD_NAMES: Final = 2000
 """Of a queue with more children, only this many with the lowest numbers are parsed in one step."""
 
 is_kazoos_permit: Final = _LIBRARIES["kazoo"].fullmatch
-is_alias: Final = _ALIAS.fullmatch
+is_twin: Final = _ALIAS.fullmatch
 is_latch: Final = re.compile(rb"latch-\d+$").search
 
 
@@ -122,7 +122,7 @@ class QueueHead(NamedTuple):
 
 
 def contender(name: bytes) -> QueuedZnode | None:
-    """Parse a znode's name; None for an alias, and for any znode that is no contender."""
+    """Parse a znode's name; None for a twin, and for any znode that is no contender."""
     found = _OUR_NAME.fullmatch(name) or _FOREIGN_NAME.fullmatch(name)
     return QueuedZnode(int(found[3]), name, found[2], found[1]) if found else None
 
@@ -175,8 +175,8 @@ def head_of(store: Store, parent: bytes) -> Generator[None, None, QueueHead | No
                         readers.append(queued.number)
                     else:
                         first_writer = min(first_writer, queued.number)
-                elif alias := is_alias(name):  # it tells the recipe
-                    first.append((int(name[alias.end(1) :]), name))
+                elif twin := is_twin(name):  # it tells the recipe
+                    first.append((int(name[twin.end(1) :]), name))
             first = sorted(first)[:HEAD_NAMES]
             yield
     ahead = sum(number < first_writer for number in readers)

@@ -72,7 +72,7 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
     expected[replica.id] = newest
     return {
         "leader": leader,
-        "epoch": {"round": epoch >> 16, "owner": owner_of(epoch)},
+        "epoch": {"number": epoch >> 16, "owner": owner_of(epoch)},
         "committed": newest,
         "missing": status.missing,
         "is_well": diagnosis.exit_status == WELL,
@@ -121,7 +121,7 @@ def _rows(
     if status.serving and (not reached or status.leader in rows.keys() - reached):
         # A firewall or TLS may block the client addresses. Ignore that fault for a voter that this
         # replica hears on the peer port.
-        linked = status.votes.counting
+        linked = status.voters.counting
         rows = {key: row for key, row in rows.items() if "fault" not in row or key not in linked}
     own = answer("tell", status)
     assert isinstance(own, bytes), "this word is never answered in slices"

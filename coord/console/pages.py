@@ -103,7 +103,7 @@ class Console:
         self._census = ReusedScan[Census](clocks.now_ms)
         self._possessions = ReusedScan[Possessions](clocks.now_ms)
         self._reports = ReusedScan[Reports](clocks.now_ms)
-        self.chores = self._collect, self._timeline.look
+        self.chores = self._collect, self._timeline.take_sample
         self._simulator = Simulator(chance)
         self._answers: dict[str, Answer] = {
             "/ensemble": self._ensemble,

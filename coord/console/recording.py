@@ -112,7 +112,7 @@ class RunRecording:
         self.flights.append(flight)
         return flight
 
-    def has_vote(self, number: int) -> bool:
+    def is_counted(self, number: int) -> bool:
         """Whether the disk of a replica counts in quorums."""
         return self._admitted.get(number) in (None, self._disks[number].disk_id)
 
@@ -121,7 +121,7 @@ class RunRecording:
         return [
             number
             for number, disk in self._disks.items()
-            if self.has_vote(number) and disk.entries[entry.index - 1 : entry.index] == [entry]
+            if self.is_counted(number) and disk.entries[entry.index - 1 : entry.index] == [entry]
         ]
 
     def note(self, number: int, node: Node | None, log: list[LogEntry], *, is_cut: bool) -> None:
@@ -147,7 +147,7 @@ class RunRecording:
             "role": role,
             "promised": disk.hard.promised if node is None else node.epoch,
             "is_cut": is_cut,
-            "has_vote": self.has_vote(number),
+            "is_counted": self.is_counted(number),
             "log": [(entry.index, entry_name(entry), state(entry)) for entry in log[-TAIL:]],
         }
         if now != (before := self.shown.get(number)):
@@ -166,9 +166,9 @@ class RunRecording:
         disks = f", on disk at {named(holders)}" if (holders := self.holders(entry)) else ""
         self.narrate(f"Entry {entry.index} ({entry_name(entry)}) is committed{disks}.")
         for number, state in self.shown.items():
-            if state["has_vote"] != self.has_vote(number):
-                self._show(state | {"has_vote": self.has_vote(number)})
-                if self.has_vote(number):
+            if state["is_counted"] != self.is_counted(number):
+                self._show(state | {"is_counted": self.is_counted(number)})
+                if self.is_counted(number):
                     self.narrate(f"Replica {number} has its vote again.")
 
     def _explain(self, before: dict[str, Any], now: dict[str, Any]) -> None:

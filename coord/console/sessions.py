@@ -7,7 +7,7 @@ import attrs
 
 from coord.console.answers import in_hex
 from coord.console.census import QueueReader
-from coord.console.contenders import contender, is_alias, is_kazoos_permit, semaphore_of
+from coord.console.contenders import contender, is_kazoos_permit, is_twin, semaphore_of
 from coord.console.scans import scan
 from coord.console.tree import text_of
 from coord.state.paths import ROOT, child_of
@@ -49,7 +49,7 @@ def whereabouts(clients: Mapping[int, Whereabouts], session: int) -> dict[str, A
 
 
 def possessions(status: Status, reader: QueueReader) -> Generator[None, None, Possessions]:
-    """Sort the ephemeral znodes of the first sessions into places in queues, aliases and others."""
+    """Sort the ephemeral znodes of the first sessions into places in queues, twins and others."""
     owned: dict[int, tuple[_FirstPaths, _FirstPaths, _FirstPaths]] = {}
 
     def is_queued(path: bytes) -> bool:
@@ -65,7 +65,7 @@ def possessions(status: Status, reader: QueueReader) -> Generator[None, None, Po
         places = {*filter(is_queued, paths)}
         every.add(paths)
         queued.add([*places])
-        others.add([p for p in paths if p not in places and not is_alias(p.rpartition(b"/")[2])])
+        others.add([p for p in paths if p not in places and not is_twin(p.rpartition(b"/")[2])])
 
     is_complete = yield from scan(status, visit, SESSIONS_MAX)
     states = yield from _states(

@@ -155,7 +155,7 @@ class SimulatedReplica(NodeDriver):
     def _stored(self, persist: Persist) -> None:
         if self._run.running.get(self.id) is self:
             self._disk.store(persist)
-            self.release(persist.number)
+            self.send_held(persist.number)
             self.input(self.node.stored, persist.number)
 
     def _send(self, peer: int, message: Message) -> None:

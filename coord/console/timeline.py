@@ -1,6 +1,6 @@
 """Keeps a replica's last four hours of writes, latency and lag for the console's charts.
 
-The replica's loop calls `look` only when it is awake anyway, so sampling never wakes it.
+The replica's loop calls `take_sample` only when it is awake anyway, so sampling never wakes it.
 """
 
 from collections import deque
@@ -36,7 +36,7 @@ class ReplicaTimeline:
         """Whether the replica served throughout this sample. Catching up must not count as
         writes."""
 
-    def look(self) -> float:
+    def take_sample(self) -> float:
         """Note the lag, and end a sample if it is due. Return the seconds until the next call."""
         replica, node = self._replica, self._replica.node
         if not self._since_ms or (replica.serves and not self._has_served):

@@ -64,7 +64,7 @@ function bar(path, again) {
     el("p", { class: "path crumbs" }, el("a", { href: "#tree/", "aria-label": "root" }, names.length ? "root" : "/"), crumbs),
     el("form", { role: "search", onsubmit: (event) => {
       event.preventDefault();
-      look(path, event.target.elements.text.value, again);
+      searchBelow(path, event.target.elements.text.value, again);
     } },
       el("input", { type: "search", name: "text", placeholder: "Name below this path", "aria-label": "Name below this path" }),
       el("button", {}, "Search")));
@@ -104,7 +104,7 @@ function family(told, again) {
 }
 
 // Search, request after request, until 200 are found, the tree ends, or another search begins.
-async function look(path, text, again) {
+async function searchBelow(path, text, again) {
   const mine = { text, found: [], lookedAt: 0, closed: 0, tooWide: new Set(), after: "", isOver: !text, error: "" };
   search = text ? mine : null;
   again();

@@ -19,7 +19,7 @@ from coord.driver.monitoring import NOT_COMPILED
 from coord.driver.net.sockets import await_places
 from coord.driver.net.tls import await_certificate
 from coord.driver.service_manager import ServiceManager
-from coord.host import dns as names
+from coord.host import dns
 from coord.replica.replica import Replica
 from coord.status.event_log import Level, Line
 from coord.storage.file_systems import doubts
@@ -86,9 +86,9 @@ async def can_begin(
     """Wait until this host has its addresses and its certificate is valid; False on a signal."""
 
     async def wait() -> bool:
-        names.recall(stored_addresses(config.data_dir))
+        dns.recall(stored_addresses(config.data_dir))
         for place in (*config.places.values(), *(each.peer for each in config.replicas)):
-            names.learn(place.host)  # in parallel, because each may take seconds
+            dns.learn(place.host)  # in parallel, because each may take seconds
         await await_places(config.places, warn)
         if config.tls is not None:
             await await_certificate(config.tls, warn)
@@ -110,7 +110,7 @@ async def before_a_signal(
         while True:
             # Sleep first, or a start that fails at once would keep showing this status.
             await trio.sleep(1)
-            service_manager.look(serves=False, status=status, now=time.monotonic())
+            service_manager.notify(serves=False, status=status, now=time.monotonic())
 
     return await _until_signal(signals, wait, extend_timeout)
 

@@ -44,7 +44,7 @@ class LastingTrouble:
         self._looked = self._lasted_s = 0.0
         self.is_there = False
 
-    def look(self, *, is_seen: bool, now: float) -> Iterator[Line]:
+    def observe(self, *, is_seen: bool, now: float) -> Iterator[Line]:
         """Yield a line if the trouble has begun or ended. `now` excludes pauses of this process."""
         self._lasted_s += now - (self._looked or now)
         self._lasted_s *= is_seen
@@ -76,7 +76,7 @@ class FileComparison:
         """The remaining differences; "" if there are none."""
         return f"{DIFFERS}: {'; '.join(self._differences)}" if self._differences else ""
 
-    def look(self) -> Iterator[Line]:
+    def compare(self) -> Iterator[Line]:
         """Compare the two when that is due, and yield a warning the first time."""
         in_force, now_ms = self._replica.node.configuration, self._replica.now_ms
         if not self._serves_since_ms or not self._replica.serves:
@@ -144,9 +144,9 @@ class Reporter:
         self.remember(line)
         self._log(line)
 
-    def look(self) -> None:
+    def log_changes(self) -> None:
         """Log what has changed since the last look."""
-        for line in (*self._event_log.look(), *self._file.look(), *self._host()):
+        for line in (*self._event_log.due_lines(), *self._file.compare(), *self._host()):
             self._tell(line)
 
     def _host(self) -> Iterator[Line]:
@@ -154,11 +154,11 @@ class Reporter:
         now, before = time.monotonic() - self._replica.paused_ms / 1000, self._log_syncs
         self._log_syncs = self._replica.measurements.log_syncs.count
         is_stuck = self._is_writing() and self._log_syncs == before
-        yield from self._disk.look(is_seen=is_stuck, now=now)
+        yield from self._disk.observe(is_seen=is_stuck, now=now)
         leaders_ms = self._replica.sessions.leaders_time_ms(self._replica.now_ms)
         apart_ms = time.time_ns() // 1_000_000 - leaders_ms
         is_wrong = self._replica.serves and abs(apart_ms) > CLOCKS_APART_MS
-        yield from self._clock.look(is_seen=is_wrong, now=now)
+        yield from self._clock.observe(is_seen=is_wrong, now=now)
 
     def end(self, text: str) -> None:
         """Log that the replica is ending, and log no changes from now on."""
@@ -170,10 +170,10 @@ class Reporter:
         """Log changes, and notify the service manager. Return the seconds until the next call."""
         if not self._is_over:
             try:
-                self.look()
+                self.log_changes()
             except OWN_FAULTS as error:  # a bug in logging must not end the replica
                 self._complaints.say(f"the log is not complete: {described(error)}")
-            self._service_manager.look(  # even after an error, or its watchdog ends the replica
+            self._service_manager.notify(  # even after an error, or its watchdog ends the replica
                 serves=self._replica.serves,
                 status=self._event_log.summary,
                 now=time.monotonic(),

@@ -35,17 +35,17 @@ class DiskSpace:
             folder = storage.folder.path
             self._has_log_volume = (folder / LOG).stat().st_dev != folder.stat().st_dev
 
-    def look(self) -> float:
+    def measure(self) -> float:
         """Measure the volumes. Return the seconds until the next call: few if one may fill soon."""
         storage, tree = self._storage, self._storage.tree
         with contextlib.suppress(OSError):  # the previous figures stay
             # `ulimit -v` may limit the tree's file more than its volume does.
             total, free = map(min, volume_bytes(storage.folder.path), storage.map_space())
-            self._room.looked(Space(total, free, tree.file.reusable_bytes, tree.unflushed_bytes))
+            self._room.measured(Space(total, free, tree.file.reusable_bytes, tree.unflushed_bytes))
         if self._has_log_volume:
             with contextlib.suppress(OSError):
                 total, free = volume_bytes(storage.folder.path / LOG)
-                self._room.looked_at_log(Space(total, free, storage.log.reusable_bytes, 0))
+                self._room.log_measured(Space(total, free, storage.log.reusable_bytes, 0))
         left = [each.space.free_bytes for each in self._room.volumes if each.space is not None]
         return ROOMY_EVERY_S if min(left, default=0) > ROOMY_BYTES else DISK_EVERY_S
 
@@ -84,9 +84,9 @@ class MemoryTrimmer:
     def __init__(self) -> None:
         self._least_bytes = sys.maxsize
         self._rests_until = 0.0
-        self.look()
+        self.trim_if_grown()
 
-    def look(self) -> float:
+    def trim_if_grown(self) -> float:
         """Trim the heap if it has grown enough."""
         try:
             taken = own_bytes()

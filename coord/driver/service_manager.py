@@ -1,7 +1,7 @@
 """Reports a replica's state by sd_notify, to systemd or any other service manager.
 
-Datagrams go to NOTIFY_SOCKET, if that is set. Sending never blocks: the next call of `look` repeats
-a datagram that the socket did not take.
+Datagrams go to NOTIFY_SOCKET, if that is set. Sending never blocks: the next call of `notify`
+repeats a datagram that the socket did not take.
 """
 
 import os
@@ -32,7 +32,7 @@ class ServiceManager:
         self._status = ""
         self._beat_at = self._extend_at = 0.0
 
-    def look(self, *, serves: bool, status: str, now: float) -> None:
+    def notify(self, *, serves: bool, status: str, now: float) -> None:
         """Send what has changed or is due. `now` is in seconds."""
         if self._socket is None:
             return

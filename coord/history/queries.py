@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import attrs
 
-from coord.backups.followed_backup import ArchiveError
+from coord.backups.followed_backup import FollowedBackupError
 from coord.backups.replay import WantedState
 from coord.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
 from coord.history.reading import ZnodeHistory, is_within, read_history
@@ -115,7 +115,7 @@ def decoded(text: bytes, path: str, own: Callable[[str], str]) -> ZnodeHistory:
     if "is_refused" in told:
         raise NoAuth(path)
     if "error" in told:
-        raise ArchiveError(told["error"])
+        raise FollowedBackupError(told["error"])
     events = [Gap(**each) if "reason" in each else _change(each, own) for each in told["events"]]
     return ZnodeHistory(path, events, _version(told["latest"]), told["closed_zxid"])
 

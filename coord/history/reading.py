@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Final
 
 from coord.backups.backup_file import Advance, BackupError
-from coord.backups.followed_backup import ArchiveError, Trail
-from coord.backups.followed_files import ArchiveFiles, KeptBackup
+from coord.backups.followed_backup import FollowedBackupError, Trail
+from coord.backups.followed_files import FollowedFiles, KeptBackup
 from coord.backups.rehearsal import SCRATCH
 from coord.backups.replay import WantedState
 from coord.frozen import frozen
@@ -90,7 +90,7 @@ def read_history(
     encoded = path.encode(errors="surrogateescape")
     if not is_path(encoded):
         raise ValueError(f"{path!r} is not a valid znode path: write it as /app/config")
-    reader = FolderReader(ArchiveFiles(folder), encoded, advance, is_recursive=is_recursive)
+    reader = FolderReader(FollowedFiles(folder), encoded, advance, is_recursive=is_recursive)
     events = [each for each in reader.events(since) if is_within(each, since, until)]
     return ZnodeHistory(path, events, reader.states.get(encoded))
 
@@ -112,7 +112,7 @@ class FolderReader:
     """Replays a folder: a backup, the entries after it up to a gap, then the next backup."""
 
     def __init__(
-        self, files: ArchiveFiles, path: bytes, advance: Advance, *, is_recursive: bool
+        self, files: FollowedFiles, path: bytes, advance: Advance, *, is_recursive: bool
     ) -> None:
         self._files, self._path, self._advance = files, path, advance
         self._is_recursive = is_recursive
@@ -143,7 +143,7 @@ class FolderReader:
             faults = [] if loss is None else [str(loss)]
         if not ensemble:
             lack = f"{self._files.folder} holds no backup of `coord backup --follow`"
-            raise ArchiveError(faults[0] if faults else lack)
+            raise FollowedBackupError(faults[0] if faults else lack)
         if faults:
             yield Gap(time_ms, None, faults[0])
 

@@ -15,7 +15,7 @@ import trio
 from coord.client import Client
 from coord.client._network.server_choice import open_any
 from coord.client._requests.parallel import results_of
-from coord.host import dns as names
+from coord.host import dns
 from coord.migration.relay import ClientRelay, Place
 from coord.text.difference import first_few
 
@@ -119,7 +119,7 @@ async def take_census(servers: Sequence[Place]) -> Census:
             found.update((each.session, each) for each in connections_in(answer))
         # A list starts with white space; a refusal does not.
         tells = {ip: answer.startswith((" ", "\n")) for ip, answer in answers.items()}
-        ips = names.served_family(tells)
+        ips = dns.served_family(tells)
         silent += (f"{ip if len(ips) > 1 else host}:{port}" for ip in ips if not tells[ip])
     return Census(tuple(found[session] for session in sorted(found)), tuple(sorted(silent)))
 
@@ -128,7 +128,7 @@ async def _cons_of_each(server: Place) -> dict[str, str]:
     """Return the answer at each IP address of a name, which may stand for several servers."""
     host, port = server
     with suppress(OSError, UnicodeError):
-        return await results_of(lambda ip: _cons((ip, port)), await names.look_up(host))
+        return await results_of(lambda ip: _cons((ip, port)), await dns.look_up(host))
     return {host: ""}
 
 

@@ -3,7 +3,7 @@
 A *mirror*, an in-memory copy that a recursive watch keeps current, holds consistent states of the
 source. The difference between one state and the next is written to the target, including Stats. A
 znode's ACL is read when the czxid or aversion in its Stat changes. No watch fires for an ACL
-change, so `look` rescans the tree.
+change, so `scan_all` rescans the tree.
 
 Ephemeral znodes are left out until `adopt`, which gives them owners in the target.
 """
@@ -34,7 +34,7 @@ from coord.wire.requests import (
 )
 
 AT_ONCE: Final = 1000
-ROUNDS: Final = 10
+PASSES: Final = 10
 FEW: Final = 200
 """A backlog below this many operations is copied almost at once."""
 MASK: Final = ":x"
@@ -136,7 +136,7 @@ class Copy:
             }
             await self._feed.advance(seen)
 
-    async def look(self) -> None:
+    async def scan_all(self) -> None:
         """Scan all znodes and copy what is new, including ACLs. Clients may keep writing."""
         if self.zxid:
             self._feed.mirror.begin()
@@ -147,7 +147,7 @@ class Copy:
     async def come_close(self) -> None:
         """Copy recent changes until the backlog is small."""
         mirror = self._feed.mirror
-        for _ in range(ROUNDS):
+        for _ in range(PASSES):
             seen = mirror.published
             while not mirror.is_current and mirror.published == seen:
                 await self._feed.work()

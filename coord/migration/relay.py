@@ -211,7 +211,7 @@ class ClientRelay:
             return response
 
     async def _join(self, client: trio.abc.Stream, cut: trio.CancelScope) -> None:
-        length, look = await _exactly(client, 4), None
+        length, rewrite = await _exactly(client, 4), None
         async with await self._connect(to_target=self._leads_to_target) as server:
             if int.from_bytes(length) > HANDSHAKE_BYTES_MAX:
                 await server.send_all(length)
@@ -219,10 +219,10 @@ class ClientRelay:
                 handshake = await _exactly(client, int.from_bytes(length))
                 _, session = self._cuts[cut] = await self._handshake(client, server, handshake)
                 if not self._leads_to_target:
-                    look = partial(self._requests, session, FrameBuffer(REQUEST_BYTES_MAX))
+                    rewrite = partial(self._requests, session, FrameBuffer(REQUEST_BYTES_MAX))
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._forward, server, client, None, nursery.cancel_scope)
-                await self._forward(client, server, look, nursery.cancel_scope)
+                await self._forward(client, server, rewrite, nursery.cancel_scope)
 
     async def _handshake(
         self, client: trio.abc.Stream, server: trio.abc.Stream, handshake: bytes
@@ -272,13 +272,13 @@ class ClientRelay:
         self,
         stream: trio.abc.Stream,
         other: trio.abc.Stream,
-        look: Callable[[bytes], bytes] | None,
+        rewrite: Callable[[bytes], bytes] | None,
         over: trio.CancelScope,
     ) -> None:
-        """Forward a stream until it ends, through the filter `look` if there is one."""
+        """Forward a stream until it ends, through the filter `rewrite` if there is one."""
         with suppress(*_BROKEN):
             while data := await stream.receive_some(PIECE_BYTES):
-                await other.send_all(data if look is None else look(bytes(data)))
+                await other.send_all(data if rewrite is None else rewrite(bytes(data)))
         over.cancel()
 
     def _requests(self, session: OldSession, frames: FrameBuffer, data: bytes) -> bytes:

@@ -86,7 +86,7 @@ class Switch:
         """Switch, and return the seconds for which the relay was shut. Raises NotYet."""
         copy, relay = self._copy, self._relay
         relay.take_changed_acls()
-        await copy.look()
+        await copy.scan_all()
         if hidden := copy.hidden():
             raise NotYet(
                 f"{len(hidden)} znodes cannot be read in full, such as {hidden[0]}: log in as the"

@@ -141,7 +141,7 @@ def _count_anew(context: Context, limited: bytes) -> None:
     tree, key = context.tree, path_key(limited)
     record = tree.store.get(limited)
     below = 0 if record is None else tree.descendants(limited, record)
-    used = _look_at_all(context, limited, below or 0)
+    used = _count_below(context, limited, below or 0)
     if used is None:
         used = 0 if below is None else 1 + below, 0
         tree.put_row(Table.UNCOUNTED, key, tree.zxid.to_bytes(_ZXID_BYTES) + limited)
@@ -151,7 +151,7 @@ def _count_anew(context: Context, limited: bytes) -> None:
     tree.usage[QUOTA_PATH + limited + USED] = used
 
 
-def _look_at_all(context: Context, limited: bytes, below: int) -> tuple[int, int] | None:
+def _count_below(context: Context, limited: bytes, below: int) -> tuple[int, int] | None:
     """Return the znodes and bytes at and below a path; None if they exceed the entry's budget.
 
     `below` is a lower bound for the descendants. Stores list children in different orders, so

@@ -80,7 +80,7 @@ class Volume:
         self.under_way_bytes_max = RESERVE_BYTES // UNDER_WAY_SHARE
         """The limit of pending writes (rule 6)."""
 
-    def looked(self, space: Space) -> None:
+    def measured(self, space: Space) -> None:
         """Take a new measurement."""
         self.space = space
         reserve = space.reserve_bytes
@@ -137,17 +137,17 @@ class DiskReserve:
         """Whether writes that take room are refused; a field, because every write checks it."""
         self._changes: deque[RoomChange] = deque(maxlen=CHANGES_MAX)
 
-    def looked(self, space: Space) -> None:
+    def measured(self, space: Space) -> None:
         """Take a measurement of the data folder's volume."""
-        self._look(self.data, space)
+        self._note_space(self.data, space)
 
-    def looked_at_log(self, space: Space) -> None:
+    def log_measured(self, space: Space) -> None:
         """Take a measurement of the log's own volume."""
-        self._look(self.log, space)
+        self._note_space(self.log, space)
 
-    def _look(self, volume: Volume, space: Space) -> None:
+    def _note_space(self, volume: Volume, space: Space) -> None:
         was_short = volume.is_short
-        volume.looked(space)
+        volume.measured(space)
         if volume.is_short != was_short:
             self._changes.append(RoomChange(volume.disk, volume.is_short, volume.sentence()))
         self.is_refused = self.is_short or self.is_ensemble_short

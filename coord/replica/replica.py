@@ -331,7 +331,7 @@ class Replica:
         elif self.links.ready.get(link.peer) is not link:
             return
         elif frame[0] < 128:
-            self.links.rollback_guard.hear(link.peer, message)
+            self.links.rollback_detector.hear(link.peer, message)
             self.node.receive(link.peer, message)
         elif (receiver := self._receivers.get(type(message))) is not None:
             receiver(link.peer, message)

@@ -45,9 +45,9 @@ class Listing:
     The reader must close it soon: until then, the tree's file cannot reuse pages.
     """
 
-    def __init__(self, values: Iterable[bytes], release: Callable[[], None] | None = None) -> None:
+    def __init__(self, values: Iterable[bytes], on_close: Callable[[], None] | None = None) -> None:
         self._values = iter(values)
-        self._release = release
+        self._on_close = on_close
 
     def take(self, count: int) -> list[bytes]:
         """Return at most `count` further values; none at the end."""
@@ -55,9 +55,9 @@ class Listing:
 
     def close(self) -> None:
         """Release the snapshot; may be repeated."""
-        release, self._release = self._release, None
-        if release is not None:
-            release()
+        on_close, self._on_close = self._on_close, None
+        if on_close is not None:
+            on_close()
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

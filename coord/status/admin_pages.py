@@ -94,7 +94,7 @@ def _json(content: Fields) -> bytes:
 
 def _command(word: str, status: Status) -> Fields:
     """Like ZooKeeper, report errors in the field `error` of a response with status 200."""
-    name = ALIASES.get(word, word)
+    name = SYNONYMS.get(word, word)
     if name not in COMMANDS:
         return {"command": word, "error": f"Unknown command: {word}"}
     if status.mode == "looking" and COMMANDS[name] not in _WITHOUT_LEADER.values():
@@ -218,7 +218,7 @@ def _zabstate(status: Status) -> Fields:
         "myid": status.replica_id,
         "is_leader": status.mode == "leader",
         "client_address": places.get(status.replica_id, ""),
-        "voting": status.replica_id in status.votes.counting,
+        "voting": status.replica_id in status.voters.counting,
         "last_zxid": f"0x{status.zxid:x}",
         "zab_epoch": status.replica.node.epoch,
         "zab_counter": status.zxid,
@@ -290,4 +290,6 @@ _BY_NAMES: Final[dict[str, Callable[[Status], Fields]]] = {
 }
 """Each key has a command's name, then its four-letter word and ZooKeeper's other short names."""
 COMMANDS: Final = {names.split()[0]: command for names, command in _BY_NAMES.items()}
-ALIASES: Final = {alias: names.split()[0] for names in _BY_NAMES for alias in names.split()[1:]}
+SYNONYMS: Final = {
+    synonym: names.split()[0] for names in _BY_NAMES for synonym in names.split()[1:]
+}

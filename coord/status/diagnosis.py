@@ -18,7 +18,7 @@ NOT_SERVING: Final = 1
 """A replica does not answer, or has no leader that a quorum confirms."""
 DISK_FULL: Final = 3
 """A replica refuses writes that need disk space."""
-VOTE_LOST: Final = 4
+VOTER_LOST: Final = 4
 """A voter does not count: it is down or cut off, or its disk hangs or is lost. Or a replica has
 lost files of its data folder, and could not restart."""
 
@@ -59,7 +59,7 @@ class Diagnosis:
     """The result of `diagnose`."""
 
     exit_status: int
-    """The first of NOT_SERVING, DISK_FULL and VOTE_LOST that applies; else WELL."""
+    """The first of NOT_SERVING, DISK_FULL and VOTER_LOST that applies; else WELL."""
     findings: tuple[str, ...]
 
     def status_for(self, asked: int, *, strict: bool = False) -> int:
@@ -79,7 +79,7 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
     if not told:
         strangers = any("fault" not in row for row in rows)
         return Diagnosis(NOT_SERVING, (STRANGERS if strangers else SILENCE,))
-    up, voteless = _votes(rows)
+    up, voteless = _counted_voters(rows)
     try:
         system = needed(newest_of(told))
     except QuorumError:  # not founded yet, or by a newer release: the replicas say what is missing
@@ -105,7 +105,7 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
     elif _flagged(told, "coord_writes_refused"):
         status = DISK_FULL
     else:
-        status = VOTE_LOST if absent or voteless or _flagged(told, "coord_files_gone") else WELL
+        status = VOTER_LOST if absent or voteless or _flagged(told, "coord_files_gone") else WELL
     return Diagnosis(status, tuple(findings))
 
 
@@ -145,7 +145,7 @@ def releases(rows: Sequence[Row]) -> str:
 
 def counting(rows: Sequence[Row]) -> set[int]:
     """Return the voters that count now; at least one row must be a replica's answer."""
-    return _votes(rows)[0]
+    return _counted_voters(rows)[0]
 
 
 def leader_of(rows: Sequence[Row]) -> int:
@@ -233,7 +233,7 @@ def _listed(told: Sequence[Row], figure: str) -> set[int]:
     return {int(replica) for row in told for replica in row.get(figure, "").split()}
 
 
-def _votes(rows: Sequence[Row]) -> tuple[set[int], set[int]]:
+def _counted_voters(rows: Sequence[Row]) -> tuple[set[int], set[int]]:
     """Return the voters that count, and those that have lost their vote.
 
     The leader's view decides, if there is a leader. The list of voters comes from the newest log,

@@ -1,7 +1,7 @@
 """Turns changes in a replica's ensemble into log lines for its operator.
 
-The server calls `EventLog.look` periodically. Each such look compares the replica's state with what
-was logged last.
+The server calls `EventLog.due_lines` periodically. Each such look compares the replica's state with
+what was logged last.
 
 Rules:
 1. It logs changes as this replica sees them: who leads, why an election began, which replicas came
@@ -23,7 +23,7 @@ from coord.quorums.tolerance import RESCUE
 from coord.replica.disk_reserve import ENSEMBLE
 from coord.replica.replica import Replica
 from coord.state.genesis import Settings
-from coord.status.quorums import is_outside, missing, needed, votes
+from coord.status.quorums import counted_voters, is_outside, missing, needed
 
 LINES_AT_ONCE: Final = 10
 LINE_AGAIN_MS: Final = 60_000
@@ -132,7 +132,7 @@ class EventLog:
         """The latest change of each disk."""
         self._topics: defaultdict[object, Topic] = defaultdict(Topic)
 
-    def look(self) -> list[Line]:
+    def due_lines(self) -> list[Line]:
         """Return the lines that are due."""
         now_ms = self._replica.now_ms
         if self._started_ms < 0:
@@ -147,7 +147,7 @@ class EventLog:
             self._well_ms = min(now_ms, self._well_ms + paused_ms)
             self._topics["pause"].end_episode()
             return [*self._tell("pause", _pause(paused_ms))]
-        up, voteless = votes(self._replica)
+        up, voteless = counted_voters(self._replica)
         lines: list[Line] = []
         for peer in self._replica.node.membership.others:
             lines += self._tell(peer, self._presence(peer, up, voteless))

@@ -261,7 +261,7 @@ def _durations(name: str, durations: Durations) -> Figures:
 
 def _own_figures(status: Status) -> Figures:
     node, room, server = status.replica.node, status.replica.disk_reserve, status.server
-    counts, configuration, votes = node.window_counts, status.configuration, status.votes
+    counts, configuration, voters = node.window_counts, status.configuration, status.voters
     newest, undecided = node.newest_uncommitted(NEWEST_SHOWN), node.newest_votes(NEWEST_SHOWN)
     system = needed(node.membership)
     return [
@@ -289,10 +289,10 @@ def _own_figures(status: Status) -> Figures:
         ("coord_quorums", configuration.quorums if configuration else ""),
         ("coord_missing", status.missing),
         ("coord_voters_configured", len(node.membership.voters)),
-        ("coord_voters_counting", len(votes.counting)),
-        ("coord_voters_without_vote", len(votes.lost)),
-        ("coord_spare_for_election", spare(system.elects, votes.counting)),
-        ("coord_spare_for_replication", spare(system.replicates, votes.counting)),
+        ("coord_voters_counting", len(voters.counting)),
+        ("coord_voters_without_vote", len(voters.lost)),
+        ("coord_spare_for_election", spare(system.elects, voters.counting)),
+        ("coord_spare_for_replication", spare(system.replicates, voters.counting)),
         ("coord_warnings", len(status.warnings)),
         ("coord_disk_free_bytes", room.data.free_bytes),
         ("coord_log_disk_free_bytes", room.log.free_bytes),
@@ -338,8 +338,8 @@ def _tell(status: Status) -> str:
         ("coord_needed", "; ".join(systems)),
         ("coord_not_compiled", dict(status.server.environment).get("coord.not_compiled", "")),
         *([("coord_dev", "1")] if ("coord.dev", "1") in status.server.environment else []),
-        ("coord_counting", _spaced(sorted(status.votes.counting))),
-        ("coord_without_vote", _spaced(sorted(status.votes.lost))),
+        ("coord_counting", _spaced(sorted(status.voters.counting))),
+        ("coord_without_vote", _spaced(sorted(status.voters.lost))),
         *((f"coord_client_{member.id}", member.client_address or "") for member in status.members),
     ]
     return _lines([*figures(status), *rows])

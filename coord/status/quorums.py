@@ -17,7 +17,7 @@ EMPTY: Final = (
 )
 
 
-class Votes(NamedTuple):
+class CountedVoters(NamedTuple):
     """The voters that a replica is in contact with, itself included."""
 
     counting: frozenset[int]
@@ -29,7 +29,7 @@ class Votes(NamedTuple):
 def missing(replica: Replica) -> str:
     """Say which quorum is missing, what that stops, and whom to start; "" if none is missing."""
     membership = replica.node.membership
-    up, voteless = votes(replica)
+    up, voteless = counted_voters(replica)
     absent = [voter for voter in membership.voters if voter not in up]
     if is_outside(replica) and absent:
         return f"{OUTSIDE} (coord member add), or start {named(absent)}"
@@ -78,7 +78,7 @@ def is_outside(replica: Replica) -> bool:
     return replica.settings.joins and replica.node.membership.is_founding
 
 
-def votes(replica: Replica) -> Votes:
+def counted_voters(replica: Replica) -> CountedVoters:
     """Return the voters that count, and those that have lost their vote."""
     membership, ready = replica.node.membership, replica.links.ready
     disk_ids = {peer: link.disk_id for peer, link in ready.items() if peer in membership.voters}
@@ -86,7 +86,7 @@ def votes(replica: Replica) -> Votes:
     voteless = disk_ids.keys() - up
     if replica.id in membership.voters:
         (up if membership.is_voter else voteless).add(replica.id)
-    return Votes(frozenset(up - silent(replica)), frozenset(voteless))
+    return CountedVoters(frozenset(up - silent(replica)), frozenset(voteless))
 
 
 def silent(replica: Replica) -> set[int]:

@@ -6,7 +6,7 @@ from coord.frozen import frozen
 from coord.operations.slices import SLICE_NAMES
 from coord.replica.clients.connections import Connection
 from coord.replica.replica import Replica
-from coord.status.quorums import missing, silent, votes
+from coord.status.quorums import counted_voters, missing, silent
 
 Listing = Generator[tuple[int, Sequence[bytes]], None, None]
 """Session ids, each with up to SLICE_NAMES paths. A session may recur, and the state may change
@@ -47,7 +47,7 @@ class Status:
         self.configuration = node.configuration
         self.members = node.configuration.members if node.configuration else ()
         self.missing = missing(replica)
-        self.votes = votes(replica)
+        self.voters = counted_voters(replica)
         heard = replica.links.ready.keys() - silent(replica)
         self.heard = [each for each in node.peers if each.peer in heard]
         """On a leader: the members that answer."""

@@ -14,8 +14,8 @@ The check takes about 2 µs an item. The log and small trees are checked at once
 take seconds, so a larger tree is checked in short steps while it is served (`Scrub`). Until that
 scrub is done:
 
-6. A page is checked before it is used, and before a key is reported missing: by `look` for a key,
-   and by `passing` for a range.
+6. A page is checked before it is used, and before a key is reported missing: by `check_leaf` for a
+   key, and by `passing` for a range.
 7. Nothing is written to the file, because LMDB would trust the free list and copy damaged pages.
    The tree is not sent to peers either.
 
@@ -383,31 +383,31 @@ class Scrub:
         except (Broken, struct.error) as fault:
             raise self._damaged(fault) from None
 
-    def look_at_all(self, database: bytes, key: bytes | None = b"") -> None:
+    def check_all(self, database: bytes, key: bytes | None = b"") -> None:
         """Check all leaves of a database at once, from that of a key on."""
         while key is not None:
-            key = self.look(database, key)
+            key = self.check_leaf(database, key)
 
     def passing(
         self, database: bytes, following: bytes | None, found: Iterator[Any]
     ) -> Iterator[Any]:
         """Yield a cursor's keys or items, each once all leaves up to its own are checked.
 
-        `following` is what `look` returned for the cursor's start.
+        `following` is what `check_leaf` returned for the cursor's start.
         """
         for item in found:
             key = item if isinstance(item, bytes) else item[0]
             while following is not None and key >= following:
-                following = self.look(database, following)
+                following = self.check_leaf(database, following)
             yield item
-        self.look_at_all(database, following)  # damage may have hidden further keys from LMDB
+        self.check_all(database, following)  # damage may have hidden further keys from LMDB
 
-    def look(self, database: bytes, key: bytes) -> bytes | None:
+    def check_leaf(self, database: bytes, key: bytes) -> bytes | None:
         """Check the leaf that holds a key, or would; return the next leaf's lowest key, or None."""
         if self.is_done:
             return None
         try:
-            return self._look(database, key)
+            return self._check_leaf(database, key)
         except (Broken, struct.error) as fault:
             raise self._damaged(fault) from None
 
@@ -418,7 +418,7 @@ class Scrub:
             self._branches.clear()
             self._data.close()
 
-    def _look(self, database: bytes, key: bytes) -> bytes | None:
+    def _check_leaf(self, database: bytes, key: bytes) -> bytes | None:
         tree = self._trees.get(database)
         if tree is None or tree.root == NO_ROOT:
             return None

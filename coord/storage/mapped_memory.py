@@ -17,7 +17,7 @@ from coord.storage.tree import TreeStore
 Item = TypeVar("Item")
 
 
-def release_pages(tree: TreeStore) -> None:
+def unmap_pages(tree: TreeStore) -> None:
     """Unmap the pages read from a tree, which stays readable. No other thread may close it now."""
     if not hasattr(mmap, "MADV_DONTNEED"):
         return
@@ -30,9 +30,9 @@ def release_pages(tree: TreeStore) -> None:
                 ctypes.CDLL(None).madvise(ctypes.c_void_p(start), size, mmap.MADV_DONTNEED)
 
 
-def releasing(tree: TreeStore, items: Iterable[Item], every: int) -> Iterator[Item]:
+def unmapping(tree: TreeStore, items: Iterable[Item], every: int) -> Iterator[Item]:
     """Yield items that are read from a tree, and release its pages once in `every` items."""
     for count, item in enumerate(items):
         if count % every == 0:
-            release_pages(tree)
+            unmap_pages(tree)
         yield item

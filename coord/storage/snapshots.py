@@ -81,16 +81,16 @@ class SnapshotReader:
         checkpoint: Checkpoint,
         clock: Callable[[], float],
         replaced: Mapping[bytes, bytes],
-        look: Callable[[bytes], None] | None = None,
+        check_record: Callable[[bytes], None] | None = None,
     ) -> None:
         """Take over one reference to the view; see also `begin`.
 
-        `replaced` maps row keys to the values to send instead. `look` gets the record of each znode
-        before it is sent.
+        `replaced` maps row keys to the values to send instead. `check_record` gets the record of
+        each znode before it is sent.
         """
         self.checkpoint = checkpoint
         self._replaced = replaced
-        self._look = look
+        self._check_record = check_record
         self._view = view
         self._file = view.file
         self._clock = clock
@@ -140,7 +140,7 @@ class SnapshotReader:
         if not self._is_closed:
             self._is_closed = True
             self._chunks.close()
-            self._view.release()
+            self._view.drop()
 
     def _all_chunks(self) -> Generator[bytes, None, None]:
         yield self._chunk(_Kind.HEAD, _FORMAT.pack(FORMAT) + self.checkpoint.encode())
@@ -158,8 +158,8 @@ class SnapshotReader:
                     raise DamagedTree(f"the tree's record with the key {key.hex()} is damaged")
                 if kind is _Kind.ROWS:
                     stored = self._replaced.get(key, stored)
-                elif self._look is not None:
-                    self._look(record_in(key, stored))
+                elif self._check_record is not None:
+                    self._check_record(record_in(key, stored))
                 parts += (_RECORD.pack(len(key), len(stored)), key, stored)
                 size += len(key) + len(stored)
                 self._counts[kind is _Kind.ROWS] += 1

@@ -236,7 +236,7 @@ class TreeStore(Store):
         finally:
             for level in levels:
                 level.close()
-            view.release()
+            view.drop()
 
     def row_listing(self, table: Table, prefix: bytes) -> Listing:
         """Return a listing of the values of the rows with this prefix, as they are now."""
@@ -322,7 +322,7 @@ class TreeStore(Store):
         """Finish a written checkpoint: its changes are read from LMDB from now on."""
         assert writer is self._flush, "only the checkpoint that was begun can be finished"
         assert writer.is_done, "a checkpoint must be completely written before it is finished"
-        self._view.release()
+        self._view.drop()
         self._view = TreeView(self.file)
         self._bounds = NameBounds(self._view.transaction, self.file.nodes)
         self._flushed = writer.checkpoint
@@ -342,15 +342,15 @@ class TreeStore(Store):
 
     def close(self) -> None:
         """Close the file. A checkpoint in progress must have been aborted."""
-        self._view.release()
+        self._view.drop()
         self.file.environment.close()
         if self.file.scrub is not None:
             self.file.scrub.close()
 
     def _read_state(self) -> None:
         if self.file.scrub is not None:
-            self.file.scrub.look_at_all(b"state")
-            self.file.scrub.look_at_all(b"journal")
+            self.file.scrub.check_all(b"state")
+            self.file.scrub.check_all(b"journal")
         with reading("tree", DamagedTree):
             stored = self.file.get_state(self._view.transaction, b"point")
             self._flushed = Checkpoint() if stored is None else Checkpoint.decode(stored)
@@ -397,7 +397,7 @@ class TreeStore(Store):
         value = self._cache.promoted(row)
         if value is MISSING:
             if self.file.scrub is not None:
-                self.file.scrub.look(b"rows", row)
+                self.file.scrub.check_leaf(b"rows", row)
             try:
                 stored = self._view.transaction.get(row, None, self.file.rows)
             except lmdb.Error as error:
@@ -435,7 +435,7 @@ class _StoredMoment(TreeMoment):
         return self._view.listing(self._view.names(path, changed))
 
     def close(self) -> None:
-        self._view.release()
+        self._view.drop()
 
 
 def _overlaid(older: _Rows, newer: _Rows) -> _Rows:

@@ -164,7 +164,7 @@ class TreeView:
         self._holders += 1
         return self
 
-    def release(self) -> None:
+    def drop(self) -> None:
         """Drop a reference; the last one ends the transaction."""
         self._holders -= 1
         if self._holders == 0:
@@ -173,19 +173,19 @@ class TreeView:
     def listing(self, values: Generator[bytes, None, None]) -> Listing:
         """Return a listing of values that are read from this view, which it holds until closed."""
 
-        def release() -> None:
+        def on_close() -> None:
             values.close()
-            self.release()
+            self.drop()
 
         self.hold()
-        return Listing(values, release)
+        return Listing(values, on_close)
 
     def record(self, path: bytes) -> bytes | None:
         """Return a znode's record, or None when it does not exist."""
         file = self.file
         key = file.keys.key_of(path)
         if file.scrub is not None:
-            file.scrub.look(b"nodes", key)
+            file.scrub.check_leaf(b"nodes", key)
         try:
             stored = self.transaction.get(key, None, file.nodes)
         except lmdb.Error as error:
@@ -240,7 +240,7 @@ class TreeView:
         self, name: bytes, prefix: bytes, least: bytes = b"", *, values: bool = True
     ) -> Iterator[Any]:
         scrub, start = self.file.scrub, max(prefix, least)
-        following = None if scrub is None else scrub.look(name, start)
+        following = None if scrub is None else scrub.check_leaf(name, start)
         try:
             database = self.file.nodes if name == b"nodes" else self.file.rows
             with self.transaction.cursor(db=database) as cursor:

@@ -119,12 +119,12 @@ def _written(value: Any) -> str:
 
 def _text_difference(old_text: str, new_text: str) -> Iterator[str]:
     old, new = (re.findall(r"[^\n]*\n|[^\n]+", text) for text in (old_text, new_text))
-    marks_end = bool(old and new) and old_text.endswith("\n") != new_text.endswith("\n")
+    shows_end = bool(old and new) and old_text.endswith("\n") != new_text.endswith("\n")
 
     def shown(sign: str, lines: list[str]) -> Iterator[str]:
         for line in lines:
             yield f"{sign} " + line.removesuffix("\n")
-            if marks_end and not line.endswith("\n"):
+            if shows_end and not line.endswith("\n"):
                 yield "@ no line end"
 
     edits, done = _edits(old, new), 0

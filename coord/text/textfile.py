@@ -56,7 +56,7 @@ def toml_of(text: str, parse_float: Callable[[str], float] = float) -> dict[str,
 
 def decoded(data: bytes, first_line: int = 1) -> str:
     """Decode a text's bytes, as `read_text` does."""
-    encoding = next((name for mark, name in _WIDE.items() if data.startswith(mark)), "utf-8-sig")
+    encoding = next((name for bom, name in _WIDE.items() if data.startswith(bom)), "utf-8-sig")
     try:
         text = data.decode(encoding)
     except UnicodeDecodeError as error:

@@ -20,7 +20,7 @@ class NodeDriver(ABC):
 
     @abstractmethod
     def _write(self, persist: Persist) -> None:
-        """Begin a write; call `release` when it is durable."""
+        """Begin a write; call `send_held` when it is durable."""
 
     @abstractmethod
     def _send(self, peer: int, message: Message) -> None:
@@ -38,7 +38,7 @@ class NodeDriver(ABC):
                     self.waiting.append(late)
             yield effects
 
-    def release(self, number: int) -> None:
+    def send_held(self, number: int) -> None:
         """Send the messages that waited for the writes up to `number`."""
         while self.waiting and self.waiting[0][0] <= number:
             _, peer, message = self.waiting.pop(0)

@@ -17,7 +17,7 @@ from coord.state.passwords import Algorithms
 from coord.state.record import HEAD, STAT, NodeKind, sealed
 from coord.state.sessions import SessionTable
 from coord.state.tree import DataTree
-from coord.storage.mapped_memory import release_pages, releasing
+from coord.storage.mapped_memory import unmap_pages, unmapping
 from coord.storage.scratch import scratch_folder
 from coord.storage.tree import TreeStore
 from coord.zookeeper.tree import CONTAINER_OWNER, StoredZnode, ZnodeTree, is_session, ttl_of
@@ -42,7 +42,7 @@ def converted(
         _put_all(store, znodes, algorithms)
         backup = Backup.begin(store, znodes.time_ms)
         assert backup is not None, "a completely flushed tree must allow a backup"
-        yield releasing(store, backup, every=32)
+        yield unmapping(store, backup, every=32)
         backup.close()
 
 
@@ -61,7 +61,7 @@ def _put_all(store: TreeStore, znodes: ZnodeTree, algorithms: Algorithms) -> Non
         if store.overlay_bytes > FLUSHED_BYTES:
             tree.save()
             write_checkpoint(store, point, configuration)
-            release_pages(store)
+            unmap_pages(store)
     genesis.place_configuration(tree)
     sessions = SessionTable(tree)
     for session, timeout_ms in znodes.owners():

@@ -16,7 +16,7 @@ from coord.state.paths import ROOT, child_of
 from coord.state.permissions import READ_ACL
 from coord.state.record import KIND_AT, NodeKind
 from coord.state.tree import DataTree
-from coord.storage.mapped_memory import releasing
+from coord.storage.mapped_memory import unmapping
 from coord.storage.scratch import scratch_folder
 from coord.storage.snapshots import SnapshotWriter
 from coord.storage.tree import TreeStore
@@ -46,13 +46,13 @@ def state_in(file: BinaryIO, scratch: Path, advance: Advance) -> Iterator[TreeSt
 def write_snapshot(file: BinaryIO, store: TreeStore, advance: Advance) -> tuple[int, int]:
     """Write a snapshot. Return the number of znodes, and the size of the largest one's data."""
     acls = {READ_ACL: 1}
-    for _path, stored in releasing(store, _znodes(store), _TOLD_EVERY):
+    for _path, stored in unmapping(store, _znodes(store), _TOLD_EVERY):
         acls.setdefault(znode.acl_of(stored), len(acls) + 1)
     head = HEAD + len(acls).to_bytes(4)
     head += b"".join(number.to_bytes(8) + acl for acl, number in acls.items())
     file.write(head)
     checksum, total, count, longest = adler32(head), DataTree(store).node_count, 0, 0
-    for path, stored in releasing(store, _znodes(store), _TOLD_EVERY):
+    for path, stored in unmapping(store, _znodes(store), _TOLD_EVERY):
         data = _buffer(b"" if path == ROOT else path) + _stored(path, stored, acls)
         file.write(data)
         checksum, longest = adler32(data, checksum), max(longest, znode.data_length_of(stored))

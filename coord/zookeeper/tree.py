@@ -49,7 +49,7 @@ CONTAINER_OWNER: Final = -(1 << 63)
 TTL_OWNER: Final = -(1 << 56)
 """These two `owner` values mark a container and a TTL znode, whose TTL is in the low 40 bits."""
 _TTL_MAX: Final = (1 << 40) - 1
-_TTL_MARKS: Final = (TTL_OWNER >> 40, CONTAINER_OWNER >> 40)
+_TTL_TAGS: Final = (TTL_OWNER >> 40, CONTAINER_OWNER >> 40)
 SEALED_ACL: Final = jute.encode(AclList((Acl(Permission.ALL, SUPER),)))
 """For a znode whose ACL is lost: only the super user has access."""
 _FIELDS: Final = "data, acl, czxid, mzxid, ctime, mtime, version, creates, aversion, owner, pzxid"
@@ -283,4 +283,4 @@ def ttl_of(owner: int) -> int:
 
     ZooKeeper 3.5.3 marks it with other high bits than later versions.
     """
-    return owner & _TTL_MAX if owner >> 40 in _TTL_MARKS else 0
+    return owner & _TTL_MAX if owner >> 40 in _TTL_TAGS else 0

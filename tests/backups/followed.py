@@ -4,7 +4,7 @@ import pytest
 
 from coord import jute
 from coord.backups.backup_file import Backup, without_key
-from coord.backups.followed_backup import ArchiveWriter
+from coord.backups.followed_backup import FollowedWriter
 from coord.backups.replay import Replay, WantedState
 from coord.backups.restore import NewEnsemble, restore
 from coord.operations.machine import StateMachine
@@ -19,21 +19,21 @@ class Followed:
     def __init__(self, path):
         self.path = path
         self.replica = StoredReplica(path / "replica")
-        self.archive = ArchiveWriter(path / "archive")
+        self.writer = FollowedWriter(path / "archive")
 
     @property
     def new_entries(self):
         log = self.replica.storage.log
-        after = self.archive.position.index
+        after = self.writer.position.index
         found = log.read(after + 1, log.last_index, 1 << 30) if after < log.last_index else []
         return [jute.encode(without_key(entry)) for entry in found]
 
     def add_log(self):
-        self.archive.append(0, self.new_entries)
+        self.writer.append(0, self.new_entries)
 
     def back_up(self):
         self.replica.flush()
-        with self.archive.backup() as file:
+        with self.writer.backup() as file:
             file.writelines(Backup.begin(self.replica.storage.tree, self.now_ms))
 
     @property
@@ -41,8 +41,8 @@ class Followed:
         return self.replica.server.time_ms
 
     def fall(self):
-        self.archive.close()
-        self.archive = ArchiveWriter(self.path / "archive")
+        self.writer.close()
+        self.writer = FollowedWriter(self.path / "archive")
 
     def at(self, **moment):
         """What /a held at a moment, in an ensemble that is founded with it."""
@@ -65,10 +65,10 @@ def followed(tmp_path):
     made = Followed(tmp_path)
     made.replica.run("create /a 0")
     made.back_up()
-    made.archive.go_on_after_newest()
+    made.writer.go_on_after_newest()
     for value in range(1, 6):
         made.replica.run(f"wait 1000; set /a {value}")
         made.add_log()
     yield made
-    made.archive.close()
+    made.writer.close()
     made.replica.storage.close()

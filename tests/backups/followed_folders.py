@@ -29,20 +29,20 @@ class FollowedFolder:
         followed = Followed(path)
         followed.replica.run("create /a 0")
         followed.back_up()
-        followed.archive.go_on_at(followed.archive.newest.position)
+        followed.writer.go_on_at(followed.writer.newest.position)
         self.ends = {}
         """Where each entry of the newest log ends, by the value that it sets."""
         for value in range(1, 10):
             followed.replica.run(f"wait 1000; set /a {value}")
             followed.add_log()
-            self.ends[value] = max(followed.archive.folder.glob("*.log")).stat().st_size
+            self.ends[value] = max(followed.writer.folder.glob("*.log")).stat().st_size
             if value == 2:
                 followed.back_up()
             if value == 5:
                 followed.fall()
         self.zxid = followed.replica.server.machine.zxid
         self.time = datetime.fromtimestamp(followed.now_ms / 1000, UTC).isoformat()
-        followed.archive.close()
+        followed.writer.close()
         followed.replica.storage.close()
         self.folder, self.data, self.config = path / "archive", path / "new", path / "new.toml"
         self.config.write_text(CONFIG.format(self.data))

@@ -9,7 +9,7 @@ import attrs
 import pytest
 
 from coord.backups.backup_file import Backup, BackupError, BackupReader, read, without_key
-from coord.backups.followed_backup import ArchiveWriter
+from coord.backups.followed_backup import FollowedWriter
 from coord.backups.restore import Rescue
 from coord.consensus.configuration import Configuration
 from coord.consensus.log import ORIGIN, EntryKind, make_entry
@@ -104,15 +104,15 @@ def test_a_whole_backup_is_restored_into_an_empty_folder_and_nothing_else(backup
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 def test_files_that_root_creates_belong_to_the_folders_owner(backup, tmp_path):
-    folder, archive = tmp_path / "new", tmp_path / "archive"
-    for path in (folder, archive):
+    folder, backup_writer = tmp_path / "new", tmp_path / "archive"
+    for path in (folder, backup_writer):
         path.mkdir()
         os.chown(path, 1234, 1234)
-    writer = ArchiveWriter(archive)
+    writer = FollowedWriter(backup_writer)
     with writer.backup() as file:
         file.write(backup)
     writer.close()
-    assert {path.stat().st_uid for path in archive.iterdir()} == {1234}
+    assert {path.stat().st_uid for path in backup_writer.iterdir()} == {1234}
     restored(tmp_path, backup)
     assert {path.stat().st_uid for path in folder.rglob("*")} == {1234}
     rescue = Rescue(folder)
@@ -186,7 +186,7 @@ def test_a_backup_shows_each_znode_once_and_counts_one_with_a_hashed_name(replic
     replica.run(f"create /{'n' * 600} x")
     replica.flush()
     seen = []
-    whole(b"".join(Backup.begin(replica.storage.tree, TIME_MS, look=seen.append)))
+    whole(b"".join(Backup.begin(replica.storage.tree, TIME_MS, check_record=seen.append)))
     records = everything(replica.storage.tree)[0].values()
     assert sorted(each[:-4] for each in seen) == sorted(records)  # without their checksums
 

@@ -10,13 +10,13 @@ from click.testing import CliRunner
 from coord.backups import followed_backup as archiving
 from coord.backups import replay as replaying
 from coord.backups.followed_backup import (
-    ArchiveError,
-    ArchiveWriter,
+    FollowedBackupError,
+    FollowedWriter,
     GapError,
     backups_in,
     stretches_in,
 )
-from coord.backups.followed_files import ArchiveFiles, unreadable
+from coord.backups.followed_files import FollowedFiles, unreadable
 from coord.backups.replay import LossError
 from coord.cli.data.backup import backup
 from tests.backups.followed import followed
@@ -28,39 +28,39 @@ __all__ = ["followed"]
 @pytest.mark.parametrize("zeros", [0, 99])
 def test_a_follower_goes_on_after_a_crash_in_the_middle_of_a_record(followed, zeros):
     """A power cut may leave zeros in place of what was written last."""
-    log = max(followed.archive.folder.glob("*.log"))
+    log = max(followed.writer.folder.glob("*.log"))
     before = log.read_bytes()
     followed.replica.run("set /a 6")
     followed.add_log()
     log.write_bytes(before + bytes(zeros) if zeros else log.read_bytes()[:-3])
-    (followed.archive.folder / ".0000000009.backup.half").write_bytes(b"half")
+    (followed.writer.folder / ".0000000009.backup.half").write_bytes(b"half")
     followed.fall()
     assert followed.at() == "5"
     followed.replica.run("set /a 7")
     followed.add_log()
     assert followed.at() == "7"
-    assert not list(followed.archive.folder.glob(".*"))
+    assert not list(followed.writer.folder.glob(".*"))
 
 
 def test_after_missing_entries_the_log_goes_on_only_behind_a_new_backup(followed):
     last = followed.replica.server.machine.zxid
     followed.replica.run("wait 1000; set /a 6; set /a 7")
     with pytest.raises(GapError):
-        followed.archive.append(0, followed.new_entries[1:])
+        followed.writer.append(0, followed.new_entries[1:])
     with pytest.raises(GapError, match="no backup of this ensemble"):
-        followed.archive.append(99, followed.new_entries)
+        followed.writer.append(99, followed.new_entries)
     followed.replica.run("wait 1000")
     followed.back_up()
-    followed.archive.go_on_after_newest()
+    followed.writer.go_on_after_newest()
     followed.replica.run("wait 1000; set /a 8")
     followed.add_log()
     assert followed.at(zxid=last) == "5"
     assert followed.at() == "8"
-    assert [s.until_ms - TIME_MS for s in stretches_in(followed.archive.folder)] == [5000, 8000]
+    assert [s.until_ms - TIME_MS for s in stretches_in(followed.writer.folder)] == [5000, 8000]
     for moment in ({"zxid": last + 1}, {"time_ms": TIME_MS + 6500}):
-        with pytest.raises(ArchiveError, match="lacks the writes"):
+        with pytest.raises(FollowedBackupError, match="lacks the writes"):
             followed.at(**moment)
-    log = max(followed.archive.folder.glob("*.log"))
+    log = max(followed.writer.folder.glob("*.log"))
     for rotate in (partial(log.write_bytes, b""), log.unlink):  # as if it told events
         rotate()
         with pytest.raises(GapError, match="removed"):
@@ -72,10 +72,10 @@ def test_a_bounded_number_of_backups_is_kept_with_the_log_since_the_oldest(follo
         followed.back_up()
         followed.replica.run(f"set /a {value}")
         followed.add_log()
-    followed.archive.keep(2)
-    numbers = [backup.number for backup in backups_in(followed.archive.folder)]
+    followed.writer.keep(2)
+    numbers = [backup.number for backup in backups_in(followed.writer.folder)]
     assert len(numbers) == 2
-    names = {path.name for path in followed.archive.folder.iterdir()}
+    names = {path.name for path in followed.writer.folder.iterdir()}
     assert {int(name[:10]) for name in names} == set(numbers)
     assert len(names) == 8, "two backups, their logs, and a receipt of each"
     assert followed.at(zxid=followed.replica.server.machine.zxid - 1) == "7"
@@ -83,22 +83,22 @@ def test_a_bounded_number_of_backups_is_kept_with_the_log_since_the_oldest(follo
 
 def test_a_folder_has_one_writer_and_is_no_copy_of_one_that_was_begun_before(followed):
     """Else what copies it elsewhere would put new files in the place of old ones."""
-    assert followed.archive.newest.number > followed.path.stat().st_ctime - 1
-    with pytest.raises(ArchiveError, match="another process"):
-        ArchiveWriter(followed.archive.folder)
+    assert followed.writer.newest.number > followed.path.stat().st_ctime - 1
+    with pytest.raises(FollowedBackupError, match="another process"):
+        FollowedWriter(followed.writer.folder)
 
 
 def test_the_key_of_session_passwords_is_not_stored(followed):
     followed.replica.server.machine.change(ids=(1, 2, 3, 4))
     followed.add_log()
     assert followed.at() == "5"
-    for path in followed.archive.folder.iterdir():
+    for path in followed.writer.folder.iterdir():
         assert SETTINGS.password_key not in path.read_bytes()
 
 
 def test_a_damaged_backup_does_not_keep_the_writer_from_going_on(followed):
     followed.back_up()
-    damaged = max(followed.archive.folder.glob("*.backup"))
+    damaged = max(followed.writer.folder.glob("*.backup"))
     damaged.write_bytes(damaged.read_bytes()[:300])
     followed.fall()
     followed.replica.run("wait 1000; set /a 6")
@@ -110,7 +110,7 @@ def test_a_damaged_backup_does_not_keep_the_writer_from_going_on(followed):
 
 def test_a_damaged_older_log_is_reported_and_repaired_by_the_writer(followed):
     """The others have what came later; what the log of the ensemble still has comes again."""
-    log = max(followed.archive.folder.glob("*.log"))
+    log = max(followed.writer.folder.glob("*.log"))
     followed.fall()
     followed.replica.run("wait 1000; set /a 6")
     followed.add_log()
@@ -118,9 +118,9 @@ def test_a_damaged_older_log_is_reported_and_repaired_by_the_writer(followed):
     data[len(data) // 2] ^= 1
     log.write_bytes(data)
     for moment in ({}, {"time_ms": TIME_MS + 6000}):
-        with pytest.raises(ArchiveError, match="--zxid 0x"):
+        with pytest.raises(FollowedBackupError, match="--zxid 0x"):
             followed.at(**moment)
-    check = partial(CliRunner().invoke, backup, ["check", str(followed.archive.folder)])
+    check = partial(CliRunner().invoke, backup, ["check", str(followed.writer.folder)])
     assert check().exit_code == 1
     assert f"{log} is damaged at byte" in check().output
     followed.fall()
@@ -130,17 +130,17 @@ def test_a_damaged_older_log_is_reported_and_repaired_by_the_writer(followed):
 
 
 def test_a_follower_that_restarts_knows_how_much_has_come_since_the_backup(followed):
-    before = followed.archive.log_bytes
+    before = followed.writer.log_bytes
     followed.fall()
-    assert 0 < before / 2 < followed.archive.log_bytes <= before
+    assert 0 < before / 2 < followed.writer.log_bytes <= before
     followed.back_up()
-    assert followed.archive.log_bytes == 0
+    assert followed.writer.log_bytes == 0
 
 
 def test_a_finished_log_that_lacks_one_byte_is_damaged_and_not_torn(followed):
     followed.fall()
-    os.truncate(log := max(followed.archive.folder.glob("*.log")), log.stat().st_size - 1)
-    assert "is cut off" in str(stretches_in(followed.archive.folder)[0].loss)
+    os.truncate(log := max(followed.writer.folder.glob("*.log")), log.stat().st_size - 1)
+    assert "is cut off" in str(stretches_in(followed.writer.folder)[0].loss)
 
 
 def test_a_backup_that_only_lacks_a_permission_is_not_damaged(tmp_path):
@@ -153,23 +153,23 @@ def test_a_backup_that_only_lacks_a_permission_is_not_damaged(tmp_path):
 def test_a_full_log_file_is_followed_by_another(followed, monkeypatch):
     monkeypatch.setattr(archiving, "FILE_BYTES", 1)
     monkeypatch.setattr(replaying, "FLUSHED_BYTES", 1)
-    before = len(ArchiveFiles(followed.archive.folder).logs)
+    before = len(FollowedFiles(followed.writer.folder).logs)
     for value in (6, 7, 8):
         followed.replica.run(f"set /a {value}")
         followed.add_log()
         followed.add_log()  # nothing new: no file begins
-    assert len(ArchiveFiles(followed.archive.folder).logs) == before + 2
+    assert len(FollowedFiles(followed.writer.folder).logs) == before + 2
     assert followed.at() == "8"
 
 
 def test_an_archive_whose_only_backup_is_damaged_names_it(followed):
-    [only] = followed.archive.folder.glob("*.backup")
+    [only] = followed.writer.folder.glob("*.backup")
     only.write_bytes(b"rotten")
     followed.fall()
-    assert followed.archive.loss.path == only
+    assert followed.writer.loss.path == only
     with pytest.raises(LossError, match=only.name):
         followed.at()
-    followed.archive.set_aside(followed.archive.loss)
+    followed.writer.set_aside(followed.writer.loss)
     assert only.with_suffix(".backup.damaged").read_bytes() == b"rotten"
 
 
@@ -178,51 +178,51 @@ def test_a_dropped_backup_takes_only_its_own_logs_along(followed):
         followed.back_up()
         followed.replica.run(f"set /a {value}")
         followed.add_log()
-    first, middle, last = backups_in(followed.archive.folder)
-    followed.archive.drop(middle.number)
-    assert backups_in(followed.archive.folder) == [first, last]
+    first, middle, last = backups_in(followed.writer.folder)
+    followed.writer.drop(middle.number)
+    assert backups_in(followed.writer.folder) == [first, last]
     assert (followed.at(zxid=middle.summary.zxid), followed.at()) == ("5", "7")
 
 
 def test_the_largest_receipt_of_a_log_counts(followed):
     """A copy by rsync keeps the receipt of the log's beginning, whose name may sort last."""
     followed.fall()
-    log = max(followed.archive.folder.glob("*.log"))
+    log = max(followed.writer.folder.glob("*.log"))
     for size in (12, 99):
         log.with_name(f"{log.name}.has-{size}").touch()
-    assert ArchiveFiles(log.parent).logs[int(log.stem)] == log.stat().st_size
+    assert FollowedFiles(log.parent).logs[int(log.stem)] == log.stat().st_size
 
 
 def test_files_that_are_removed_as_too_old_during_a_check_are_no_loss(followed, monkeypatch):
     def after_a_removal(*arguments):
-        followed.archive.keep(1)
+        followed.writer.keep(1)
         return trail(*arguments)
 
     followed.back_up()
     trail = archiving.Trail
     monkeypatch.setattr(archiving, "Trail", after_a_removal)
-    [stretch] = stretches_in(followed.archive.folder)
-    assert (stretch.since, stretch.loss) == (followed.archive.newest, None)
+    [stretch] = stretches_in(followed.writer.folder)
+    assert (stretch.since, stretch.loss) == (followed.writer.newest, None)
 
 
 def test_a_batch_with_a_gap_is_refused_as_a_whole(followed):
     followed.replica.run("set /a 6; set /a 7; set /a 8")
     with pytest.raises(GapError):
-        followed.archive.append(0, followed.new_entries[::2])
+        followed.writer.append(0, followed.new_entries[::2])
     followed.add_log()
     assert followed.at() == "8"
 
 
 def test_a_backup_that_was_set_aside_is_removed_with_its_log(followed):
-    [oldest] = followed.archive.folder.glob("*.backup")
-    followed.archive.set_aside(unreadable(oldest, OSError(errno.EIO, "EIO")))
+    [oldest] = followed.writer.folder.glob("*.backup")
+    followed.writer.set_aside(unreadable(oldest, OSError(errno.EIO, "EIO")))
     followed.back_up()
-    followed.archive.keep(1)
+    followed.writer.keep(1)
     assert not list(oldest.parent.glob(f"{oldest.stem}.*"))
 
 
 def test_only_its_user_can_read_an_archive(followed):
-    folder = followed.archive.folder
+    folder = followed.writer.folder
     assert {path.stat().st_mode & 0o077 for path in (folder, *folder.iterdir())} == {0}
 
 

@@ -106,16 +106,16 @@ def test_zeroed_sectors_are_damage_even_at_the_end_and_where_a_record_begins(tmp
     followed = Followed(tmp_path)
     followed.replica.run("create /a 0")
     followed.back_up()
-    followed.archive.go_on_after_newest()
+    followed.writer.go_on_after_newest()
     followed.replica.run("set /a x")
     followed.add_log()
-    log = max(followed.archive.folder.glob("*.log"))
+    log = max(followed.writer.folder.glob("*.log"))
     size = log.stat().st_size
     for length in (SECTOR_BYTES - 2 * size + len(MAGIC) + 1, 700):
         followed.replica.run(f"set /a {'x' * length}")
         followed.add_log()
         assert log.stat().st_size == SECTOR_BYTES or length == 700
-    followed.archive.close()
+    followed.writer.close()
     followed.replica.storage.close()
     data = log.read_bytes()
     for start in range(0, len(data), SECTOR_BYTES):
@@ -164,21 +164,21 @@ def states_while(work, folder):
 @pytest.mark.parametrize("removal", ["the oldest backups", "what lies between two gaps"])
 def test_a_follower_that_is_killed_while_it_removes_files_leaves_a_whole_folder(tmp_path, removal):
     followed = Followed(tmp_path)
-    archive = followed.archive
+    backup_writer = followed.writer
     for name in "abc":
         followed.replica.run(f"create /{name} 0")
         followed.back_up()
-        archive.go_on_after_newest()
+        backup_writer.go_on_after_newest()
         for value in (1, 2):
             followed.replica.run(f"set /{name} {value}")
             followed.add_log()
-            archive.go_on_at(archive.position)
+            backup_writer.go_on_at(backup_writer.position)
     keep, drop = (
-        partial(archive.keep, 1),
-        partial(archive.drop, backups_in(archive.folder)[1].number),
+        partial(backup_writer.keep, 1),
+        partial(backup_writer.drop, backups_in(backup_writer.folder)[1].number),
     )
-    states = states_while(keep if "oldest" in removal else drop, archive.folder)
-    archive.close()
+    states = states_while(keep if "oldest" in removal else drop, backup_writer.folder)
+    backup_writer.close()
     followed.replica.storage.close()
     assert len(states) > 8
     for number, state in enumerate(states):

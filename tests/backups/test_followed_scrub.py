@@ -1,8 +1,8 @@
-"""The files of an archive are reread in turn, and damage is reported once."""
+"""The files of a followed backup are reread in turn, and damage is reported once."""
 
 import attrs
 
-from coord.backups import followed_scrub as archive_scrub
+from coord.backups import followed_scrub
 from tests.backups.followed import followed
 
 __all__ = ["followed"]
@@ -11,38 +11,38 @@ __all__ = ["followed"]
 def test_unchanged_files_are_reread_one_at_a_time(followed):
     for _ in range(3):
         followed.back_up()
-    scrub, later_s = archive_scrub.ArchiveScrub(followed.archive.folder), 86_400
-    scrub.look(0)
+    scrub, later_s = followed_scrub.FollowedScrub(followed.writer.folder), 86_400
+    scrub.reread(0)
     for looks in (1, 2):
-        scrub.look(later_s)
+        scrub.reread(later_s)
         reread = sum(each.read_s == later_s for each in scrub._read.values())
-        assert reread == archive_scrub.NEWEST_LOGS + looks
+        assert reread == followed_scrub.NEWEST_LOGS + looks
 
 
 def test_an_older_log_that_has_grown_is_reread_at_once(followed):
-    for _ in range(archive_scrub.NEWEST_LOGS):
+    for _ in range(followed_scrub.NEWEST_LOGS):
         followed.back_up()
-    scrub = archive_scrub.ArchiveScrub(followed.archive.folder)
-    oldest = min(followed.archive.folder.glob("*.log"))
-    assert scrub.look(0) == []
+    scrub = followed_scrub.FollowedScrub(followed.writer.folder)
+    oldest = min(followed.writer.folder.glob("*.log"))
+    assert scrub.reread(0) == []
     scrub._read[oldest] = attrs.evolve(scrub._read[oldest], changed_ns=0)  # ctime is coarse
     oldest.write_bytes(oldest.read_bytes() + b"x" * 100)
-    assert [each.path for each in scrub.look(0)] == [oldest]
+    assert [each.path for each in scrub.reread(0)] == [oldest]
 
 
 def test_files_that_are_removed_as_too_old_during_a_scrub_are_not_missed(followed):
     followed.back_up()
-    scrub = archive_scrub.ArchiveScrub(followed.archive.folder)
-    assert scrub.look(0, lambda _done, _all: followed.archive.keep(1)) == []
+    scrub = followed_scrub.FollowedScrub(followed.writer.folder)
+    assert scrub.reread(0, lambda _done, _all: followed.writer.keep(1)) == []
 
 
 def test_a_log_that_keeps_growing_is_reread_and_its_damage_is_reported_once(followed):
-    log = max(followed.archive.folder.glob("*.log"))
-    scrub, found = archive_scrub.ArchiveScrub(log.parent), []
-    assert scrub.look(0) == []
+    log = max(followed.writer.folder.glob("*.log"))
+    scrub, found = followed_scrub.FollowedScrub(log.parent), []
+    assert scrub.reread(0) == []
     log.write_bytes(b"?" + log.read_bytes()[1:])
     for now_s in (60, 120):
         followed.replica.run("set /a more")
         followed.add_log()
-        found.append([each.path for each in scrub.look(now_s)])
+        found.append([each.path for each in scrub.reread(now_s)])
     assert found == [[log], []]

@@ -1,4 +1,4 @@
-"""An archive restores the state of any zxid or time that it holds, and refuses others."""
+"""A followed backup restores the state of any zxid or time that it holds, and refuses others."""
 
 import io
 from contextlib import closing
@@ -10,8 +10,8 @@ from coord import jute
 from coord.backups import replay as replaying
 from coord.backups.backup_file import Backup
 from coord.backups.catch_up import AppliedState
-from coord.backups.followed_backup import ArchiveError, stretches_in
-from coord.backups.followed_files import ArchiveFiles
+from coord.backups.followed_backup import FollowedBackupError, stretches_in
+from coord.backups.followed_files import FollowedFiles
 from coord.backups.replay import Replay, WantedState
 from coord.backups.restore import NewEnsemble, restore
 from coord.consensus.configuration import Configuration
@@ -72,30 +72,32 @@ def test_the_operations_of_an_entry_that_is_cut_share_its_budget(followed):
 
 def test_a_missing_moment_is_refused_and_the_folder_stays_empty(followed):
     newest = followed.replica.server.machine.zxid
-    with pytest.raises(ArchiveError, match=f"between zxid 0x{newest:x} and 0x{newest + 1:x}"):
+    with pytest.raises(
+        FollowedBackupError, match=f"between zxid 0x{newest:x} and 0x{newest + 1:x}"
+    ):
         followed.at(zxid=newest + 1)
-    with pytest.raises(ArchiveError, match="no state that is so old"):
+    with pytest.raises(FollowedBackupError, match="no state that is so old"):
         followed.at(zxid=1)
     assert followed.at() == "5"
 
 
 def test_the_periods_of_a_restored_ensemble_are_listed_beside_those_of_the_old(followed):
     """Its log is shorter. Where the old one ended, it has an entry whose chain is not checked."""
-    folder, made = followed.archive.folder, config(followed.path)
+    folder, made = followed.writer.folder, config(followed.path)
     with min(folder.glob("*.backup")).open("rb") as file:
         restore(made.data_dir, file, NewEnsemble(1, made.members, None), lambda *_: None)
     restored = Storage.open(made.data_dir, 1)
     ensemble = Configuration.decode(restored.configuration()).ensemble
-    with followed.archive.backup() as file:
+    with followed.writer.backup() as file:
         file.writelines(Backup.begin(restored.tree, TIME_MS + 9000))
     restored.close()
     operation = batch.encode_entry(TIME_MS + 9500, [])
     for kind, payload in [(EntryKind.EMPTY, b"")] * 8 + [(EntryKind.OPERATIONS, operation)]:
-        entry = make_entry(followed.archive.position, 1 << 20, kind, payload)
-        followed.archive.append(ensemble, [jute.encode(entry)])
+        entry = make_entry(followed.writer.position, 1 << 20, kind, payload)
+        followed.writer.append(ensemble, [jute.encode(entry)])
     old, new = stretches_in(folder)
     assert old.until_ms == TIME_MS + 5000 < new.until_ms
-    assert followed.archive.position.index == new.since.position.index + 9
+    assert followed.writer.position.index == new.since.position.index + 9
 
 
 def test_an_ensemble_that_was_founded_by_mistake_does_not_hide_the_old_one(followed):
@@ -115,18 +117,20 @@ def test_an_ensemble_that_was_founded_by_mistake_does_not_hide_the_old_one(follo
     assert followed.at() == "newer"
     assert followed.at(zxid=newest) == followed.at(time_ms=TIME_MS + 59_000) == "5"
     both = logged.zxid
-    with pytest.raises(ArchiveError, match="more than one ensemble: add --at"):
+    with pytest.raises(FollowedBackupError, match="more than one ensemble: add --at"):
         followed.at(zxid=both)
     assert followed.at(zxid=both, time_ms=TIME_MS + 5000) == "1"
     assert followed.at(zxid=both, time_ms=TIME_MS + 60_000) == "newer"
-    with pytest.raises(ArchiveError, match=f"between zxid 0x{newest:x} and 0x{newest + 9:x}"):
+    with pytest.raises(
+        FollowedBackupError, match=f"between zxid 0x{newest:x} and 0x{newest + 9:x}"
+    ):
         followed.at(zxid=newest + 9)
 
 
 def test_a_backup_by_a_clock_that_is_behind_is_not_taken_for_older(followed):
     """The leader gives writes their times; another replica may hand the backup out."""
     followed.replica.flush()
-    with followed.archive.backup() as file:
+    with followed.writer.backup() as file:
         file.writelines(Backup.begin(followed.replica.storage.tree, TIME_MS + 1500))
     assert followed.at(time_ms=TIME_MS + 2999) == "2"
 
@@ -137,7 +141,7 @@ def test_a_restore_by_time_is_refused_where_a_clock_was_wrong(followed, wrong_s,
         followed.replica.server.time_ms += 1000 * seconds
         followed.replica.run(f"set /a {value}")
     followed.add_log()
-    with pytest.raises(ArchiveError, match="a replica's clock was wrong"):
+    with pytest.raises(FollowedBackupError, match="a replica's clock was wrong"):
         followed.at(time_ms=TIME_MS + 1000 * wanted_s)
 
 
@@ -151,7 +155,7 @@ def test_a_time_that_the_clock_showed_twice_is_refused_as_ambiguous(followed, ba
     followed.add_log()
     assert [followed.at(time_ms=TIME_MS + 1000 * s) for s in (5, 39)] == ["5", "59"]
     for seconds in (12, 20, 27):
-        with pytest.raises(ArchiveError, match="a replica's clock was wrong"):
+        with pytest.raises(FollowedBackupError, match="a replica's clock was wrong"):
             followed.at(time_ms=TIME_MS + 1000 * seconds)
 
 
@@ -164,9 +168,9 @@ def test_the_times_of_an_earlier_ensemble_do_not_show_a_wrong_clock(followed, tm
     with closing(Storage.open(tmp_path / "next", 1)) as restored:
         begun = Backup.begin(restored.tree, 0)
         summary = attrs.evolve(begun.summary, taken_ms=TIME_MS + 9000)
-        with followed.archive.backup() as file:
+        with followed.writer.backup() as file:
             file.writelines(Backup(summary, begun._export))
-    replay = Replay(followed.archive.folder, WantedState(time_ms=TIME_MS + 9000))
+    replay = Replay(followed.writer.folder, WantedState(time_ms=TIME_MS + 9000))
     assert replay.summary == summary
 
 
@@ -175,14 +179,14 @@ def test_a_stretch_ends_with_its_last_write_although_a_clock_was_ahead_before(fo
         followed.replica.server.time_ms += step_ms
         followed.replica.run("set /a x")
     followed.add_log()
-    assert stretches_in(followed.archive.folder)[0].until_ms == followed.now_ms
+    assert stretches_in(followed.writer.folder)[0].until_ms == followed.now_ms
 
 
 def test_the_last_zxid_of_an_ensemble_counts_its_configurations(followed):
     followed.replica.server.machine.change((1, 2))
     followed.add_log()
-    files = ArchiveFiles(followed.archive.folder)
-    last = replaying._last_zxid(files, followed.archive.newest)
+    files = FollowedFiles(followed.writer.folder)
+    last = replaying._last_zxid(files, followed.writer.newest)
     assert last == followed.replica.server.machine.zxid
 
 
@@ -199,10 +203,10 @@ def test_a_long_replay_does_not_keep_all_changes_in_memory(followed, monkeypatch
 
 def test_the_end_of_the_entries_before_a_later_backup_is_not_the_newest_state(followed):
     followed.back_up()
-    with followed.archive.backup() as file:
+    with followed.writer.backup() as file:
         file.writelines(Backup.begin(followed.replica.storage.tree, TIME_MS + 9000))
     founding = NewEnsemble(1, config(followed.path).members, None)
     for time_ms, is_newest in ((TIME_MS + 8000, False), (None, True)):
         wanted, data = WantedState(time_ms=time_ms), followed.path / str(time_ms)
-        replay = replaying.restore_moment(followed.archive.folder, wanted, data, founding, max)
+        replay = replaying.restore_moment(followed.writer.folder, wanted, data, founding, max)
         assert replay.is_at_end == is_newest

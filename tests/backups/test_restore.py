@@ -169,14 +169,16 @@ def test_a_replica_remembers_a_members_lost_disk_until_that_disk_is_back(tmp_pat
     replica, folder = ServedEnsemble.led(3)[1].replica, tmp_path / "away"
     link, seen = replica.links.ready[2], LostDisks(replica, folder, is_alone=False)
     admitted, link.disk_id = link.disk_id, 12345
-    seen.look()  # a folder that cannot be written does not end it
+    seen.update_file()  # a folder that cannot be written does not end it
     folder.mkdir()
-    LostDisks(replica, folder, is_alone=True).look()  # by a file from before there were others
+    LostDisks(
+        replica, folder, is_alone=True
+    ).update_file()  # by a file from before there were others
     assert lost_disks(folder) == frozenset()
-    seen.look()
+    seen.update_file()
     assert lost_disks(folder) == {(2, admitted)}
     link.disk_id = admitted
-    LostDisks(replica, folder, is_alone=True).look()
+    LostDisks(replica, folder, is_alone=True).update_file()
     assert lost_disks(folder) == frozenset()
 
 
@@ -259,7 +261,7 @@ def test_a_lost_disk_is_forgotten_when_its_member_has_another_or_is_removed(tmp_
     replica.links.ready.pop(2)
     away = 2, replica.node.configuration.member(2).disk_id
     remember_lost_disks(tmp_path, frozenset({away, (2, 12345), (9, 9)}))
-    LostDisks(replica, tmp_path, is_alone=False).look()
+    LostDisks(replica, tmp_path, is_alone=False).update_file()
     assert lost_disks(tmp_path) == {away}
 
 

@@ -63,7 +63,7 @@ def kit(monkeypatch, with_super_user):
         return {"coord_replica": "4"}
 
     async def members(zk):
-        told = (await ReconfigClient(zk).look()).after
+        told = (await ReconfigClient(zk).current()).after
         return f"{', '.join(f'{each.id} {each.role}' for each in told.members)}: {told.quorums}"
 
     monkeypatch.setattr(member, "_asked", asked)

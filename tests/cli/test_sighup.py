@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.cli import sighup as hangups
+from coord.cli import sighup
 from coord.cli.serve import dev
 from coord.cli.sighup import _reopen
 
@@ -46,11 +46,11 @@ def test_sighup_ends_a_command_once_and_only_if_its_terminal_has_just_closed(
     raised = []
     monkeypatch.setattr(signal, "getsignal", lambda _number: signal.SIG_DFL)
     monkeypatch.setattr(signal, "raise_signal", raised.append)
-    monkeypatch.setattr(hangups, "time", SimpleNamespace(monotonic=lambda: 100))
-    monkeypatch.setattr(hangups, "_session_leader", lambda: None)
-    monkeypatch.setattr(hangups, "_has_terminal", lambda: had_terminal)
-    handler = hangups.Hangups()
-    monkeypatch.setattr(hangups, "_has_terminal", lambda: has_terminal)
+    monkeypatch.setattr(sighup, "time", SimpleNamespace(monotonic=lambda: 100))
+    monkeypatch.setattr(sighup, "_session_leader", lambda: None)
+    monkeypatch.setattr(sighup, "_has_terminal", lambda: had_terminal)
+    handler = sighup.Hangups()
+    monkeypatch.setattr(sighup, "_has_terminal", lambda: has_terminal)
     handler._left_s = 100 - left_ago_s
     for _ in range(2):
         handler._come(signal.SIGHUP, None)
@@ -63,7 +63,7 @@ def test_sighup_ends_a_command_once_and_only_if_its_terminal_has_just_closed(
 def test_a_log_that_cannot_be_reopened_is_warned_of(tmp_path, caplog):
     caplog.set_level("INFO")
     with (tmp_path / "log").open("wb") as log:
-        hangups.Hangups._open_logs(SimpleNamespace(_logs={log.fileno(): f"{tmp_path}/gone/log"}))
+        sighup.Hangups._open_logs(SimpleNamespace(_logs={log.fileno(): f"{tmp_path}/gone/log"}))
     [message] = caplog.messages
     assert message.endswith("gone/log: No such file or directory; lines go to the old file")
 

@@ -8,7 +8,7 @@ from coord.consensus.messages import LogPrefix, Message
 
 numbers = st.integers(0, (1 << 63) - 1)
 chains = st.integers(0, (1 << 64) - 1)
-marks = st.builds(LogPrefix, index=numbers, chain=chains)
+prefixes = st.builds(LogPrefix, index=numbers, chain=chains)
 entries = st.builds(
     LogEntry,
     index=numbers,
@@ -18,10 +18,10 @@ entries = st.builds(
     payload=st.binary(max_size=50),
 )
 FIELDS = {
-    "marks": st.lists(marks, max_size=4).map(tuple),
+    "prefixes": st.lists(prefixes, max_size=4).map(tuple),
     "entries": st.lists(entries, max_size=4).map(tuple),
     "payload": st.binary(max_size=50),
-    **dict.fromkeys(("before", "after", "until"), marks),
+    **dict.fromkeys(("before", "after", "until"), prefixes),
     **dict.fromkeys(("granted", "empty", "is_quorate", "are_all"), st.booleans()),
 }
 

@@ -110,7 +110,7 @@ class ScriptedNode:
     def answer(self, peers: Container[int], stored: int) -> None:
         for peer, beat in self.take(m.Heartbeat):
             if peer in peers:
-                reply = m.HeartbeatReply(beat.epoch, beat.round, beat.sent_ms, peer, stored, stored)
+                reply = m.HeartbeatReply(beat.epoch, beat.beat, beat.sent_ms, peer, stored, stored)
                 self.hear(peer, reply)
 
     def heartbeat(self, *, is_quorate: bool = True) -> None:

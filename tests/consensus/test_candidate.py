@@ -44,8 +44,8 @@ def standing(*, is_founded=True):
 
 
 def promise(replica, current_epoch, last_index, disk_id=0, owed=0):
-    disk_id, marks = disk_id or 100 + replica, (LogPrefix(last_index, 1),)
-    return Promise(OWN, 0, disk_id, current_epoch, last_index, marks, owed)
+    disk_id, prefixes = disk_id or 100 + replica, (LogPrefix(last_index, 1),)
+    return Promise(OWN, 0, disk_id, current_epoch, last_index, prefixes, owed)
 
 
 NEWER, OLDER = make_epoch(4, 2), make_epoch(2, 5)

@@ -33,5 +33,5 @@ def test_a_write_releases_its_own_messages_once():
     driver = ListingDriver()
     driver.waiting += [(1, 2, "a"), (1, 3, "b"), (2, 2, "c")]
     for _again in range(2):
-        driver.release(1)
+        driver.send_held(1)
         assert driver.done == ["a", "b"]

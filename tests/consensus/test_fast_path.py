@@ -194,9 +194,9 @@ def test_a_voter_that_joins_again_votes_for_the_offers_that_it_missed() -> None:
         make_entry(journal.log.last, opened.epoch, EntryKind.OPERATIONS, b"late"),
     ):
         vote = make_entry(position_after(before), opened.epoch, EntryKind.OPERATIONS, b"late")
-        marks = tuple(LogPrefix(each.index, each.chain) for each in (before, vote))
+        prefixes = tuple(LogPrefix(each.index, each.chain) for each in (before, vote))
         for voter in scene.leader, scene.other:
-            scene.tell(m.Vote(opened.epoch, opened.window, voter.id, marks), voter.id)
+            scene.tell(m.Vote(opened.epoch, opened.window, voter.id, prefixes), voter.id)
     assert journal.log.last.index == decided.index + 2
     assert len(journal.voted) == 1
 
@@ -213,8 +213,8 @@ def test_an_offer_that_arrives_before_its_window_gets_a_vote_when_the_window_ope
 def votes_of_two_windows_never_count_together(scene: OpenedWindow) -> None:
     opened, voter = scene.opened, scene.voter
     vote = make_entry(scene.end, opened.epoch, EntryKind.OPERATIONS, b"twice")
-    marks = (opened.after, LogPrefix(vote.index, vote.chain))
-    scene.tell(m.Vote(opened.epoch, opened.window, scene.other.id, marks), scene.other.id)
+    prefixes = (opened.after, LogPrefix(vote.index, vote.chain))
+    scene.tell(m.Vote(opened.epoch, opened.window, scene.other.id, prefixes), scene.other.id)
     later = attrs.evolve(opened, window=opened.window + 1)
     scene.referee.hear(scene.leader, later)
     scene.tell(later)

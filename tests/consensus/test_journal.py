@@ -94,9 +94,9 @@ def test_a_snapshot_replaces_the_log_once_it_is_stored(bench):
 def test_marks_lead_from_the_end_to_the_commit_index(bench):
     bench.lead(1 << 16, 40)
     bench.journal.commit(9)
-    marks = bench.journal.marks()
-    assert [mark.index for mark in marks] == [40, 39, 37, 33, 25, 9]
-    assert all(bench.journal.log.holds(mark) for mark in marks)
+    prefixes = bench.journal.prefixes()
+    assert [mark.index for mark in prefixes] == [40, 39, 37, 33, 25, 9]
+    assert all(bench.journal.log.holds(mark) for mark in prefixes)
 
 
 class RandomLife(Bench):

@@ -159,7 +159,7 @@ def test_a_read_is_not_confirmed_by_the_answer_to_an_earlier_heartbeat():
     (_, earlier), _ = one.take(m.Heartbeat)
     one.node.barrier(1)
     one.run()
-    one.hear(2, m.HeartbeatReply(earlier.epoch, earlier.round, earlier.sent_ms, 2, 2, 2))
+    one.hear(2, m.HeartbeatReply(earlier.epoch, earlier.beat, earlier.sent_ms, 2, 2, 2))
     assert one.confirmed == []
     one.answer([2], stored=2)
     assert one.confirmed == [(1, 2)]
@@ -297,4 +297,4 @@ def test_a_late_answer_to_a_heartbeat_does_not_move_the_last_contact_back():
     progress = Progress(2, in_flight_max=100)
     for number in 2, 1:
         progress.answer(m.HeartbeatReply(FIRST, number, 100 * number, 2, 5, 5))
-    assert (progress.answered_round, progress.contact_ms) == (2, 200)
+    assert (progress.answered_beat, progress.contact_ms) == (2, 200)

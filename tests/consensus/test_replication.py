@@ -38,9 +38,9 @@ def test_entries_are_sent_again_that_a_member_lacks_at_the_next_heartbeat(gather
 
 def test_the_answer_to_a_heartbeat_says_nothing_of_a_flow_that_began_after_it():
     progress = Progress(2, in_flight_max=100)
-    progress.begin(after=5, current_round=1)
-    progress.mark(2)
-    progress.begin(after=3, current_round=2)
+    progress.begin(after=5, heartbeat=1)
+    progress.note_heartbeat(2)
+    progress.begin(after=3, heartbeat=2)
     assert progress.needs_first_send
     progress.sent(9, 10)
     progress.answer(m.HeartbeatReply(FIRST, 2, 0, 2, -1, -1))
@@ -49,9 +49,9 @@ def test_the_answer_to_a_heartbeat_says_nothing_of_a_flow_that_began_after_it():
 
 def test_entries_that_were_lost_on_the_way_leave_room_to_send_them_again():
     progress = Progress(2, in_flight_max=100)
-    progress.begin(after=5, current_round=1)
+    progress.begin(after=5, heartbeat=1)
     progress.sent(9, 100)
-    progress.mark(2)
+    progress.note_heartbeat(2)
     progress.answer(m.HeartbeatReply(FIRST, 2, 0, 2, 5, 5))
     assert (progress.next, progress.has_room) == (6, True)
 
@@ -67,8 +67,8 @@ def test_the_end_of_a_transfer_cancels_only_that_members_next_snapshot():
 
 def test_a_member_that_has_lost_the_history_that_it_gathered_gets_none_until_it_promises_again():
     progress = Progress(2, in_flight_max=100)
-    progress.begin(after=5, current_round=1)
+    progress.begin(after=5, heartbeat=1)
     progress.sent(9, 10)
-    progress.mark(2)
+    progress.note_heartbeat(2)
     progress.answer(m.HeartbeatReply(FIRST, 2, 0, 2, -1, -1))
     assert progress.flow is Flow.UNKNOWN

@@ -5,5 +5,5 @@ def sampled(ensemble, past, seconds, each_second=lambda: None):
     for _ in range(seconds):
         each_second()
         ensemble.run(1000)
-        past.look()
+        past.take_sample()
     return past.samples()["samples"]

@@ -74,9 +74,9 @@ def test_the_leader_warns_of_one_follower_whose_client_address_is_silent(three):
 def test_a_change_of_members_is_an_event_once(three):
     log = EventLog(three[three.leader].replica)
     kept = sorted((three.leader, three.followers[0]))
-    log.look()
+    log.due_lines()
     three.change(kept)
-    lines = [line.text for _ in range(2) for line in log.look() if "members" in line.text]
+    lines = [line.text for _ in range(2) for line in log.due_lines() if "members" in line.text]
     assert lines == [f"the members have changed: voters {kept[0]}, {kept[1]}; quorums majority"]
 
 

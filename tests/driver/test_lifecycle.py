@@ -17,7 +17,7 @@ async def test_the_service_manager_is_told_of_a_wait_once_there_is_one(
     autojump_clock, wait_s, told
 ):
     said = []
-    service_manager = SimpleNamespace(look=lambda status, **_rest: said.append(status))
+    service_manager = SimpleNamespace(notify=lambda status, **_rest: said.append(status))
 
     async def found():
         await trio.sleep(wait_s)
@@ -114,9 +114,9 @@ async def test_a_start_recalls_addresses_then_waits_for_its_own_and_for_its_cert
 
     steps, file = [], SimpleNamespace(data_dir=tmp_path, places={}, replicas=(), tls="files")
     (tmp_path / ADDRESSES).write_text('{"zk": ["10.0.0.1"]}')
-    monkeypatch.setattr(lifecycle.names, "recall", steps.append)
+    monkeypatch.setattr(lifecycle.dns, "recall", steps.append)
     for name in ("await_places", "await_certificate"):
         monkeypatch.setattr(lifecycle, name, wait)
-    service_manager, signals = SimpleNamespace(look=dict), trio.open_memory_channel(0)
+    service_manager, signals = SimpleNamespace(notify=dict), trio.open_memory_channel(0)
     assert await lifecycle.can_begin(file, print, service_manager, signals[1])
     assert steps == [{"zk": ("10.0.0.1",)}, file.places, file.tls]

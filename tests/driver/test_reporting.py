@@ -50,9 +50,9 @@ def narrated(quorums, peer="p"):
 def test_a_file_that_differs_from_the_log_is_logged_once_and_stays_a_warning():
     ensemble, reporter, lines = narrated("simple L=2 R=1")
     for run_ms, told in ((2000, False), (6000, True), (6000, True)):
-        reporter.look()
+        reporter.log_changes()
         ensemble.run(run_ms)
-        reporter.look()
+        reporter.log_changes()
         found = [line for line in lines if "differs" in line.text]
         assert found == [Line(Level.WARNING, DIFFERS)] * told
         assert reporter.warnings == (DIFFERS,) * told
@@ -62,15 +62,15 @@ def test_a_file_that_differs_from_the_log_is_logged_once_and_stays_a_warning():
 def test_a_file_with_the_new_address_of_a_replica_is_right_once_that_has_said_so(seconds):
     ensemble, reporter, lines = narrated("majority", "new")
     ensemble.run(2000)
-    reporter.look()
+    reporter.log_changes()
     ensemble.run(1000 * seconds)
-    reporter.look()
+    reporter.log_changes()
     assert len(reporter.warnings) == any("differs" in line.text for line in lines) == (seconds > 5)
     for replica in (1, 2):
         place = MemberAddresses(f"new{replica}:1", f"c{replica}:1")
         ensemble[ensemble.leader].replica.changes.placed(replica, place)
     ensemble.run(6000)
-    reporter.look()
+    reporter.log_changes()
     assert reporter.warnings == ()
 
 
@@ -108,7 +108,7 @@ def test_a_hung_disk_and_a_wrong_clock_are_logged_once_they_have_lasted():
     for is_writing, lasted_s, told, left in ((True, 1, 0, 0), (True, 11, 2, 2), (False, 11, 3, 1)):
         reporter._is_writing = lambda writes=is_writing: writes
         reporter._disk._lasted_s = reporter._clock._lasted_s = lasted_s
-        reporter.look()
+        reporter.log_changes()
         found = [line.text for line in lines if "the disk" in line.text or "clock" in line.text]
         assert (len(found), len(reporter.warnings), reporter.disk_hangs) == (told, left, left == 2)
 
@@ -116,9 +116,9 @@ def test_a_hung_disk_and_a_wrong_clock_are_logged_once_they_have_lasted():
 def test_an_error_in_the_event_log_does_not_end_the_replica():
     _ensemble, reporter, lines = narrated("majority")
     looks, signs = count(), count()
-    story = SimpleNamespace(look=lambda: (next(looks), os.environ["GONE"]), summary="")
+    story = SimpleNamespace(due_lines=lambda: (next(looks), os.environ["GONE"]), summary="")
     reporter._event_log = story
-    reporter._service_manager = SimpleNamespace(look=lambda **_told: next(signs), beat_s=0)
+    reporter._service_manager = SimpleNamespace(notify=lambda **_told: next(signs), beat_s=0)
     assert [reporter.report() for _ in range(11)] == [LOOK_EVERY_S] * 11
     assert next(looks) == next(signs) == 11
     [line] = lines
@@ -131,7 +131,7 @@ def test_short_troubles_do_not_add_up_and_each_lasting_one_is_logged():
 
     def come_and_go(trouble):
         seen = [*[True] * 6, False, *[True] * 6, False, *[True] * 12, False]
-        lines = [(at, *trouble.look(is_seen=x, now=next(seconds))) for at, x in enumerate(seen)]
+        lines = [(at, *trouble.observe(is_seen=x, now=next(seconds))) for at, x in enumerate(seen)]
         return [(at, line.text) for at, *logged in lines for line in logged]
 
     trouble = LastingTrouble("bad", "good")
@@ -179,7 +179,7 @@ def test_a_replica_that_joined_does_not_compare_its_file():
     ensemble, file = ServedEnsemble.led(2), attrs.evolve(config("simple L=2 R=1"), join="a:1")
     comparison = FileComparison(file, ensemble[1].replica)
     for _ in range(2):
-        assert list(comparison.look()) == []
+        assert list(comparison.compare()) == []
         ensemble.run(6000)
 
 

@@ -24,7 +24,7 @@ def stored(path, file_space):
 
 def look(path, file_space=(TIB, TIB), room=None) -> DiskReserve:
     room = room or DiskReserve()
-    DiskSpace(stored(path, file_space), room).look()
+    DiskSpace(stored(path, file_space), room).measure()
     return room
 
 
@@ -70,9 +70,9 @@ def test_a_disk_with_little_room_is_looked_at_more_often(tmp_path, monkeypatch):
     (tmp_path / "log").symlink_to("/proc")
     space = DiskSpace(stored(tmp_path, (TIB, TIB)), DiskReserve())
     for volume in free:
-        assert space.look() == resources.ROOMY_EVERY_S
+        assert space.measure() == resources.ROOMY_EVERY_S
         free[volume] = resources.ROOMY_BYTES
-        assert space.look() == resources.DISK_EVERY_S
+        assert space.measure() == resources.DISK_EVERY_S
         free[volume] += 1
 
 
@@ -97,9 +97,9 @@ def test_free_memory_below_a_used_block_is_returned_to_the_system(monkeypatch):
         pieces.append(b"x" * PIECE_BYTES)
         kept.append(b"x" * 1000)
     assert own_bytes() > before + PIECES * PIECE_BYTES // 2
-    memory.look()  # in vain: it is in use
+    memory.trim_if_grown()  # in vain: it is in use
     pieces.clear()
-    memory.look()
+    memory.trim_if_grown()
     assert own_bytes() < before + WORTH_BYTES
     assert len(kept) == PIECES
 
@@ -136,11 +136,11 @@ def test_memory_is_trimmed_only_after_growth_and_for_a_small_share_of_the_time(m
     memory = MemoryTrimmer()
     for size in 0, WORTH_BYTES, WORTH_BYTES // 2:
         process.taken = (100 << 20) + size
-        memory.look()
+        memory.trim_if_grown()
     assert process.given_at == []
     process.taken += 2 * WORTH_BYTES
     while process.now < 100:
-        memory.look()
+        memory.trim_if_grown()
         process.now += 1
     assert len(process.given_at) == 100 * resources.SHARE / 0.01
 

@@ -8,10 +8,10 @@ from tests.backups.followed import Followed
 class FollowedNight(Followed):
     def __init__(self, path, script="create /app 0"):
         super().__init__(path)
-        self.folder = self.archive.folder
+        self.folder = self.writer.folder
         self.replica.run(script)
         self.back_up()
-        self.archive.go_on_after_newest()
+        self.writer.go_on_after_newest()
 
     def run(self, script):
         answer = self.replica.run(script)
@@ -30,7 +30,7 @@ class FollowedNight(Followed):
         ]
 
     def close(self):
-        self.archive.close()
+        self.writer.close()
         self.replica.storage.close()
 
 

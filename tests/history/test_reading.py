@@ -5,8 +5,8 @@ import json
 
 import pytest
 
-from coord.backups.followed_backup import ArchiveError
-from coord.backups.followed_files import ArchiveFiles
+from coord.backups.followed_backup import FollowedBackupError
+from coord.backups.followed_files import FollowedFiles
 from coord.backups.replay import WantedState
 from coord.history.audit_log import with_audit
 from coord.history.changes import Author, Gap
@@ -124,7 +124,7 @@ def test_the_history_lists_each_change_of_a_znode(night, script, path, told):
 def test_the_history_begins_with_the_state_of_the_backup(night, before, script, path, told):
     night.run(before)
     night.back_up()
-    night.archive.keep(1)
+    night.writer.keep(1)
     night.run(script)
     assert night.told(path) == told
 
@@ -151,7 +151,7 @@ def test_later_backups_are_skipped_and_a_gap_is_reported(night):
     night.run("wait 1000; set /app b")
     night.replica.run("wait 1000; set /app c; set /app d; delete /app/gone; wait 1000")
     night.back_up()
-    night.archive.go_on_after_newest()
+    night.writer.go_on_after_newest()
     night.run("set /app e")
     assert night.told("/app") == [FIRST, "set 1 a", "set 2 b", "found in a backup 4 d", "set 5 e"]
     assert night.told("/app/gone") == ["created 0 x", "missing in a backup"]
@@ -190,7 +190,7 @@ def test_a_damaged_backup_is_passed_over(night):
     assert night.told("/app") == ["found in a backup 1 a", "set 2 b"]
     assert first.name in read_history(night.folder, "/app").events[0].reason
     second.unlink()
-    with pytest.raises(ArchiveError):
+    with pytest.raises(FollowedBackupError):
         night.told("/app")
 
 
@@ -232,7 +232,7 @@ def test_an_invalid_path_is_refused(night):
 def test_a_backup_that_the_follower_removes_meanwhile_is_a_gap(night):
     night.run("set /app a")
     night.back_up()
-    reader = FolderReader(ArchiveFiles(night.folder), b"/app", print, is_recursive=False)
+    reader = FolderReader(FollowedFiles(night.folder), b"/app", print, is_recursive=False)
     min(night.folder.glob("*.backup")).unlink()
     gap, found = reader.events(WantedState())
     assert ("has removed the file meanwhile" in gap.reason, found.after.data) == (True, b"a")

@@ -37,7 +37,7 @@ def test_a_large_session_ends_in_slices(night, is_in_backup):
     night.run("2: multi " + " + ".join(f"create:1 /app/{name}" for name in names) + "; 2: close")
     if is_in_backup:
         night.back_up()
-        night.archive.keep(1)
+        night.writer.keep(1)
     while server.machine.ephemeral_count > 1:
         server.internal(Internal.SWEEP, SweepRequest(2))
     night.add_log()
@@ -58,7 +58,7 @@ def test_deletions_that_a_write_makes_for_an_ended_session_are_that_sessions(nig
     night.add_log()
     if is_in_backup:
         night.back_up()
-        night.archive.keep(1)
+        night.writer.keep(1)
     night.run("multi create /app/998 new + set /app/998 newer")
     ended = "deleted: its session had ended"
     assert night.told("/app/998")[1:] == [ended, "created 0 new", "set 1 newer"]
@@ -81,7 +81,7 @@ def test_a_write_passes_a_hard_quota_whose_subtree_is_not_counted_yet(night, mon
 @pytest.mark.parametrize("more", ["", "create /a; create /b;"])  # a lower zxid, and the same
 def test_another_ensemble_begins_behind_a_gap(night, tmp_path, more):
     night.run("set /app a; set /app b")
-    night.archive.close()
+    night.writer.close()
     night.replica.storage.close()
     (tmp_path / "replica").rename(tmp_path / "old")
     with pytest.MonkeyPatch.context() as patch:

@@ -124,7 +124,7 @@ def test_the_file_is_written_until_that_succeeds_and_then_only_for_other_address
 
     def look(*ips):
         monkeypatch.setattr(names, "in_use", lambda: {"zk": ips})
-        file.look()
+        file.write_if_changed()
         file._writer.join()
         return stored_addresses(folder)
 

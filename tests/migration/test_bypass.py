@@ -45,7 +45,7 @@ async def test_each_change_of_the_census_is_reported_once(monkeypatch, autojump_
     refusal, said = "cons is not executed because it is not in the whitelist.\n", []
     only_own, replaced = CONS.splitlines(keepends=True)[3], CONS.replace("0x1a", "0x2a")
     answers = ["\n", "\n", refusal, refusal, "\n", CONS, CONS, replaced, only_own]
-    monkeypatch.setattr(bypass.names, "look_up", look_up)
+    monkeypatch.setattr(bypass.dns, "look_up", look_up)
     monkeypatch.setattr(bypass, "_cons", cons)
     own = SimpleNamespace(session=SimpleNamespace(id=0x1D))
     with trio.move_on_after((len(answers) - 0.5) * ASKED_EVERY_S):
@@ -79,7 +79,7 @@ async def test_a_census_outlasts_an_unknown_name_and_a_list_that_trickles_and_ne
         nursery.start_soon(trickle, server)
         return ours
 
-    monkeypatch.setattr(bypass.names, "look_up", look_up)
+    monkeypatch.setattr(bypass.dns, "look_up", look_up)
     monkeypatch.setattr(bypass, "open_any", open_any)
     with trio.fail_after(bypass.ANSWERED_S + 1):
         found = await take_census([("127.0.0.1", 1), ("unknown", 1)])

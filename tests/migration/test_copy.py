@@ -46,7 +46,7 @@ async def test_a_missing_right_to_place_znodes_is_reported_before_any_is_read(
 async def test_a_refusal_of_the_target_ends_the_copy(servers):
     async with servers.connect() as zk:
         with pytest.raises(NoAuth):
-            await Copy(zk, zk, lambda *_: None).look()
+            await Copy(zk, zk, lambda *_: None).scan_all()
 
 
 async def test_hidden_children_and_masked_passwords_are_found(servers):
@@ -56,7 +56,7 @@ async def test_hidden_children_and_masked_passwords_are_found(servers):
         await zk.create("/parent")
         await zk.create("/parent/child", acl=[secret])
         copy = Copy(zk, SimpleNamespace(_requests=Taking()), lambda *_: None)
-        await copy.look()
+        await copy.scan_all()
         assert copy.hidden() == ["/masked", "/parent"]
 
 
@@ -64,7 +64,7 @@ async def test_catching_up_waits_for_a_slow_source(servers: Ensemble) -> None:
     async with servers.connect(1) as source, servers.connect(2, 3) as writer:
         target: Any = SimpleNamespace(_requests=Taking())
         copy = Copy(source, target, lambda _done, _total: None)
-        await copy.look()
+        await copy.scan_all()
         async with trio.open_nursery() as nursery:
             for number in range(FEW):
                 nursery.start_soon(writer.create, f"/{number}")
@@ -83,7 +83,7 @@ async def test_the_last_catch_up_has_a_write_that_its_server_has_yet_to_apply(se
     lagging = next(each for each in (1, 2, 3) if each != servers.leader)
     async with servers.connect(lagging) as source, servers.connect(servers.leader) as writer:
         copy = Copy(source, SimpleNamespace(_requests=Taking()), lambda *_: None)
-        await copy.look()
+        await copy.scan_all()
 
         async def catch_up():
             await copy.catch_up()
@@ -108,7 +108,7 @@ async def sides(with_super_user, autojump_clock):
     ):
         await source.create("/a")
         copy, relay = Copy(source, target, lambda *_: None), ClientRelay([], [])
-        await copy.look()
+        await copy.scan_all()
         switch = Switch(source, target, copy, relay, print)
         yield SimpleNamespace(source=source, target=target, copy=copy, relay=relay, switch=switch)
 
@@ -121,7 +121,7 @@ async def test_a_changed_acl_is_copied_if_the_relay_names_it(sides):
 
 async def test_an_acl_that_changes_past_the_relay_is_found_by_the_scan(sides):
     await sides.source.set_acls("/a", READ_ONLY)
-    await sides.copy.look()
+    await sides.copy.scan_all()
     assert [*(await sides.target.get_acls("/a"))[0]] == READ_ONLY
 
 
@@ -153,7 +153,7 @@ async def test_an_acl_that_changes_behind_the_last_scan_is_copied(sides):
         await sides.source.set_acls("/a", READ_ONLY)
         sides.relay._changed_acls.add("/a")
 
-    look, sides.copy.look = sides.copy.look, look_and_miss_it
+    look, sides.copy.scan_all = sides.copy.scan_all, look_and_miss_it
     await sides.switch.carry_out()
     assert [*(await sides.target.get_acls("/a"))[0]] == READ_ONLY
 
@@ -362,7 +362,7 @@ async def test_the_copy_deletes_children_first_and_forgets_them(servers):
     async with servers.connect() as zk:
         target = NotingTarget()
         copy = Copy(zk, SimpleNamespace(_requests=target), lambda *_: None)
-        await copy.look()
+        await copy.scan_all()
 
         async def create_and_delete(copy):
             await zk.create("/a/b", makepath=True)
@@ -382,7 +382,7 @@ async def test_a_znode_that_is_created_again_is_copied_with_its_new_acl(servers)
         target, acl = NotingTarget(), Acl(Permission.READ, Id("world", "anyone"))
         copy = Copy(zk, SimpleNamespace(_requests=target), lambda *_: None)
         await zk.create("/a")
-        await copy.look()
+        await copy.scan_all()
         await zk.delete("/a")
         await zk.create("/a", acl=[acl])
         await copy.catch_up()

@@ -51,10 +51,10 @@ class StuckCopy:
     source_zxid = behind = 0
     fault = ""
 
-    async def look(self) -> None:
+    async def scan_all(self) -> None:
         """All is there."""
 
-    come_close = disown = look
+    come_close = disown = scan_all
 
     def hidden(self) -> list[str]:
         return []
@@ -195,10 +195,10 @@ class SlowCopy:
     source_zxid = target_zxid = behind = 0
     fault, last_changed, adopted, delay_s = "", [], None, 60
 
-    async def look(self, *_):
+    async def scan_all(self, *_):
         """Everything is copied."""
 
-    come_close = catch_up = look
+    come_close = catch_up = scan_all
 
     def hidden(self):
         return []

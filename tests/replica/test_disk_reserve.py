@@ -35,13 +35,13 @@ def test_each_volume_is_short_below_its_reserve_and_recovers_a_quarter_above_it(
     room = DiskReserve()
     seen = []
     for free in (2.0, 1.01, 0.99, 1.01, 1.24, 1.26, 1.01, 0.99):
-        room.looked(space(free))
+        room.measured(space(free))
         seen.append(room.is_refused)
     assert seen == [False, False, True, True, True, False, False, True]
     room = DiskReserve()
-    room.looked(space(1.1))
+    room.measured(space(1.1))
     for free, is_refused in ((0.9, True), (1.1, True), (1.3, False)):
-        room.looked_at_log(space(free))
+        room.log_measured(space(free))
         assert room.is_refused == is_refused
 
 
@@ -57,14 +57,14 @@ def test_the_reserve_of_a_small_volume_is_an_eighth_of_it_and_it_fills_below_two
     assert Space(total, 0, 0, 0).reserve_bytes == reserve
     room = DiskReserve()
     for free, reusable, is_filling in ((2.1, 0, False), (1.9, 0, True), (1.1, 1, False)):
-        room.looked_at_log(space(free, reusable, total=total))
+        room.log_measured(space(free, reusable, total=total))
         assert (room.log.is_filling, room.data.is_filling) == (is_filling, False)
 
 
 def test_the_warning_explains_why_free_pages_in_the_file_are_not_enough():
     room = DiskReserve()
     for reusable, why in ((0, "the last 512 MiB are for deletes"), (5, "256 MiB must be free on")):
-        room.looked(space(0.4, reusable))
+        room.measured(space(0.4, reusable))
         assert why in room.warnings()[0]
 
 
@@ -72,7 +72,7 @@ def test_pending_writes_on_a_small_volume_stay_below_its_reserve():
     """It was let in, and so it comes to the disk, whatever is refused by then."""
     served = Served()
     client = served.attached()
-    served.clients.disk_reserve.looked(space(8.0, total=96 * MIB))
+    served.clients.disk_reserve.measured(space(8.0, total=96 * MIB))
     served.pass_time(25)
     paused = []
     for _ in range(2):
@@ -88,7 +88,7 @@ def client() -> ServedClient:
     client.create("/a")
     served.commit()
     client.replies()
-    served.clients.disk_reserve.looked(space(0.1))
+    served.clients.disk_reserve.measured(space(0.1))
     return client
 
 
@@ -140,10 +140,10 @@ def outcome(ensemble: ServedEnsemble, number: int) -> int:
 
 def test_a_full_replica_refuses_writes_and_all_do_if_no_replication_quorum_has_room(ensemble):
     for number in (2, 3):
-        ensemble[number].clients.disk_reserve.looked(space(0.1))
+        ensemble[number].clients.disk_reserve.measured(space(0.1))
     ensemble.run(500)
     assert outcome(ensemble, 1) == QUOTA_EXCEEDED
-    ensemble[2].clients.disk_reserve.looked(space(2.0))
+    ensemble[2].clients.disk_reserve.measured(space(2.0))
     ensemble.run(500)
     assert [outcome(ensemble, number) for number in (1, 2, 3)] == [0, 0, QUOTA_EXCEEDED]
 
@@ -160,7 +160,7 @@ def test_replicas_that_are_gone_are_no_full_disks(ensemble):
 def test_a_replica_that_is_gone_has_no_room(ensemble):
     gone, short = ensemble.followers
     ensemble.pause(gone)
-    ensemble[short].clients.disk_reserve.looked(space(0.1))
+    ensemble[short].clients.disk_reserve.measured(space(0.1))
     ensemble.run(3000)
     assert outcome(ensemble, ensemble.leader) == QUOTA_EXCEEDED
 
@@ -168,13 +168,13 @@ def test_a_replica_that_is_gone_has_no_room(ensemble):
 def test_the_smaller_volume_bounds_the_pending_writes():
     for data_bytes, log_bytes in ((TIB, 64 * MIB), (64 * MIB, TIB)):
         reserve = DiskReserve()
-        reserve.looked(Space(data_bytes, data_bytes, 0, 0))
-        reserve.looked_at_log(Space(log_bytes, log_bytes, 0, 0))
+        reserve.measured(Space(data_bytes, data_bytes, 0, 0))
+        reserve.log_measured(Space(log_bytes, log_bytes, 0, 0))
         assert reserve.under_way_bytes_max == MIB
 
 
 def test_a_volume_with_room_does_not_lift_the_refusal_that_the_other_volume_caused():
-    for short, roomy in permutations((DiskReserve.looked, DiskReserve.looked_at_log)):
+    for short, roomy in permutations((DiskReserve.measured, DiskReserve.log_measured)):
         room = DiskReserve()
         short(room, space(0.1))
         roomy(room, space(9))
@@ -185,10 +185,10 @@ def test_a_volume_with_room_does_not_lift_the_refusal_that_the_other_volume_caus
 
 def test_either_volume_or_the_leader_alone_is_enough_to_refuse():
     room = DiskReserve()
-    room.looked_at_log(space(0.1))
-    room.looked(space(9))
+    room.log_measured(space(0.1))
+    room.measured(space(9))
     room.told(is_ensemble_short=False)
     assert (room.is_short, room.is_refused, room.is_filling) == (True, True, True)
     room.told(is_ensemble_short=True)
-    room.looked_at_log(space(9))
+    room.log_measured(space(9))
     assert (room.is_short, room.is_refused, room.is_filling) == (False, True, False)

@@ -43,7 +43,7 @@ MAY_GROW = {
     **dict.fromkeys(("measurements", "latency"), "histograms"),
     "_digests": "DIGESTS_KEPT bounds it",
     "_ages": "NOTES_MAX bounds it",
-    "rollback_guard": "it remembers every disk",
+    "rollback_detector": "it remembers every disk",
     "_due": "an entry goes when its time has come",
     "_allowed_ms": "one entry for each peer",
     "_taken": "the last complete transfer",
@@ -130,7 +130,7 @@ def the_disks_fill_and_empty(ensemble, leader, follower):
     reserves = [ensemble[number].replica.disk_reserve for number in ensemble.living]
     for space in (Space(100_000 * MIB, MIB, 0, 0), ROOMY):
         for reserve in reserves:
-            reserve.looked(space)
+            reserve.measured(space)
         ensemble.run(1500)
         assert {reserve.is_ensemble_short for reserve in reserves} == {space is not ROOMY}
     assert {len(reserve.take_changes()) for reserve in reserves} == {4}
@@ -153,7 +153,7 @@ def test_an_episode_leaves_nothing_behind(episode, monkeypatch):
     ensemble = ServedEnsemble.led(3, flush_every=1)
     leader, (follower, bystander) = ensemble.leader, ensemble.followers
     for number in ensemble.living:
-        ensemble[number].replica.disk_reserve.looked(ROOMY)
+        ensemble[number].replica.disk_reserve.measured(ROOMY)
     a_session_expires(ensemble, leader, follower)
     ensemble.run(2000)
     restarts = episode is a_transfer_is_broken_off_and_begins_again

@@ -16,7 +16,7 @@ from coord.replica.messages import (
     RefusalGround,
     encode,
 )
-from coord.replica.peers import snapshot_transfers as transfers
+from coord.replica.peers import snapshot_transfers
 from coord.wire.opcodes import OpCode
 from tests.proofs.simulation import stock
 from tests.replica.ensemble import ServedEnsemble
@@ -82,7 +82,7 @@ def test_nothing_is_added_to_the_backlog_of_a_slow_link(ensemble):
 def with_trees(monkeypatch):
     """An ensemble that sends trees, in many chunks, and a follower that was stopped."""
     monkeypatch.setattr(stock, "CHUNK_RECORDS", 1)
-    monkeypatch.setattr(transfers, "STANDSTILL_MS_MAX", 3000)
+    monkeypatch.setattr(snapshot_transfers, "STANDSTILL_MS_MAX", 3000)
     ensemble = ServedEnsemble.led(3, flush_every=1)
     stopped, client = ensemble.followers[0], ensemble.client(ensemble.leader)
     for number in range(9):
@@ -94,7 +94,7 @@ def with_trees(monkeypatch):
 
 def test_a_transfer_goes_on_when_its_link_is_replaced(with_trees, monkeypatch):
     """The leader may read at once that its receiver has no log, and that it has the tree."""
-    monkeypatch.setattr(transfers, "CHUNKS_UNDER_WAY", 99)
+    monkeypatch.setattr(snapshot_transfers, "CHUNKS_UNDER_WAY", 99)
     ensemble, behind = with_trees
     links = ensemble[ensemble.leader].replica.links.ready
     ensemble.hosts[behind].wipe()

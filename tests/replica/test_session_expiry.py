@@ -6,7 +6,7 @@ from struct import unpack_from
 import attrs
 import pytest
 
-from coord.replica import session_reports as sessions
+from coord.replica import session_reports
 from coord.replica.messages import Report
 from coord.replica.session_expiry import NOTES_MAX, SessionExpiry, WriteAges
 from coord.replica.session_reports import EXPIRED_AT_ONCE
@@ -329,7 +329,7 @@ def test_a_leader_expires_sessions_only_while_it_has_a_lease(ensemble):
 
 
 def test_more_empty_containers_than_one_batch_go_in_the_same_minute(monkeypatch):
-    monkeypatch.setattr(sessions, "REAPED_AT_ONCE", 1)
+    monkeypatch.setattr(session_reports, "REAPED_AT_ONCE", 1)
     ensemble = ServedEnsemble.led(1)
     client = ensemble.client(1)
     for path in ("/c", "/d"):

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from coord.replica.measurements import DiskUse, ProcessStats
-from coord.status.admin_pages import ALIASES, page
+from coord.status.admin_pages import SYNONYMS, page
 from coord.status.four_letter_words import answer
 from coord.status.status import ServerFacts, Status
 from tests.console.steps import ended
@@ -24,7 +24,7 @@ def told(word, status):
 
 def command(name, status):
     fields = json.loads(page(f"/commands/{name}", status).body)
-    assert (fields.pop("command"), fields.pop("error")) == (ALIASES.get(name, name), None)
+    assert (fields.pop("command"), fields.pop("error")) == (SYNONYMS.get(name, name), None)
     return fields
 
 

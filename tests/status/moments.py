@@ -37,7 +37,7 @@ def moments() -> Iterator[Status]:
     client.create("/uncommitted")
     client.sync()
     three.run(300)
-    three[leader].clients.disk_reserve.looked(Space(800 * MIB, 1 * MIB, 0, 0))
+    three[leader].clients.disk_reserve.measured(Space(800 * MIB, 1 * MIB, 0, 0))
     yield Status(three[leader].replica)
     three.run(2000)
     yield Status(three[leader].replica)

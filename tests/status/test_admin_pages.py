@@ -5,7 +5,7 @@ import json
 import pytest
 
 from coord.status import admin_pages
-from coord.status.admin_pages import ALIASES, COMMANDS, page
+from coord.status.admin_pages import COMMANDS, SYNONYMS, page
 from coord.status.four_letter_words import FULL_VERSION, NOT_SERVING, SLICED, WORDS
 from coord.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
@@ -86,7 +86,7 @@ def test_the_first_pages_link_to_the_others(status):
     assert page("/commands/", status).body.count(b"href") == len(COMMANDS)
     assert page("/nothing", status).status == 404
     assert json.loads(page("/commands/x", status).body)["error"] == "Unknown command: x"
-    assert set(ALIASES.values()) <= set(COMMANDS)
+    assert set(SYNONYMS.values()) <= set(COMMANDS)
 
 
 def test_without_a_leader_only_what_needs_none_is_answered():
@@ -97,7 +97,7 @@ def test_without_a_leader_only_what_needs_none_is_answered():
         name: json.loads(page(f"/commands/{name}", status).body)["error"] for name in COMMANDS
     }
     answered = ("conf", "crst", "envi", "lead", "mntr", "srst", "ruok", "zabstate")
-    assert {name for name in errors if not errors[name]} == {ALIASES.get(n, n) for n in answered}
+    assert {name for name in errors if not errors[name]} == {SYNONYMS.get(n, n) for n in answered}
     assert (told("isro", status), command("zabstate", status)["zabstate"]) == ("null", "election")
     health = page("/health", status)
     assert (health.status, json.loads(health.body)["mode"]) == (503, "looking")

@@ -5,7 +5,7 @@ import pytest
 from coord.status.diagnosis import (
     DISK_FULL,
     NOT_SERVING,
-    VOTE_LOST,
+    VOTER_LOST,
     WELL,
     diagnose,
     leader_of,
@@ -61,11 +61,11 @@ STOPPED = "writes stop: start replica 2 or 3 ("
         ([replica(1, "looking", quorums="", missing="not founded")], NOT_SERVING, "not founded"),
         (
             [replica(1, "leader", "1 2", without_vote="3"), replica(2), replica(3, "observer")],
-            VOTE_LOST,
+            VOTER_LOST,
             "or not mounted at data_dir. If it stays so: `coord member readmit 3`",
         ),
-        ([LEADER, replica(2), replica(3, disk_hangs="1")], VOTE_LOST, "disk hangs at replica 3"),
-        ([replica(1, "leader", "1 2")], VOTE_LOST, "not heard: replica 3. Where a"),
+        ([LEADER, replica(2), replica(3, disk_hangs="1")], VOTER_LOST, "disk hangs at replica 3"),
+        ([replica(1, "leader", "1 2")], VOTER_LOST, "not heard: replica 3. Where a"),
         ([LEADER, replica(2, writes_refused="1"), replica(3)], DISK_FULL, "replica 2: delete"),
         ([replica(2, writes_refused="1", log_disk_short="1")], DISK_FULL, "log's own volume"),
         ([LEADER, replica(2, "looking"), replica(3)], NOT_SERVING, "without a leader: replica 2."),
@@ -130,7 +130,9 @@ def test_a_rolling_upgrade_raises_no_warning(upgraded):
     mixed = [row if int(row["coord_replica"]) in upgraded else older(row) for row in rows]
     assert diagnose(mixed) == diagnose(rows)
     assert diagnose([*map(older, rows[:2]), DOWN]).findings[1] == "away: replica 3. Start it again"
-    assert diagnose([*map(older, rows[:2]), older(replica(3, "observer"))]).exit_status == VOTE_LOST
+    assert (
+        diagnose([*map(older, rows[:2]), older(replica(3, "observer"))]).exit_status == VOTER_LOST
+    )
 
 
 @pytest.mark.parametrize("told", ["c2:2181", ""])
@@ -157,6 +159,6 @@ def test_the_leader_is_that_of_the_newest_epoch_in_which_a_replica_serves():
 
 def test_lost_files_cost_a_vote_and_come_after_a_full_disk():
     rows = [LEADER, replica(2, files_gone="1"), replica(3)]
-    assert diagnose(rows).exit_status == VOTE_LOST
+    assert diagnose(rows).exit_status == VOTER_LOST
     assert diagnose(rows).findings[-1].startswith("files are gone at replica 2: stop no replica")
     assert diagnose([*rows[:2], replica(3, writes_refused="1")]).exit_status == DISK_FULL

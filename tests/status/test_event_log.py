@@ -34,7 +34,7 @@ class LoggedEnsemble(ServedEnsemble):
                 return True
             for number, host in self.hosts.items():
                 if host.life in self.logs and not host.paused_until:
-                    self.lines[number] += self.logs[host.life].look()
+                    self.lines[number] += self.logs[host.life].due_lines()
         return False
 
     def news(self, number):
@@ -82,7 +82,7 @@ def test_a_new_format_level_is_logged_as_the_end_of_downgrades():
         assert text.endswith("no replica can go back to a release without them")
     again = EventLog(upgraded[1].replica)
     for upgraded[1].replica.links.level in (1, FORMAT_LEVEL):  # a start reads the log once more
-        assert not [line for line in again.look() if "release" in line.text]
+        assert not [line for line in again.due_lines() if "release" in line.text]
 
 
 def test_a_stalled_leader_is_logged_as_silent(quiet):
@@ -230,7 +230,7 @@ def test_an_arriving_snapshot_is_logged_each_time_that_its_size_doubles(quiet, m
 
 
 @pytest.mark.parametrize("lasting_ms", [500, 0])  # who was refused for a moment asks why, too
-@pytest.mark.parametrize(("look", "disk"), [("looked", "disk"), ("looked_at_log", "log's disk")])
+@pytest.mark.parametrize(("look", "disk"), [("measured", "disk"), ("log_measured", "log's disk")])
 def test_a_nearly_full_disk_is_logged_with_its_figures(quiet, look, disk, lasting_ms):
     room = quiet[1].clients.disk_reserve
     for free_mib in (100, 90, 80, 4000, 3000):
@@ -247,7 +247,7 @@ def test_disks_that_leave_no_quorum_are_an_error_everywhere(quiet):
     again = (INFO, "a replication quorum has room again")
     for free_mib, told in ((0, (ERROR, SHORT_ENSEMBLE)), (5000, again)):
         for number in (2, 3):
-            quiet[number].clients.disk_reserve.looked(Space(100_000 * MIB, free_mib * MIB, 0, 0))
+            quiet[number].clients.disk_reserve.measured(Space(100_000 * MIB, free_mib * MIB, 0, 0))
         quiet.run(1000)
         assert quiet.news(1) == [told]
 
@@ -393,7 +393,7 @@ def test_the_time_between_two_checks_of_an_idle_replica_is_no_outage(quiet):
     quiet.run(4000)
     quiet.stop(*quiet.followers)
     quiet.run(100)
-    assert {line.level for line in log.look()} == {WARNING}
+    assert {line.level for line in log.due_lines()} == {WARNING}
 
 
 def test_a_leader_that_still_commits_only_warns_of_a_missing_election_quorum():

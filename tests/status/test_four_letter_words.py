@@ -108,8 +108,8 @@ def test_voters_and_a_learner_are_told_apart():
 def test_the_two_quorums_and_the_two_volumes_have_figures_of_their_own():
     ensemble = ServedEnsemble.led(5, "simple L=4 R=2")
     replica = ensemble[ensemble.leader].replica
-    replica.disk_reserve.looked(Space(100_000 * MIB, 90_000 * MIB, 0, 0))
-    replica.disk_reserve.looked_at_log(Space(100_000 * MIB, MIB, 0, 0))
+    replica.disk_reserve.measured(Space(100_000 * MIB, 90_000 * MIB, 0, 0))
+    replica.disk_reserve.log_measured(Space(100_000 * MIB, MIB, 0, 0))
     assert {
         'coord_spare_replicas{quorum="election"} 1',
         'coord_spare_replicas{quorum="replication"} 3',

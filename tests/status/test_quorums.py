@@ -7,7 +7,7 @@ import pytest
 from coord.cli.ensemble.status_explain import uncommitted_slots, voted_slots
 from coord.status.diagnosis import diagnose
 from coord.status.four_letter_words import answer
-from coord.status.quorums import is_spare, missing, silent, votes
+from coord.status.quorums import counted_voters, is_spare, missing, silent
 from coord.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
 from tests.status.moments import exported
@@ -36,7 +36,7 @@ def test_a_voter_that_came_back_without_its_disk_has_lost_its_vote(three):
     three.hosts[lost].wipe()
     three.start(lost)
     three.run(200)
-    assert votes(three[leader].replica) == ({leader, other}, {lost})
+    assert counted_voters(three[leader].replica) == ({leader, other}, {lost})
     three.stop(other)
     three.run(100)
     assert f"start replica {other} (" in missing(three[leader].replica)

@@ -5,8 +5,8 @@ import os
 import pytest
 
 from coord.backups.backup_file import Backup
-from coord.backups.followed_backup import ArchiveWriter, GapError, stretches_in
-from coord.backups.followed_scrub import READ_AGAIN_S, ArchiveScrub
+from coord.backups.followed_backup import FollowedWriter, GapError, stretches_in
+from coord.backups.followed_scrub import READ_AGAIN_S, FollowedScrub
 from coord.consensus.log import HardState, position_after
 from coord.storage import snapshots, write_ahead
 from coord.storage.checkpoint import CheckpointLimits
@@ -151,39 +151,41 @@ def followed(tmp_path):
     followed = Followed(tmp_path)
     followed.replica.run("create /a 0")
     followed.back_up()
-    followed.archive.go_on_after_newest()
+    followed.writer.go_on_after_newest()
     yield followed
-    followed.archive.close()
+    followed.writer.close()
     followed.replica.storage.close()
 
 
 def test_a_follower_bridges_a_gap_and_keeps_one_backup(followed):
-    def miss_entries(archive: ArchiveWriter):
+    def miss_entries(backup_writer: FollowedWriter):
         followed.replica.run("set /a 1")
         followed.add_log()
         followed.replica.run("set /a 2; set /a 3")
         with pytest.raises(GapError):
-            archive.append(0, followed.new_entries[1:])
+            backup_writer.append(0, followed.new_entries[1:])
         followed.back_up()
-        archive.go_on_after_newest()
-        archive.keep(1)
-        return len([*archive.folder.iterdir()]), [x.loss for x in stretches_in(archive.folder)]
+        backup_writer.go_on_after_newest()
+        backup_writer.keep(1)
+        return len([*backup_writer.folder.iterdir()]), [
+            x.loss for x in stretches_in(backup_writer.folder)
+        ]
 
     moving = {"position": "the last entry", "newest": "the last backup"}
-    assert twice(followed.archive, miss_entries, may_differ=moving) == (4, [None])
+    assert twice(followed.writer, miss_entries, may_differ=moving) == (4, [None])
 
 
 def test_a_scrub_forgets_removed_files_and_their_damage(followed):
     def damage_and_replace(scrub):
-        [backup] = followed.archive.folder.glob("*.backup")
+        [backup] = followed.writer.folder.glob("*.backup")
         backup.write_bytes(backup.read_bytes()[:-1])
-        found = [len(scrub.look(next(clock))) for _ in range(2)]
+        found = [len(scrub.reread(next(clock))) for _ in range(2)]
         followed.back_up()
-        followed.archive.keep(1)
-        return found, scrub.look(next(clock))
+        followed.writer.keep(1)
+        return found, scrub.reread(next(clock))
 
     clock = (READ_AGAIN_S * n for n in range(9))
-    scrub = ArchiveScrub(followed.archive.folder)
-    scrub.look(next(clock))
+    scrub = FollowedScrub(followed.writer.folder)
+    scrub.reread(next(clock))
     found = twice(scrub, damage_and_replace, may_differ={"_read": "other files"})
     assert found == ([1, 0], [])

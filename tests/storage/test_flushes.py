@@ -8,9 +8,9 @@ from contextlib import closing
 
 import pytest
 
-from coord.backups.followed_scrub import ArchiveScrub
+from coord.backups.followed_scrub import FollowedScrub
 from coord.backups.restore import Rescue
-from coord.storage import flushes as device
+from coord.storage import flushes
 from coord.storage.lmdb_environment import DATA, whole_file
 from coord.storage.log_file import FLUSHED
 from tests.backups.followed import Followed
@@ -48,7 +48,7 @@ def flushed(monkeypatch):
     return record
 
 
-@pytest.fixture(params=[device.flush_file, device.flush_data])
+@pytest.fixture(params=[flushes.flush_file, flushes.flush_data])
 def on_macos(request, monkeypatch):
     """Flushes with a file system that fails so; returns what the kernel was asked."""
 
@@ -61,7 +61,7 @@ def on_macos(request, monkeypatch):
                 raise OSError(fault, "failed")
 
         with monkeypatch.context() as patch:
-            patch.setattr(device, "_FULL_FLUSH", F_FULLFSYNC)
+            patch.setattr(flushes, "_FULL_FLUSH", F_FULLFSYNC)
             patch.setattr("fcntl.fcntl", control)
             patch.setattr("os.fsync", lambda _descriptor: asked.append("fsync"))
             request.param(-1)
@@ -88,14 +88,16 @@ def test_a_new_data_folder_and_its_write_ahead_file_are_flushed(flushed, start):
 
 def test_each_file_of_a_followed_backup_is_flushed(flushed, tmp_path):
     followed = Followed(tmp_path)
-    with closing(followed.archive) as archive, closing(followed.replica.storage):
+    with closing(followed.writer) as backup_writer, closing(followed.replica.storage):
         followed.replica.run("create /a 0")
         followed.back_up()
         for value in (1, 2):
-            archive.go_on_at(archive.position if value == 2 else archive.newest.position)
+            backup_writer.go_on_at(
+                backup_writer.position if value == 2 else backup_writer.newest.position
+            )
             followed.replica.run(f"set /a {value}")
             followed.add_log()
-            files = [*archive.folder.glob("*.log"), *archive.folder.glob("*.backup")]
+            files = [*backup_writer.folder.glob("*.log"), *backup_writer.folder.glob("*.backup")]
             assert [path.name for path in files if not flushed.has(path)] == []
 
 
@@ -122,12 +124,12 @@ def test_a_start_flushes_an_unmarked_transaction_before_it_marks_it(flushed, ope
 
 def test_the_scrub_of_an_archive_reads_the_disk_and_not_the_page_cache(tmp_path, monkeypatch):
     followed, dropped = Followed(tmp_path), FlushRecord()
-    with closing(followed.archive) as archive, closing(followed.replica.storage):
+    with closing(followed.writer) as backup_writer, closing(followed.replica.storage):
         followed.replica.run("create /a 0")
         followed.back_up()
     monkeypatch.setattr(os, "posix_fadvise", lambda descriptor, *_: dropped.note(descriptor))
-    assert ArchiveScrub(archive.folder).look(0) == []
-    files = [*archive.folder.glob("*.log"), *archive.folder.glob("*.backup")]
+    assert FollowedScrub(backup_writer.folder).reread(0) == []
+    files = [*backup_writer.folder.glob("*.log"), *backup_writer.folder.glob("*.backup")]
     assert {*dropped} == {path.stat().st_ino for path in files}
 
 

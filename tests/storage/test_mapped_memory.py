@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.storage.mapped_memory import releasing
+from coord.storage.mapped_memory import unmapping
 from tests.storage.samples import fill, flush_all
 
 SMAPS = Path("/proc/self/smaps")
@@ -20,7 +20,7 @@ def test_pages_are_released_again_and_again(open_tree):
     tree, released = open_tree(), []
     fill(tree, 10)
     flush_all(tree, 1)
-    for number in releasing(tree, range(5), every=2):
+    for number in unmapping(tree, range(5), every=2):
         released.append(resident_kib(tree) == 0)
         tree.get(b"/not cached %d" % number)
     assert released == [True, False, True, False, True]

@@ -126,24 +126,26 @@ def test_no_answer_is_wrong_during_the_scrub_of_a_damaged_tree(made, path, seed)
 
 def test_each_page_is_checked_once_and_requested_pages_first(path):
     scrub = Scrub(path / "data.mdb", DATABASES)
-    following = scrub.look(b"nodes", b"")
-    assert scrub.look(b"nodes", following[:-1]) == following, "between the two lies no other page"
-    scrub.look_at_all(b"nodes")
-    scrub.look_at_all(b"rows")
-    assert scrub.look(b"nodes", b"\xff" * 40) is None
+    following = scrub.check_leaf(b"nodes", b"")
+    assert scrub.check_leaf(b"nodes", following[:-1]) == following, (
+        "between the two lies no other page"
+    )
+    scrub.check_all(b"nodes")
+    scrub.check_all(b"rows")
+    assert scrub.check_leaf(b"nodes", b"\xff" * 40) is None
     scrub.run(LATER)
     assert scrub.is_done
-    assert scrub.look(b"nodes", b"") is None, "nothing has to be looked at any more"
+    assert scrub.check_leaf(b"nodes", b"") is None, "nothing has to be looked at any more"
 
 
 @pytest.mark.parametrize("lmdb_shows_it", [True, False])
 def test_a_range_checks_the_next_leaf_at_its_first_key_or_at_the_end(path, lmdb_shows_it):
     with closing(Scrub(path / "data.mdb", DATABASES)) as scrub:
-        first_of_next = scrub.look(b"rows", b"")
+        first_of_next = scrub.check_leaf(b"rows", b"")
     flip_bit(path, b"rows", first_of_next, 0)
     with closing(Scrub(path / "data.mdb", DATABASES)) as scrub:
         found = iter([first_of_next] if lmdb_shows_it else [])
-        keys = scrub.passing(b"rows", scrub.look(b"rows", b""), found)
+        keys = scrub.passing(b"rows", scrub.check_leaf(b"rows", b""), found)
         with pytest.raises(DamagedTree):
             next(keys)
 
@@ -169,7 +171,7 @@ def test_an_offline_command_scrubs_to_the_end(path, monkeypatch):
 def test_few_branch_pages_are_kept_in_memory(path, monkeypatch):
     monkeypatch.setattr("coord.storage.lmdb_pages._BRANCHES_MAX", 1)
     with closing(Scrub(path / "data.mdb", DATABASES)) as scrub:
-        scrub.look_at_all(b"nodes")
-        scrub.look_at_all(b"rows")
+        scrub.check_all(b"nodes")
+        scrub.check_all(b"rows")
         assert len(scrub._branches) == 1
     assert scrub._data.closed

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.storage.mapped_memory import releasing
+from coord.storage.mapped_memory import unmapping
 from coord.storage.tree_file import NAME_MAX, PathKeys
 from tests.storage.samples import everything, fill, flush_all, plant
 
@@ -56,4 +56,4 @@ def test_the_cache_of_hashed_parents_is_bounded_in_count_and_bytes(count, length
 
 def test_a_tree_stays_readable_while_its_pages_are_released(tree):
     held = everything(tree)[0]
-    assert {path: tree.get(path) for path in releasing(tree, held, every=7)} == held
+    assert {path: tree.get(path) for path in unmapping(tree, held, every=7)} == held

@@ -32,8 +32,7 @@ from coord import jute
 from coord.client._requests.calls import Calls, once_permitted
 from coord.client.connection import Pending
 from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
-from coord.client.recipes._locking import go_strays as strays
-from coord.client.recipes._locking import rivals
+from coord.client.recipes._locking import go_strays, rivals
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.layouts import Contender, Kind, Layout, leaves_nothing
 from coord.client.recipes._locking.leftovers import Place
@@ -70,7 +69,7 @@ class Displaced(Exception):  # noqa: N818  (nobody's error)
 
 
 class _Misread(Displaced):
-    """A contender of Curator's ahead takes our alias for an earlier one: see `layouts`."""
+    """A contender of Curator's ahead takes our twin for an earlier one: see `layouts`."""
 
 
 @frozen
@@ -117,7 +116,7 @@ class Queue(Acquirer):
         return [each for each in self.layout.contenders(names) if each.name not in unreal]
 
     async def _acquire(self, turn: Turn | None, *, wait: bool, until: float) -> Place:
-        layout, sweeps = self.layout, bool(self.layout.aliases)
+        layout, sweeps = self.layout, bool(self.layout.twins)
         while True:
             session = self.base.session if self.base else await self.calls.loop.attached()
             is_one_of_many = self.kind == "read" and (
@@ -151,8 +150,8 @@ class Queue(Acquirer):
                 return
             listing = Listing(jute.decode(GetChildren2Reply, asked.reply.body)[0].children)
             listing.leave_out(await persistent_among(self.calls, self.parent, listing, session))
-            if self.layout.aliases:
-                listing.leave_out(strays.suspects(listing))
+            if self.layout.twins:
+                listing.leave_out(go_strays.suspects(listing))
             if self._blockers(listing, Contender(_LAST, "", self.kind)):
                 raise self._would_block()
 
@@ -221,7 +220,7 @@ class Queue(Acquirer):
                     break
                 listing = await view.listing(again=True, is_busy=is_busy)
                 if not place.is_in(listing):
-                    # Also if only an alias is gone: the znode by which kazoo or Curator sees us.
+                    # Also if only a twin is gone: the znode by which kazoo or Curator sees us.
                     raise Displaced
             await self._prove(place.session, is_kept=True)
         finally:
@@ -334,14 +333,14 @@ async def create(
     before: Sequence[Pending] = (),
     behind: Pending | None = None,
 ) -> None:
-    """Create the znode of a place and its aliases atomically, and note their paths and the token.
+    """Create the znode of a place and its twins atomically, and note their paths and the token.
 
     also: further writes of the same multi. If one of them fails, this raises MultiFailed.
     before, behind: requests that travel along. Their errors are ignored.
     """
-    main, *aliases = requests
+    main, *twins = requests
     writes = [MultiOperation(OpCode.CREATE2, main)]
-    writes += [MultiOperation(OpCode.CREATE, each) for each in aliases]
+    writes += [MultiOperation(OpCode.CREATE, each) for each in twins]
     writes += also
     is_multi = len(writes) > 1
     write = multi.pending(*writes) if is_multi else Pending(OpCode.CREATE2, main)
@@ -355,7 +354,7 @@ async def create(
         if failed.place < len(requests):
             raise failed.error from None
         raise
-    place.path, place.aliases = made.path, tuple([each.path for each in others[: len(aliases)]])
+    place.path, place.twins = made.path, tuple([each.path for each in others[: len(twins)]])
     # In a multi, ZooKeeper before 3.8.3 returns no Stat (ZOOKEEPER-4026). A write's reply has the
     # write's own zxid.
     place.token = made.stat.czxid if isinstance(made, Create2Reply) else write.reply.zxid

@@ -5,13 +5,13 @@ znode stays until its session ends, and blocks everybody. Just deleting that zno
 never checks that its znode exists. If it listed the queue only after our znodes had gone, it would
 take the lock, and nobody would see that.
 
-So we first create the *guard*: a persistent child that Go cannot parse either. A contender (one of
-our clients in the queue) creates the guard while its own znode exists, so every listing by Go fails
-from the contender's arrival on. The first znode in the queue may hold the lock already, so it is
-spared. The guard records the sequence number from which on no znode of Go's can hold the lock.
+So we first create the *shield*: a persistent child that Go cannot parse either. A contender (one of
+our clients in the queue) creates the shield while its own znode exists, so every listing by Go
+fails from the contender's arrival on. The first znode in the queue may hold the lock already, so it
+is spared. The shield records the sequence number from which on no znode of Go's can hold the lock.
 
 A Go program whose znode was deleted may still wait for an earlier znode, and then lists the queue
-again. The guard is deleted `QUIET_MS` after the last moment at which such a wait could end.
+again. The shield is deleted `QUIET_MS` after the last moment at which such a wait could end.
 """
 
 import json
@@ -31,7 +31,7 @@ from coord.frozen import frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired, ZooKeeperError
 from coord.wire.multi import MultiOperation
 
-GUARD = "go_is_kept_out.to_take_turns_give_coord_clients_layout_zk_and_delete_this"
+SHIELD = "go_is_kept_out.to_take_turns_give_coord_clients_layout_zk_and_delete_this"
 """Go's error message quotes this name. It begins with a letter, so Curator sorts it last."""
 
 QUIET_MS = 600_000
@@ -46,18 +46,18 @@ _log = LibraryLog("recipes.strays")
 
 def suspects(listing: Listing) -> set[str]:
     """Return the names of the contenders that may turn out to be strays."""
-    spared = None if GUARD in listing.names or not listing.queue else listing.queue[0]
+    spared = None if SHIELD in listing.names or not listing.queue else listing.queue[0]
     return {each.name for each in listing.foreign if each != spared and may_be_go(each.name)}
 
 
 def are_possible(listing: Listing) -> bool:
     """Whether a listing calls for a sweep."""
-    return GUARD in listing.names or any(may_be_go(each.name) for each in listing.foreign)
+    return SHIELD in listing.names or any(may_be_go(each.name) for each in listing.foreign)
 
 
 @frozen
-class GoGuard:
-    """The data of the guard znode."""
+class GoShield:
+    """The data of the shield znode."""
 
     first: int = attrs.field(converter=int)
     """No znode of Go's with this number, or a higher one, holds the lock."""
@@ -85,12 +85,12 @@ class Sweep:
     async def run(self, listing: Listing) -> bool:
         """Delete strays, also from the listing; return False if the queue must be listed again."""
         queue = sorted({*listing.queue, self._own})
-        if GUARD not in listing.names and not any(may_be_go(each.name) for each in queue[1:]):
+        if SHIELD not in listing.names and not any(may_be_go(each.name) for each in queue[1:]):
             return True
         try:
             gone = await self._sweep(listing.names, queue)
         except (ReplyLost, NoNode, NodeExists, BadVersion):
-            return False  # the queue or the guard has changed
+            return False  # the queue or the shield has changed
         except SessionExpired:
             raise
         except ZooKeeperError as error:
@@ -101,29 +101,31 @@ class Sweep:
         return len(gone) < AT_ONCE
 
     async def _sweep(self, names: frozenset[str], queue: list[Contender]) -> list[str]:
-        """Delete up to `AT_ONCE` strays and return them; create, renew or delete the guard."""
+        """Delete up to `AT_ONCE` strays and return them; create, renew or delete the shield."""
         if queue[0].number < 0:
             return []  # ZooKeeper has run out of numbers, so the order is unknown
-        path = self._path(GUARD)
-        found = await self._calls.get(path, session=self._place.session) if GUARD in names else None
-        guard = GoGuard(queue[0].number + 1)
+        path = self._path(SHIELD)
+        found = (
+            await self._calls.get(path, session=self._place.session) if SHIELD in names else None
+        )
+        shield = GoShield(queue[0].number + 1)
         if found is not None:
             with suppress(ValueError, TypeError):  # foreign data
-                guard = GoGuard(**json.loads(found.data))
+                shield = GoShield(**json.loads(found.data))
         head = LOCKS["zk"].contenders(names)[0].name
-        guard, strays = await self._strays(queue, guard, head)
+        shield, strays = await self._strays(queue, shield, head)
         # The last ones first: `head` may be a stray, and must exist for the check below.
         strays = strays[-AT_ONCE:]
         first = next(each.name for each in queue if each.name not in strays)
         is_first = self._path(first) == self._place.path
         if not strays and (found is None or not is_first):
             return []
-        if not strays and found is not None and guard.is_quiet:
+        if not strays and found is not None and shield.is_quiet:
             own = await self._calls.exists(self._path(first), session=self._place.session)
             if own is not None and own.ctime_ms - found.stat.mtime_ms > QUIET_MS:
                 await self._commit(multi.delete(path, found.stat.version))
             return []
-        data = json.dumps(attrs.asdict(guard) | {"is_quiet": is_first}).encode()
+        data = json.dumps(attrs.asdict(shield) | {"is_quiet": is_first}).encode()
         if found is None:
             write = multi.create(self._calls, path, data)
         else:
@@ -139,26 +141,26 @@ class Sweep:
         return strays
 
     async def _strays(
-        self, queue: list[Contender], guard: GoGuard, head: str
-    ) -> tuple[GoGuard, list[str]]:
-        """Return the updated guard, and the strays in order.
+        self, queue: list[Contender], shield: GoShield, head: str
+    ) -> tuple[GoShield, list[str]]:
+        """Return the updated shield, and the strays in order.
 
-        Older coord clients with the layout "zk" ignore the guard, and their names can look like
+        Older coord clients with the layout "zk" ignore the shield, and their names can look like
         Go's. `head` is the first contender that they see. Behind it none of them holds the lock,
         and they rejoin if their znode is deleted, so deleting is safe. The head may be such a
         client with the lock, so it is a stray only if its name or session is surely Go's.
         """
-        late = [each.name for each in queue if each.number >= guard.first and may_be_go(each.name)]
+        late = [each.name for each in queue if each.number >= shield.first and may_be_go(each.name)]
         sure = next(filter(is_surely_go, reversed(late)), None)
         if sure and (
             stat := await self._calls.exists(self._path(sure), session=self._place.session)
         ):
-            guard = guard.knowing(stat.ephemeral_owner)
+            shield = shield.knowing(stat.ephemeral_owner)
         if head in late and not is_surely_go(head):
             stat = await self._calls.exists(self._path(head), session=self._place.session)
-            if stat is None or stat.ephemeral_owner not in guard.sessions:
+            if stat is None or stat.ephemeral_owner not in shield.sessions:
                 late.remove(head)
-        return guard, late
+        return shield, late
 
     async def _commit(self, *operations: MultiOperation) -> None:
         """Apply the writes only if our znodes, which make Go fail, still exist."""

@@ -10,23 +10,23 @@ with each other, whatever their library:
 | curator | InterProcessMutex | InterProcessReadWriteLock | InterProcessSemaphoreV2 | LeaderLatch |
 | zk (go-zookeeper) | Lock | - | - | - |
 
-In our own layout a contender has one znode for coord's clients, and an alias znode for each other
-library. In an election it has two aliases for Curator: for LeaderLatch, and for LeaderSelector,
+In our own layout a contender has one znode for coord's clients, and a twin znode for each other
+library. In an election it has two twins for Curator: for LeaderLatch, and for LeaderSelector,
 which is a lock. One multi creates them all, so every library sees the same order. Those libraries
 and we therefore exclude each other without any setting, except in semaphores. In every layout, we
 wait for the contenders of all libraries.
 
-The aliases must exist before a client of another library arrives. Such a client creates its znode
-and enters if it sees no name that it knows ahead, so an alias created later would be too late.
-Nothing keeps other libraries away from a path, so every contender needs aliases. One name cannot
+The twins must exist before a client of another library arrives. Such a client creates its znode
+and enters if it sees no name that it knows ahead, so a twin created later would be too late.
+Nothing keeps other libraries away from a path, so every contender needs twins. One name cannot
 serve all: before the number, coord expects the session and a dash, kazoo `__lock__`, and Curator
 `lock-`.
 
-Each of Curator's recipes sorts the names by what follows its own *tag*, such as `lock-`. Our alias
+Each of Curator's recipes sorts the names by what follows its own *tag*, such as `lock-`. Our twin
 ends with one tag and the number. It has the tags of the other recipes further left, each followed
-by a dash, which sorts before every number. So those recipes take the alias for the first of the
+by a dash, which sorts before every number. So those recipes take the twin for the first of the
 queue. That is right for all their contenders that come later. If one of them is ahead, we join
-again with an *exact* alias for each recipe.
+again with an *exact* twin for each recipe.
 
 kazoo skips names that it does not know, and Curator sorts them by the whole name. The Lock of
 go-zookeeper returns an error on them, and the module `strays` deletes the znodes that it leaves.
@@ -88,21 +88,21 @@ class Layout(NamedTuple):
     dashes: bool
     container: bool
     """Whether the servers delete the parent once the last contender has gone."""
-    aliases: Mapping[Kind, tuple[str, ...]] = MappingProxyType({})
-    """The prefixes of the aliases, by which other libraries see the contender."""
+    twins: Mapping[Kind, tuple[str, ...]] = MappingProxyType({})
+    """The prefixes of the twins, by which other libraries see the contender."""
     sign: str = ""
     """The hexadecimal digits with which its markers begin."""
 
     def contenders(self, names: Iterable[str]) -> list[Contender]:
         """Return the contenders that this layout's library sees, in their order."""
-        if self.aliases:
+        if self.twins:
             return sort_names(names)[0]
         found = ((self.pattern.search(name), name) for name in names)
         return sorted(Contender(int(it[2]), name, self.tags[it[1]]) for it, name in found if it)
 
     def names(self, kind: Kind, marker: str, session_id: int) -> list[str]:
-        """Return the prefixes of a contender's znode and of its aliases."""
-        prefixes = (self.prefixes[kind], *self.aliases.get(kind, ()))
+        """Return the prefixes of a contender's znode and of its twins."""
+        prefixes = (self.prefixes[kind], *self.twins.get(kind, ()))
         session = session_id & _SESSION_BITS
         return [prefix.format(marker=marker, session=session) for prefix in prefixes]
 
@@ -111,16 +111,16 @@ class Layout(NamedTuple):
         return self.sign + new_marker(dashes=self.dashes)[len(self.sign) :]
 
     def misleads(self, kind: Kind, ahead: Iterable[Contender]) -> bool:
-        """Whether one of these contenders would take an alias of ours for the first of all."""
-        aliases = self.aliases.get(kind, ())
-        first = [tag for tag in _SORTED_BY if any(f"{tag}-" in alias for alias in aliases)]
+        """Whether one of these contenders would take a twin of ours for the first of all."""
+        twins = self.twins.get(kind, ())
+        first = [tag for tag in _SORTED_BY if any(f"{tag}-" in twin for twin in twins)]
         tags = tuple(tag for each in first for tag in _SORTED_BY[each])
         names = (each.name for each in ahead if not is_surely_go(each.name))
         return any(name.rstrip("0123456789").endswith(tags) for name in names)
 
     def exact(self) -> "Layout":
-        """Return the layout with a separate alias for each of Curator's recipes."""
-        return self._replace(aliases=_EXACT.aliases)
+        """Return the layout with a separate twin for each of Curator's recipes."""
+        return self._replace(twins=_EXACT.twins)
 
 
 BARE_KAZOO = re.compile("[0-9a-f]{32}")
@@ -138,7 +138,7 @@ _CURATOR_TAGS: dict[str, Kind] = {
 }
 
 _SORTED_BY = {"lock-": ("lock-",), "latch-": ("latch-",), "__WRIT__": ("__WRIT__", "__READ__")}
-"""A tag in an alias -> the tags of Curator's contenders that sort the alias by it."""
+"""A tag in a twin -> the tags of Curator's contenders that sort the twin by it."""
 
 _KINDS: dict[str, Kind] = {
     **_CURATOR_TAGS,
@@ -197,13 +197,13 @@ _COORD = Layout(
 
 
 def _known_as(endings: Mapping[Kind, tuple[str, ...]]) -> Layout:
-    """Return our own layout with aliases, which end as the names of kazoo and of Curator do."""
+    """Return our own layout with twins, which end as the names of kazoo and of Curator do."""
     begin = "{marker}-{session:016x}"
-    aliases = {kind: tuple(begin + ending for ending in each) for kind, each in endings.items()}
+    twins = {kind: tuple(begin + ending for ending in each) for kind, each in endings.items()}
     # Curator sorts a name that it does not know against the bare numbers of its own contenders. Our
-    # aliases must come last there, so they begin with a letter. A name such as "00a..." would come
+    # twins must come last there, so they begin with a letter. A name such as "00a..." would come
     # before 0100000000, and two clients would wait for each other.
-    return _COORD._replace(aliases=aliases, sign=SWEEPS)
+    return _COORD._replace(twins=twins, sign=SWEEPS)
 
 
 def _theirs(prefix: str, tags: Mapping[str, Kind], *, is_curator: bool = False) -> Layout:
@@ -283,7 +283,7 @@ class SemaphoreLayout(NamedTuple):
     sequential: bool
     stores_limit: bool
     """Whether the data at the path are the limit. Otherwise each client passes its own."""
-    alias: str | None = None
+    twin: str | None = None
     """A child of the path for each permit; {name} is filled in. kazoo's semaphore counts it, and
     the locks of kazoo and Curator take it for the first of their queue."""
 
@@ -301,7 +301,7 @@ SEMAPHORES: dict[LayoutName, SemaphoreLayout] = {
         prefix="{marker}-{session:016x}-",
         sequential=True,
         stores_limit=True,
-        alias="{name}permit-__WRIT__-latch--lock--__lock__0000000000",
+        twin="{name}permit-__WRIT__-latch--lock--__lock__0000000000",
     ),
     "kazoo": SemaphoreLayout(
         library="kazoo",

@@ -52,7 +52,7 @@ class Place:
     """A random id in its name, by which the client finds it after a lost reply."""
     path: str = ""
     """Empty until the servers' sequence number is known."""
-    aliases: tuple[str, ...] = ()
+    twins: tuple[str, ...] = ()
     """The znodes by which other libraries see it. They are created and deleted with it."""
     is_owned: bool = True
     """Whether the session owns it: the znode is ephemeral."""
@@ -76,8 +76,8 @@ class Place:
 
     @property
     def paths(self) -> tuple[str, ...]:
-        """The znode and its aliases."""
-        return self.path, *self.aliases
+        """The znode and its twins."""
+        return self.path, *self.twins
 
     def end_turn(self) -> None:
         """Admit this client's next task that wants the same lock."""
@@ -95,10 +95,10 @@ class Place:
         path = self.path or await self.find(calls)
         if not path:
             return
-        if not self.aliases:
+        if not self.twins:
             await calls.delete(path, session=self.session)
             return
-        paths = (path, *self.aliases)
+        paths = (path, *self.twins)
         try:
             await multi.delete_all(calls, paths, self.session)
         except NoNode:
@@ -108,11 +108,11 @@ class Place:
             raise
 
     async def find(self, calls: Calls) -> str:
-        """Find the znode by its marker, and note its aliases; return "" if it does not exist."""
+        """Find the znode by its marker, and note its twins; return "" if it does not exist."""
         await calls.sync(self.session)
         found = [f"{self.parent}/{name}" for name in await self._marked(calls)]
-        found.sort(key=lambda path: path[-10:])  # the znode was created before its aliases
-        self.aliases = tuple(dict.fromkeys((*self.aliases, *found[1:])))
+        found.sort(key=lambda path: path[-10:])  # the znode was created before its twins
+        self.twins = tuple(dict.fromkeys((*self.twins, *found[1:])))
         return found[0] if found else ""
 
     async def _marked(self, calls: Calls) -> list[str]:

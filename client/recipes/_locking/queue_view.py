@@ -25,7 +25,7 @@ from coord.client._requests.calls import Calls
 from coord.client._requests.watch_registry import WatchSet
 from coord.client.connection import Pending
 from coord.client.errors import ClientClosed
-from coord.client.recipes._locking import go_strays as strays
+from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.layouts import SWEEPS, Contender, Kind, is_doubtful
 from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.recipes._locking.order import Listing
@@ -77,7 +77,7 @@ class QueuePlace(Place):
         return self.is_alone and self.view.has_changed
 
     def is_in(self, listing: Listing) -> bool:
-        """Whether a listing has its znode and all its aliases."""
+        """Whether a listing has its znode and all its twins."""
         skip = len(self.parent) + 1
         return listing.names.issuperset([path[skip:] for path in self.paths])
 
@@ -110,24 +110,24 @@ class QueuePlace(Place):
                     return True
         elif not view.may_have_strays:
             return False
-        aliases, number = self.aliases, self.contender.number
+        twins, number = self.twins, self.contender.number
         sentry = f"{self.parent}/{self.marker}-{0:016x}-leaving-{number:010d}"
         create = multi.create(calls, sentry, b"", CreateFlag.EPHEMERAL)
         swap = multi.pending(multi.delete(self.path), create)
         after = [] if before else [view.question()]
-        self.aliases = (*aliases, sentry)  # until the reply shows whether it exists
+        self.twins = (*twins, sentry)  # until the reply shows whether it exists
         await calls.exchange_all([*before, swap, *after], self.session)
         if before and multi.is_applied(before[0]):
             return True
         if multi.is_applied(swap):
             self.path = sentry
-        self.aliases = aliases
+        self.twins = twins
         with suppress(ZooKeeperError):  # our znodes must go even if the sweep fails
             await view.listing(again=bool(before))
         if self.path != sentry or not view.heir_of(self):
             return False
         # The lock is taken again anyway, so the block need not wait for the rest.
-        view.janitor.remove_soon(Place(self.session, self.parent, self.marker, sentry, aliases))
+        view.janitor.remove_soon(Place(self.session, self.parent, self.marker, sentry, twins))
         return True
 
     def finish(self) -> None:
@@ -309,7 +309,7 @@ class QueueView:
             listing = self._latest = Listing(names)
             if not reply.error:
                 listing.zxid = listed.stat.pzxid
-            is_suspect = self.sweeps and strays.are_possible(listing)
+            is_suspect = self.sweeps and go_strays.are_possible(listing)
             if not (is_suspect or any(map(is_doubtful, listing.foreign))):
                 self._cleaned = listing
         return self._latest
@@ -318,10 +318,10 @@ class QueueView:
         """Take all that is no contender out of a listing; return False if it is outdated."""
         listing.leave_out(await persistent_among(self._calls, self._parent, listing, self._session))
         listed = [each for each in self.places if each.path and each.is_in(listing)]
-        if not (self.sweeps and listed and strays.are_possible(listing)):
+        if not (self.sweeps and listed and go_strays.are_possible(listing)):
             return True
         first = min(listed, key=lambda each: each.contender)
-        return await strays.Sweep(self._calls, first, first.contender).run(listing)
+        return await go_strays.Sweep(self._calls, first, first.contender).run(listing)
 
     @property
     def _needs_patrol(self) -> bool:
@@ -353,7 +353,7 @@ class QueueView:
                 elif self._is_current and self._decoded() is self._cleaned:
                     await self._changes.wait()
                 listing = await self.listing(again=True)
-                if not 0 < len(listing.queue) <= FEW or strays.GUARD in listing.names:
+                if not 0 < len(listing.queue) <= FEW or go_strays.SHIELD in listing.names:
                     await trio.sleep(max(PAUSE_SECONDS, len(listing.queue) / PATROLLED_PER_SECOND))
 
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection
 
 from coord.client._requests.calls import Calls
-from coord.client.recipes._locking import kazoo_lease as lease_holder
+from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.layouts import BARE_KAZOO, SWEEPS, LayoutName
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.session import Session
@@ -50,13 +50,13 @@ async def semaphore_at(
 async def has_lease(calls: Calls, path: str, names: Collection[str], own: Place) -> bool:
     """Whether the lease at `path` was running, by the servers' clock, when `own` was created."""
     terms = [name for name in names if _TERM.fullmatch(name)]
-    if not terms and lease_holder.NAME not in names:
+    if not terms and kazoo_lease.NAME not in names:
         return False
     stat = await calls.exists(own.path, session=own.session)
     now = 0.0 if stat is None else stat.ctime_ms / 1000
     for name in terms:
         term = await calls.find(f"{path}/{name}", session=own.session)
-        if term is not None and term.stat.mtime_ms / 1000 + lease_holder.lasts(term, 0.0) > now:
+        if term is not None and term.stat.mtime_ms / 1000 + kazoo_lease.lasts(term, 0.0) > now:
             return True
-    theirs = await calls.find(lease_holder.path_below(path), session=own.session)
-    return theirs is not None and lease_holder.seconds_left(theirs, now) > 0
+    theirs = await calls.find(kazoo_lease.path_below(path), session=own.session)
+    return theirs is not None and kazoo_lease.seconds_left(theirs, now) > 0

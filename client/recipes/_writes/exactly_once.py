@@ -123,7 +123,7 @@ class Operation:
             mark = multi.create(self.calls, self.mark, note)
             _, *replies = await multi.commit(self.calls, mark, *operations)
         except ReplyLost as lost:
-            return await self._look(lost)
+            return await self._find_outcome(lost)
         except MultiFailed as failed:
             if failed.place > 0 or not isinstance(failed.error, NodeExists):
                 raise MultiFailed(failed.place - 1, failed.error) from None
@@ -131,7 +131,7 @@ class Operation:
         times = (reply.stat.mtime for reply in replies if isinstance(reply, SetDataReply))
         return Done(note, next(times, 0), replies)
 
-    async def _look(self, lost: ReplyLost) -> Done:
+    async def _find_outcome(self, lost: ReplyLost) -> Done:
         own = self.calls.user_path(self.folder)
         with lost_replies.unless_away(self.name, own, lost):
             await self.calls.sync()

@@ -3,7 +3,7 @@
 It is a separate process so that it works even if `coord lock` is stopped, hangs or is killed: then
 no new deadline comes, or the pipe closes. It imports only the standard library, and starts in a few
 milliseconds. `coord.cli.child.linux_guardian` runs it on Linux, `coord.cli.child.windows_jobs` on
-Windows, `guard` elsewhere.
+Windows, `main` elsewhere.
 
 It reads lines from standard input: first the process group, then deadlines by `clock`. Each
 deadline replaces the previous one. `end DEADLINE` asks it to end the group; `done` dismisses it.
@@ -118,7 +118,7 @@ def _take(seconds: float) -> bytes | None:
     return os.read(0, 4096) if select.select([0], [], [], seconds)[0] else None
 
 
-def guard() -> None:
+def main() -> None:
     """Run the guardian of a process group. The program's argument is the grace period."""
     if sys.platform != "win32":
         sys.exit(Guardian(float(sys.argv[1]), os.killpg).watch(_take))

@@ -16,7 +16,7 @@ from coord.host import unix
 
 if sys.platform != "win32" and (TYPE_CHECKING or unix.IS_HERE):
     from coord.cli.child import descendants
-    from coord.cli.child.unix_groups import GuardedChild
+    from coord.cli.child.unix_groups import GuardiansChild
 
 if TYPE_CHECKING:
     from coord.cli.child.farewell import Farewell
@@ -28,7 +28,7 @@ _LOSSES: Final = {0: None, 1: "no server confirmed in time that it is still held
 def _program(module: str) -> list[str]:
     root = str(Path(guardian.__file__).parents[3])
     name = f"coord.cli.child.{module}"
-    line = f"import sys; sys.path.append({root!r}); from {name} import guard; guard()"
+    line = f"import sys; sys.path.append({root!r}); from {name} import main; main()"
     return [sys.executable, "-I", "-S", "-c", line]
 
 
@@ -147,7 +147,7 @@ if sys.platform != "win32":
                 **{k.encode(): os.fsencode(v) for k, v in variables.items()},
             }
             self.tell(f"{until}\nstart {marshal.dumps((words, environment)).hex()}")
-            return GuardedChild(
+            return GuardiansChild(
                 self._process, self._reports.fileno(), self.tell, adopts=self._adopts
             )
 

@@ -199,7 +199,7 @@ def _become(command: list[bytes], environment: dict[bytes, bytes], failing: int)
         os._exit(127)
 
 
-def guard() -> None:
+def main() -> None:
     """Run the guardian: `GRACE_SECONDS ORDERS REPORTS`. It starts with the signals blocked."""
     orders, reports = map(int, sys.argv[2:])
     woken, wake = os.pipe()

@@ -14,7 +14,7 @@ from coord.host import unix
 NOT_FOUND: Final = 127
 NOT_EXECUTABLE: Final = 126
 """These two are a shell's exit statuses for a command that cannot be started."""
-_MARKS: Final = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_BOMS: Final = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _CRLF: Final = "its lines end with CRLF, as on Windows; convert it with dos2unix"
 
 
@@ -69,7 +69,7 @@ def _cause(name: str, error: OSError) -> str | None:
 
 def _fault_of(line: bytes, error: OSError) -> str | None:
     """Return what is wrong with a program whose file begins with this line."""
-    if line.startswith(_MARKS):
+    if line.startswith(_BOMS):
         return "it begins with a byte order mark; save it as UTF-8 without one"
     if line.startswith(b"#!"):
         interpreter = os.fsdecode(line[2:].replace(b"\t", b" ").strip(b" ").partition(b" ")[0])

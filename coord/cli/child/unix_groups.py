@@ -141,7 +141,7 @@ class GroupChild(AbstractContextManager["GroupChild"]):
         self.signal(signal.SIGCONT)
 
 
-class GuardedChild(GroupChild):
+class GuardiansChild(GroupChild):
     """A child of the guardian (`linux_guardian`). What ends it reaches all its descendants."""
 
     def __init__(
@@ -190,12 +190,12 @@ class GuardedChild(GroupChild):
             return True
         if b"empty" in self._reported:
             return False
-        is_guarded = self._guardian.returncode is None
-        if self._adopts and not is_guarded:
+        has_guardian = self._guardian.returncode is None
+        if self._adopts and not has_guardian:
             descendants.reap()
-        if self._spares or not (is_guarded or self._adopts):
+        if self._spares or not (has_guardian or self._adopts):
             return descendants.has_members(self.group)
-        return is_guarded or descendants.has_children()
+        return has_guardian or descendants.has_children()
 
     def spare_daemons(self) -> None:
         """From now on, leave alone the processes that have left the group."""
@@ -207,11 +207,11 @@ class GuardedChild(GroupChild):
         """Send a signal to the group. One that asks it to end goes to all other descendants too."""
         if b"empty" in self._reported:
             return
-        is_guarded = self._guardian.poll() is None
-        if number not in _ENDING or self._spares or not (is_guarded or self._adopts):
+        has_guardian = self._guardian.poll() is None
+        if number not in _ENDING or self._spares or not (has_guardian or self._adopts):
             super().signal(number)
             return
-        root = self._guardian.pid if is_guarded else os.getpid()
+        root = self._guardian.pid if has_guardian else os.getpid()
         descendants.signal_all(root, self.group, number)
         if number != signal.SIGKILL:  # a stopped process cannot exit
             descendants.signal_all(root, self.group, signal.SIGCONT)

@@ -148,7 +148,7 @@ class JobChild(AbstractContextManager["JobChild"]):
         return status
 
 
-def guard() -> None:
+def main() -> None:
     """Run the guardian. A thread reads the input, because Windows can `select` only sockets."""
     pieces: SimpleQueue[bytes] = SimpleQueue()
 

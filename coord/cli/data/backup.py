@@ -12,9 +12,9 @@ import click
 import trio
 
 from coord.backups.backup_file import BackupError, read
-from coord.backups.followed_backup import ArchiveWriter, Stretch, stretches_in
+from coord.backups.followed_backup import FollowedWriter, Stretch, stretches_in
 from coord.backups.followed_files import MISSING, Damage
-from coord.backups.followed_scrub import ArchiveScrub
+from coord.backups.followed_scrub import FollowedScrub
 from coord.backups.offline import stopped_backup
 from coord.backups.rehearsal import note_rehearsal, rehearse_file, rehearse_folder, rehearsed_s
 from coord.cli.connecting import client_config, hosts_option, no_answer, run_connected
@@ -126,8 +126,8 @@ def follow(folder: Path, hosts: str, **options: Any) -> None:
     Exit status: 1 the server refuses, or FOLDER cannot be written; 2 an argument or FOLDER cannot
     be used; 69 no server answers.
     """
-    with explained(_ends(str(folder), hosts)), closing(ArchiveWriter(folder)) as archive:
-        run_connected(client_config(hosts), lambda zk: Following(zk, archive, **options).run())
+    with explained(_ends(str(folder), hosts)), closing(FollowedWriter(folder)) as writer:
+        run_connected(client_config(hosts), lambda zk: Following(zk, writer, **options).run())
 
 
 @backup.command()
@@ -176,7 +176,7 @@ def _check_file(file: Path, *, as_json: bool, rehearse: bool) -> None:
 
 def _check_folder(folder: Path, *, as_json: bool, rehearse: bool) -> None:
     with progress("check") as advance:
-        found = ArchiveScrub(folder).look(0, advance)
+        found = FollowedScrub(folder).reread(0, advance)
         stretches = stretches_in(folder, found)
     if as_json:
         print(json.dumps([_as_json(each) for each in stretches], indent=2))

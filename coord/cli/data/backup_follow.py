@@ -10,9 +10,9 @@ from typing import Final
 
 import trio
 
-from coord.backups.followed_backup import ArchiveWriter, GapError, Stretch, stretches_in
+from coord.backups.followed_backup import FollowedWriter, GapError, Stretch, stretches_in
 from coord.backups.followed_files import Damage
-from coord.backups.followed_scrub import ArchiveScrub
+from coord.backups.followed_scrub import FollowedScrub
 from coord.backups.rehearsal import rehearsed_s
 from coord.cli.data.backup_file import copy, described
 from coord.cli.output import shown_time, warn
@@ -38,9 +38,9 @@ class Following:
     """Keeps one followed backup up to date."""
 
     def __init__(
-        self, zk: Client, archive: ArchiveWriter, every_s: float, keep: int, hook: str | None
+        self, zk: Client, writer: FollowedWriter, every_s: float, keep: int, hook: str | None
     ) -> None:
-        self._zk, self._archive = zk, archive
+        self._zk, self._writer = zk, writer
         self._every_s, self._keep, self._hook = every_s, keep, hook
         self._copying = trio.Lock()
         self._has_hook_run = False
@@ -48,7 +48,7 @@ class Following:
         self._bridge = 0, 0.0
         """The number and time of the last backup that bridged a gap; number 0 if none did."""
         self._due_s = trio.current_time() + self._wait_s()
-        self._rehearsed_s = rehearsed_s(archive.folder)
+        self._rehearsed_s = rehearsed_s(writer.folder)
         """The time of the folder's last trial restore; sent to the replica for its metrics."""
         self._cut: list[Stretch] = []
         """The stretches that end in damage and were not fetched again yet."""
@@ -59,15 +59,15 @@ class Following:
         await for_each(lambda task: task(), tasks)
 
     async def _follow(self) -> None:
-        archive = self._archive
-        if archive.loss is not None:
-            warn(f"{archive.loss}. Asking the ensemble for the lost entries")
+        writer = self._writer
+        if writer.loss is not None:
+            warn(f"{writer.loss}. Asking the ensemble for the lost entries")
         while True:
             if self._cut:
                 await self._fetch_again()
             try:
-                reply = await log_entries(self._zk, archive.position.index, self._rehearsed_s)
-                archive.append(reply.ensemble, reply.entries)
+                reply = await log_entries(self._zk, writer.position.index, self._rehearsed_s)
+                writer.append(reply.ensemble, reply.entries)
             except (GapError, BadArguments):
                 await self._bridge_gap()
                 continue
@@ -78,25 +78,25 @@ class Following:
 
     async def _scrub(self) -> None:
         """Find and repair damage while the ensemble still has the entries."""
-        scrub, is_first = ArchiveScrub(self._archive.folder), True
+        scrub, is_first = FollowedScrub(self._writer.folder), True
         least_s, most_s = SCRUB_PAUSE_S
         while True:
             begun_s = trio.current_time()
-            found = await trio.to_thread.run_sync(scrub.look, begun_s, abandon_on_cancel=True)
+            found = await trio.to_thread.run_sync(scrub.reread, begun_s, abandon_on_cancel=True)
             pause_s = (trio.current_time() - begun_s) / SCRUB_SHARE
             found = [each for each in found if not each.is_torn_end]
             # Always at the start: an older folder shows a lost log file only by missing entries.
             if found or is_first:
                 await self._repair(found)
             is_first = False
-            self._rehearsed_s = rehearsed_s(self._archive.folder)
+            self._rehearsed_s = rehearsed_s(self._writer.folder)
             await trio.sleep(min(max(least_s, pause_s), most_s))
 
     async def _repair(self, found: list[Damage]) -> None:
-        archive = self._archive
+        writer = self._writer
         for damage in found:
             warn(str(damage))
-        newest = archive.newest.number if archive.newest else 0
+        newest = writer.newest.number if writer.newest else 0
         damaged = [
             each
             for each in found
@@ -105,13 +105,13 @@ class Following:
         if damaged:
             await self._back_up(damaged=damaged)
         stretches = await trio.to_thread.run_sync(
-            stretches_in, archive.folder, abandon_on_cancel=True
+            stretches_in, writer.folder, abandon_on_cancel=True
         )
         self._cut = [each for each in stretches if each.loss is not None]
 
     async def _fetch_again(self) -> None:
         """Resume at the oldest damage whose entries the ensemble still has."""
-        archive, cut, self._cut = self._archive, self._cut, []
+        writer, cut, self._cut = self._writer, self._cut, []
         for stretch in cut:
             said = f"{stretch.loss}. What was written after {shown_time(stretch.until_ms)}"
             if (entries := await self._entries_after(stretch)) is None:
@@ -121,15 +121,15 @@ class Following:
                 )
             elif entries:
                 warn(f"{said} is fetched again from the ensemble, so nothing is lost")
-                archive.go_on_at(stretch.end)
+                writer.go_on_at(stretch.end)
                 return
         # Only a new backup gets past the damage, or proves that the damage hides no write.
-        if archive.newest is not None and cut[-1].end.index >= archive.newest.position.index:
+        if writer.newest is not None and cut[-1].end.index >= writer.newest.position.index:
             await self._back_up()
 
     async def _entries_after(self, stretch: Stretch) -> Sequence[bytes] | None:
         """Return the first entries after a stretch, or None if the ensemble has trimmed them."""
-        newest = self._archive.newest
+        newest = self._writer.newest
         if newest is None or newest.summary.ensemble != stretch.since.summary.ensemble:
             return None
         try:
@@ -143,12 +143,12 @@ class Following:
         While clients write faster than this command reads, gaps keep coming. Each such backup then
         replaces the previous one. Otherwise they would soon push out all older backups.
         """
-        (last, made_s), known = self._bridge, self._archive.newest
-        is_again = trio.current_time() - made_s < GAPS_MERGE_S and self._archive.is_in_place()
+        (last, made_s), known = self._bridge, self._writer.newest
+        is_again = trio.current_time() - made_s < GAPS_MERGE_S and self._writer.is_in_place()
         await self._back_up(instead_of=last if is_again else 0)
-        self._archive.go_on_after_newest()
-        if known is not None and self._archive.newest is not None:
-            self._bridge = self._archive.newest.number, trio.current_time()
+        self._writer.go_on_after_newest()
+        if known is not None and self._writer.newest is not None:
+            self._bridge = self._writer.newest.number, trio.current_time()
 
     def _wait_s(self) -> float:
         """Return the time until the next backup is due, by the wall clock.
@@ -156,39 +156,39 @@ class Following:
         Only the start of this command uses the wall clock. Clocks of two hosts differ and jump, and
         each needless backup pushes out the oldest one.
         """
-        newest, every_s = self._archive.newest, self._every_s
+        newest, every_s = self._writer.newest, self._every_s
         age_s = 0 if newest is None else time.time() - newest.summary.taken_ms / 1000
         return every_s - min(max(0, age_s), every_s)
 
     async def _keep_backups(self) -> None:
-        archive = self._archive
+        writer = self._writer
         while True:
             await trio.sleep(POLL_S)
-            if archive.newest is None:
+            if writer.newest is None:
                 continue  # `_follow` is taking the first one
-            if trio.current_time() > self._due_s or archive.log_bytes > LOG_BYTES_MAX:
+            if trio.current_time() > self._due_s or writer.log_bytes > LOG_BYTES_MAX:
                 await self._back_up()
 
     async def _back_up(self, instead_of: int = 0, damaged: Sequence[Damage] = ()) -> None:
         async with self._copying:
-            before = self._archive.newest
+            before = self._writer.newest
             await self._zk.sync("/")  # so that the backup holds all entries fetched so far
-            with self._archive.backup() as file:
+            with self._writer.backup() as file:
                 summary = await copy(self._zk, file, lambda _done, _all: None)
             # If the ensemble was replaced, keep the old one's last backup: it matters most.
             if instead_of and before and before.summary.ensemble == summary.ensemble:
-                self._archive.drop(instead_of)
+                self._writer.drop(instead_of)
             for damage in damaged:  # otherwise they would count towards --keep
-                self._archive.set_aside(damage)
-            self._archive.keep(self._keep)
+                self._writer.set_aside(damage)
+            self._writer.keep(self._keep)
             self._due_s = trio.current_time() + self._every_s
             self._has_hook_run = False
-        print(f"{self._archive.folder}: {described(summary)}", flush=True)
+        print(f"{self._writer.folder}: {described(summary)}", flush=True)
 
     async def _run_hook(self) -> None:
         while self._hook is not None:
             await trio.sleep(POLL_S)
-            if self._has_hook_run or self._archive.newest is None:
+            if self._has_hook_run or self._writer.newest is None:
                 continue
             self._has_hook_run = True
             done = await trio.run_process(self._hook, shell=True, check=False)

@@ -3,7 +3,7 @@
 from contextlib import AbstractContextManager
 
 from coord.backups.backup_file import BackupError
-from coord.backups.followed_backup import ArchiveError
+from coord.backups.followed_backup import FollowedBackupError
 from coord.cli.output import REFUSED, WRONG, Ends, explained
 from coord.state.genesis import NewerReleaseError
 from coord.storage.errors import DamagedTree, DataFolderError, StorageError
@@ -23,7 +23,7 @@ def data_errors(
             REFUSED,
             lambda error: f"{source} is not an intact backup: {error}. Use another backup",
         ),
-        ArchiveError: (WRONG, str),
+        FollowedBackupError: (WRONG, str),
         DataFolderError: (unusable, str),
         DamagedTree: (REFUSED, lambda error: f"{error}. Use another replica's data, or a backup"),
         (StorageError, NewerReleaseError): (REFUSED, str),

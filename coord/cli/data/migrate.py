@@ -203,7 +203,7 @@ class Migration:
                     f" {found}"
                 )
             probed = await probed_algorithms(self._source)
-            await copy.look()
+            await copy.scan_all()
             if hidden := copy.hidden():
                 raise NoAuth(
                     f"{hidden[0]} cannot be read in full in the old ensemble, because of its ACL"

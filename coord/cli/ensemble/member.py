@@ -110,7 +110,7 @@ def member() -> None:
 @connecting
 async def list_members(reconfig: ReconfigClient, *, as_json: bool) -> None:
     """List the members with their roles, and say how many more may fail."""
-    reply = await reconfig.look()
+    reply = await reconfig.current()
     if as_json:
         print(json.dumps({"leader": reply.leader, **attrs.asdict(reply.after)}, indent=2))
     else:
@@ -142,7 +142,7 @@ def add(
     first = new.line(OBSERVER if quorums else role)
 
     async def work(reconfig: ReconfigClient) -> None:
-        _require_free((await reconfig.look()).before, new)
+        _require_free((await reconfig.current()).before, new)
         await require_running(reconfig, new)
         reply = await reconfig.preview(first)
         print_phases(reply.before, _foreseen(reply.after, new.told(role), quorums))
@@ -178,7 +178,7 @@ async def replace(reconfig: ReconfigClient, old: int, new: NewMember, quorums: s
     Start NEW first, with an empty data folder. When it has caught up, it takes over OLD's vote in
     one step. If this command is interrupted, run it again to resume.
     """
-    before = (await reconfig.look()).before
+    before = (await reconfig.current()).before
     role = OBSERVER if _member(before, old).role == OBSERVER else VOTER
     _require_free(before, new)
     await require_running(reconfig, new)
@@ -197,7 +197,7 @@ async def move(reconfig: ReconfigClient, new: NewMember) -> None:
 
     The replica keeps its data folder. If it finds the others by itself, you do not need this.
     """
-    line = new.line(_member((await reconfig.look()).before, new.id).role)
+    line = new.line(_member((await reconfig.current()).before, new.id).role)
     await require_running(reconfig, new)
     await reconfig.show_and_change(line)
     print(
@@ -212,7 +212,7 @@ async def move(reconfig: ReconfigClient, new: NewMember) -> None:
 @changing
 async def role(reconfig: ReconfigClient, replica: int, new_role: str, quorums: str) -> None:
     """Make REPLICA a voter, or an observer, which serves clients but does not vote."""
-    found = _member((await reconfig.look()).before, replica)
+    found = _member((await reconfig.current()).before, replica)
     if not found.client_address:
         raise ReconfigError(
             f"replica {replica} has no client address: give it one with `coord member move`, then"
@@ -236,7 +236,7 @@ async def readmit(reconfig: ReconfigClient, replica: int) -> None:
 
     The ensemble does this by itself, unless the leader has readmit = "manual".
     """
-    if _member((await reconfig.look()).before, replica).is_whole:
+    if _member((await reconfig.current()).before, replica).is_whole:
         raise ReconfigError(
             f"replica {replica} needs no readmission: it votes, and has its original disk"
         )
@@ -355,7 +355,7 @@ async def await_member(
     heard_s = trio.current_time()
     with progress(f"replica {new.id} catches up") as advance:
         while True:
-            now = (await reconfig.look()).before
+            now = (await reconfig.current()).before
             if any(member.id == new.id and until(member) for member in now.members):
                 return
             if said := await _asked(new.client, reconfig.tls):
@@ -373,7 +373,7 @@ async def await_member(
 
 
 async def _ensemble(reconfig: ReconfigClient, but: int) -> str:
-    for member in (await reconfig.look()).before.members:
+    for member in (await reconfig.current()).before.members:
         if member.id != but and member.client_address:
             said = await _asked(Address.parse(member.client_address), reconfig.tls)
             if said and "coord_ensemble" in said:

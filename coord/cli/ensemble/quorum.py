@@ -11,7 +11,7 @@ from typing import Any
 import attrs
 import click
 
-from coord.cli.ensemble import quorum_figures as figures
+from coord.cli.ensemble import quorum_figures
 from coord.cli.ensemble.registers import outcome, print_scene, read_scene, table_record
 from coord.cli.options import (
     EXISTING_FILE,
@@ -109,10 +109,10 @@ def check(text: str, replicas: int | None, *, as_json: bool, **given: Any) -> No
     except ValueError as error:
         raise click.UsageError(str(error)) from None
     if as_json:
-        print(json.dumps({"accepted": True, **figures.record(analysis)}, indent=2))
+        print(json.dumps({"accepted": True, **quorum_figures.record(analysis)}, indent=2))
         return
     print(f"accepted: {system.text} over {len(system.members)} replicas")
-    figures.print_analysis(system, analysis, assumptions)
+    quorum_figures.print_analysis(system, analysis, assumptions)
 
 
 @quorum.command(name="plan")
@@ -140,9 +140,9 @@ def plan_command(
         )
     found = plan(replicas, assumptions, Objective(objective))
     if as_json:
-        print(json.dumps([figures.record(analysis) for analysis in found], indent=2))
+        print(json.dumps([quorum_figures.record(analysis) for analysis in found], indent=2))
         return
-    figures.print_plan(found if show_all else found[:ROWS], len(found), assumptions)
+    quorum_figures.print_plan(found if show_all else found[:ROWS], len(found), assumptions)
 
 
 @quorum.command()
@@ -164,7 +164,7 @@ def whatif(text: str, down: str, replicas: int | None, *, as_json: bool) -> None
     if as_json:
         print(json.dumps(attrs.asdict(outlook), indent=2))
     else:
-        figures.print_outlook(outlook)
+        quorum_figures.print_outlook(outlook)
     sys.exit(0 if outlook.now.commits else 1)
 
 
@@ -262,7 +262,7 @@ def _print_steps(first: QuorumSystem, steps: Sequence[Step], gone: frozenset[int
         print(f"{number}. {_command(step)}")
         print(f"   during: {step.obstacle or step.during}")
         print(f"   after:  {step.after}")
-        print(f"   blocked while these are down: {figures.examples(step.stops_with)}")
+        print(f"   blocked while these are down: {quorum_figures.examples(step.stops_with)}")
 
 
 def _command(step: Step) -> str:

@@ -61,7 +61,7 @@ class ReconfigClient:
     """For asking replicas directly, such as those that are not members yet."""
     is_dry_run: bool = False
 
-    async def look(self) -> AlterReply:
+    async def current(self) -> AlterReply:
         """Return the current configuration."""
         return await self._ask(_request("", ""), is_trial=True)
 
@@ -83,7 +83,7 @@ class ReconfigClient:
             raise ReconfigError(why) from None
         except ReconfigError:
             # A retry after a lost reply may be refused although the change was made, so check.
-            if _shape(await self.look()) != _shape(previewed):
+            if _shape(await self.current()) != _shape(previewed):
                 raise
 
     async def show_and_change(self, joining: str, leaving: str = "") -> AlterReply:

@@ -63,7 +63,7 @@ def settings(  # noqa: PLR0913 - one for each option
     }
 
     async def work(reconfig: ReconfigClient) -> None:
-        before = reply = await reconfig.look()
+        before = reply = await reconfig.current()
         if password is not None:
             algorithm = (digest_algorithm or before.digest_algorithms)[0]
             values["super_digest"] = digest_id(f"super:{password}".encode(), algorithm)
@@ -132,7 +132,7 @@ async def _await_leader(reconfig: ReconfigClient, replica: int) -> None:
     with trio.move_on_after(TAKEN_OVER_WITHIN_S):
         while leads != replica:
             await trio.sleep(ASK_AGAIN_S)
-            leads = (await reconfig.look()).leader
+            leads = (await reconfig.current()).leader
         return
     raise ReconfigError(
         f"replica {leads} became the leader instead of replica {replica}: try again", NOT_YET

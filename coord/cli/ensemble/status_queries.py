@@ -9,7 +9,7 @@ import trio
 
 from coord.cli.connecting import TIMEOUT_S, monitor
 from coord.client._requests.parallel import for_each, results_of
-from coord.host import dns as names
+from coord.host import dns
 from coord.host.pem import reason_of
 from coord.status.diagnosis import members_of
 from coord.wire.address import Address
@@ -58,7 +58,7 @@ def one_per_replica(
 async def _ask_name(name: Address, tls: ssl.SSLContext | None) -> list[Row]:
     """Return a row for each IP address of a name, in the family that its replicas listen on."""
     try:
-        ips = await names.look_up(name.host)
+        ips = await dns.look_up(name.host)
     except (OSError, UnicodeError) as error:
         return [{"address": str(name), "fault": str(getattr(error, "strerror", "") or error)}]
 
@@ -68,7 +68,7 @@ async def _ask_name(name: Address, tls: ssl.SSLContext | None) -> list[Row]:
         return {"fault": f"no answer within {ANSWERED_WITHIN_S:g} s"}
 
     rows = await results_of(ask, sorted(ips))
-    served = names.served_family({ip: "fault" not in row for ip, row in rows.items()})
+    served = dns.served_family({ip: "fault" not in row for ip, row in rows.items()})
     return [{"address": str(Address(ip, name.port))} | rows[ip] for ip in served]
 
 
@@ -78,7 +78,7 @@ async def _owners(members: Mapping[int, str]) -> dict[str, int]:
     async def look_up(member: int) -> None:
         with suppress(OSError, ValueError):
             place = Address.parse(members[member])
-            for ip in await names.look_up(place.host):
+            for ip in await dns.look_up(place.host):
                 owners[str(Address(ip, place.port))] = member
 
     await for_each(look_up, members)

@@ -82,14 +82,14 @@ class Holding(Running):
         if limit_s != 0:
             zk._nursery.start_soon(self._tell_of_wait, zk, waiting)  # noqa: SLF001
         try:
-            with start_guardian(timeout_s * GRACE_SHARE) as guard:
-                self._own.add(guard.pid)
-                guard.entrust(_farewell(zk))
+            with start_guardian(timeout_s * GRACE_SHARE) as own_guardian:
+                self._own.add(own_guardian.pid)
+                own_guardian.entrust(_farewell(zk))
                 hold = take(self.path, os.fsencode(self.data), layout=self.layout, timeout=limit_s)
                 async with hold as held:
                     waiting.cancel()
-                    guard.entrust(_farewell(zk))  # the first session may have expired
-                    await self._run(held, guard, zk.session.timeout)
+                    own_guardian.entrust(_farewell(zk))  # the first session may have expired
+                    await self._run(held, own_guardian, zk.session.timeout)
         except trio.WouldBlock:
             waiting.cancel()
             self._give_up(f"{await self._holder(zk)}, so {self.command[0]} was not run", NOT_YET)
@@ -144,20 +144,24 @@ class Holding(Running):
             f"{prefix}_ZNODE": f"{self.path}/{held.guard().path.rpartition('/')[2]}",
         }
 
-    async def _run(self, held: Held, guard: GuardianProcess, timeout_s: float) -> None:
+    async def _run(self, held: Held, own_guardian: GuardianProcess, timeout_s: float) -> None:
         """Run the command, and leave none of its processes behind, except daemons."""
         self._deadline = guardian.clock() + held.seconds_left()
         try:
-            child = self._child = guard.start(self.command, self._variables(held), self._deadline)
+            child = self._child = own_guardian.start(
+                self.command, self._variables(held), self._deadline
+            )
         except OSError as error:
-            self._ended = guard.finish()
+            self._ended = own_guardian.finish()
             if self._ended is None:
                 self._status = start_failure(self.command, error)
             return
         with child:
             try:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._prolong, held, child, guard, timeout_s * TELL_SHARE)
+                    nursery.start_soon(
+                        self._prolong, held, child, own_guardian, timeout_s * TELL_SHARE
+                    )
                     self._status = await child.wait()
                     if not self._told and self._status != 128 + guardian.KILL:
                         await _outlast(child, SAME_STOP_S)
@@ -168,26 +172,26 @@ class Holding(Running):
                     nursery.cancel_scope.cancel()
             finally:
                 with trio.CancelScope(shield=True):
-                    await self._end(child, guard)
+                    await self._end(child, own_guardian)
                 self._child = None
-                self._ended = guard.finish()
+                self._ended = own_guardian.finish()
 
     async def _prolong(
-        self, held: Held, child: Child, guard: GuardianProcess, interval_s: float
+        self, held: Held, child: Child, own_guardian: GuardianProcess, interval_s: float
     ) -> None:
         told = True
         while told:
             self._deadline = guardian.clock() + held.seconds_left()
-            told = guard.tell(self._deadline)
+            told = own_guardian.tell(self._deadline)
             await trio.sleep(interval_s if told else 0)
         child.signal(guardian.KILL)
 
-    async def _end(self, child: Child, guard: GuardianProcess) -> None:
+    async def _end(self, child: Child, own_guardian: GuardianProcess) -> None:
         """End the command's remaining processes, within the grace period and the deadline."""
         if not child.has_left_some:
             return
-        ends_at = min(self._deadline, guardian.clock() + guard.grace_s)
-        if guard.tell(f"end {ends_at}"):
+        ends_at = min(self._deadline, guardian.clock() + own_guardian.grace_s)
+        if own_guardian.tell(f"end {ends_at}"):
             await _outlast(child, ends_at - guardian.clock())
         with trio.move_on_after(KILL_S):
             while True:

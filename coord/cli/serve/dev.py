@@ -236,13 +236,13 @@ class _Ensemble:
                 path.write_text(self._config(replica), encoding="utf-8")
             except OSError as error:
                 _refuse(f"cannot write {path}: {error.strerror}; name another folder with --data")
-            guard = None if _prctl else self._cleanup.enter_context(GuardianProcess())
+            own_guardian = None if _prctl else self._cleanup.enter_context(GuardianProcess())
             self.processes[replica] = subprocess.Popen(
                 # -P: import the installed coord, not sources in the current folder.
                 [sys.executable, "-P", "-m", "coord", "serve", *log, str(path)],
                 env=environment,
                 start_new_session=True,
-                preexec_fn=partial(_prepare_replica, guard),
+                preexec_fn=partial(_prepare_replica, own_guardian),
             )
         deadline = time.monotonic() + SERVES_WITHIN_S
         while not all(map(_serves, self.clients)):
@@ -307,15 +307,15 @@ class _Ensemble:
 async def _run_beside(command: tuple[str, ...], ensemble: _Ensemble) -> int:
     with trio.open_signal_receiver(*taken_signals()) as arriving:
         ensemble.pause(0)  # a signal that came before the command stops the ensemble
-        with start_guardian() as guard:  # kills the command if this process is killed
+        with start_guardian() as own_guardian:  # kills the command if this process is killed
             try:
-                child = guard.start(command, {"COORD_HOSTS": ensemble.hosts}, math.inf)
+                child = own_guardian.start(command, {"COORD_HOSTS": ensemble.hosts}, math.inf)
             except OSError as error:
                 return start_failure(command, error)
             with child:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(_forward, arriving, child)
-                    nursery.start_soon(reap_as_init, {guard.pid, child.group})
+                    nursery.start_soon(reap_as_init, {own_guardian.pid, child.group})
                     status = await child.wait()
                     nursery.cancel_scope.cancel()
     return status
@@ -326,11 +326,11 @@ async def _forward(arriving: AsyncIterator[int], child: Child) -> None:
         child.signal(number)
 
 
-def _prepare_replica(guard: GuardianProcess | None) -> None:
+def _prepare_replica(own_guardian: GuardianProcess | None) -> None:
     """Run in a new replica's process: make it die with `coord dev`, even after SIGKILL."""
     signal.signal(unix.SIGHUP, signal.SIG_IGN)  # until the replica installs its handler
-    if guard is not None:
-        guard.tell(os.getpid())
+    if own_guardian is not None:
+        own_guardian.tell(os.getpid())
     elif _prctl is not None:  # no clean shutdown: the next `coord dev` needs the ports
         _prctl(_PR_SET_PDEATHSIG, KILL)
 

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 from coord.cli.output import shown_time
 from coord.client import Answer, Batch, Client, NoAuth, NoNode, Znode
-from coord.client.recipes._locking import kazoo_lease as lease_holder
+from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.layouts import (
     BARE_KAZOO,
     SEMAPHORES,
@@ -203,11 +203,11 @@ class Survey:
     def _is_semaphore(self, root: str, layout: SemaphoreLayout) -> bool:
         if layout.library == "kazoo":
             return kazoos_door(root) in self._names
-        if layout.alias is None:
+        if layout.twin is None:
             return bool(self._permits(root, layout))
-        alias = layout.alias.format(name="")
-        has_alias = any(name.endswith(alias) for name in self._names.get(root, ()))
-        return has_alias or self._limit(root) is not None
+        twin = layout.twin.format(name="")
+        has_twin = any(name.endswith(twin) for name in self._names.get(root, ()))
+        return has_twin or self._limit(root) is not None
 
     def _limit(self, root: str) -> int | None:
         data = self._znodes[root].data.strip() if root in self._znodes else b""
@@ -245,7 +245,7 @@ def _without_tokens(parties: list[Party]) -> list[Party]:
 def _term(party: Party) -> Party:
     if (znode := party.znode) is None:
         return party
-    until_ms = znode.stat.mtime_ms + int(min(1e9, lease_holder.lasts(znode, 0)) * 1000)
+    until_ms = znode.stat.mtime_ms + int(min(1e9, kazoo_lease.lasts(znode, 0)) * 1000)
     return party._replace(
         znode=Znode(znode.data.partition(b"\n")[2], znode.stat), until_ms=until_ms
     )

@@ -88,8 +88,8 @@ class AdminSite:
                 return found
             async with self._scans.get(request.path) or nullcontext():
                 return await in_turns(found)
-        is_guarded = self._is_unasked and request.path.startswith("/commands")
-        if is_guarded and not self._console.rules.is_own(request.host):
+        needs_own_host = self._is_unasked and request.path.startswith("/commands")
+        if needs_own_host and not self._console.rules.is_own(request.host):
             return Page(403, "text/plain", b"open this page under localhost or an IP address\n")
         if not request.is_probe:
             self._monitoring.replica.reset_counts(request.path.removeprefix("/commands/"))

@@ -196,12 +196,14 @@ class Checkpointer:
             return None
         return TreeExport(export, self.tell)
 
-    def backup(self, least_index: int, look: Callable[[bytes], None] | None) -> Backup | None:
+    def backup(
+        self, least_index: int, check_record: Callable[[bytes], None] | None
+    ) -> Backup | None:
         """Begin a backup; None until a checkpoint has reached `least_index`."""
         if self._storage.lacks_tree:
             return None
         taken_ms = time.time_ns() // 1_000_000
-        backup = Backup.begin(self._storage.tree, taken_ms, least_index, look)
+        backup = Backup.begin(self._storage.tree, taken_ms, least_index, check_record)
         if backup is None:
             self._checkpoint_soon()
         return backup

@@ -8,10 +8,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.host import dns as names
+from coord.host import dns
 from coord.replica.replica import Replica
 from coord.status.event_log import Level, Line
-from coord.status.quorums import votes
+from coord.status.quorums import counted_voters
 from coord.storage.folder import IDENTITY, LOCK, identity_command, lost_disks, remember_lost_disks
 from coord.storage.lmdb_environment import DATA, LOG, whole_file
 from coord.storage.log_file import FLUSHED
@@ -49,7 +49,7 @@ class OpenFiles:
         self._known = {name: self._found(name) for name in self._names()}
         self.warning = ""
 
-    def look(self) -> float:
+    def log_lost_files(self) -> float:
         """Log it if files have gone or come back. Return the seconds until the next call."""
         found = {name: self._found(name) for name in self._names()}
         # New names appear when the tree is replaced, or the write-ahead file is created.
@@ -112,10 +112,10 @@ class AddressFile:
         self._written: dict[str, list[str]] = {}
         self._writer = threading.Thread()
 
-    def look(self) -> float:
+    def write_if_changed(self) -> float:
         """Write changed addresses in a thread, so that the loop does not wait for the flush."""
         # Sorted, because name servers rotate their answers.
-        now = {name: sorted(ips) for name, ips in names.in_use().items()}
+        now = {name: sorted(ips) for name, ips in dns.in_use().items()}
         if now != self._written and not self._writer.is_alive():
             self._writer = threading.Thread(target=self._write, args=(now,), daemon=True)
             with suppress(RuntimeError):  # no thread is available
@@ -143,12 +143,12 @@ class LostDisks:
         self._folder = folder
         self._known = lost_disks(folder)
 
-    def look(self) -> float:
+    def update_file(self) -> float:
         """Add newly lost disks, and remove those that are back or were replaced."""
         configuration = self._replica.node.configuration
         if configuration is None:
             return LOOK_EVERY_S
-        up, voteless = votes(self._replica)
+        up, voteless = counted_voters(self._replica)
         disk_ids = {member.id: member.disk_id for member in configuration.members}
         found = frozenset(
             disk for disk in self._known if disk_ids.get(disk[0]) == disk[1] and disk[0] not in up

@@ -150,7 +150,7 @@ class LiveBackups(Backups):
             if not running.is_over:
                 self._checkpointer.need_log(0, 0)
 
-    def look(self) -> float:
+    def close_abandoned(self) -> float:
         """Close a backup that its client has abandoned. Return the seconds until the next call."""
         running = self._running
         if running is not None and trio.current_time() - running.asked_s > IDLE_S:
@@ -158,13 +158,13 @@ class LiveBackups(Backups):
         return LOOK_EVERY_S
 
     def _begun(self, caller: Caller, least_index: int, *, is_super: bool) -> Backup | None:
-        def look(record: bytes) -> None:
+        def check_record(record: bytes) -> None:
             if record[ACL_LENGTH_AT:OPEN_BODY_AT] == OPEN_ACL_PREFIXED:
                 return
             if not is_shown(acl_of(record), caller.identities):
                 raise NoAuth
 
-        begun = self._checkpointer.backup(least_index, None if is_super else look)
+        begun = self._checkpointer.backup(least_index, None if is_super else check_record)
         if begun is not None:
             self._checkpointer.need_log(least_index, sys.maxsize)
         return begun

@@ -31,7 +31,7 @@ import trio
 
 from coord import jute
 from coord.backups.backup_file import Backup, without_key
-from coord.backups.followed_backup import ArchiveWriter, GapError, backups_in
+from coord.backups.followed_backup import FollowedWriter, GapError, backups_in
 from coord.consensus.configuration import Configuration
 from coord.driver.disk.checkpointer import Checkpointer
 from coord.frozen import define
@@ -80,7 +80,7 @@ class HistoryKeeper:
         """The checkpointer's `applied_bytes` when the history last had all entries."""
         self._wake = trio.Event()
 
-    def look(self) -> float:
+    def wake_if_behind(self) -> float:
         """Wake the task if there are new entries. Return the seconds until the next call."""
         checkpointer = self._checkpointer
         if checkpointer.applied_index != self._written_index:
@@ -104,9 +104,9 @@ class HistoryKeeper:
         """Run until cancelled. Only damage of the tree is raised: the replica must repair that."""
         while True:
             try:
-                archive = await trio.to_thread.run_sync(self._open)
-                with closing(archive):
-                    await self._follow(archive)
+                writer = await trio.to_thread.run_sync(self._open)
+                with closing(writer):
+                    await self._follow(writer)
             except DamagedTree:
                 raise
             except (StorageError, OSError) as error:
@@ -117,46 +117,46 @@ class HistoryKeeper:
         self._complain(self._fault)
         await trio.sleep(PAUSE_S)
 
-    def _open(self) -> ArchiveWriter:
-        return ArchiveWriter(self.folder, is_resumed=False)
+    def _open(self) -> FollowedWriter:
+        return FollowedWriter(self.folder, is_resumed=False)
 
-    async def _follow(self, archive: ArchiveWriter) -> None:
-        steps = archive.resume()
+    async def _follow(self, writer: FollowedWriter) -> None:
+        steps = writer.resume()
         while await trio.to_thread.run_sync(lambda: list(islice(steps, RESUMED_ENTRIES))):
             pass
-        if archive.newest is None:
-            await self._copy_tree(archive, 1)  # the oldest state at hand
-            await trio.to_thread.run_sync(archive.go_on_after_newest)
+        if writer.newest is None:
+            await self._copy_tree(writer, 1)  # the oldest state at hand
+            await trio.to_thread.run_sync(writer.go_on_after_newest)
         while True:
             self._wake = trio.Event()
             index, size = self._checkpointer.applied_index, self._checkpointer.applied_bytes
             try:
-                await self._append_until(archive, index)
+                await self._append_until(writer, index)
             except (GapError, IndexError, DamagedEntry):
-                await self._copy_tree(archive, index)
-                await trio.to_thread.run_sync(archive.go_on_after_newest)
-            self._written_index, self._level_bytes, self._fault = archive.position.index, size, ""
+                await self._copy_tree(writer, index)
+                await trio.to_thread.run_sync(writer.go_on_after_newest)
+            self._written_index, self._level_bytes, self._fault = writer.position.index, size, ""
             await self._wake.wait()
 
-    async def _append_until(self, archive: ArchiveWriter, index: int) -> None:
+    async def _append_until(self, writer: FollowedWriter, index: int) -> None:
         while True:
             await self._await_room()
-            if archive.log_bytes > self._quarter:
-                await self._copy_tree(archive, archive.position.index)
-            found = self._checkpointer.entries(archive.position.index, PIECE_BYTES)
+            if writer.log_bytes > self._quarter:
+                await self._copy_tree(writer, writer.position.index)
+            found = self._checkpointer.entries(writer.position.index, PIECE_BYTES)
             configuration = self._checkpointer.configuration
             ensemble = Configuration.decode(configuration).ensemble if configuration else 0
             entries = [jute.encode(without_key(each)) for each in found]
-            await trio.to_thread.run_sync(archive.append, ensemble, entries)
-            self._written_index = archive.position.index
-            if not found or archive.position.index >= index:
+            await trio.to_thread.run_sync(writer.append, ensemble, entries)
+            self._written_index = writer.position.index
+            if not found or writer.position.index >= index:
                 return
 
     async def _await_room(self) -> None:
         while self._reserve.is_filling:
             await self._pause("the disk is nearly full")
 
-    async def _copy_tree(self, archive: ArchiveWriter, least_index: int) -> None:
+    async def _copy_tree(self, writer: FollowedWriter, least_index: int) -> None:
         while True:
             await self._await_room()
             backup = self._checkpointer.backup(least_index, None)
@@ -166,17 +166,17 @@ class HistoryKeeper:
             with closing(backup):
                 size = backup.summary.data_bytes + backup.summary.records * RECORD_BYTES
                 if size <= self._quarter:
-                    await trio.to_thread.run_sync(self._write_copy, archive, backup, size)
+                    await trio.to_thread.run_sync(self._write_copy, writer, backup, size)
                     return
             await self._pause("the tree takes over a quarter of history_bytes_max: raise that")
             least_index = self._checkpointer.applied_index
 
-    def _write_copy(self, archive: ArchiveWriter, backup: Backup, size: int) -> None:
+    def _write_copy(self, writer: FollowedWriter, backup: Backup, size: int) -> None:
         """Runs in a thread. The tree is read in the loop's thread."""
         kept_max = 3 * self._quarter - size - PIECE_BYTES
         while (count := len(backups_in(self.folder))) > 1 and self._size() > kept_max:
-            archive.keep(count - 1)
-        with archive.backup() as file:
+            writer.keep(count - 1)
+        with writer.backup() as file:
             while piece := trio.from_thread.run_sync(next, backup, b""):
                 file.write(piece)
                 trio.from_thread.check_cancelled()

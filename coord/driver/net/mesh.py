@@ -32,7 +32,7 @@ from coord.driver.net.sockets import (
     limit_unsent,
 )
 from coord.driver.net.tls import HandshakeError, Handshakes, MuteError, Stream, TlsSocket
-from coord.host import dns as names
+from coord.host import dns
 from coord.host.pem import Renewed
 from coord.replica.messages import PeerMessageError
 from coord.replica.peers.links import Link
@@ -139,7 +139,7 @@ class Mesh:
         links, faults = self._replica.links, set[str]()
         for place in self._places(other):
             if other in links.ready:
-                names.learn(place.host)  # resolve it now, in case this side has to dial later
+                dns.learn(place.host)  # resolve it now, in case this side has to dial later
             elif fault := await self._link_once(other, place):
                 faults.add(fault)
                 if fault != MUTE or other in links.mute:  # the first time, it may just be starting

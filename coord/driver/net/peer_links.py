@@ -51,7 +51,7 @@ class PeerSocket:
         self._lost = lost
         self._frames = FrameBuffer(FRAME_BYTES_MAX)
         self._send_buffer = send_buffer_of(sock)
-        self._marked = False
+        self._is_flush_due = False
         self._closing = False
         self._is_closed = False
         """Mirrors `closed`, which is slower to read."""
@@ -78,12 +78,12 @@ class PeerSocket:
         self._send_buffer.put(head.getvalue())
         if len(frame) >= SEND_BYTES:  # not copied: the links of all members share it
             self._send_buffer.put(frame)
-        self._mark()
+        self._flush_soon()
 
     def close(self) -> None:
         """Close at the next flush, after sending as much as the socket takes at once."""
         self._closing = True
-        self._mark()
+        self._flush_soon()
 
     def ready(self, events: int) -> None:
         """Handle the socket's events."""
@@ -109,7 +109,7 @@ class PeerSocket:
             if self._frames.held_bytes:
                 self._note_unfinished()
         if events & WRITE and not self._is_closed:
-            self._mark()
+            self._flush_soon()
 
     def _note_unfinished(self) -> None:
         if self._frames.held_bytes > HELLO_BYTES_MAX and not self.link.ready:
@@ -119,7 +119,7 @@ class PeerSocket:
 
     def flush(self) -> None:
         """Send the queued frames, and close if that was requested."""
-        self._marked = False
+        self._is_flush_due = False
         if self._is_closed:
             return
         try:
@@ -135,10 +135,10 @@ class PeerSocket:
             self._events = wanted
             self._poller.change(self._socket.fileno(), wanted)
 
-    def _mark(self) -> None:
-        if not self._marked:
-            self._marked = True
-            self._poller.mark(self)
+    def _flush_soon(self) -> None:
+        if not self._is_flush_due:
+            self._is_flush_due = True
+            self._poller.flush_soon(self)
 
     def _shut(self) -> None:
         if not self._is_closed:

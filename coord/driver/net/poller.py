@@ -22,7 +22,7 @@ class Handler(Protocol):
         """Handle the events, a set of the bits READ, WRITE and BROKEN."""
 
     def flush(self) -> None:
-        """Send the pending output. Called once after each `Poller.mark`."""
+        """Send the pending output. Called once after each `Poller.flush_soon`."""
 
     def close(self) -> None:
         """Release the descriptor, at the next flush at the latest."""
@@ -57,7 +57,7 @@ class Poller:
         if self._handlers.pop(descriptor, None) is not None:
             self._readiness.unregister(descriptor)
 
-    def mark(self, handler: Handler) -> None:
+    def flush_soon(self, handler: Handler) -> None:
         """Have the next `flush_all` flush this handler."""
         self.woken.append(handler)
 
@@ -76,7 +76,7 @@ class Poller:
                 handler.ready(events)
 
     def flush_all(self) -> None:
-        """Flush all marked handlers."""
+        """Flush the handlers that have asked for it."""
         while self.woken:
             self.woken.popleft().flush()
 

@@ -18,8 +18,7 @@ from typing import Any, Final
 import trio
 
 from coord.driver.net.tls import Stream, TlsSocket
-from coord.host import dns as names
-from coord.host import tcp
+from coord.host import dns, tcp
 from coord.wire.address import Address
 
 BACKLOG: Final = 1024
@@ -70,7 +69,7 @@ def listen(key: str, address: Address, port: int | None = None) -> list[socket.s
     where = f"{key}: cannot listen on {address}"
     port = address.port if port is None else port
     try:
-        found = _places(names.look_up_blocking(address.host), port)
+        found = _places(dns.look_up_blocking(address.host), port)
     except (OSError, UnicodeError) as error:
         fault = f"{where}: the name is not known ({_reason(error)})"
         raise AbsentError(fault, _advice(key, address)) from None
@@ -146,7 +145,7 @@ async def _is_loopback(address: Address) -> bool | None:
 async def _resolve(address: Address) -> list[tuple[int, Any]]:
     """Return pairs of a family and a socket address. Raises UnknownNameError."""
     try:
-        return _places(await names.look_up(address.host), address.port)
+        return _places(await dns.look_up(address.host), address.port)
     except (OSError, UnicodeError) as error:
         raise UnknownNameError(f"the name is not known ({_reason(error)})") from None
 

@@ -233,7 +233,7 @@ class BackPressure:
         if connection.parking:
             self.waiting[connection] = None
 
-    def release(self, connection: Connection) -> None:
+    def resume(self, connection: Connection) -> None:
         """Read from a connection again if it may send; forget it if it waits for nothing."""
         if connection.paused and not self._must_pause(connection):
             connection.read_on()

@@ -151,7 +151,7 @@ class LongRequests:
     def received(self, connection: Connection, now_ms: int, *, has_finished: bool) -> None:
         """Note bytes of a long request; `has_finished`: they have completed a request."""
         if has_finished:
-            self.release(connection)
+            self.take_back(connection)
         size = connection.protocol.unfinished_bytes
         arrival = self._arriving.get(connection)
         if arrival is not None:
@@ -163,7 +163,7 @@ class LongRequests:
             connection.stop()
         self._give_room(now_ms, [])
 
-    def release(self, connection: Connection) -> None:
+    def take_back(self, connection: Connection) -> None:
         """Take back a connection's room, or its place among the waiting."""
         if self._arriving.pop(connection, None) is not None:
             self.free_bytes += connection.long_bytes
@@ -197,10 +197,10 @@ class LongRequests:
             while size > self.free_bytes and stalled:
                 slow = stalled.pop()
                 self._refusals.cut_off(slow, STALLED)
-                self.release(slow)
+                self.take_back(slow)
             if size > self.free_bytes:
                 return
-            self.release(connection)
+            self.take_back(connection)
             self._is_newest_next = not self._is_newest_next
             self._arriving[connection] = _Arrival(now_ms, connection.protocol.unfinished_bytes)
             connection.have_room(size)

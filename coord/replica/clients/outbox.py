@@ -205,7 +205,7 @@ class Outbox:
         self.catch_up()
         self.held.append(reply)
 
-    def release(self) -> None:
+    def pass_finished(self) -> None:
         """Move finished long replies, and what was held behind them, to the output."""
         held = self.held
         while held:
@@ -327,7 +327,7 @@ class SlicedReplies:
             reply.gathered_bytes = next(reply.slices) or 0
         except StopIteration as done:
             reply.parts = done.value
-            reply.outbox.release()
+            reply.outbox.pass_finished()
         else:
             self._under_way.append(reply)
 

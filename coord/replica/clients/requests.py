@@ -165,7 +165,7 @@ class Clients:
         self.back_pressure.waiting.pop(connection, None)
         self.back_pressure.await_sweep.discard(connection)
         self.watches.drop(connection)
-        self.long_requests.release(connection)
+        self.long_requests.take_back(connection)
         self.barriers.forget(connection)
         self.commands.closed(connection)
 
@@ -419,7 +419,7 @@ class Clients:
                 break
             if connection.parking:
                 self._begin_parked(connection)
-            pressure.release(connection)
+            pressure.resume(connection)
 
     def _begin_parked(self, connection: Connection) -> None:
         unsent_bytes, parked = connection.outbox_bytes, len(connection.parked)

@@ -5,7 +5,7 @@ a Hello. A replica refuses a peer, with one sentence for both logs, if the peer:
 
 - speaks another version, or does not know the ensemble's *format level* (its rules for entries);
 - meant to reach another replica, is no member, or has the id of a connected replica;
-- belongs to another ensemble, or has an older copy of its own disk (`RollbackGuard`).
+- belongs to another ensemble, or has an older copy of its own disk (`RollbackDetector`).
 
 A replica with an empty log has no ensemble yet and is accepted everywhere; consensus decides by its
 disk id whether its vote counts. An unknown replica of the same ensemble is accepted if its log goes
@@ -213,7 +213,7 @@ class Links:
         self._node = node
         self._own_id, self._birth = node.disk
         self._warn = warn
-        self.rollback_guard = RollbackGuard()
+        self.rollback_detector = RollbackDetector()
         self._refused_by: set[int] = set()
         self.refusals: dict[int, str] = {}
         """By peer: the reason why it refuses this replica."""
@@ -415,10 +415,10 @@ class Links:
             reason = f"{who} belongs to ensemble {numbers}"
             is_replaced = node.serves and has_replaced(ours, theirs)
             return LinkRefusal(reason, RefusalGround.FOREIGN, is_replaced)
-        known = self.rollback_guard.known(hello.sender, hello.disk_id)
+        known = self.rollback_detector.known(hello.sender, hello.disk_id)
         if known.is_beyond(hello.progress):
             lack = _lack(hello.progress, known)
-            if self.rollback_guard.doubt(hello.sender, hello.disk_id, hello.progress):
+            if self.rollback_detector.doubt(hello.sender, hello.disk_id, hello.progress):
                 reason = f"{who} has reported more progress than its Hello shows: {lack}"
                 return LinkRefusal(reason, RefusalGround.OTHER)
             reason = f"{who} comes with an older copy of its data folder: {lack}"
@@ -508,20 +508,20 @@ class _Reported:
             self.most = max(most, (promised, current_epoch, last_index))
 
 
-class RollbackGuard:
+class RollbackDetector:
     """Detects a peer that returns with an older copy of its disk.
 
     A replica flushes its disk before it reports its progress. So a peer whose Hello shows less than
-    it has reported has an older copy; a new disk would have another disk id. The guard knows only
-    what this process has heard, fast-path votes excepted. It does not detect a copy that was made
-    after that.
+    it has reported has an older copy; a new disk would have another disk id. The detector knows
+    only what this process has heard, fast-path votes excepted. It does not detect a copy that was
+    made after that.
 
     A Hello can also be merely stale, if later messages on another link have overtaken it. So the
     first Hello that shows too little is only refused. The copy is proven old when a later Hello
     still shows less than had been heard by the first.
 
-    The guard keeps the progress of replaced disks, because a copy of one may return. They are few:
-    it takes an operator to replace a disk.
+    The detector keeps the progress of replaced disks, because a copy of one may return. They are
+    few: it takes an operator to replace a disk.
     """
 
     def __init__(self) -> None:

@@ -86,6 +86,6 @@ class SilenceWatch:
         if link.level >= PINGS_LEVEL:
             return self._election_ms // 2
         # A voter needs no time for the transfer: if heartbeats are late, it sends pre-votes.
-        votes = self._node.counts(link.peer, link.disk_id)
-        transfer_ms = 0 if votes else link.unanswered_bytes // SLOWEST_BYTES_PER_MS
+        is_voter = self._node.counts(link.peer, link.disk_id)
+        transfer_ms = 0 if is_voter else link.unanswered_bytes // SLOWEST_BYTES_PER_MS
         return self._election_ms * 3 // 2 + transfer_ms

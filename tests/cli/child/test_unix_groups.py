@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from coord.cli.child import unix_groups as groups
+from coord.cli.child import unix_groups
 from coord.cli.child.unix_groups import GroupChild
 from coord.cli.child.windows_jobs import JobChild
 
@@ -48,8 +48,8 @@ def test_a_child_in_a_pipeline_gets_the_terminal_when_it_asks_for_it(monkeypatch
     monkeypatch.setattr(os, "isatty", lambda _descriptor: False)
     monkeypatch.setattr(subprocess, "Popen", lambda *_, **_options: SimpleNamespace(pid=77))
     monkeypatch.setattr(os, "killpg", lambda *sent: given.append(sent))
-    monkeypatch.setattr(groups, "_foreground", os.getpgrp)
-    monkeypatch.setattr(groups, "_give_terminal", given.append)
+    monkeypatch.setattr(unix_groups, "_foreground", os.getpgrp)
+    monkeypatch.setattr(unix_groups, "_give_terminal", given.append)
     with GroupChild(["cat"], {}) as child:
         assert not given
         child._stop(signal.SIGTTIN)
@@ -62,7 +62,7 @@ def test_a_child_in_a_pipeline_gets_the_terminal_when_it_asks_for_it(monkeypatch
 def test_giving_the_terminal_away_restores_the_handler_of_sigttou(monkeypatch):
     monkeypatch.setattr(os, "tcsetpgrp", lambda *_: None)
     original = signal.signal(signal.SIGTTOU, signal.SIG_DFL)
-    groups._give_terminal(77)
+    unix_groups._give_terminal(77)
     assert signal.signal(signal.SIGTTOU, original) == signal.SIG_DFL
 
 

@@ -3,7 +3,7 @@
 import signal
 from types import SimpleNamespace
 
-from coord.cli.child import windows_jobs as jobs
+from coord.cli.child import windows_jobs
 
 
 class NotedKernel:
@@ -23,11 +23,11 @@ class NotedKernel:
 
 def test_on_windows_a_child_runs_only_inside_a_job_that_kills_it(monkeypatch):
     kernel = NotedKernel()
-    monkeypatch.setattr(jobs, "_kernel", kernel)
-    monkeypatch.setattr(jobs, "_library", lambda _name: kernel)
-    job = jobs.Job(SimpleNamespace(pid=7, _handle=8))
-    jobs.signal_job(7, signal.SIGTERM)
-    jobs.signal_job(7, jobs.KILL)
+    monkeypatch.setattr(windows_jobs, "_kernel", kernel)
+    monkeypatch.setattr(windows_jobs, "_library", lambda _name: kernel)
+    job = windows_jobs.Job(SimpleNamespace(pid=7, _handle=8))
+    windows_jobs.signal_job(7, signal.SIGTERM)
+    windows_jobs.signal_job(7, windows_jobs.KILL)
     job.close(spares=False)
     job.close(spares=True)
     assert kernel.calls == [
@@ -42,7 +42,7 @@ def test_on_windows_a_child_runs_only_inside_a_job_that_kills_it(monkeypatch):
 
 def test_on_windows_a_child_without_pythons_private_handle_is_opened_by_its_id(monkeypatch):
     kernel = NotedKernel()
-    monkeypatch.setattr(jobs, "_kernel", kernel)
-    monkeypatch.setattr(jobs, "_library", lambda _name: kernel)
-    jobs.Job(SimpleNamespace(pid=7))
+    monkeypatch.setattr(windows_jobs, "_kernel", kernel)
+    monkeypatch.setattr(windows_jobs, "_library", lambda _name: kernel)
+    windows_jobs.Job(SimpleNamespace(pid=7))
     assert kernel.calls[2:] == ["OpenProcess", "AssignProcessToJobObject", "NtResumeProcess"]

@@ -8,20 +8,20 @@ import trio
 
 from coord.backups.followed_backup import Stretch, backups_in
 from coord.backups.followed_files import Damage, path_of
-from coord.cli.data import backup_follow as following
+from coord.cli.data import backup_follow
 from coord.cli.data.backup_follow import Following
 from coord.consensus.log import LogPosition
 from coord.wire.errors import BadArguments
-from tests.driver.disk.test_live_backups import FlushingClient, archive, entries, guarded
+from tests.driver.disk.test_live_backups import FlushingClient, backup_writer, entries, guarded
 
-__all__ = ["archive", "guarded"]
+__all__ = ["backup_writer", "guarded"]
 
 
 class ScriptedFollowing(Following):
     """Notes when it would take a backup, and for which damage."""
 
-    def __init__(self, archive):
-        super().__init__(None, archive, 1e9, 7, None)
+    def __init__(self, backup_writer):
+        super().__init__(None, backup_writer, 1e9, 7, None)
         self.backups = []
 
     async def _back_up(self, instead_of=0, damaged=()):
@@ -32,12 +32,12 @@ class ScriptedFollowing(Following):
     ("older_by", "exists", "is_replaced"), [(0, False, True), (1, True, True), (1, False, False)]
 )
 async def test_a_damaged_backup_is_replaced_unless_it_is_old_and_gone(
-    guarded, archive, older_by, exists, is_replaced
+    guarded, backup_writer, older_by, exists, is_replaced
 ):
-    await Following(FlushingClient(guarded), archive, 1e9, 7, None)._bridge_gap()
-    path = path_of(archive.folder, archive.newest.number - older_by, "backup")
+    await Following(FlushingClient(guarded), backup_writer, 1e9, 7, None)._bridge_gap()
+    path = path_of(backup_writer.folder, backup_writer.newest.number - older_by, "backup")
     path.touch() if exists else path.unlink(missing_ok=True)
-    follower, found = ScriptedFollowing(archive), [Damage(path, "is damaged")]
+    follower, found = ScriptedFollowing(backup_writer), [Damage(path, "is damaged")]
     await follower._repair(found)
     assert follower.backups == [found] * is_replaced
 
@@ -68,17 +68,17 @@ async def test_damage_is_fetched_again_or_else_passed_by_a_backup(
 
 
 async def test_a_scrub_repairs_at_the_start_ignores_torn_ends_and_pauses_at_most_a_minute(
-    archive, monkeypatch, autojump_clock
+    backup_writer, monkeypatch, autojump_clock
 ):
     async def look_for_10_s(*_, **_options):
         await trio.sleep(10)
         looks.append(trio.current_time())
-        return [Damage(archive.folder / "1.log", "ends early", is_torn_end=True)]
+        return [Damage(backup_writer.folder / "1.log", "ends early", is_torn_end=True)]
 
     async def repair(found):
         repairs.append(found)
 
-    looks, repairs, follower = [], [], ScriptedFollowing(archive)
+    looks, repairs, follower = [], [], ScriptedFollowing(backup_writer)
     follower._repair = repair
     monkeypatch.setattr(trio.to_thread, "run_sync", look_for_10_s)
     with trio.move_on_after(100):
@@ -87,19 +87,19 @@ async def test_a_scrub_repairs_at_the_start_ignores_torn_ends_and_pauses_at_most
 
 
 async def test_a_large_log_forces_a_backup_and_each_backup_restarts_the_period(
-    guarded, archive, monkeypatch, autojump_clock
+    guarded, backup_writer, monkeypatch, autojump_clock
 ):
-    follower = Following(FlushingClient(guarded), archive, 60, 7, None)
+    follower = Following(FlushingClient(guarded), backup_writer, 60, 7, None)
     await follower._bridge_gap()
-    archive.log_bytes = following.LOG_BYTES_MAX + 1
+    backup_writer.log_bytes = backup_follow.LOG_BYTES_MAX + 1
     for seconds, count in ((50, 2), (20, 3)):
         with trio.move_on_after(seconds):
             await follower._keep_backups()
-        assert len(backups_in(archive.folder)) == count
+        assert len(backups_in(backup_writer.folder)) == count
 
 
 async def test_backups_are_copied_in_turn_and_only_a_whole_one_pushes_out_another(
-    guarded, archive, monkeypatch, autojump_clock
+    guarded, backup_writer, monkeypatch, autojump_clock
 ):
     async def fail_slowly(*_):
         await trio.sleep(1)
@@ -109,50 +109,53 @@ async def test_backups_are_copied_in_turn_and_only_a_whole_one_pushes_out_anothe
         with pytest.raises(BadArguments):
             await follower._back_up()
 
-    follower = Following(FlushingClient(guarded), archive, 1e9, 2, None)
+    follower = Following(FlushingClient(guarded), backup_writer, 1e9, 2, None)
     for _ in range(2):
         await follower._back_up()
-    monkeypatch.setattr(following, "copy", fail_slowly)
+    monkeypatch.setattr(backup_follow, "copy", fail_slowly)
     begun_s = trio.current_time()
     async with trio.open_nursery() as nursery:
         for _ in range(2):
             nursery.start_soon(back_up)
-    assert (trio.current_time() - begun_s, len(backups_in(archive.folder))) == (pytest.approx(2), 2)
+    assert (trio.current_time() - begun_s, len(backups_in(backup_writer.folder))) == (
+        pytest.approx(2),
+        2,
+    )
 
 
-async def test_a_backup_after_a_gap_stays_if_the_next_gap_is_a_removed_log(guarded, archive):
-    follower = Following(FlushingClient(guarded), archive, 1e9, 7, None)
+async def test_a_backup_after_a_gap_stays_if_the_next_gap_is_a_removed_log(guarded, backup_writer):
+    follower = Following(FlushingClient(guarded), backup_writer, 1e9, 7, None)
     for _ in range(2):
         await follower._bridge_gap()
     guarded.run("set /secret later")
-    told = entries(guarded, archive.position.index)
-    archive.append(told.ensemble, told.entries)
-    max(archive.folder.glob("*.log")).unlink()
+    told = entries(guarded, backup_writer.position.index)
+    backup_writer.append(told.ensemble, told.entries)
+    max(backup_writer.folder.glob("*.log")).unlink()
     await follower._bridge_gap()
-    assert len(backups_in(archive.folder)) == 3
+    assert len(backups_in(backup_writer.folder)) == 3
 
 
-async def test_a_follower_that_is_behind_does_not_pause(guarded, archive, autojump_clock):
+async def test_a_follower_that_is_behind_does_not_pause(guarded, backup_writer, autojump_clock):
     class OneByOneClient(FlushingClient):
         async def read(self, kind, request):
             reply = await super().read(kind, request)
             return attrs.evolve(reply, entries=reply.entries[:1])
 
-    await Following(FlushingClient(guarded), archive, 1e9, 7, None)._bridge_gap()
+    await Following(FlushingClient(guarded), backup_writer, 1e9, 7, None)._bridge_gap()
     guarded.run("set /secret 1; set /secret 2")
-    with trio.move_on_after(following.POLL_S / 2):
-        await Following(OneByOneClient(guarded), archive, 1e9, 7, None)._follow()
-    assert archive.position.index == guarded.storage.log.last_index
+    with trio.move_on_after(backup_follow.POLL_S / 2):
+        await Following(OneByOneClient(guarded), backup_writer, 1e9, 7, None)._follow()
+    assert backup_writer.position.index == guarded.storage.log.last_index
 
 
 async def test_the_hook_waits_for_the_first_backup_and_runs_at_most_once_a_minute(
-    guarded, archive, monkeypatch, autojump_clock
+    guarded, backup_writer, monkeypatch, autojump_clock
 ):
     async def fail(command, **_options):
         runs.append(command)
         return SimpleNamespace(returncode=1)
 
-    runs, follower = [], Following(FlushingClient(guarded), archive, 1e9, 7, "upload")
+    runs, follower = [], Following(FlushingClient(guarded), backup_writer, 1e9, 7, "upload")
     monkeypatch.setattr(trio, "run_process", fail)
     for count in (0, 2):
         with trio.move_on_after(100):

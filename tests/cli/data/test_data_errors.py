@@ -3,7 +3,7 @@
 import pytest
 from click.testing import CliRunner
 
-from coord.backups.followed_backup import ArchiveError
+from coord.backups.followed_backup import FollowedBackupError
 from coord.cli.data.data_errors import data_errors
 from coord.cli.data.export import export
 from coord.cli.data.importing import import_
@@ -55,7 +55,13 @@ def test_an_error_is_one_line(tmp_path, monkeypatch, command, arguments, status,
 
 @pytest.mark.parametrize(
     ("error", "status"),
-    [(ArchiveError, 2), (DiskFull, 1), (NewerReleaseError, 1), (DataFolderError, 7), (OSError, 7)],
+    [
+        (FollowedBackupError, 2),
+        (DiskFull, 1),
+        (NewerReleaseError, 1),
+        (DataFolderError, 7),
+        (OSError, 7),
+    ],
 )
 def test_only_an_unusable_place_has_the_commands_own_status(error, status):
     with pytest.raises(SystemExit, match=str(status)), data_errors("file", unusable=7):

@@ -163,7 +163,7 @@ class OneMember:
     def __init__(self, *roles):
         self.roles, self.changes = list(roles), []
 
-    async def look(self):
+    async def current(self):
         role = self.roles.pop(0) if len(self.roles) > 1 else self.roles[0]
         told = attrs.evolve(NEW.told(role), is_level=role != "behind")
         other = attrs.evolve(NEW.told("voter"), id=1, client_address="a:2181")
@@ -274,7 +274,7 @@ async def test_the_check_of_a_new_member_uses_tls_and_passes_over_dead_members(m
         return SimpleNamespace(before=SimpleNamespace(members=members))
 
     monkeypatch.setattr(module, "said_by", said_by)
-    assert await module._ensemble(SimpleNamespace(look=look, tls="context"), 4) == "1f"
+    assert await module._ensemble(SimpleNamespace(current=look, tls="context"), 4) == "1f"
 
 
 async def test_a_member_that_answers_without_a_leader_is_given_up(autojump_clock, monkeypatch):
@@ -290,7 +290,7 @@ def test_a_new_voter_is_reported_only_once_it_votes(kit):
 
 async def test_a_learner_that_votes_by_now_has_made_the_same_change(servers):
     async with servers.connect() as zk:
-        reply = await ReconfigClient(zk).look()
+        reply = await ReconfigClient(zk).current()
     learner, voter = (
         attrs.evolve(reply, after=attrs.evolve(reply.after, members=(NEW.told(role),)))
         for role in ("learner", "voter")
@@ -300,14 +300,14 @@ async def test_a_learner_that_votes_by_now_has_made_the_same_change(servers):
 
 async def test_a_preview_counts_a_returning_voter_and_needs_a_leader(servers):
     async with servers.connect() as zk:
-        whole = (await ReconfigClient(zk).look()).after
+        whole = (await ReconfigClient(zk).current()).after
         first, *others = whole.members
         lacking = attrs.evolve(whole, members=(attrs.evolve(first, is_whole=False), *others))
         assert [line[:6] for line in phases(lacking, whole)] == ["before", "during", "after:"]
         for replica in servers.replicas:
             servers.pause(replica)
         with trio.fail_after(40), pytest.raises(ReconfigError, match="no leader has answered"):
-            await ReconfigClient(zk).look()
+            await ReconfigClient(zk).current()
 
 
 def test_only_an_interrupted_change_may_use_an_id_again():

@@ -51,7 +51,7 @@ async def test_a_preview_says_how_many_failures_each_phase_tolerates(servers):
             "after:  voters 1, 2, 3, 4 and 5, simple L=4 R=2: the ensemble tolerates 3 more"
             " failures while this leader lives, or 1 if it must be replaced",
         ]
-        assert (await reconfig.look()).before == reply.before
+        assert (await reconfig.current()).before == reply.before
         with pytest.raises(ReconfigError, match="only the super user"):
             await reconfig.change("quorums=simple L=4 R=2")
 
@@ -84,7 +84,7 @@ async def test_a_removal_that_is_refused_only_as_a_retry_counts_as_made(
     monkeypatch.setattr(ReconfigClient, "_ask", lose_the_reply_of_the_change)
     await reconfig.change("", str(min(set(servers.replicas) - {servers.leader})))
     assert dropped
-    assert len((await reconfig.look()).after.members) == 4
+    assert len((await reconfig.current()).after.members) == 4
 
 
 async def test_a_change_whose_reply_is_lost_is_made_once(servers, reconfig):
@@ -92,7 +92,7 @@ async def test_a_change_whose_reply_is_lost_is_made_once(servers, reconfig):
         dropped = servers.drop_next_reply(opcode=OpCode.ALTER)
         await reconfig.change(joining, leaving)
         assert dropped.is_set()
-    found = (await reconfig.look()).after
+    found = (await reconfig.current()).after
     assert abilities(found).startswith(
         "voters 1, 2, 3 and 4, simple L=4 R=3: the ensemble tolerates one"
     )

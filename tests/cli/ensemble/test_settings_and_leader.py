@@ -23,7 +23,7 @@ def test_only_a_dropped_digest_algorithm_is_warned_of(capsys):
 
 def test_the_leadership_moves_unless_it_is_there_or_this_is_a_dry_run(kit):
     async def leads(zk):
-        return (await ReconfigClient(zk).look()).leader
+        return (await ReconfigClient(zk).current()).leader
 
     kit.inspect = leads
     kit.run(member, "list")
@@ -54,7 +54,7 @@ def test_another_leader_than_the_wanted_one_is_a_temporary_failure(kit, monkeypa
 )
 def test_only_the_named_settings_change(kit, words, changed):
     async def ttl_and_super(zk):
-        told = (await ReconfigClient(zk).look()).after
+        told = (await ReconfigClient(zk).current()).after
         return told.ttl, told.has_super
 
     kit.inspect = ttl_and_super

@@ -4,8 +4,8 @@ import ssl
 
 import pytest
 
-from coord.cli import connecting as servers
-from coord.cli.ensemble import status_queries as asking
+from coord.cli import connecting
+from coord.cli.ensemble import status_queries
 from coord.cli.ensemble.status_queries import one_per_replica
 from coord.host.dns import served_family
 from coord.wire.address import Address
@@ -70,8 +70,8 @@ def replying(*answers):
     ],
 )
 def test_a_failed_query_is_reported_in_plain_words(monkeypatch, answer, fault):
-    monkeypatch.setattr(asking, "monitor", replying(answer))
-    assert asking._answer(Address("a", 1), "", None).get("fault") == fault
+    monkeypatch.setattr(status_queries, "monitor", replying(answer))
+    assert status_queries._answer(Address("a", 1), "", None).get("fault") == fault
 
 
 @pytest.mark.parametrize(
@@ -83,10 +83,10 @@ def test_a_failed_query_is_reported_in_plain_words(monkeypatch, answer, fault):
     ],
 )
 def test_a_replica_is_asked_without_tls_and_then_with_it(monkeypatch, answers, said):
-    monkeypatch.setattr(servers, "monitor", replying(*answers))
-    assert servers.said_by(Address("a", 1), tls=object()) == said
+    monkeypatch.setattr(connecting, "monitor", replying(*answers))
+    assert connecting.said_by(Address("a", 1), tls=object()) == said
 
 
 def test_an_older_replica_is_asked_with_mntr_and_control_characters_are_dropped(monkeypatch):
-    monkeypatch.setattr(servers, "_ask", replying(ConnectionResetError(), "zk_a\tb\x1bc\n"))
-    assert servers.monitor("a", 1) == {"a": "b c"}
+    monkeypatch.setattr(connecting, "_ask", replying(ConnectionResetError(), "zk_a\tb\x1bc\n"))
+    assert connecting.monitor("a", 1) == {"a": "b c"}

@@ -50,7 +50,7 @@ def test_trio_counts_as_blocked_only_while_it_runs_a_task(monkeypatch, is_idle):
     lookout.after_io_wait(0)
     if is_idle:
         lookout.before_io_wait(60)
-    lookout._look()
+    lookout._watch_loop()
     assert (lookout.explain("lost") == "lost") is is_idle
 
 
@@ -58,7 +58,7 @@ async def test_a_later_loss_does_not_blame_the_line_of_an_earlier_standstill():
     lookout = Lookout()
     lookout._blocked = "main.py, line 7"
     assert "line 7" in lookout.explain("lost")
-    lookout.look(is_needed=False)
+    lookout.switch(is_needed=False)
     assert lookout.explain("lost") == "lost"
 
 

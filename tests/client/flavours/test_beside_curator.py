@@ -105,7 +105,7 @@ def test_each_of_our_recipes_excludes_each_of_curators_on_one_path(zk, curator):
 
 @pytest.mark.parametrize(("ours", "theirs"), [("lock", "write"), ("write_lock", "acquire")])
 def test_a_waiter_of_another_recipe_of_curators_keeps_its_place_ahead(zk, curator, ours, theirs):
-    """It would take our usual alias for the first of the queue, and wait for us as we do for it."""
+    """It would take our usual twin for the first of the queue, and wait for us as we do for it."""
 
     def contend():
         with OURS[ours](zk, "/x", timeout=60):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.client.recipes._locking.go_strays import GUARD
+from coord.client.recipes._locking.go_strays import SHIELD
 from tests.client.flavours.obedient import obedient
 from tests.client.flavours.test_beside_kazoo import is_taken
 from tests.client.waiting import until_contended
@@ -41,7 +41,7 @@ def test_a_go_lock_is_kept_out_of_our_layout_and_blocks_no_contender(hosts, zk, 
     with getattr(zk, hold)("/x"):
         assert "strconv.Atoi" in go("lock")
     assert not is_taken(zk.lock("/x", wait=False))
-    assert GUARD in go("lock")
+    assert SHIELD in go("lock")
     assert run_coord("lock", "--hosts", hosts, "--no-wait", "/x", "--", "true").returncode == 0
     zk.delete("/x", recursive=True)
     assert go("lock") == DONE

@@ -12,7 +12,7 @@ import trio
 from kazoo.hosts import collect_hosts
 
 from coord import client
-from coord.cli import connecting as servers
+from coord.cli import connecting
 from coord.cli.data import migrate
 from coord.cli.ensemble import status
 from coord.client.config import ClientConfig, ClientConfigError, Hosts, Tls, for_any_client
@@ -123,7 +123,7 @@ READERS = (
     ClientConfig.of,  # `connect` of each flavour, `shared`, and `coord serve --join`
     ClientConfig.from_url,
     lambda text: ClientConfig.from_env({"COORD_HOSTS": text}),
-    servers.client_config,  # --hosts
+    connecting.client_config,  # --hosts
     status._config,
     lambda text: ClientConfig.from_env(migrate._environment_for(text)),  # --from
 )

@@ -16,7 +16,7 @@ from coord import client
 from coord.client import threads
 from coord.client._flavours import asyncio_tasks
 from coord.client._flavours.bridge import Visit
-from coord.client._process import exit_and_fork as ending
+from coord.client._process import exit_and_fork
 
 
 @pytest.mark.parametrize(
@@ -52,12 +52,12 @@ def test_a_task_that_has_paused_at_exit_begins_no_body(monkeypatch, answer, is_b
 )
 def test_at_exit_only_unexpected_errors_of_threads_are_printed(error, is_printed):
     printed = []
-    ending._hush(printed.append, SimpleNamespace(exc_value=error))
+    exit_and_fork._hush(printed.append, SimpleNamespace(exc_value=error))
     assert bool(printed) is is_printed
 
 
 def test_the_ending_thread_runs_each_callback_even_if_one_fails(monkeypatch):
-    process, calls = ending.ProcessClients(), []
+    process, calls = exit_and_fork.ProcessClients(), []
     monkeypatch.setattr(sys, "excepthook", lambda kind, *rest: calls.append(kind))
     for news in ({}.popitem, partial(calls.append, "second"), set()):
         process.news.put(news)
@@ -73,7 +73,7 @@ def test_no_farewell_closes_an_exported_session_or_bypasses_a_transport(is_expor
             servers=SimpleNamespace(uses_dns=uses_dns),
             stream=trio.SocketStream(trio.socket.from_stdlib_socket(plain)),
         )
-        assert ending._prepare_farewell(loop) is None
+        assert exit_and_fork._prepare_farewell(loop) is None
 
 
 @pytest.mark.parametrize("ended_by", [None, threading.main_thread()])
@@ -81,7 +81,7 @@ def test_on_lost_runs_in_the_ending_thread_if_python_starts_no_other(monkeypatch
     def refuse(**options):
         raise RuntimeError("can't create new thread at interpreter shutdown")
 
-    process, inside = ending.ProcessClients(), threads.ThreadBody(None)
+    process, inside = exit_and_fork.ProcessClients(), threads.ThreadBody(None)
     process.ended_by, inside.body.is_over = ended_by, True
     monkeypatch.setattr(threads, "PROCESS", process)
     monkeypatch.setattr(threads, "threading", SimpleNamespace(Thread=refuse))
@@ -92,7 +92,7 @@ def test_on_lost_runs_in_the_ending_thread_if_python_starts_no_other(monkeypatch
 
 @pytest.mark.parametrize("is_daemon", [True, False])
 def test_only_a_daemon_thread_pauses_at_exit(monkeypatch, is_daemon):
-    process, caller = ending.ProcessClients(), threading.Thread(daemon=is_daemon)
+    process, caller = exit_and_fork.ProcessClients(), threading.Thread(daemon=is_daemon)
     process.ended_by = threading.Thread()
-    monkeypatch.setattr(ending, "threading", SimpleNamespace(current_thread=lambda: caller))
+    monkeypatch.setattr(exit_and_fork, "threading", SimpleNamespace(current_thread=lambda: caller))
     assert process.pauses_caller is is_daemon

@@ -9,7 +9,7 @@ import pytest
 
 from coord import client
 from coord.client import blocking, shared, testing
-from coord.client._process import exit_and_fork as ending
+from coord.client._process import exit_and_fork
 from coord.client.shared import Sharing, _Lasting
 
 
@@ -69,8 +69,8 @@ def test_a_shared_client_tries_again_after_a_connect_that_failed():
 
 
 async def test_the_end_of_a_worker_is_hooked_once_for_all_its_clients(monkeypatch):
-    process, hooks = ending.ProcessClients(), []
-    monkeypatch.setattr(ending, "_watch_worker", partial(hooks.append, "hook"))
+    process, hooks = exit_and_fork.ProcessClients(), []
+    monkeypatch.setattr(exit_and_fork, "_watch_worker", partial(hooks.append, "hook"))
     with process.registered("first"), process.registered("second"):
         assert hooks == ["hook"]
 

@@ -10,7 +10,7 @@ import trio
 
 from coord import client
 from coord.client import testing
-from coord.client._network import dev_addresses as development
+from coord.client._network import dev_addresses
 
 DEV = b"zk_version\t3.9\nzk_coord_dev\t1\n"
 PRODUCTION = b"zk_version\t3.9\n"
@@ -40,7 +40,7 @@ def guessed(monkeypatch, nursery):
                 await listener.aclose()
             else:
                 await nursery.start(trio.serve_listeners, partial(answer, text), [listener])
-        monkeypatch.setattr(development, "DEV_ADDRESSES", tuple(("127.0.0.1", p) for p in ports))
+        monkeypatch.setattr(dev_addresses, "DEV_ADDRESSES", tuple(("127.0.0.1", p) for p in ports))
         return ports
 
     return start

@@ -129,7 +129,7 @@ async def test_a_contender_that_has_lost_its_place_at_the_door_takes_no_permit(f
     fake.before(OpCode.MULTI, delete_entry)
     async with zk.semaphore("/s", 1):
         assert "/door/" in deleted[0]
-        _alias, permit = ephemerals(fake)
+        _twin, permit = ephemerals(fake)
         assert "/permits/" in permit
 
 

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client.recipes._writes import exactly_once as once
+from coord.client.recipes._writes import exactly_once
 from coord.wire.numbers import OpCode
 from tests.client import mishaps
 from tests.client.conftest import at_real_servers
@@ -125,14 +125,14 @@ async def test_giving_up_a_claim_that_was_never_granted_spares_another_workers_c
 
 async def test_marks_of_dead_producers_are_swept_and_hinder_no_put(fake, zk, queue):
     await queue.put(b"1")
-    for number in range(once.MARKS_MAX):
+    for number in range(exactly_once.MARKS_MAX):
         fake.tree.put(f"/q/marks/op-{number}", b"")
     fake.tree.pass_time(3600)
     fake.refuse_next(OpCode.CREATE2, client.QuotaExceeded.code)
     await zk.queue("/q").put(b"2")
     fake.drop_reply(OpCode.CREATE2)
     await zk.queue("/q").put(b"3")
-    assert len(fake.tree.names("/q/marks")) >= once.MARKS_MAX
+    assert len(fake.tree.names("/q/marks")) >= exactly_once.MARKS_MAX
     for data in (b"4", b"5"):
         await zk.queue("/q").put(data)
         await zk.sync()

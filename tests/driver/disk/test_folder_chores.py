@@ -23,7 +23,7 @@ def watched(storage):
     lines = []
     files = OpenFiles(storage, lambda: True, lines.append)
     storage.write_ahead()
-    files.look()
+    files.log_lost_files()
     assert lines == []
     return files, lines
 
@@ -42,19 +42,19 @@ def test_a_file_that_is_moved_away_is_logged_once_and_again_when_it_is_back(
     files, lines = watched(storage)
     away = (storage.folder.path / name).rename(tmp_path / "away")
     for _ in range(2):
-        files.look()
+        files.log_lost_files()
     assert [(line.level, line.text) for line in lines] == [(Level.ERROR, files.warning)]
     assert name in files.warning
     assert way in files.warning
     away.rename(storage.folder.path / name)
-    files.look()
+    files.log_lost_files()
     assert (files.warning, lines[-1].text) == ("", "the files of the data folder are back")
 
 
 def test_a_copy_in_the_place_of_the_folder_is_logged_and_left_alone(storage, tmp_path):
     files, _lines = watched(storage)
     shutil.copytree(storage.folder.path.rename(tmp_path / "away"), storage.folder.path)
-    files.look()
+    files.log_lost_files()
     assert LOST in files.warning
     for change in (storage.begin_import, lambda: storage.folder.remove_tree("tree.1")):
         with pytest.raises(StorageFailed, match="is gone or replaced"):
@@ -68,10 +68,10 @@ def test_a_tree_that_was_received_takes_the_place_of_the_old_one(storage):
     target.finish(target.checkpoint)
     storage.log.name_tree(name)
     storage.install()
-    files.look()
+    files.log_lost_files()
     assert lines == []
     storage.folder.remove_tree(name)
-    files.look()
+    files.log_lost_files()
     assert "gone or replaced: tree.2/data.mdb." in files.warning
 
 
@@ -80,12 +80,12 @@ def test_an_identity_file_that_is_written_anew_is_no_trouble(storage):
     identity = storage.folder.path / "identity.json"
     for _ in range(2):
         shutil.copy(identity, identity.with_name("new")).replace(identity)
-        files.look()
+        files.log_lost_files()
     assert lines == []
 
 
 def test_a_file_that_is_emptied_counts_as_gone(storage):
     files, _lines = watched(storage)
     (storage.folder.log_path / "ahead").write_bytes(b"")
-    files.look()
+    files.log_lost_files()
     assert LOST in files.warning

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from coord import jute
 from coord.backups.backup_file import Backup, BackupReader
 from coord.backups.catch_up import write_checkpoint
-from coord.backups.followed_backup import ArchiveWriter, backups_in, stretches_in
+from coord.backups.followed_backup import FollowedWriter, backups_in, stretches_in
 from coord.backups.rehearsal import note_rehearsal
 from coord.cli.data import backup_follow as following
 from coord.cli.data.backup import backup
@@ -130,7 +130,7 @@ async def test_the_next_client_has_its_turn_when_a_backup_ends_or_stalls(
     replica.flush()
     assert ask(replica, 0, client=2) is None
     taken(replica) if goes_on else await trio.sleep(IDLE_S + 2)
-    replica.server.machine._view.access.backups.look()
+    replica.server.machine._view.access.backups.close_abandoned()
     assert taken(replica, client=2)
     with pytest.raises(BadArguments):
         ask(replica, 1, client=1)
@@ -244,11 +244,11 @@ class NearClient:
 async def test_a_follower_keeps_its_backups_though_clocks_differ(guarded, tmp_path, autojump_clock):
     """This replica's clock is years behind: each backup seems to be older than any day."""
     guarded.run("auth digest super:test")
-    archive = ArchiveWriter(tmp_path / "kept")
+    backup_writer = FollowedWriter(tmp_path / "kept")
     with trio.move_on_after(100):
-        await Following(NearClient(guarded), archive, every_s=60, keep=7, hook=None).run()
-    archive.close()
-    assert len(backups_in(archive.folder)) == 2
+        await Following(NearClient(guarded), backup_writer, every_s=60, keep=7, hook=None).run()
+    backup_writer.close()
+    assert len(backups_in(backup_writer.folder)) == 2
 
 
 @pytest.mark.parametrize("ensembles", [1, 2])
@@ -260,12 +260,16 @@ async def test_a_follower_that_is_too_slow_keeps_its_old_backups(
     What an ensemble wrote last is kept, too, when another one takes its place.
     """
     guarded.run("auth digest super:test")
-    archive, gone = ArchiveWriter(tmp_path / "kept"), iter(range(9))
+    backup_writer, gone = FollowedWriter(tmp_path / "kept"), iter(range(9))
     machine = guarded.server.machine
 
     class SlowClient(NearClient):
         async def read(self, kind, request):
-            if kind == OpCode.ENTRIES and archive.newest is not None and (gap := next(gone, None)):
+            if (
+                kind == OpCode.ENTRIES
+                and backup_writer.newest is not None
+                and (gap := next(gone, None))
+            ):
                 if (gap, ensembles) == (8, 2):
                     before = Configuration.decode(machine.configuration)
                     machine.configuration = attrs.evolve(before, ensemble=8).encode()
@@ -274,9 +278,9 @@ async def test_a_follower_that_is_too_slow_keeps_its_old_backups(
             return await super().read(kind, request)
 
     with trio.move_on_after(10):
-        await Following(SlowClient(guarded), archive, every_s=60, keep=3, hook=None).run()
-    archive.close()
-    first, *between, last = (backup.number for backup in backups_in(archive.folder))
+        await Following(SlowClient(guarded), backup_writer, every_s=60, keep=3, hook=None).run()
+    backup_writer.close()
+    first, *between, last = (backup.number for backup in backups_in(backup_writer.folder))
     assert (last - first, len(between)) == (8, ensembles - 1)
 
 
@@ -289,18 +293,20 @@ class Mending:
 
     @asynccontextmanager
     async def following(self):
-        with closing(ArchiveWriter(self.folder)) as archive:
+        with closing(FollowedWriter(self.folder)) as backup_writer:
             async with trio.open_nursery() as nursery:
-                following = Following(FlushingClient(self.replica), archive, 1e9, 7, None)
+                following = Following(FlushingClient(self.replica), backup_writer, 1e9, 7, None)
                 nursery.start_soon(following.run)
-                await self.until(lambda: archive.newest)
-                yield archive
+                await self.until(lambda: backup_writer.newest)
+                yield backup_writer
                 nursery.cancel_scope.cancel()
 
-    async def write(self, archive):
+    async def write(self, backup_writer):
         for value in range(10):
             self.replica.run(f"set /secret {value}")
-        await self.until(lambda: archive.position.index == self.replica.storage.log.last_index)
+        await self.until(
+            lambda: backup_writer.position.index == self.replica.storage.log.last_index
+        )
 
     async def until(self, is_so):
         with trio.fail_after(60):
@@ -361,8 +367,8 @@ async def test_a_follower_names_damage_and_makes_the_folder_whole(
         HARMS[harm](max(mending.folder.glob("*.log")), max(mending.folder.glob("*.backup")))
         assert not mending.has_every_write()
 
-    async with mending.following() as archive:
-        await mending.write(archive)
+    async with mending.following() as backup_writer:
+        await mending.write(backup_writer)
         if is_running:
             do_harm()
             await mending.until(is_named_and_mended)
@@ -373,14 +379,14 @@ async def test_a_follower_names_damage_and_makes_the_folder_whole(
 
 
 async def test_writes_that_the_ensemble_lacks_too_are_named_and_their_log_is_kept(mending, capsys):
-    async with mending.following() as archive:
-        await mending.write(archive)
+    async with mending.following() as backup_writer:
+        await mending.write(backup_writer)
         mending.replica.flush()
-        mending.replica.storage.log.write([], trim_to=archive.position.index)
+        mending.replica.storage.log.write([], trim_to=backup_writer.position.index)
         spoil(log := max(mending.folder.glob("*.log")), 100)
         damaged = log.read_bytes()
         await mending.until(lambda: len(backups_in(mending.folder)) == 2)
-        await mending.write(archive)
+        await mending.write(backup_writer)
     assert "the ensemble no longer has" in capsys.readouterr().err
     assert log.read_bytes().startswith(damaged)
     assert [each.loss is None for each in stretches_in(mending.folder)] == [False, True]
@@ -404,20 +410,20 @@ async def test_an_older_follower_tells_of_none_and_is_answered(guarded):
 
 
 async def test_a_follower_keeps_nothing_of_a_repair(mending):
-    with closing(ArchiveWriter(mending.folder)) as archive:
-        follower = Following(FlushingClient(mending.replica), archive, 1e9, 7, None)
+    with closing(FollowedWriter(mending.folder)) as backup_writer:
+        follower = Following(FlushingClient(mending.replica), backup_writer, 1e9, 7, None)
 
         async def damage_and_repair(follower):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(follower.run)
-                await mending.until(lambda: archive.newest)
-                await mending.write(archive)
+                await mending.until(lambda: backup_writer.newest)
+                await mending.write(backup_writer)
                 newest = max(mending.folder.glob("*.log"))
                 HARMS["the middle of a log"](newest, None)
                 await mending.until(mending.has_every_write)
                 nursery.cancel_scope.cancel()
 
-        world = {"_zk": "the replica", "_archive": "has its own episodes"}
+        world = {"_zk": "the replica", "_writer": "has its own episodes"}
         await twice_async(
             follower, damage_and_repair, may_differ={"_due_s": "a clock"}, may_grow=world
         )
@@ -428,9 +434,11 @@ async def test_a_hook_that_fails_runs_again_without_new_writes(mending, monkeypa
     runs = tmp_path / "runs"
     runs.touch()
     options = {"every_s": 1e9, "keep": 7, "hook": f"printf x >> '{runs}'; exit 1"}
-    with closing(ArchiveWriter(mending.folder)) as archive:
+    with closing(FollowedWriter(mending.folder)) as backup_writer:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(Following(FlushingClient(mending.replica), archive, **options).run)
+            nursery.start_soon(
+                Following(FlushingClient(mending.replica), backup_writer, **options).run
+            )
             await mending.until(lambda: runs.stat().st_size >= 5)
             nursery.cancel_scope.cancel()
 
@@ -445,10 +453,10 @@ async def test_a_slow_client_keeps_its_turn_and_one_that_has_gone_leaves_nothing
         for number in (0, 1, 0, 1):  # it begins again once
             assert ask(replica, number)
             await trio.sleep(IDLE_S - 1)
-            backups.look()
+            backups.close_abandoned()
             assert backups._running.number == number
         await trio.sleep(2)
-        backups.look()
+        backups.close_abandoned()
         assert backups._checkpointer.needed == (0, 0)
         assert replica.storage.tree._view._holders == 1
 
@@ -500,8 +508,8 @@ async def test_the_hook_runs_once_after_each_write_and_each_backup(
     monkeypatch.setattr(trio, "run_process", run_process)
     monkeypatch.setattr(following, "HOOK_EVERY_S", 1)
     guarded.run("auth digest super:test")
-    with closing(ArchiveWriter(tmp_path / "kept")) as archive:
-        follower = Following(FlushingClient(guarded), archive, 1e9, 7, "upload")
+    with closing(FollowedWriter(tmp_path / "kept")) as backup_writer:
+        follower = Following(FlushingClient(guarded), backup_writer, 1e9, 7, "upload")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(follower._follow)
             await trio.sleep(5)
@@ -520,49 +528,49 @@ async def test_the_hook_runs_once_after_each_write_and_each_backup(
 async def test_the_log_is_kept_only_while_a_backup_runs(replica):
     checkpointer = ManualCheckpointer(replica)
     backups = LiveBackups(checkpointer)
-    backups.look()
+    backups.close_abandoned()
     checkpointer.backup = lambda *_: "begun"
     backups._begun(None, 5, is_super=True)
     assert checkpointer.needed == (5, sys.maxsize)
 
 
 @pytest.fixture
-def archive(guarded, tmp_path):
+def backup_writer(guarded, tmp_path):
     """An empty folder for the backups of `guarded`."""
     guarded.run("auth digest super:test")
-    with closing(ArchiveWriter(tmp_path / "kept")) as opened:
+    with closing(FollowedWriter(tmp_path / "kept")) as opened:
         yield opened
 
 
 async def test_the_backup_after_a_gap_replaces_only_that_of_a_recent_gap(
-    guarded, archive, autojump_clock
+    guarded, backup_writer, autojump_clock
 ):
-    follower, counts = Following(FlushingClient(guarded), archive, 1e9, 7, None), []
+    follower, counts = Following(FlushingClient(guarded), backup_writer, 1e9, 7, None), []
     hour_s = following.GAPS_MERGE_S
     for pause_s in (0, 1, hour_s - 1, hour_s - 1, hour_s + 1, 1):
         await trio.sleep(pause_s)
         await follower._bridge_gap()
-        counts.append(len(backups_in(archive.folder)))
+        counts.append(len(backups_in(backup_writer.folder)))
     assert counts == [1, 2, 2, 2, 3, 3]
 
 
 @pytest.mark.parametrize(("age_s", "due_s"), [(45, 15), (500, 0), (-500, 60)])
 async def test_a_follower_that_starts_again_counts_from_its_last_backup(
-    guarded, archive, monkeypatch, age_s, due_s
+    guarded, backup_writer, monkeypatch, age_s, due_s
 ):
     client = FlushingClient(guarded)
-    await Following(client, archive, 60, 7, None)._back_up()
-    now_s = archive.newest.summary.taken_ms / 1000 + age_s
+    await Following(client, backup_writer, 60, 7, None)._back_up()
+    now_s = backup_writer.newest.summary.taken_ms / 1000 + age_s
     monkeypatch.setattr(following, "time", SimpleNamespace(time=lambda: now_s))
-    assert Following(client, archive, 60, 7, None)._wait_s() == pytest.approx(due_s)
+    assert Following(client, backup_writer, 60, 7, None)._wait_s() == pytest.approx(due_s)
 
 
 async def test_a_follower_does_not_ask_an_ensemble_for_the_entries_of_its_predecessor(
-    guarded, archive
+    guarded, backup_writer
 ):
-    follower = Following(FlushingClient(guarded), archive, 1e9, 7, None)
+    follower = Following(FlushingClient(guarded), backup_writer, 1e9, 7, None)
     await follower._bridge_gap()
-    (stretch,), machine = stretches_in(archive.folder), guarded.server.machine
+    (stretch,), machine = stretches_in(backup_writer.folder), guarded.server.machine
     guarded.run("set /secret later")
     assert await follower._entries_after(stretch)
     before = Configuration.decode(machine.configuration)

@@ -35,7 +35,7 @@ def test_each_backlog_of_a_client_is_charged_to_the_memory_budget(ends):
 def test_output_that_a_flush_causes_goes_out_in_the_same_round(ends):
     poller, flushed = ends[0], []
     second = SimpleNamespace(flush=lambda: flushed.append(2))
-    poller.mark(SimpleNamespace(flush=lambda: poller.mark(second)))
+    poller.flush_soon(SimpleNamespace(flush=lambda: poller.flush_soon(second)))
     poller.flush_all()
     assert flushed == [2]
 
@@ -120,6 +120,6 @@ def test_a_connection_that_ends_is_closed_only_after_its_unfinished_reply(ends):
     connection.finish()
     transport.flush()
     reply.parts = [b"reply"]
-    connection.release()
+    connection.pass_finished()
     transport.flush()
     assert [theirs.recv(9), theirs.recv(9)] == [b"reply", b""]

@@ -117,7 +117,7 @@ async def test_a_replica_without_a_descriptor_left_reaches_nobody_and_goes_on(po
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, hard))
     try:
         assert await sockets.connect(Address("127.0.0.1", port)) is None
-        assert trimmer.look() == MEMORY_EVERY_S
+        assert trimmer.trim_if_grown() == MEMORY_EVERY_S
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     assert soft - 64 <= client_descriptors() < soft

@@ -15,7 +15,7 @@ ALONE = ("unshare", "--map-root-user", "--net", "--pid", "--kill-child", "--moun
 """All processes end with the shell."""
 COORD = f"""#!{sys.executable}
 from pathlib import Path
-from coord.cli import main, connecting as servers
+from coord.cli import main, connecting
 from coord.cli.ensemble import own_host
 own_host.USUAL_FILE, servers.CONNECTED_WITHIN_S = Path("usual.toml"), 0.2
 main.main(prog_name="coord")

@@ -13,7 +13,7 @@ import pytest
 
 import coord
 from coord.console.pages import FILES
-from coord.status.diagnosis import VOTE_LOST
+from coord.status.diagnosis import VOTER_LOST
 from coord.storage.file_systems import SCRATCH, kind_of
 from tests.support.commands import coord_here
 from tests.support.processes import PATIENCE_S, wait_for
@@ -47,7 +47,7 @@ def test_deleting_all_data_folders_under_running_replicas_is_recoverable(tmp_pat
             ensemble.wait_until_told(replica, f"ERROR replica {replica}: files of the data folder")
         zk.create("/after")
         status = coord_here("status", "--hosts", ensemble.hosts)
-        assert status.returncode == VOTE_LOST
+        assert status.returncode == VOTER_LOST
         assert "files are gone at replicas 1, 2 and 3" in status.stdout
         assert "restart this replica with an empty folder" in status.stdout
         assert coord_here("status", "--hosts", ensemble.hosts_of([1])).returncode == 0, "no restart"

@@ -28,7 +28,7 @@ print(served.get(), "served", statuses, zk.describe_lock("/lock").holders)
 BACKGROUND = """
 import os, sys, threading
 from coord import client
-from coord.client._process import exit_and_fork as ending
+from coord.client._process import exit_and_fork
 
 ending.FAREWELL_SECONDS = 30
 zk = client.blocking.shared(os.environ["COORD_HOSTS"], close_timeout=30)

@@ -16,7 +16,7 @@ def start(work):
 """
 TOLD = """
 from coord import client
-from coord.client._process import exit_and_fork as ending
+from coord.client._process import exit_and_fork
 ending.GRACE_SECONDS = ending.FAREWELL_SECONDS = ending.PAUSE_SECONDS = 30
 zk = client.blocking.shared(HOSTS)
 
@@ -75,7 +75,7 @@ def after_the_library():
         print(len(other.describe_lock(PATH).holders), "holds, its thread runs:", ran.wait(60))
 
 from coord import client
-from coord.client._process import exit_and_fork as ending
+from coord.client._process import exit_and_fork
 ending.FAREWELL_SECONDS = 30
 
 def hold():
@@ -92,7 +92,7 @@ start(hold)
 WORKER = """
 import multiprocessing
 from coord import client
-from coord.client._process import exit_and_fork as ending
+from coord.client._process import exit_and_fork
 
 def hold():
     with client.blocking.connect(HOSTS) as zk, zk.lock(PATH):

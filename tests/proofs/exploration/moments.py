@@ -120,7 +120,7 @@ class Moments:
         that the replica is in this role and epoch; if that changes nothing it is not asked again.
         """
         sender, message = record(letter)
-        if isinstance(message, Heartbeat) and message.round == 1:
+        if isinstance(message, Heartbeat) and message.beat == 1:
             return own
         node = replica.node
         is_stale = message.epoch != node.epoch and not (

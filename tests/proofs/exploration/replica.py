@@ -71,7 +71,7 @@ class ExploredReplica(NodeDriver):
         number = self.disk.under_way[0].number
         self.disk.sync(number)
         self.node.stored(number)
-        self.release(number)
+        self.send_held(number)
         self._perform()
 
     def drain(self) -> None:

@@ -87,7 +87,7 @@ class Referee:
             case m.OpenWindow(epoch, window):
                 self._fast[epoch, window] = replica.node.membership.system.replicates_fast
             case m.Vote(epoch, window):
-                for mark in message.marks:
+                for mark in message.prefixes:
                     self._voted[epoch, window, mark.chain] |= 1 << replica.id
                     if self._fast[epoch, window].holds(self._voted[epoch, window, mark.chain]):
                         self.decide(mark.index, mark.chain, epoch)

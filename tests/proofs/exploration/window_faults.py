@@ -120,7 +120,7 @@ FAULTS = {
     "changes_while_open": WindowFault(
         "a change of members does not wait for the end of a window",
         2,
-        (WindowKeeper.release_log, "return not self.is_open", "return True"),
+        (WindowKeeper.yield_log, "return not self.is_open", "return True"),
         (Node.change, "self._proposer()", "self._role"),
         changes=0.02,
     ),

@@ -256,7 +256,7 @@ def test_a_turn_that_is_used_up_asks_for_the_next_one(served, client, other):
     pressure = served.clients.back_pressure
     for each in (client, other):
         pressure.park(each.connection)
-    pressure.release = lambda _connection: pressure.answered(TURN_BYTES + 1)
+    pressure.resume = lambda _connection: pressure.answered(TURN_BYTES + 1)
     served.clients.go_on()
     assert (other.connection.parking, pressure.can_go_on) == (True, True)
 

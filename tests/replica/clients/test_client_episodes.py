@@ -53,7 +53,7 @@ class Stage(Served):
         self.resident.create("/large", bytes(100_000))
         self.resident.create("/small")
         self.commit()
-        self.clients.disk_reserve.looked(ROOMY)
+        self.clients.disk_reserve.measured(ROOMY)
         self.calm()
 
     def leave(self, *clients: ServedClient) -> None:
@@ -234,11 +234,11 @@ def an_event_waits_behind_a_long_reply(stage: Stage):
 
 def a_disk_fills_and_empties(stage: Stage):
     reserve = stage.clients.disk_reserve
-    reserve.looked(Space(100_000 * MIB, MIB, 0, 0))
+    reserve.measured(Space(100_000 * MIB, MIB, 0, 0))
     reserve.told(is_ensemble_short=True)
     stage.resident.set("/small", b"refused")
     stage.wait(1000)
-    reserve.looked(ROOMY)
+    reserve.measured(ROOMY)
     reserve.told(is_ensemble_short=False)
     assert [change.is_short for change in reserve.take_changes()] == [True, True, False, False]
 

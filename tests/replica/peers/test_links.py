@@ -285,7 +285,7 @@ def heartbeat(epoch, stored):
 def test_a_replica_is_refused_if_its_disk_has_lost_progress_that_it_reported(said, shown, lack):
     """An older copy of a disk has forgotten what counts."""
     met = Meeting()
-    met.links.rollback_guard.hear(met.accept(hello(2, 1)).peer, said)
+    met.links.rollback_detector.hear(met.accept(hello(2, 1)).peer, said)
     if lack is None:
         assert met.accept(hello(2, 1, progress=shown)) is not None
         assert met.lines == []
@@ -300,14 +300,14 @@ def test_a_replica_is_refused_if_its_disk_has_lost_progress_that_it_reported(sai
 def test_a_new_disk_is_not_compared_with_the_old_disks_progress():
     """Whether it votes is decided by its disk id."""
     met = Meeting()
-    met.links.rollback_guard.hear(met.accept(hello(2, 1)).peer, ack(0x701, 41))
+    met.links.rollback_detector.hear(met.accept(hello(2, 1)).peer, ack(0x701, 41))
     new = hello(2, 1, progress=DiskProgress(0, 0, 0), disk_id=5)
     link = met.accept(new)
-    met.links.rollback_guard.hear(link.peer, ack(0x803, 41))  # a late word of the lost disk
+    met.links.rollback_detector.hear(link.peer, ack(0x803, 41))  # a late word of the lost disk
     assert met.accept(new) is not None
-    met.links.rollback_guard.hear(link.peer, Ack(0x803, 5, 90, 90))
+    met.links.rollback_detector.hear(link.peer, Ack(0x803, 5, 90, 90))
     assert met.refusal(hello(2, 1)).ground == RefusalGround.OTHER  # a copy of the one before
-    met.links.rollback_guard.hear(link.peer, ack(0x803, 42))  # which is in use, too
+    met.links.rollback_detector.hear(link.peer, ack(0x803, 42))  # which is in use, too
     assert met.refusal(hello(2, 1)).ground == RefusalGround.OUTDATED
 
 
@@ -427,7 +427,7 @@ def test_a_stranger_of_another_ensemble_does_not_end_a_restored_replica():
 
 
 def test_a_late_message_lowers_no_progress_that_a_disk_has_reported():
-    guard = Meeting().links.rollback_guard
+    guard = Meeting().links.rollback_detector
     for epoch, stored in (0x701, 41), (0x701, 40), (0x601, 42):
         guard.hear(2, ack(epoch, stored))
     assert guard.known(2, 1002) == FURTHER

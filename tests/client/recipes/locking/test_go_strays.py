@@ -14,8 +14,8 @@ import pytest
 import trio
 
 from coord.client import testing
-from coord.client.recipes._locking import go_strays as strays
-from coord.client.recipes._locking.go_strays import GUARD, Sweep
+from coord.client.recipes._locking import go_strays
+from coord.client.recipes._locking.go_strays import SHIELD, Sweep
 from coord.client.recipes._locking.layouts import ELECTIONS, LOCKS, SEEN, SHARED, may_be_go
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
@@ -231,11 +231,11 @@ async def test_an_old_guard_stays_when_it_is_renewed_just_before_its_delete(fake
     async with zk.lock("/x"):
         assert not await GoLock(other).lock()
     fake.tree.pass_time(3600)
-    guard = f"/x/{GUARD}"
+    shield = f"/x/{SHIELD}"
     fake.before(OpCode.MULTI, list)  # the contender joins
-    fake.before(OpCode.MULTI, lambda: fake.tree.put(guard, fake.tree[guard].data))
+    fake.before(OpCode.MULTI, lambda: fake.tree.put(shield, fake.tree[shield].data))
     assert not await is_taken(zk.lock("/x", wait=False))
-    assert guard in fake.tree
+    assert shield in fake.tree
 
 
 async def test_the_guard_stays_while_a_go_program_waits_without_its_znode(fake, zk, other):
@@ -255,7 +255,7 @@ async def test_the_guard_stays_while_a_go_program_waits_without_its_znode(fake, 
 async def test_the_guard_goes_ten_minutes_after_the_last_stray(fake, zk, other):
     async with zk.lock("/x"):
         assert not await GoLock(other).lock()
-    for seconds, tries, names in ((500, 1, [GUARD]), (500, 0, [GUARD]), (110, 0, [])):
+    for seconds, tries, names in ((500, 1, [SHIELD]), (500, 0, [SHIELD]), (110, 0, [])):
         fake.tree.pass_time(seconds)
         for _ in range(tries):
             assert not await GoLock(other).lock()
@@ -288,7 +288,7 @@ async def test_the_stray_of_a_failed_try_is_deleted_when_our_holder_leaves(
 ):
     async with getattr(zk, hold)("/x"):
         late = await GoLock(other, marker).join()
-    assert fake.tree.names("/x") == [GUARD]
+    assert fake.tree.names("/x") == [SHIELD]
     assert 'use the layout "zk"' in caplog.text
     assert not await late.wait()
 
@@ -316,13 +316,13 @@ async def test_a_holder_of_go_is_waited_for_and_those_behind_it_are_not(zk, othe
 async def test_tries_at_the_head_of_the_queue_are_known_by_the_guard(
     fake, zk, other, marker, monkeypatch
 ):
-    monkeypatch.setattr(strays, "AT_ONCE", 2)
+    monkeypatch.setattr(go_strays, "AT_ONCE", 2)
     async with zk.lock("/x"):
         assert not await GoLock(other).lock()
     for _ in range(5):
         assert not await GoLock(other, marker).lock()
     assert not await is_taken(zk.lock("/x", wait=False))
-    assert fake.tree.names("/x") == [GUARD]
+    assert fake.tree.names("/x") == [SHIELD]
 
 
 @pytest.mark.parametrize("has_had_an_heir", [False, True])
@@ -337,14 +337,14 @@ async def test_a_holder_that_is_killed_soon_has_already_deleted_the_stray(
             await GoLock(other).lock()
             await until_quiet()
             fake.expire(killed.session.id)
-    assert fake.tree.names("/x") == [GUARD]
+    assert fake.tree.names("/x") == [SHIELD]
 
 
 async def test_a_holder_sweeps_strays_itself_if_its_successor_has_given_up(fake, zk, other):
     async with zk.lock("/x"):
         assert await is_waited_for(other.lock("/x"), 0.5)
         assert not await GoLock(other).lock()
-    assert fake.tree.names("/x") == [GUARD]
+    assert fake.tree.names("/x") == [SHIELD]
 
 
 @pytest.mark.parametrize("mishap", ["drop_reply", "drop_request"])
@@ -354,7 +354,7 @@ async def test_a_lost_connection_does_not_end_the_sweeping(fake, zk, other, mish
         fake.tree.put(f"/x/_c_{'f' * 32}-lock-0000000009", b"", owner=1)
         await trio.sleep(3)
         assert len(fake.tree.names("/x")) == 4
-        assert GUARD in fake.tree.names("/x")
+        assert SHIELD in fake.tree.names("/x")
 
 
 async def test_a_stray_that_may_not_be_deleted_is_waited_for(fake, zk, other, caplog):
@@ -363,7 +363,7 @@ async def test_a_stray_that_may_not_be_deleted_is_waited_for(fake, zk, other, ca
         assert not await GoLock(other).lock()
         await until_quiet()
         assert "NoAuth" in caplog.text
-        assert GUARD not in fake.tree.names("/x")
+        assert SHIELD not in fake.tree.names("/x")
 
 
 async def test_the_layout_zk_keeps_its_place_among_ours(fake, zk):
@@ -404,24 +404,24 @@ async def test_a_long_queue_is_listed_at_most_once_for_each_that_moves_up(fake, 
 @pytest.mark.parametrize("table", [LOCKS, SHARED, ELECTIONS])
 def test_curator_sorts_the_names_that_it_does_not_know_behind_every_number(table):
     layout = table["coord"]
-    assert min(GUARD, *layout.names("write", layout.marker(), 1)) > "2147483647"
+    assert min(SHIELD, *layout.names("write", layout.marker(), 1)) > "2147483647"
 
 
 def test_no_library_takes_the_guard_for_a_contender():
-    assert not any(layout.contenders([GUARD]) for layout in SEEN.values())
-    assert contender(GUARD.encode()) is None
-    assert GUARD.rpartition("-")[2].rpartition("__")[2] == GUARD, "Go's error shows all of it"
+    assert not any(layout.contenders([SHIELD]) for layout in SEEN.values())
+    assert contender(SHIELD.encode()) is None
+    assert SHIELD.rpartition("-")[2].rpartition("__")[2] == SHIELD, "Go's error shows all of it"
 
 
 def test_a_guard_remembers_only_the_latest_sessions_of_go():
-    guard = strays.GoGuard(0)
+    shield = go_strays.GoShield(0)
     for session in (*range(100), 70):
-        guard = guard.knowing(session)
-    assert guard.sessions == (68, 69, *range(71, 100), 70)
+        shield = shield.knowing(session)
+    assert shield.sessions == (68, 69, *range(71, 100), 70)
 
 
 async def test_no_stray_is_deleted_once_the_numbers_have_no_order(zk):
     listing = Listing(["a__lock__-2147483648", f"_c_{32 * '0'}-lock-0000000001"])
-    sweep = strays.Sweep(zk._calls, Place(zk.session, "/x", "a"), listing.queue[0])
+    sweep = go_strays.Sweep(zk._calls, Place(zk.session, "/x", "a"), listing.queue[0])
     assert await sweep.run(listing)
     assert len(listing.queue) == 2

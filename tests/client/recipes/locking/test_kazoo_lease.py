@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client.recipes._locking import kazoo_lease as lease_holder
+from coord.client.recipes._locking import kazoo_lease
 from coord.wire.numbers import OpCode
 from tests.client.waiting import is_taken
 
@@ -62,9 +62,9 @@ def test_kazoo_and_we_agree_on_the_end_of_a_lease_in_every_time_zone(zone):
         patch.setenv("TZ", zone)
         time.tzset()
         try:
-            ours = json.loads(lease_holder.record("marker", 86_400.7))
+            ours = json.loads(kazoo_lease.record("marker", 86_400.7))
             theirs = client.Znode(json.dumps(ours | {"holder": "kazoo"}).encode(), None)
-            left = lease_holder.seconds_left(theirs, 86_390)
+            left = kazoo_lease.seconds_left(theirs, 86_390)
         finally:
             patch.undo()
             time.tzset()

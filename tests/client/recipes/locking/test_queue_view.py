@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord.client import LockLost
-from coord.client.recipes._locking import queue_view as view
+from coord.client.recipes._locking import queue_view
 from coord.wire.numbers import OpCode
 from tests.client.fake import FakeConnection
 from tests.client.waiting import is_taken, is_waited_for, until_quiet
@@ -40,7 +40,7 @@ async def test_a_long_queue_is_listed_less_often_than_readers_come(fake, zk, nur
 
 async def test_one_of_many_readers_is_not_refused_for_a_writer_that_has_left(zk, other, nursery):
     async with other.write_lock("/x", layout="kazoo"):
-        for _ in range(view.FEW + 2):
+        for _ in range(queue_view.FEW + 2):
             nursery.start_soon(partial(read_for, 60, zk, layout="kazoo"))
             await until_quiet()
     await until_quiet()
@@ -50,7 +50,7 @@ async def test_one_of_many_readers_is_not_refused_for_a_writer_that_has_left(zk,
 async def test_one_of_many_readers_does_not_enter_by_a_listing_that_lacks_it(
     fake, zk, nursery, monkeypatch
 ):
-    for _ in range(view.FEW + 2):
+    for _ in range(queue_view.FEW + 2):
         nursery.start_soon(read_for, 5, zk)
         await until_quiet()
     before, delayed = set(fake.tree.names("/x")), []
@@ -70,7 +70,7 @@ async def test_one_of_many_readers_waits_for_a_writer_that_has_come_in_between(z
         async with lock:
             await trio.sleep(60)
 
-    for _ in range(view.FEW + 2):
+    for _ in range(queue_view.FEW + 2):
         nursery.start_soon(hold, zk.read_lock("/x"))
         await until_quiet()
     nursery.start_soon(hold, other.write_lock("/x"))
@@ -87,7 +87,7 @@ async def test_one_of_many_readers_waits_for_a_writer_at_a_path_that_was_made_ag
                 with trio.CancelScope(shield=True):
                     await trio.sleep(60)
 
-    count = view.FEW + 2
+    count = queue_view.FEW + 2
     for _ in range(count):
         nursery.start_soon(hold, zk.read_lock("/x"))
         await until_quiet()

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client.recipes._writes import exactly_once as once
+from coord.client.recipes._writes import exactly_once
 from coord.client.znodes import new_marker
 from coord.wire.numbers import OpCode
 from tests.client import mishaps
@@ -93,7 +93,7 @@ async def test_an_outcome_that_was_in_doubt_for_too_long_is_unknown(fake):
     asleep: list[float] = []
 
     def fall_asleep():
-        asleep.append(once.MARK_SECONDS_MAX)
+        asleep.append(exactly_once.MARK_SECONDS_MAX)
         fake.tree.delete(f"/c/{fake.tree.names('/c')[0]}")
 
     async with fake.connect(clock=lambda: trio.current_time() + sum(asleep)) as zk:
@@ -107,7 +107,7 @@ async def test_an_outcome_that_was_in_doubt_for_too_long_is_unknown(fake):
 async def littered(fake, counter):
     """A counter with the marks of clients that are dead, and something else."""
     await counter.add()
-    for number in range(once.MARKS_MAX):
+    for number in range(exactly_once.MARKS_MAX):
         fake.tree.put(f"/c/op-{number}", b"")
     fake.tree.put("/c/mine", b"")
     return counter
@@ -116,7 +116,7 @@ async def littered(fake, counter):
 async def test_marks_of_dead_clients_are_swept_when_there_are_many(fake, zk, littered):
     await littered.add()
     for _ in range(2):
-        assert len(fake.tree.names("/c")) > once.MARKS_MAX
+        assert len(fake.tree.names("/c")) > exactly_once.MARKS_MAX
         fake.tree.pass_time(3600)
         await littered.add()
         await zk.sync()

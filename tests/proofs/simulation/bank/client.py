@@ -11,9 +11,9 @@ from coord import client
 from coord.client._mirror.mirror import Mirror
 from coord.client._network.release_on_crash import Lifeline, Lifelines
 from coord.client.changes import ChangeReader
-from coord.client.recipes._locking import acquiring as queue
+from coord.client.recipes._locking import acquiring
 from coord.client.recipes._locking.presence import Presence
-from coord.client.recipes._writes import exactly_once as once
+from coord.client.recipes._writes import exactly_once
 from coord.client.recipes.lease import LeaseTerm
 from coord.client.session import Proofs
 from coord.replica.clients import admission
@@ -64,7 +64,7 @@ def a_guard_guards_nothing(patch: pytest.MonkeyPatch) -> None:
 
 def a_waiter_does_not_watch_its_own_znodes(patch: pytest.MonkeyPatch) -> None:
     """It enters when its blockers have gone, although `resign_to` has deleted its znode."""
-    kept = queue._Wait.for_all
+    kept = acquiring._Wait.for_all
 
     async def for_all(wait, blockers, until: float) -> bool:
         own, wait._place.presence = wait._place.presence, Unwatched()
@@ -77,7 +77,7 @@ def a_waiter_does_not_watch_its_own_znodes(patch: pytest.MonkeyPatch) -> None:
         def questions(self, watches, _paths):
             return super().questions(watches, ())
 
-    patch.setattr(queue._Wait, "for_all", for_all)
+    patch.setattr(acquiring._Wait, "for_all", for_all)
 
 
 def a_fence_forgets_its_token(patch: pytest.MonkeyPatch) -> None:
@@ -127,14 +127,14 @@ def a_write_whose_reply_is_lost_is_repeated(patch: pytest.MonkeyPatch) -> None:
     """Each attempt makes a mark of its own, so nothing shows that one before has succeeded."""
     marks = count()
     mark = property(lambda operation: f"{operation.folder}/op-{next(marks)}")
-    patch.setattr(once.Operation, "mark", mark)
+    patch.setattr(exactly_once.Operation, "mark", mark)
 
 
 def a_put_whose_reply_is_lost_counts_as_done(patch: pytest.MonkeyPatch) -> None:
-    async def look(_operation: once.Operation, _lost: Exception) -> once.Done:
-        return once.Done(b"", 0)
+    async def look(_operation: exactly_once.Operation, _lost: Exception) -> exactly_once.Done:
+        return exactly_once.Done(b"", 0)
 
-    patch.setattr(once.Operation, "_look", look)
+    patch.setattr(exactly_once.Operation, "_find_outcome", look)
 
 
 def a_mirror_publishes_each_pass(patch: pytest.MonkeyPatch) -> None:

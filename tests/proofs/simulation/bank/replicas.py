@@ -23,7 +23,7 @@ from coord.replica.clients.admission import _refuse_as_expired
 from coord.replica.clients.connections import InFlightRequest
 from coord.replica.clients.replies import Replies
 from coord.replica.clients.session_endings import Endings
-from coord.replica.peers.links import RollbackGuard
+from coord.replica.peers.links import RollbackDetector
 from coord.replica.session_expiry import SessionExpiry
 from coord.wire.numbers import EventType, OpCode, Permission
 from tests.proofs.simulation.life import Life
@@ -212,7 +212,7 @@ def who_may_write_may_change_the_acl(patch: pytest.MonkeyPatch) -> None:
 
 def a_hello_counts_that_was_overtaken(patch: pytest.MonkeyPatch) -> None:
     """Who has gone on over another link is taken for an older copy of its disk, and told to end."""
-    patch.setattr(RollbackGuard, "doubt", lambda *_args: False)
+    patch.setattr(RollbackDetector, "doubt", lambda *_args: False)
 
 
 def the_end_of_a_session_is_seen_in_slices(patch: pytest.MonkeyPatch) -> None:
