@@ -19,6 +19,7 @@ from coord.cli.child.start_failures import start_failure
 from coord.cli.connecting import say_if_guessed
 from coord.cli.output import NOT_YET, UNAVAILABLE, warn
 from coord.client import Client, ClientConfig, Held, LayoutName, LockLost, ZooKeeperError
+from coord.client._requests.waiting import TRY_SECONDS
 from coord.frozen import define
 
 if TYPE_CHECKING:
@@ -58,6 +59,8 @@ class Holding(Running):
     """In seconds; None leaves it to the environment."""
     timeout: float | None = None
     """How many seconds to wait for PATH; None: for ever, unless `wait` is false."""
+    skip: bool = False
+    """Whether to try once, and to count a refusal as a success."""
     _ended: str | None = None
     _deadline: float = 0.0
     _told: set[int] = attrs.field(factory=set, init=False)
@@ -76,9 +79,9 @@ class Holding(Running):
 
     async def _work(self, zk: Client) -> None:
         take, timeout_s = zk.lock if self.what == "lock" else zk.lead, zk.session.timeout
-        limit_s = self.timeout if self.wait else 0
+        limit_s = self.timeout if self.wait and not self.skip else 0
         await say_if_guessed()
-        waiting = trio.CancelScope()
+        waiting, began = trio.CancelScope(), trio.current_time()
         if limit_s != 0:
             zk._nursery.start_soon(self._tell_of_wait, zk, waiting)  # noqa: SLF001
         try:
@@ -92,7 +95,11 @@ class Holding(Running):
                     await self._run(held, own_guardian, zk.session.timeout)
         except trio.WouldBlock:
             waiting.cancel()
-            self._give_up(f"{await self._holder(zk)}, so {self.command[0]} was not run", NOT_YET)
+            if self.skip and trio.current_time() - began < TRY_SECONDS:  # else nobody has answered
+                self._status = 0
+            else:
+                why = await self._holder(zk)
+                self._give_up(f"{why}, so {self.command[0]} was not run", NOT_YET)
         except LockLost as lost:
             self._ended = lost.reason
         finally:

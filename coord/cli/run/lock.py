@@ -28,6 +28,9 @@ _options = combined(
         "--wait/--no-wait", default=True, help=f"If PATH is taken: wait, or exit with {NOT_YET}."
     ),
     option(
+        "--skip", is_flag=True, help="If PATH is taken, print nothing and exit with 0: for cron."
+    ),
+    option(
         "--timeout",
         metavar="TIME",
         callback=parsed(_limit),
@@ -59,8 +62,9 @@ _options = combined(
 
 
 def _hold(what: Literal["lock", "lead"], options: dict[str, Any]) -> None:
-    if options["timeout"] and not options["wait"]:
-        raise click.UsageError("--no-wait and --timeout exclude each other: give only one of them")
+    if options["timeout"] and (options["skip"] or not options["wait"]):
+        once = "--skip" if options["skip"] else "--no-wait"
+        raise click.UsageError(f"{once} and --timeout exclude each other: give only one of them")
     with lasting_imports():
         from coord.cli.run.hold import Holding
 
@@ -73,7 +77,7 @@ def lock(**options: Any) -> None:
     """Run COMMAND while holding the lock PATH.
 
     \b
-      coord lock /locks/backup --no-wait -- ./backup.sh
+      coord lock /locks/backup --skip -- ./backup.sh
 
     COMMAND's environment has COORD_LOCK_TOKEN (the fencing token), COORD_LOCK_PATH,
     COORD_LOCK_ZNODE (the znode that a transaction should check) and COORD_HOSTS. COMMAND runs in

@@ -193,3 +193,23 @@ async def test_a_waiting_and_a_refused_command_name_the_holder(stage, capsys, ta
 async def test_a_free_lock_is_taken_silently(stage, capsys):
     stage.children.append(ScriptedChild(5))
     assert (await status_of(holding()), capsys.readouterr().err) == (0, "")
+
+
+async def test_skip_succeeds_silently_while_another_client_holds(stage, capsys):
+    async with stage.zk.lock("/a"):
+        assert (await status_of(holding(skip=True)), capsys.readouterr().err) == (0, "")
+
+
+async def test_skip_runs_the_command_if_the_lock_is_free(stage):
+    stage.children.append(ScriptedChild(5, status=3))
+    assert await status_of(holding(skip=True)) == 3
+
+
+async def test_skip_does_not_take_an_outage_for_a_holder(stage, servers, monkeypatch, capsys):
+    async def fail():
+        for replica in servers.replicas:
+            servers.stop(replica)
+
+    monkeypatch.setattr("coord.cli.run.hold.say_if_guessed", fail)  # after the connect
+    assert await status_of(holding(skip=True)) == 75
+    assert "no server answered" in capsys.readouterr().err

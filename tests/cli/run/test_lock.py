@@ -36,6 +36,7 @@ def test_lock_and_elect_pass_their_options_to_the_recipe(monkeypatch, command, w
         ("--timeout -3", [0]),
         ("--timeout soon", []),
         ("--timeout 5 --no-wait", []),
+        ("--timeout 5 --skip", []),
     ],
 )
 def test_a_timeout_is_a_time_and_may_be_zero_or_less(monkeypatch, options, limits):

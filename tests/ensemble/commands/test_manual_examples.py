@@ -84,7 +84,7 @@ def test_the_readmes_four_commands_run_as_typed(hosts):
     typed = (lock, elect, put, [*watch, "--once"])
     done = [run_coord(name, "--hosts", hosts, *words) for name, *words in typed]
     assert [each.returncode for each in done] == [0, 0, 0, 0], done
-    assert [each.stdout.strip() for each in done] == ["only one runs", "I lead", "", "5"]
+    assert [each.stdout.strip() for each in done] == ["my job", "my server", "", "5"]
 
 
 def test_each_name_in_the_table_for_kazoos_users_exists():
