@@ -90,7 +90,7 @@ def encode(record: object) -> bytes:
     try:
         return encoder(record)
     except (struct.error, TypeError, AttributeError, UnicodeEncodeError) as error:
-        raise EncodeError(f"{type(record).__name__}: {error}") from error
+        raise EncodeError(f"cannot encode {type(record).__name__}: {error}") from error
 
 
 def decode(cls: type[T], data: bytes, offset: int = 0) -> tuple[T, int]:
@@ -99,7 +99,7 @@ def decode(cls: type[T], data: bytes, offset: int = 0) -> tuple[T, int]:
     try:
         return decoder(data, offset)
     except (struct.error, ValueError) as error:
-        raise DecodeError(f"{cls.__name__}: {error}") from error
+        raise DecodeError(f"cannot decode {cls.__name__}: {error}") from error
 
 
 def compile_codec(cls: type) -> None:
@@ -112,7 +112,10 @@ def decode_all(cls: type[T], data: bytes) -> T:
     """Read the record of class `cls` that fills `data` to its last byte."""
     record, end = decode(cls, data)
     if end != len(data):
-        raise DecodeError(f"{cls.__name__}: {len(data) - end} bytes left over")
+        raise DecodeError(
+            f"cannot decode {cls.__name__}: {len(data) - end} bytes are left over after its last"
+            " field"
+        )
     return record
 
 
@@ -132,7 +135,9 @@ def _field(name: str, annotation: object) -> Field:
         return Field(name, annotation)
     encodings = [m for m in getattr(annotation, "__metadata__", ()) if isinstance(m, Encoding)]
     if not encodings:
-        raise TypeError(f"field {name}: {annotation!r} says nothing about its encoding")
+        raise TypeError(
+            f"field {name}: {annotation!r} says nothing about its encoding; use one of jute's types"
+        )
     (encoding,) = encodings
     if encoding in (Encoding.VECTOR, Encoding.ITEMS):
         return Field(name, encoding, _field("an item of " + name, _item_annotation(annotation)))
@@ -253,7 +258,7 @@ class _DecoderSource(_Source):
         self.flush()
         self.add(
             f"if {length} < {-1 if field.kind in _NULLABLE else 0}:",
-            f"    raise DecodeError(f'length {{{length}}} of {field.name}')",
+            f"    raise DecodeError(f'{field.name} has the invalid length {{{length}}}')",
             f"if {length} < 0:",
             f"    {result} = None",
             "else:",
@@ -271,7 +276,8 @@ class _DecoderSource(_Source):
         self.add(
             f"{end} = _at + {length}",
             f"if {end} > _size:",
-            f"    raise DecodeError(f'{{{length}}} bytes of {field.name}, {{_size - _at}} left')",
+            f"    raise DecodeError(f'{field.name} needs {{{length}}} bytes,"
+            " but only {_size - _at} are left')",
         )
         if field.kind in _TEXTS:
             self.add(
@@ -287,10 +293,13 @@ class _DecoderSource(_Source):
     def _items(self, item: Field, count: str, result: str) -> None:
         least = _size_min(item)
         if least == 0:
-            raise TypeError(f"{item.name} may be of no bytes: nothing would bound their count")
+            raise TypeError(
+                f"{item.name} must take at least one byte, or nothing bounds the length of the list"
+            )
         self.add(
             f"if {count} > (_size - _at) // {least}:",
-            f"    raise DecodeError(f'{{{count}}} times {item.name}, {{_size - _at}} bytes left')",
+            f"    raise DecodeError(f'{item.name} cannot occur {{{count}}} times"
+            " in the {_size - _at} bytes that are left')",
             f"{result} = []",
             f"for _ in range({count}):",
         )

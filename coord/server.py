@@ -139,7 +139,10 @@ class Server:
         """Switch to a received snapshot's tree, which the log has recorded as the valid one."""
         self._checkpointer.install()
         index = self._storage.tree.point.index
-        text = f"received a snapshot: the state after entry {index}; clients have to connect again"
+        text = (
+            f"received a snapshot from the leader, with the state after entry {index}; this"
+            " replica's clients will reconnect"
+        )
         self.tell(Line(Level.INFO, text))
         return self._storage.tree
 
@@ -399,8 +402,8 @@ def _go_on_alone(config: Config) -> None:
     if kept is not None:
         _warn(
             config.id,
-            "all other voters have lost their data, and the file names none: a new ensemble begins"
-            f" with what is here; the old data are kept in {kept}",
+            "all other voters have lost their data, and the file names none: this replica founds"
+            f" a new ensemble from its own data; the old data are kept in {kept}",
         )
 
 

@@ -130,12 +130,12 @@ def test_every_byte_but_zero_is_true():
 @pytest.mark.parametrize(
     ("cls", "data", "fault"),
     [
-        (Sized, "fffffffe 00000000 00000000", "length -2 of text"),
-        (Sized, "80000000 00000000 00000000", f"length {-(2**31)} of text"),
-        (Sized, "ffffffff ffffffff", "length -1 of name"),  # this one cannot be null
-        (Lists, "ffffffff ffffffff", "length -1 of name"),
-        (Sized, "00000005 61616161", "5 bytes of text, 4 left"),
-        (Lists, "7fffffff 00000001 00000002", "2147483647 times an item of numbers, 8 bytes left"),
+        (Sized, "fffffffe 00000000 00000000", "text has the invalid length -2"),
+        (Sized, "80000000 00000000 00000000", f"invalid length {-(2**31)}"),
+        (Sized, "ffffffff ffffffff", "name has the invalid length -1"),  # this one cannot be null
+        (Lists, "ffffffff ffffffff", "names has the invalid length -1"),
+        (Sized, "00000005 61616161", "text needs 5 bytes, but only 4 are left"),
+        (Lists, "7fffffff 00000001 00000002", "cannot occur 2147483647 times in the 8 bytes"),
     ],
 )
 def test_lengths_and_counts_are_checked_before_anything_is_allocated(cls, data, fault):

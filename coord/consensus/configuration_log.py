@@ -77,7 +77,9 @@ class ConfigurationLog:
 
     def next_payload(self, configuration: Configuration, index: int) -> bytes:
         """Return the payload of the entry at `index` that makes a configuration the newest."""
-        require(self._is_committed, "G1: one change at a time")
+        require(
+            self._is_committed, "G1: a change of members must be committed before the next begins"
+        )
         return configuration.after(self._known[-1], index).encode()
 
     def append(self, entry: LogEntry, commit_index: int) -> None:
@@ -142,7 +144,7 @@ def recover_configurations(recovered: Recovered, log: EntryLog) -> list[Configur
     first = max(recovered.applied_index, log.base.index) + 1
     if first <= index <= last:
         newest = _decoded(log.entries(index, index, 1))
-        require(bool(newest), "J1: the hard state points to a configuration entry")
+        require(bool(newest), "J1: the hard state must point to a configuration entry")
         found += newest
     # damage took the newest configuration: search the log for earlier ones
     while first <= last < index:

@@ -70,10 +70,16 @@ class EntryLog:
     def entries(self, first: int, last: int, bytes_max: int) -> tuple[LogEntry, ...]:
         """Return at least one entry from `first` on; stop at `last` or at `bytes_max`."""
         if first < self._tail_first:
-            require(first > self.base.index, "J5: trimmed entries are never read")
-            require(first <= self.durable_index, "J5: an entry that is not durable is in memory")
+            require(first > self.base.index, "J5: trimmed entries must never be read")
+            require(
+                first <= self.durable_index,
+                "J5: an entry that is not on disk yet must be in memory",
+            )
             found = self.reader.read(first, min(last, self._tail_first - 1), bytes_max)
-            require(bool(found) and found[0].index == first, "J1: entries are consecutive")
+            require(
+                bool(found) and found[0].index == first,
+                "J1: log entries must have consecutive indexes",
+            )
             return tuple(found)
         start = first - self._tail_first
         stop = last - self._tail_first + 1

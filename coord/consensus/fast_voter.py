@@ -99,7 +99,10 @@ class Voting:
         self._cast(payload)
 
     def _cast(self, payload: bytes) -> None:
-        require(self.has_epoch, "J4: the log grows in its own epoch")
+        require(
+            self.has_epoch,
+            "J4: a replica must append only in the epoch that it has promised and adopted",
+        )
         self._votes.cast(self._journal.current_epoch, payload)
 
     def take(self, offer: Offer) -> None:

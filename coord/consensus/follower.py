@@ -149,7 +149,7 @@ class FollowerRole(Role):
         if before.index > log.last.index:
             return
         if before.index >= log.base.index:
-            require(log.holds(before), "F1: logs of one epoch are prefixes of one")
+            require(log.holds(before), "F1: a follower's log must be a prefix of its leader's log")
         entries = message.entries[log.last.index - before.index :]
         if entries:
             self._journal.append(whole_run(log.end, entries))

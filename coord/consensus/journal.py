@@ -69,9 +69,12 @@ class Journal:
         self._written = self.durable = hard
         """The hard state after the last Persist, and after the last durable one."""
         self._pending: deque[PendingPersist] = deque()
-        require(hard.current_epoch <= hard.promised, "J2: the adopted epoch was promised")
-        require(self.commit_index <= last_index, "J3: committed entries are in the log")
-        require(bool(known) or last_index == 0, "J1: the log or the tree holds a configuration")
+        require(
+            hard.current_epoch <= hard.promised,
+            "J2: a replica must have promised the epoch that it adopts",
+        )
+        require(self.commit_index <= last_index, "J3: all committed entries must be in the log")
+        require(bool(known) or last_index == 0, "J1: the log or the tree must hold a configuration")
 
     @property
     def rank(self) -> tuple[int, int]:
@@ -101,7 +104,9 @@ class Journal:
 
     def promise(self, epoch: int) -> None:
         """Promise to ignore the leaders of all epochs below this one."""
-        require(epoch > self.promised, "J2: a promise is above all earlier ones")
+        require(
+            epoch > self.promised, "J2: a promise must be for a higher epoch than all earlier ones"
+        )
         self.promised = epoch
 
     def commit(self, index: int) -> None:
@@ -122,7 +127,10 @@ class Journal:
 
     def append(self, entries: Sequence[LogEntry]) -> None:
         """Append verified entries that follow the last one."""
-        require(self.current_epoch == self.promised, "J4: the log grows in its own epoch")
+        require(
+            self.current_epoch == self.promised,
+            "J4: a replica must append only in the epoch that it has promised and adopted",
+        )
         self._extend(entries)
 
     def adopt(self, epoch: int, entries: Sequence[LogEntry], end: int) -> None:
@@ -131,10 +139,16 @@ class Journal:
         The history is a prefix of this log followed by the verified `entries`, which may overlap
         that prefix. It ends at the index `end`.
         """
-        require(self.current_epoch < epoch == self.promised, "J2: the adopted epoch was promised")
+        require(
+            self.current_epoch < epoch == self.promised,
+            "J2: a replica must have promised the epoch that it adopts",
+        )
         self._merge(entries)
         self._truncate(end)
-        require(self.log.last.index == end, "J4: the whole history is adopted")
+        require(
+            self.log.last.index == end,
+            "J4: a replica must have the leader's whole history before it adopts the epoch",
+        )
         if self.votes is not None:
             self.votes.adopt()
         self.current_epoch, self._lost_end = epoch, None
@@ -151,19 +165,24 @@ class Journal:
 
     def restore(self, entries: Sequence[LogEntry]) -> None:
         """Put back the verified entries that damage had cut off (J6)."""
-        require(self.owed == position_after(entries[-1]), "J6: the restored entries were lost")
+        require(
+            self.owed == position_after(entries[-1]),
+            "J6: a repair must restore exactly the entries that were lost",
+        )
         self._extend(entries)
         self._lost_end = None
 
     def install(self, snapshot: InstalledSnapshot) -> None:
         """Replace the log by a snapshot. It is committed, so this is as safe as `fill`."""
         is_held = self.log.holds(LogPrefix(snapshot.index, snapshot.chain))
-        require(not is_held, "J3: a snapshot never replaces a log that holds its last entry")
+        require(not is_held, "J3: a snapshot must never replace a log that holds its last entry")
         require(
             self.current_epoch < self.promised or snapshot.index > self.log.last.index,
-            "J3: an adopted log agrees with all committed entries",
+            "J3: an adopted log must agree with all committed entries",
         )
-        require(snapshot.index > self.commit_index, "J3: a snapshot holds all committed entries")
+        require(
+            snapshot.index > self.commit_index, "J3: a snapshot must hold all committed entries"
+        )
         self.log.install(snapshot, self.commit_index)
         self.commit_index = snapshot.index
         self.configurations.install(snapshot.configuration, snapshot.index)
@@ -184,7 +203,10 @@ class Journal:
 
     def _extend(self, entries: Sequence[LogEntry]) -> None:
         for entry in entries:
-            require(entry.index == self.log.last.index + 1, "J1: entries are consecutive")
+            require(
+                entry.index == self.log.last.index + 1,
+                "J1: log entries must have consecutive indexes",
+            )
             self._append(entry)
 
     def _append(self, entry: LogEntry) -> None:
@@ -193,7 +215,7 @@ class Journal:
             self.configurations.append(entry, self.commit_index)
 
     def _truncate(self, after: int) -> None:
-        require(after >= self.commit_index, "J3: a committed entry is never dropped")
+        require(after >= self.commit_index, "J3: a committed entry must never be dropped")
         if after < self.log.last.index:
             if self.votes is not None:
                 self.votes.drop()
@@ -226,7 +248,10 @@ class Journal:
 
     def stored(self, number: int) -> InstalledSnapshot | None:
         """Note that the writes up to a number are durable; return the newest snapshot in them."""
-        require(self.stored_number <= number <= self.number, "only a collected Persist is stored")
+        require(
+            self.stored_number <= number <= self.number,
+            "the driver must report as stored only a Persist that it has collected",
+        )
         self.stored_number = number
         installed: InstalledSnapshot | None = None
         last_index, size = self.log.durable_index, 0

@@ -120,7 +120,8 @@ class LeaderRole(Role):
         journal.commit(lead.committed)
         require(
             checks.promise_suffices(node.membership, set(disk_ids.items())),
-            "L1: the promises are an election quorum of the configuration in the initial history",
+            "L1: a leader's promises must be an election quorum of the configuration in the"
+            " initial history",
         )
 
     def _genesis(self, disk_ids: Mapping[int, int]) -> Configuration:
@@ -179,14 +180,14 @@ class LeaderRole(Role):
 
     def propose(self, payload: bytes) -> int:
         """Append a batch of operations and return its index."""
-        require(self.is_established, "L2: nothing is proposed before the leader is established")
+        require(self.is_established, "L2: a leader must not propose before it is established")
         return self._track(self._journal.append_new(EntryKind.OPERATIONS, payload))
 
     def change(self, configuration: Configuration) -> int:
         """Append a configuration and return its index (L7); raises ChangeRefusedError."""
-        require(self.is_established, "L2: nothing is proposed before the leader is established")
+        require(self.is_established, "L2: a leader must not propose before it is established")
         if not self._journal.configurations.may_change:
-            raise ChangeRefusedError("another change is under way")
+            raise ChangeRefusedError("another change of the ensemble is under way: try again")
         if reason := self.why_not(configuration):
             raise ChangeRefusedError(reason)
         index = self._track(self._journal.append_configuration(configuration))
@@ -216,7 +217,14 @@ class LeaderRole(Role):
             if disk[0] in self.progress and self.progress[disk[0]].flow is Flow.ENTRIES
         }
         missing = voters.system.missing_for_replication(voters.among({self._node.disk, *caught_up}))
-        return f"it could not replicate: {missing} is missing or behind" if missing else ""
+        return (
+            (
+                f"the changed ensemble could not commit writes: {missing} is missing or behind."
+                " Let the replicas catch up"
+            )
+            if missing
+            else ""
+        )
 
     def _track(self, entry: LogEntry) -> int:
         size = len(entry.payload) + ENTRY_OVERHEAD
@@ -230,7 +238,9 @@ class LeaderRole(Role):
         Its answers prove that no newer leader existed when the read arrived. So the index that the
         read must wait for covers every write that was acknowledged before the read.
         """
-        require(self.is_established, "L2: no read is confirmed before the leader is established")
+        require(
+            self.is_established, "L2: a leader must not confirm a read before it is established"
+        )
         index = max(self._journal.commit_index, self._announced)
         self._barriers.append((self._last_beat + 1, token, index))
 

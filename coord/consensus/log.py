@@ -73,7 +73,10 @@ class LogEntry:
         index, epoch, kind, chain, size = _unpack_entry(data, at)
         at += _ENTRY_BYTES
         if not 0 <= size <= len(data) - at:
-            raise ValueError(f"{size} bytes of payload, {len(data) - at} left")
+            raise ValueError(
+                f"the size of an entry's payload must be from 0 to the {len(data) - at} bytes that"
+                f" are left, not {size}"
+            )
         return LogEntry(index, epoch, kind, chain, data[at : at + size]), at + size
 
 

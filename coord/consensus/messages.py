@@ -328,8 +328,11 @@ def decode(data: bytes) -> Message:
     """Read a message that fills `data`; raise jute.DecodeError for anything else."""
     cls = MESSAGES.get(data[0]) if data else None
     if cls is None:
-        raise jute.DecodeError(f"no message has the tag {data[:1]!r}")
+        raise jute.DecodeError(f"a consensus message has the unknown type {data[:1]!r}")
     message, end = jute.decode(cls, data, 1)
     if end != len(data):
-        raise jute.DecodeError(f"{cls.__name__}: {len(data) - end} bytes left over")
+        raise jute.DecodeError(
+            f"cannot decode {cls.__name__}: {len(data) - end} bytes are left over after its last"
+            " field"
+        )
     return message

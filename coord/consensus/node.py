@@ -461,7 +461,10 @@ class Node:
 
         The log does not change, so `has_stored` must hold for the snapshot.
         """
-        require(self.has_stored(snapshot), "N3: what is handed out again is in the log")
+        require(
+            self.has_stored(snapshot),
+            "N3: entries that are applied again after a reload must be in the log",
+        )
         self._applied_index = snapshot.index
 
     def take_effects(self) -> Effects:
@@ -556,7 +559,7 @@ class Node:
         if first > journal.commit_index or journal.log.is_installing:
             return ()
         entries = journal.log.entries(first, journal.commit_index, self._settings.limits.apply)
-        require(entries[0].index == first, "N3: entries are applied in order, each once")
+        require(entries[0].index == first, "N3: entries must be applied in order, each once")
         self._applied_index = entries[-1].index
         if self._role.is_established:
             self._state.counts.committed += len(entries)

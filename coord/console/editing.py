@@ -28,7 +28,9 @@ from coord.wire.records import StatRecord
 DELETED_MAX: Final = 1000
 """The most znodes in one delete, which is one transaction. Reading them blocks for a few ms."""
 CREATED_MAX: Final = 20
-CHANGED: Final = "somebody has changed {} meanwhile; nothing was written"
+CHANGED: Final = (
+    "somebody has changed {} meanwhile, so nothing was written. Look at the change, and try again"
+)
 
 
 @attrs.frozen
@@ -58,21 +60,33 @@ class EditingRules:
     def admit(self, request: AdminRequest) -> None:
         """Raise NotShownError unless a post comes from an editor at the console (rules 1, 2)."""
         if request.content_type.partition(";")[0].strip().lower() != JSON:
-            raise NotShownError(415, f"the Content-Type must be {JSON}")
+            raise NotShownError(
+                415, f"the Content-Type must be {JSON}, not {request.content_type[:80]!r}"
+            )
         self.admit_host(request)
         origin = request.origin
         is_proxied = _host_of(origin) in self.proxies
         if origin and origin.partition("://")[2] != request.host and not is_proxied:
-            raise NotShownError(403, "the request comes from another site")
+            raise NotShownError(
+                403,
+                "the request comes from another site, so it is refused. If that site is a proxy"
+                " of the console, add its name to console_hosts",
+            )
         if not self.is_editor(request.authorization):
-            raise NotShownError(401, "sign in as one of console_editors, with the right password")
+            raise NotShownError(
+                401,
+                "editing needs a login: sign in as a user listed in console_editors, with the"
+                " right password",
+            )
 
     def admit_host(self, request: AdminRequest) -> None:
         """Raise NotShownError if a request comes under a foreign name (rule 2)."""
         if not self.is_own(request.host):
             name = _host_of(f"//{request.host}") or request.host
             raise NotShownError(
-                403, f"to use the console under the name {name}, add it to console_hosts"
+                403,
+                f"to use the console under the name {name}, add it to console_hosts in the"
+                " replica's configuration file",
             )
 
     def is_own(self, header: str) -> bool:
@@ -122,7 +136,9 @@ def missing(tree: VisibleTree, path: bytes) -> tuple[list[bytes], bytes]:
 def subtree(tree: VisibleTree, top: bytes) -> dict[bytes, StatRecord]:
     """Return the znodes that a delete would remove, parents first."""
     if top == ROOT or (top + b"/").startswith(b"/zookeeper/"):
-        raise NotShownError(400, f"{text_of(top)} belongs to the ensemble")
+        raise NotShownError(
+            400, f"{text_of(top)} belongs to the ensemble itself, and cannot be deleted"
+        )
     found, waiting = {}, [top]
     while waiting:
         path = waiting.pop()
@@ -130,7 +146,9 @@ def subtree(tree: VisibleTree, top: bytes) -> dict[bytes, StatRecord]:
         found[path] = znode.stat_of(record)
         if len(found) + len(waiting) + znode.children_of(record) > DELETED_MAX:
             raise NotShownError(
-                413, f"the console deletes up to {DELETED_MAX:,} znodes at once: use `coord shell`"
+                413,
+                f"{text_of(top)} has more than the {DELETED_MAX:,} znodes that the console deletes"
+                " at once: use `coord rm --recursive`",
             )
         if znode.children_of(record):
             waiting += [child_of(path, name) for name in first_names(tree.store, path)[0][::-1]]

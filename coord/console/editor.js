@@ -16,7 +16,7 @@ dialog.onclose = () => {
 export function buttons(path, znode, again) {
   redraw = again;
   if (!rights.may_edit && !rights.anybody_edits) return rights.has_editors && znode && el("p", { class: "note" },
-    user.name ? `${user.name} is no editor, or the password is wrong.` : "Sign in to edit.");
+    user.name ? `${user.name} is not in console_editors, or the password is wrong.` : "Sign in to edit.");
   const button = (name, begin) => el("button", { onclick: () => {
     step(name, path, el("p", { class: "note" }, "Loading …"));
     attempt(() => begin(path));
@@ -67,7 +67,7 @@ async function edit(path) {
   // The review is against the newest version, so that a second try shows what it would undo.
   async function toReview() {
     const edited = form.toBytes(area.value);
-    if (edited.length >= 2 ** 20) throw new Error("a znode holds a little less than 1 MiB");
+    if (edited.length >= 2 ** 20) throw new Error("the data is too long: a znode holds a little less than 1 MiB");
     const newest = await ask("znode", { path });
     if (newest.revision !== znode.revision) {
       znode = { ...newest, isOthers: true };
@@ -116,7 +116,7 @@ async function review(change, back, ...warnings) {
     return () => dialog.close();
   };
   return () => step("Review", change.path,
-    [isChange ? lines(difference) : el("p", {}, "The data is the same."), ...warnings.map((text) => text && el("p", { class: "warning" }, text))],
+    [isChange ? lines(difference) : el("p", {}, "The data is unchanged, so there is nothing to save."), ...warnings.map((text) => text && el("p", { class: "warning" }, text))],
     [["Back", () => back], isChange && ["Save", save, "primary"]]);
 }
 
@@ -150,7 +150,7 @@ async function history(path) {
     lines(event.difference));
   const list = () => step("History of", path, [
     el("ul", { class: "versions" }, events.map((event) => (event.gap ? gap(event) : change(event)))),
-    events.every((event) => event.gap) && el("p", {}, "The backup knows no change of this znode."),
+    events.every((event) => event.gap) && el("p", {}, "The backup has no change of this znode."),
     older > 0 && el("p", { class: "note" }, `coord history shows ${count(older)} older changes.`),
   ], [], "Close");
   return list;
@@ -186,10 +186,10 @@ function formOf(data) {
       ? latin1(data).replaceAll("\\", "\\\\").replace(/[^\n -~]/g, (letter) => escaped([letter.charCodeAt(0)]))
       : text.replaceAll("\\", "\\\\").replace(HIDDEN, (letter) => escaped(encode(letter))),
     toBytes: (edited) => bytesOf(latin1(encode(edited)).replace(/\\(\\|x[0-9a-f]{2})?/gi, (_all, code) => {
-      if (!code) throw new Error("a backslash must begin \\xNN or \\\\");
+      if (!code) throw new Error("the text has a lone backslash: write \\\\ for a backslash, or \\xNN for a byte");
       return code === "\\" ? code : String.fromCharCode(parseInt(code.slice(1), 16));
     })),
-    note: "This is no plain text. \\xNN stands for one byte, and \\\\ for a backslash.",
+    note: "This data is not plain text. \\xNN stands for one byte, and \\\\ for a backslash.",
   };
 }
 

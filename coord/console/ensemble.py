@@ -124,7 +124,7 @@ def _rows(
         linked = status.voters.counting
         rows = {key: row for key, row in rows.items() if "fault" not in row or key not in linked}
     own = answer("tell", status)
-    assert isinstance(own, bytes), "this word is never answered in slices"
+    assert isinstance(own, bytes), "the word `tell` must be answered in one step"
     row = row_of(own)
     address = row.get(f"coord_client_{status.replica_id}") or f"replica {status.replica_id}"
     return {**rows, status.replica_id: {**row, "address": address}}
@@ -148,9 +148,9 @@ def _member(member: EnsembleMember, row: Row, committed: int) -> dict[str, Any]:
 def without(replica: int, membership: Membership, up: frozenset[int], leader: int) -> str:
     """Say what would stop if a replica died now."""
     if replica not in membership.voters:
-        return "Nothing would stop: it has no vote."
+        return "Nothing would stop: this replica has no vote."
     if replica not in up:
-        return "Its vote is missing already: nothing more would stop."
+        return "This replica's vote is missing already: nothing more would stop."
     rest, leads = up - {replica}, replica == leader
     lacks = shortage(needed(membership), rest, has_leader=bool(leader) and not leads)
     if lacks:

@@ -4,7 +4,7 @@ from collections.abc import Generator, Mapping
 from typing import Any, Final
 
 from coord.console.answers import NotShownError, Steps, in_hex
-from coord.console.census import KINDS, READ_WORK, Census, QueueReader
+from coord.console.census import KINDS, Census, QueueReader
 from coord.console.contenders import QueuedZnode, QueueHolder, RecipeQueue, limit_of
 from coord.console.leases import KAZOOS, running_term
 from coord.console.scans import LONG_PATH_BYTES, NAMES_AT_ONCE
@@ -17,6 +17,8 @@ QUEUES_MAX: Final = 50
 CONTENDERS_MAX: Final = 20
 """This many holders and this many waiters of a queue are described; the others are counted."""
 DATA_BYTES_MAX: Final = 200
+LOOKUP_WORK: Final = 5
+"""Reading a znode takes as long as summing up this many queues."""
 
 
 class LockView:
@@ -56,7 +58,8 @@ class LockView:
         first: list[tuple[int, int, bytes, bytes]] = []
         work = 0
         for path, parent, kind, holders, waiters in census.tallies:
-            work += 1 + len(path) // LONG_PATH_BYTES + READ_WORK * (kind == "lease")
+            lookups = 1 + path.count(b"/") if kind == "lease" else 0
+            work += 1 + len(path) // LONG_PATH_BYTES + LOOKUP_WORK * lookups
             if work >= NAMES_AT_ONCE:
                 work, first = 0, sorted(first)[:QUEUES_MAX]
                 yield

@@ -66,7 +66,10 @@ REFUSAL_HEADERS: Final[dict[int, tuple[tuple[str, str], ...]]] = {
     401: (("WWW-Authenticate", 'Coord-Login realm="console"'),),
     405: (("Allow", "GET, HEAD, OPTIONS"),),
 }
-RELOADING: Final = "this replica is fetching its state from the leader"
+RELOADING: Final = (
+    "this replica is fetching its state from the leader: wait, or use the console of another"
+    " replica"
+)
 
 T = TypeVar("T")
 Query = Mapping[str, str]
@@ -146,7 +149,7 @@ class Console:
         except NotShownError as refused:
             status, found = refused.status, {"error": str(refused)}
         except UnicodeError:
-            status, found = 400, {"error": "the query is no UTF-8"}
+            status, found = 400, {"error": "the query in the URL is not valid UTF-8"}
         return self.json_page(request, status, found)
 
     def json_page(self, request: AdminRequest, status: int, content: dict[str, Any]) -> Page:

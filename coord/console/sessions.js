@@ -20,7 +20,7 @@ export async function draw(root) {
         el("span", { class: "path" }, each.id), client(each, told),
         each.timeout_ms && duration(each.timeout_ms), each.requests && count(each.requests), owned(each)]))),
     rest > 0 && el("p", { class: "note" }, `and ${counted(rest, "more session")}`),
-    told.is_cut_off && el("p", { class: "note" }, "Some ephemeral znodes are neither listed nor counted for their sessions."));
+    told.is_cut_off && el("p", { class: "note" }, "The console has not read all sessions and ephemeral znodes, so some are missing here."));
 }
 
 // A place in a queue is shown once, however many znodes it has. An older replica lists only znodes.
@@ -40,4 +40,4 @@ export const client = (each, told) => (each.client
   : el("span", { class: "note" }, told.unlisted.length ? "not known" : "not connected"));
 
 export const unlisted = (told) => told.unlisted.length > 0 && el("p", { class: "warning" },
-  `The clients of replica ${told.unlisted.join(", ")} are not known: it does not serve, cannot be reached, or does not allow the word cons.`);
+  `The clients of replica ${told.unlisted.join(", ")} are not shown: that replica does not serve, cannot be reached, or lacks cons in its four_letter_words.`);

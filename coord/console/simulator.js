@@ -51,7 +51,7 @@ async function follow(rest) {
   const keys = ["story", "voters", "quorums", "seed", "do"].filter((key) => query.has(key));
   const wanted = keys.length ? Object.fromEntries(keys.map((key) => [key, query.get(key)])) : FIRST;
   const at = query.get("at") ?? "0";
-  if (!/^\d{1,9}$/.test(at) || rest.length > 4000) problem = "it is too long, or its time is no number of milliseconds";
+  if (!/^\d{1,9}$/.test(at) || rest.length > 4000) problem = "it is too long, or its time (at=) is not a number of milliseconds";
   else if (await open(wanted, query.has("at") ? Number(at) : null) !== false) return;
   const why = `This link does not work: ${problem}.`;
   if (!film && !await open(FIRST, null)) throw new Error(problem);

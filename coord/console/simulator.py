@@ -105,7 +105,7 @@ def _play(
             continue
         while not cue():
             if run.now_ms >= RUN_MS_MAX:
-                raise TimeoutError("the story has not come to its end")
+                raise TimeoutError(f"the story has not ended within {RUN_MS_MAX} simulated ms")
             yield from run.advance()
     while run.now_ms < until_ms:
         yield from run.advance()
@@ -116,12 +116,16 @@ def _play(
 def _story(query: Mapping[str, str]) -> SimulatedStory:
     if "story" in query:
         if query["story"] not in STORIES:
-            raise NotShownError(400, f"story must be one of {', '.join(STORIES)}")
+            raise NotShownError(
+                400, f"story must be one of {', '.join(STORIES)}, not {query['story'][:40]!r}"
+            )
         return STORIES[query["story"]]
     voters = _number(query, "voters", 5, 1, VOTERS_MAX)
     quorums = query.get("quorums", "majority")
     if len(quorums) > QUORUMS_LENGTH_MAX:
-        raise NotShownError(400, f"quorums may have at most {QUORUMS_LENGTH_MAX} characters")
+        raise NotShownError(
+            400, f"quorums may have at most {QUORUMS_LENGTH_MAX} characters, not {len(quorums)}"
+        )
     acts = _acts(query.get("do", ""), voters)
 
     def script(run: SimulatedVoters) -> Script:
@@ -135,14 +139,20 @@ def _story(query: Mapping[str, str]) -> SimulatedStory:
 def _acts(text: str, voters: int) -> list[tuple[int, str, int]]:
     words = text.split("_", ACTS_MAX) if text else []
     if len(words) > ACTS_MAX:
-        raise NotShownError(400, f"a run may have at most {ACTS_MAX} acts: begin a new one")
+        raise NotShownError(400, f"a run may have at most {ACTS_MAX} actions: begin a new run")
     acts: list[tuple[int, str, int]] = []
     for word in words:
         if (found := _ACT.fullmatch(word)) is None or int(found[3]) > voters:
             form = f"a time in ms, one of {', '.join(VERBS)}, and a replica from 1 to {voters}"
-            raise NotShownError(400, f"{word[:40]!r} is no act: write {form}, as in 300kill1")
+            raise NotShownError(
+                400, f"{word[:40]!r} is not an action: write {form}, as in 300kill1"
+            )
         if not (acts[-1][0] if acts else 0) <= int(found[1]) <= RUN_MS_MAX:
-            raise NotShownError(400, f"acts must be in the order of time, up to {RUN_MS_MAX} ms")
+            raise NotShownError(
+                400,
+                f"actions must be in the order of their times, up to {RUN_MS_MAX} ms; {word!r} is"
+                " not",
+            )
         acts.append((int(found[1]), found[2], int(found[3])))
     return acts
 
@@ -150,7 +160,9 @@ def _acts(text: str, voters: int) -> list[tuple[int, str, int]]:
 def _number(query: Mapping[str, str], name: str, default: int, least: int, most: int) -> int:
     text = query.get(name, str(default))
     if not (re.fullmatch("[0-9]{1,9}", text) and least <= int(text) <= most):
-        raise NotShownError(400, f"{name} must be a number from {least} to {most}")
+        raise NotShownError(
+            400, f"{name} must be a number from {least} to {most}, not {text[:40]!r}"
+        )
     return int(text)
 
 

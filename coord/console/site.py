@@ -99,7 +99,7 @@ def python_sources() -> dict[str, Path]:
                 names += [name.rpartition(".")[0], *_imports(top / file)]
     for package in ("attr", "attrs"):
         spec = find_spec(package)
-        assert spec is not None, "coord depends on attrs"
+        assert spec is not None, "attrs must be installed: coord depends on it"
         folder = Path(spec.origin or "").parent
         found |= {f"{package}/{file.name}": file for file in folder.glob("*.py")}
     return found

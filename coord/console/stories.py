@@ -201,8 +201,8 @@ def _two_writes(run: SimulatedVoters) -> Script:
     first, second = map(entry_name, run.recording.committed[2:])
     yield StoryStop(
         "One order everywhere",
-        f"All five logs say {first}, then {second}. Both clients have their answers: the "
-        "collision cost time, and no write.",
+        f"All five logs say {first}, then {second}. Both clients have their answers: the collision"
+        " cost time, but no write was lost.",
         [],
     )
 
@@ -228,7 +228,7 @@ def _new_disk(run: SimulatedVoters) -> Script:
     )
     yield _calm(run)
     yield StoryStop(
-        "It catches up first",
+        "The new disk catches up first",
         f"The leader has sent replica {victim} the whole log. The new disk still counts in no "
         "quorum, so both other replicas are needed for now.",
         [victim],

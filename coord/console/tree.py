@@ -58,7 +58,9 @@ def identities_of(replica: Replica, authorization: bytes) -> tuple[Id, ...]:
     demanded = replica.settings.limits.require_auth
     if demanded and not any(each.scheme in demanded for each in identities):
         schemes = " or ".join(sorted(demanded))
-        raise NotShownError(401, f"this replica requires a login by {schemes}")
+        raise NotShownError(
+            401, f"this replica requires a login by {schemes} (require_auth): sign in"
+        )
     return identities
 
 
@@ -107,7 +109,9 @@ class VisibleTree:
         if record is None:
             raise NotShownError(404, f"{text_of(path)} does not exist")
         if not self.may_read(record):
-            raise NotShownError(403, f"sign in as a user who may read {text_of(path)}")
+            raise NotShownError(
+                403, f"an ACL protects this znode: sign in as a user who may read {text_of(path)}"
+            )
         return record
 
     def readable(self, path: bytes) -> bytes | None:

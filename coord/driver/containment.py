@@ -14,7 +14,9 @@ from typing import Final, TypeVar
 from coord.storage.errors import StorageError
 
 T = TypeVar("T")
-FAILED_ANSWER: Final = b"this answer has failed: the replica's log says why\n"
+FAILED_ANSWER: Final = (
+    b"the request has failed with an internal error: the replica's log says why\n"
+)
 
 OWN_FAULTS: Final = (
     ArithmeticError,
@@ -59,7 +61,9 @@ class Containment:
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> bool:
         if not isinstance(error, Exception) or isinstance(error, StorageError):
             return False
-        self._complain(f"an answer has failed by {described(error)}")
+        self._complain(
+            f"a request for status or for the console has failed with {described(error)}"
+        )
         return True
 
     def steps(self, steps: Generator[None, None, T], instead: T) -> Generator[None, None, T]:

@@ -94,7 +94,7 @@ async def can_begin(
             await await_certificate(config.tls, warn)
         return True
 
-    status = "waiting until this host has its addresses, or for its certificate"
+    status = "waiting until this host has the configured addresses and a valid certificate"
     return await before_a_signal(wait, status, service_manager, signals) or False
 
 
@@ -139,7 +139,13 @@ async def hand_over(
     hurry()
     found = await _until_signal(signals, has_successor)
     if found is None:
-        tell(Line(Level.INFO, "ending without a successor: a second signal came"))
+        tell(
+            Line(
+                Level.INFO,
+                "a second signal came: this replica stops at once, without waiting for another to"
+                " take over as leader",
+            )
+        )
     elif not found:
         tell(Line(Level.WARNING, "no successor took over; leaving without a leader"))
 

@@ -106,12 +106,13 @@ class Reporter:
         self._is_writing = is_writing
         self._log_syncs = 0
         self._disk = LastingTrouble(
-            "the disk hangs: a log write does not finish. This replica stores nothing, so it"
-            " cannot stand in when another one fails",
-            "the disk writes again",
+            "the disk hangs: a log write does not finish. This replica stores no writes, so it"
+            " cannot stand in when another one fails. Check the disk",
+            "the disk no longer hangs: log writes finish again",
         )
         self._clock = LastingTrouble(
-            "this host's clock and the leader's differ by more than 5 s: set the wrong one",
+            "this host's clock and the leader's differ by more than 5 s: correct the clock that"
+            " is wrong, for example with NTP",
             "this host's clock and the leader's agree again",
         )
         self._config = config
@@ -197,7 +198,7 @@ class Reporter:
             if warning not in (known, ""):
                 self._tell(Line(Level.WARNING, warning))
             elif in_use != before or (known.startswith(KEPT) and not warning):
-                text = "the certificates have changed: new connections are made with them"
+                text = "the certificates have changed: new connections use the new ones"
                 self._tell(Line(Level.INFO, text))
             seen = await _changed(files, seen)
 

@@ -54,7 +54,10 @@ def sasl(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     token = decoded(SaslRequest, frame).token or b""
     if view.access.begin_login is None:
         # ZooKeeper answers with an empty token, which makes kazoo retry forever.
-        raise AuthFailed("SASL is not set up here")
+        raise AuthFailed(
+            "this replica has no SASL logins: set sasl_users or sasl_keytab, or connect without"
+            " SASL"
+        )
     if caller.login is None:
         caller.login = view.access.begin_login(token)
     answer, name = caller.login.step(token)

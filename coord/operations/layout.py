@@ -103,7 +103,9 @@ class PairLayout(RequestLayout):
             if start <= end <= len(data) - self._number_bytes:
                 number: int = data[end] if self._number_bytes == _BOOL else read_i32_be(data, end)
                 return data[start:end], number
-        raise MarshallingError("a path or the number behind it")
+        raise MarshallingError(
+            "the request ends within its path, or before the number that follows the path"
+        )
 
 
 class MultiLayout(RequestLayout):
@@ -145,13 +147,13 @@ class MultiLayout(RequestLayout):
     def _part(self, data: bytes, at: int) -> RequestLayout | None:
         """Read a header, and return the layout of its part; None at the end."""
         if at + _MULTI_HEADER_BYTES > len(data):
-            raise MarshallingError("too short for a multi")
+            raise MarshallingError("the multi request ends before its closing header")
         if data[at + _INT]:
             return None
         opcode: int = read_i32_be(data, at)
         part = self._parts.get(opcode)
         if part is None:
-            raise MarshallingError(f"op code {opcode} in a multi")
+            raise MarshallingError(f"a multi cannot contain an operation with op code {opcode}")
         return part
 
 
@@ -168,9 +170,11 @@ def _end(form: int, data: bytes, at: int) -> int:
             if length > 0:
                 end += length
             elif length < -1 or (length < 0 and form == _NEVER_NULL):
-                raise MarshallingError(f"a length of {length}")
+                raise MarshallingError(f"a field of the request has the invalid length {length}")
     if end > len(data):
-        raise MarshallingError(f"a field of {end - at} bytes where {len(data) - at} are left")
+        raise MarshallingError(
+            f"a field needs {end - at} bytes, but the request has only {len(data) - at} left"
+        )
     return end
 
 

@@ -43,7 +43,10 @@ def applying(parts: Mapping[int, tuple[Apply, int]]) -> Apply:
             for opcode, part in fields:
                 apply, needs = parts[opcode]
                 if undo_log.kept_bytes > CHANGED_BYTES_MAX and is_bounded:
-                    raise MarshallingError("the multi changes too many bytes")
+                    raise MarshallingError(
+                        f"the multi changes more than {CHANGED_BYTES_MAX} bytes of znodes: split"
+                        " it into smaller ones"
+                    )
                 if opcode not in DEFERRABLE:
                     context.tree.write_deferred()
                 results.append(headers[opcode] + apply(context, needs, part))

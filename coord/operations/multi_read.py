@@ -99,7 +99,10 @@ def _sliced(store: Store, caller: Caller, needs: int, parts: _Parts, begun: byte
         while taken := _next_pieces(pieces):
             size += len(taken)
             if size > REPLY_BYTES_MAX:
-                raise BadArguments(f"a reply of more than {REPLY_BYTES_MAX} bytes")
+                raise BadArguments(
+                    f"the reply would have more than {REPLY_BYTES_MAX} bytes: read fewer znodes at"
+                    " once"
+                )
             reply.append(taken)
             yield size
     finally:

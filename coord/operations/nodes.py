@@ -190,14 +190,14 @@ def _fixed(context: Context, acl: bytes) -> bytes:
 def _refusal(flags: int, context: Context) -> ZooKeeperError:
     if flags in _TTL and not context.settings.ttl_nodes:
         return Unimplemented()
-    return BadArguments(f"flags {flags}")
+    return BadArguments(f"the flags {flags} are not a create mode that this request allows")
 
 
 def _ttl(context: Context, ttl_ms: int) -> int:
     if not context.settings.ttl_nodes:
         raise Unimplemented
     if not 0 < ttl_ms <= TTL_MAX_MS:
-        raise BadArguments(f"time to live {ttl_ms}")
+        raise BadArguments(f"the time to live must be from 1 to {TTL_MAX_MS} ms, not {ttl_ms}")
     return ttl_ms
 
 

@@ -218,7 +218,10 @@ def _sliced(listing: Listing, end: bytes, prefix: bytes | None = None) -> Slices
             count += len(names)
             size += len(parts[-1])
             if size > REPLY_BYTES_MAX:
-                raise MarshallingError(f"a reply of more than {REPLY_BYTES_MAX} bytes")
+                raise MarshallingError(
+                    f"the list would have more than {REPLY_BYTES_MAX} bytes: spread the znodes"
+                    " over several parents"
+                )
             yield size
     finally:
         listing.close()

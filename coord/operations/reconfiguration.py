@@ -66,16 +66,18 @@ def next_configuration(
     if not is_whole:
         for number in _numbers(request.leaving or ""):
             if kept.pop(number, None) is None and not forgives:
-                raise WrongChangeError(f"replica {number} is no member")
+                raise WrongChangeError(f"replica {number} is not a member, so it cannot be removed")
     changed = attrs.evolve(now.alone, members=tuple(kept.values()))
     for line in _wanted_lines(request):
         changed = _with_line(changed, line, now, disks)
     if len(changed.members) > MEMBERS_MAX:
-        raise WrongChangeError(f"{len(changed.members)} members are more than {MEMBERS_MAX}")
+        raise WrongChangeError(
+            f"an ensemble may have at most {MEMBERS_MAX} members, not {len(changed.members)}"
+        )
     if reason := fault(changed):
         raise WrongChangeError(reason)
     if place := _duplicate_address(changed, for_clients=is_whole):
-        raise WrongChangeError(f"{place} is used twice as an address")
+        raise WrongChangeError(f"{place} is used twice as an address: give each replica its own")
     return changed
 
 
@@ -94,7 +96,10 @@ def _with_line(
         number = int(found[1])
         known = draft.member(number)
         if known is None or number not in disks:
-            raise WrongChangeError(f"replica {number} does not follow, or is behind")
+            raise WrongChangeError(
+                f"replica {number} does not follow the leader, or is behind: start it, and let it"
+                " catch up"
+            )
         member = attrs.evolve(known, disk_id=disks[number])
     else:
         member, election_port = _member(line, now, disks)
@@ -144,7 +149,7 @@ def moved(now: Configuration, places: Mapping[int, tuple[str, str]]) -> Configur
 def fault(configuration: Configuration) -> str:
     """Say what is wrong with a configuration; "" when nothing is."""
     if not configuration.voters():
-        return "no voter is left"
+        return "no voter is left: an ensemble needs at least one"
     try:
         parse(configuration.quorums, configuration.voters())
     except QuorumError as error:
@@ -156,7 +161,7 @@ def _settings(encoded: bytes, key: str, value: str) -> bytes:
     settings = jute.decode_all(Settings, encoded)
     if key == "ttl":
         if value not in ("true", "false"):
-            raise WrongChangeError(f"ttl = {value[:20]!r} is neither true nor false")
+            raise WrongChangeError(f"ttl must be true or false, not {value[:20]!r}")
         return jute.encode(attrs.evolve(settings, ttl_nodes=value == "true"))
     if key == "digest_algorithm":
         try:
@@ -211,7 +216,9 @@ def _wanted_lines(request: ReconfigRequest) -> Iterator[str]:
 def _numbers(text: str) -> Iterator[int]:
     for word in re.findall(r"[^,\s]+", text):
         if not word.isascii() or not word.isdecimal() or len(word) > len(str(REPLICA_MAX)):
-            raise WrongChangeError(f"{word[:20]!r} is not a replica id")
+            raise WrongChangeError(
+                f"a replica id must be a number from 1 to {REPLICA_MAX}, not {word[:20]!r}"
+            )
         yield int(word)
 
 
@@ -232,10 +239,15 @@ def is_readable(request: ReconfigRequest) -> bool:
 def _member(line: str, now: Configuration, disks: Mapping[int, int]) -> tuple[EnsembleMember, int]:
     found = _SERVER.fullmatch(line)
     if found is None:
-        raise WrongChangeError(f'{line[:80]!r} is not "server.N=host:port:port:role;client port"')
+        raise WrongChangeError(
+            'a member must be written as "server.N=host:port:port:role;client port", not as'
+            f" {line[:80]!r}"
+        )
     number = int(found[1])
     if not 1 <= number <= REPLICA_MAX:
-        raise WrongChangeError(f"id {number} is not between 1 and {REPLICA_MAX}")
+        raise WrongChangeError(
+            f"a replica id must be a number from 1 to {REPLICA_MAX}, not {number}"
+        )
     peer, role, client, election_port = _addresses(found[2])
     known = now.member(number)
     disk_id = 0
@@ -258,7 +270,10 @@ def _addresses(text: str) -> tuple[str, MemberRole, str, int]:
     parts = re.fullmatch(r"(\[[^\]]+\]|[^:\[\]]+):(\d+):(\d+)(?::(\w+))?", server)
     role = _ROLES.get((parts[4] or "").lower()) if parts else None
     if parts is None or role is None:
-        raise WrongChangeError(f'{text[:80]!r} is not "host:port:port:role;client port"')
+        raise WrongChangeError(
+            'the addresses of a member must be written as "host:port:port:role;client port", not'
+            f" as {text[:80]!r}"
+        )
     host, client = parts[1], client.partition(";")[0]
     try:
         peer = str(Address.parse(f"{host}:{parts[2]}"))

@@ -56,7 +56,9 @@ def add_watch(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> byte
     """Set a persistent watch. The path is not validated."""
     path, mode = _PATH_AND_NUMBER.pair(frame, BODY_AT)
     if mode not in _MODES:
-        raise MarshallingError(f"mode {mode}")
+        raise MarshallingError(
+            f"the mode of addWatch must be 0 (persistent) or 1 (recursive), not {mode}"
+        )
     view.watches.add(caller.watcher, path, _MODES[AddWatchMode(mode)])
     return _DONE
 
@@ -116,7 +118,9 @@ def _paths_in(frame: bytes, lists: tuple[_List, ...]) -> Iterator[tuple[_List, b
         count = _number_at(frame, at, 4)
         at += 4
         if count < 0:
-            raise MarshallingError("null list of paths")
+            raise MarshallingError(
+                "a list of paths in the setWatches request is null; send an empty list"
+            )
         for _ in range(count):
             try:
                 watched, at = jute.decode(_ListedPath, frame, at)
@@ -127,7 +131,7 @@ def _paths_in(frame: bytes, lists: tuple[_List, ...]) -> Iterator[tuple[_List, b
 
 def _number_at(frame: bytes, at: int, size: int) -> int:
     if at + size > len(frame):
-        raise MarshallingError("too short for a setWatches")
+        raise MarshallingError("the setWatches request ends within a list of paths")
     return int.from_bytes(frame[at : at + size], signed=True)
 
 
@@ -167,5 +171,7 @@ def _missed(named_in: _List, record: bytes | None, since: int) -> EventType | No
 def _path_and_type(frame: bytes) -> tuple[bytes, WatcherType]:
     path, which = _PATH_AND_NUMBER.pair(frame, BODY_AT)
     if which not in _TYPES:
-        raise MarshallingError(f"watcher type {which}")
+        raise MarshallingError(
+            f"the watcher type must be from {min(_TYPES):d} to {max(_TYPES):d}, not {which}"
+        )
     return path, WatcherType(which)

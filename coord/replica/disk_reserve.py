@@ -39,10 +39,10 @@ CHANGES_MAX: Final = 20
 MIB: Final = 1 << 20
 ENSEMBLE: Final = "the disks"
 SHORT_ENSEMBLE: Final = (
-    "the disks of too many replicas are nearly full: no replication quorum has room;"
-    " clients' writes are refused, except deletes"
+    "the disks of too many replicas are nearly full: no replication quorum has room, so clients'"
+    " writes are refused, except deletes. Free disk space, or delete znodes"
 )
-ROOMY_ENSEMBLE: Final = "a replication quorum has room again"
+ROOMY_ENSEMBLE: Final = "enough replicas have disk space again: clients' writes are accepted"
 
 
 @frozen
@@ -97,7 +97,7 @@ class Volume:
     def sentence(self) -> str:
         """Return a log line that says whether the volume is short."""
         space = self.space
-        assert space is not None, "it was looked at"
+        assert space is not None, "the free space must be measured before it is described"
         free = (
             f"{space.free_bytes // MIB} MiB are free on its volume"
             f" and {space.reusable_bytes // MIB} MiB in {self._file}"
@@ -107,10 +107,10 @@ class Volume:
         if not self.is_short:
             return f"{self.disk} has room again: {free}"
         reserve, room = space.reserve_bytes, space.free_bytes + space.reusable_bytes
-        kept = f"the last {reserve // MIB} MiB are for deletes"
+        kept = f"the last {reserve // MIB} MiB are reserved for deletes"
         if room - space.unflushed_bytes >= reserve + reserve // 4:
             kept = f"{reserve // 2 // MIB} MiB must be free on the volume itself"
-        kept += ", and other writes of clients are refused"
+        kept += ", and other writes of clients are refused. Free disk space"
         return f"{self.disk} is nearly full: {free}; {kept}"
 
 

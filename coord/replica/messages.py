@@ -235,15 +235,20 @@ encode = consensus_messages.encode
 def decode(frame: bytes) -> Any:
     """Read a message; raises PeerMessageError."""
     if not frame:
-        raise PeerMessageError("an empty frame is no message")
+        raise PeerMessageError("a peer sent an empty frame instead of a message")
     try:
         if frame[0] < 128:
             return consensus_messages.decode(frame)
         cls = _BY_TAG.get(frame[0])
         if cls is None:
-            raise PeerMessageError(f"no message has the tag {frame[0]}")
+            raise PeerMessageError(
+                f"a peer sent a message of the unknown type {frame[0]}; check that it runs a"
+                " compatible release"
+            )
         if cls in _OF_ANY_VERSION:
             frame += _LACKING
         return jute.decode(cls, frame, 1)[0]
     except jute.DecodeError as error:
-        raise PeerMessageError(f"malformed message with tag {frame[0]}: {error}") from error
+        raise PeerMessageError(
+            f"a peer sent a malformed message of type {frame[0]}: {error}"
+        ) from error

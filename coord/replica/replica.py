@@ -338,7 +338,10 @@ class Replica:
         elif isinstance(message, LinkRefusal):
             self.links.refused(link, message)
         else:
-            raise PeerMessageError(f"a {type(message).__name__} is not expected on an open link")
+            raise PeerMessageError(
+                f"a peer sent a {type(message).__name__} message, which is not allowed after the"
+                " greeting"
+            )
 
     def stored(self, number: int) -> None:
         """Note that the persists up to this number are durable."""
@@ -391,7 +394,9 @@ class Replica:
             self._tell(peer, echo)
 
     def _apply(self, entry: LogEntry) -> None:
-        assert entry.index == self.applied.index + 1, "entries are applied in order, each once"
+        assert entry.index == self.applied.index + 1, (
+            "log entries must be applied in order, each once"
+        )
         machine, origin = self.machine, self.origin
         if entry.kind == _OPERATIONS:
             first, zxid = origin.first_pending, machine.zxid

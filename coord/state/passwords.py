@@ -56,7 +56,9 @@ def algorithms_in(text: str) -> Algorithms:
     try:
         return tuple(dict.fromkeys(known[_plain(word)] for word in text.split(",")))
     except KeyError:
-        raise ValueError(f"{text[:60]!r} is none of {', '.join(ALGORITHMS)}") from None
+        raise ValueError(
+            f"the algorithm must be one of {', '.join(ALGORITHMS)}, not {text[:60]!r}"
+        ) from None
 
 
 def _plain(name: str) -> str:
@@ -97,6 +99,6 @@ def lockout(sizes: Iterable[int], algorithms: Algorithms) -> str:
         return ""
     return (
         f"some ACLs hold hashes of {' or '.join(lacking)}, but passwords are hashed with"
-        f" {' and '.join(algorithms)}: no password fits those entries. To accept them, run"
+        f" {' and '.join(algorithms)}: no password matches those entries. To accept them, run"
         f" `coord settings --digest-algorithm {','.join((*algorithms, *lacking))}`"
     )

@@ -111,13 +111,13 @@ def end_of_acl(data: bytes, at: int) -> int:
     """Return where a client's vector<ACL> ends; raises InvalidAcl if it is too long."""
     # Check the count first: decoding a megabyte of entries would block the replica.
     if int.from_bytes(data[at : at + 4], signed=True) > ACL_ENTRIES_MAX:
-        raise InvalidAcl(f"more than {ACL_ENTRIES_MAX} entries")
+        raise InvalidAcl(f"an ACL may have at most {ACL_ENTRIES_MAX} entries")
     try:
         end = jute.decode(AclList, data, at)[1]
     except jute.DecodeError as error:
         raise MarshallingError(str(error)) from error
     if end - at > ACL_BYTES_MAX:
-        raise InvalidAcl(f"more than {ACL_BYTES_MAX} bytes")
+        raise InvalidAcl(f"an ACL may have at most {ACL_BYTES_MAX} bytes")
     return end
 
 
@@ -135,23 +135,29 @@ def fixed_acl(acl: bytes, identities: tuple[Id, ...], *, knows_sasl: bool = True
         if each.id.scheme == "auth":
             known = [who for who in identities if who.scheme in schemes - {"ip"}]
             if not known:
-                raise InvalidAcl("the scheme 'auth' needs an authenticated client")
+                raise InvalidAcl("an ACL with the scheme 'auth' needs a client that has logged in")
             fixed += [Acl(each.perms, who) for who in known]
         elif each.id.scheme in schemes and _is_valid(each.id):
             fixed.append(each)
         else:
-            raise InvalidAcl(f"{each.id.scheme}:{each.id.id}")
+            raise InvalidAcl(
+                f"the ACL entry {each.id.scheme}:{each.id.id} has an unknown scheme or a malformed"
+                " id"
+            )
         if len(fixed) > ACL_ENTRIES_MAX:
-            raise InvalidAcl(f"more than {ACL_ENTRIES_MAX} entries")
+            raise InvalidAcl(f"an ACL may have at most {ACL_ENTRIES_MAX} entries")
     encoded = jute.encode(AclList(tuple(fixed)))
     if not fixed or len(encoded) > ACL_BYTES_MAX:
-        raise InvalidAcl(f"{len(fixed)} entries in {len(encoded)} bytes")
+        raise InvalidAcl(
+            f"an ACL must have at least one entry and at most {ACL_BYTES_MAX} bytes, not"
+            f" {len(fixed)} entries in {len(encoded)} bytes"
+        )
     return encoded
 
 
 def _is_valid(who: Id) -> bool:
     if who.id is None:
-        raise MarshallingError(f"null id of scheme {who.scheme}")
+        raise MarshallingError(f"the ACL entry with the scheme {who.scheme} needs an id, not null")
     if who.scheme == "world":
         return who.id == ANYONE.id
     if who.scheme == "ip":
@@ -253,7 +259,10 @@ def gathered(identities: tuple[Id, ...], *shown: Id) -> tuple[Id, ...]:
     everybody = tuple(dict.fromkeys([*identities, *shown]))
     encoded_size = len(encode_identities(everybody))
     if len(everybody) > IDENTITIES_MAX or encoded_size > IDENTITIES_BYTES_MAX:
-        raise AuthFailed("too many identities on one connection")
+        raise AuthFailed(
+            f"one connection may have at most {IDENTITIES_MAX} identities, of"
+            f" {IDENTITIES_BYTES_MAX} bytes together: log in fewer times"
+        )
     return everybody
 
 

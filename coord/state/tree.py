@@ -366,8 +366,12 @@ class DataTree:
 
     def begin(self) -> UndoLog:
         """Record all changes until `commit` or `roll_back`."""
-        assert not self.deferred, "a rollback would lose changes from before the multi"
-        assert not self.usage, "a rollback would lose usage from before the multi"
+        assert not self.deferred, (
+            "a multi must begin without deferred changes: its rollback would lose them"
+        )
+        assert not self.usage, (
+            "a multi must begin without unsaved quota usage: its rollback would lose that"
+        )
         self._enter_grandchildren()
         counts = (self.node_count, self.ephemeral_count, self.data_bytes, self.sum)
         self._undo = undo = UndoLog(counts, dict(self._deeper_changes))

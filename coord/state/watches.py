@@ -214,7 +214,10 @@ class WatchTable:
             return
         more_bytes = _cost(path, wanted) - (_cost(path, kinds) if kinds else 0)
         if own.spent_bytes + more_bytes > self._budget_bytes:
-            raise QuotaExceeded(f"watches of one connection take over {self._budget_bytes} bytes")
+            raise QuotaExceeded(
+                f"the watches of one connection may take at most {self._budget_bytes} bytes: watch"
+                " fewer paths, or use a recursive watch"
+            )
         if self._dropped:
             self.sweep(more_bytes)
         if not own.kinds:

@@ -81,7 +81,11 @@ def page(path: str, status: Status) -> Page:
         if path == "/ready":
             health["ready"] = is_well = is_well and has_its_role(status.replica)
         return Page(200 if is_well else 503, JSON, _json({**health, "warnings": status.warnings}))
-    return Page(404, JSON, _json({"error": "try /console, /commands, /metrics or /health"}))
+    return Page(
+        404,
+        JSON,
+        _json({"error": "this page does not exist: try /console, /commands, /metrics or /health"}),
+    )
 
 
 def _json(content: Fields) -> bytes:

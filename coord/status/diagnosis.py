@@ -27,30 +27,37 @@ Row = Mapping[str, str]
 CLIENT: Final = "coord_client_"
 """The prefix of the keys under which a replica lists the members' client addresses."""
 
-NEW: Final = "no member yet"
-CUT_OFF: Final = "cut off"
-UNHEARD: Final = "not heard"
+NEW: Final = "not a member yet"
+CUT_OFF: Final = "cut off from the leader"
+UNHEARD: Final = "not answering"
 WAYS_OUT: Final = {
-    "without a leader": "If it stays so, look at its log",
-    NEW: "Let it in with `coord member add`",
+    "without a leader": "If this lasts, read its log",
+    NEW: "Add it with `coord member add`",
     CUT_OFF: (
-        "The process runs, but the leader does not hear it. If it stays so, look at the network"
-        " between their `peer` addresses, and at its log"
+        "The process runs, but the leader does not hear it. If this lasts, check the network"
+        " between their `peer` addresses, and read its log"
     ),
-    UNHEARD: "Where a process runs, it hangs or the network to it is cut; else start it",
+    UNHEARD: "Start the process if it is stopped. If it runs, it hangs or the network to it is cut",
 }
-FORMER: Final = "Stop a former member: it may come back with an empty data folder, and a new id"
+FORMER: Final = "Stop its process. To add it again, give it an empty data folder and a new id"
 BACKUP_FIRST: Final = (
-    "stop no replica yet. Take a backup (`coord backup FILE`), then do what its warning says"
+    "do not stop any replica yet. Take a backup (`coord backup FILE`), then do what that"
+    " replica's warning says"
 )
-SILENCE: Final = "no replica answers: start them, or look at the addresses"
-STRANGERS: Final = "who answers is no replica of coord, and says no more"
+SILENCE: Final = (
+    "no replica answers: start the replicas, or check the addresses in --hosts or COORD_HOSTS"
+)
+STRANGERS: Final = (
+    "the servers at these addresses answer, but not as replicas of coord, so their state is"
+    " unknown: check the addresses in --hosts or COORD_HOSTS"
+)
 ELECTING: Final = (
     "writes stop: enough replicas run, but no leader is confirmed. An election takes a second or"
-    " two; if it stays so, they do not reach each other: look at the addresses in `peer`"
+    " two; if this lasts, the replicas cannot reach each other: check their `peer` addresses"
 )
 READS_WITHOUT_LEADER: Final = (
-    "reads go on for some seconds, then only for clients that allow read-only answers"
+    "without a leader, reads work for a few more seconds, and then only for clients that allow"
+    " read-only connections"
 )
 
 
@@ -90,13 +97,13 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
         findings = _abilities(rows, system, up, voteless)
     if voteless:
         is_led = any(map(_serves, told))
-        way = f". If it stays so: `coord member readmit {min(voteless)}`" if is_led else ""
+        way = f". If this lasts, run `coord member readmit {min(voteless)}`" if is_led else ""
         findings.append(
-            f"without a vote: {named(sorted(voteless))}. The disk with which it was admitted is"
-            f" lost, or not mounted at data_dir{way}"
+            f"without a vote: {named(sorted(voteless))}. Its original data folder is lost, or not"
+            f" mounted at data_dir{way}"
         )
     if former := sorted(_id(row) for row in told if is_former(row, rows)):
-        findings.append(f"no member any more: {named(former)}. {FORMER}")
+        findings.append(f"former member, but still running: {named(former)}. {FORMER}")
     if left_out := _left_out(rows):
         findings.append(left_out)
     findings += _disk_troubles(told)
@@ -111,14 +118,20 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
 
 def _disk_troubles(told: Sequence[Row]) -> Iterator[str]:
     if hanging := _flagged(told, "coord_disk_hangs"):
-        yield f"the disk hangs at {named(hanging)}: nothing is stored there. Mend it"
+        yield (
+            f"the disk hangs at {named(hanging)}: no write is stored there. Repair or replace the"
+            " disk"
+        )
     if refusing := _flagged(told, "coord_writes_refused"):
-        cure = "delete znodes, or make room on the volume"
+        cure = "delete znodes, or free space on the volume"
         if logs := _flagged(told, "coord_log_disk_short"):  # deletes do not shorten the log
-            cure = f"make room on the log's own volume at {named(logs)}"
-        yield f"writes that take room are refused by {named(refusing)}: {cure}"
+            cure = f"free space on the log's own volume at {named(logs)}"
+        yield (
+            f"the disk is nearly full, so writes that need space are refused by {named(refusing)}:"
+            f" {cure}"
+        )
     if bare := _flagged(told, "coord_files_gone"):
-        yield f"files are gone at {named(bare)}: {BACKUP_FIRST}"
+        yield f"files of the data folder are gone at {named(bare)}: {BACKUP_FIRST}"
 
 
 def remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
@@ -128,7 +141,10 @@ def remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
         who = f"replica {replica} at " if (replica := known_as(row, rows)) else ""
         yield f"{who}{address} does not answer: {row['fault']}"
     if reason := row.get("coord_not_compiled"):
-        yield f"{address} is slower than it could be, for it is not compiled: {reason}"
+        yield (
+            f"{address} runs more slowly because its modules are not compiled: {reason}. Correct"
+            " that, and install coord again"
+        )
     for key in sorted(key for key in row if key.startswith("coord_warning_")):
         yield f"{address}: {row[key]}"
 
@@ -140,7 +156,11 @@ def releases(rows: Sequence[Row]) -> str:
         commit = row.get("coord_commit") or "an unknown commit"  # older releases omit it
         running.setdefault(commit, []).append(_id(row))
     where = [f"{commit} at {named(sorted(replicas))}" for commit, replicas in running.items()]
-    return f"releases differ: {'; '.join(where)}" if len(where) > 1 else ""
+    return (
+        f"releases differ: {'; '.join(where)}. Upgrade all replicas to the same one"
+        if len(where) > 1
+        else ""
+    )
 
 
 def counting(rows: Sequence[Row]) -> set[int]:
@@ -191,13 +211,16 @@ def _left_out(rows: Sequence[Row]) -> str:
     asked = {int(row.get("coord_replica") or known_as(row, rows)) for row in rows}
     others = sorted(members[each] or f"replica {each}" for each in members.keys() - asked)
     strangers = [row["address"] for row in rows if "fault" in row and not known_as(row, rows)]
-    unasked = f"not asked: {', '.join(others)}" if others else ""
+    unasked = f"these members were not asked: {', '.join(others)}" if others else ""
     if not strangers:
         return unasked
-    unknown = f"no member is known at {', '.join(strangers)}"
+    unknown = f"no member of the ensemble has the address {', '.join(strangers)}"
     if others:
-        return f"{unknown}; {unasked}. A silent address may be one of theirs, or a former member's"
-    return f"{unknown}. Take a former member's address out of --hosts or COORD_HOSTS"
+        return (
+            f"{unknown}; {unasked}. An address that does not answer may belong to one of them, or"
+            " to a former member: check --hosts or COORD_HOSTS"
+        )
+    return f"{unknown}. If that is a former member's address, take it out of --hosts or COORD_HOSTS"
 
 
 def _answers(rows: Sequence[Row]) -> list[Row]:
@@ -268,7 +291,7 @@ def _abilities(
     findings = [missing or (_working(system, up) if is_served else ELECTING)]
     if stopped and is_served and not missing:
         whom = "it" if len(stopped) == 1 else "them"
-        findings.append(f"away: {named(sorted(stopped))}. Start {whom} again")
+        findings.append(f"not running: {named(sorted(stopped))}. Start {whom} again")
     for what, replicas in ((CUT_OFF, cut_off), (UNHEARD, unheard)):
         if replicas:
             findings.append(f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}")

@@ -100,12 +100,15 @@ LEADERLESS: Final = 10
 HOPELESS_MS: Final = 60_000
 HOPELESS: Final = Line(
     Level.WARNING,
-    "no quorum for a minute: if the others' data are lost for good, and only then, found a new"
-    " ensemble with `coord rescue`",
+    "no quorum for a minute: start the other replicas. Only if their data are lost for good,"
+    " found a new ensemble with `coord rescue`",
 )
 TREE_BYTES_TOLD: Final = 64 << 20
 """The progress of a smaller snapshot is not logged: it arrives within seconds."""
-VOTELESS: Final = "its data folder is not the one with which it was admitted"
+VOTELESS: Final = (
+    "its data folder is not the one with which it joined the ensemble. Mount that folder at"
+    " data_dir, or wait until the leader readmits the new one"
+)
 
 
 class EventLog:
@@ -206,7 +209,10 @@ class EventLog:
             self._topics["tree"].end_episode()
             return NOTHING
         mebibytes = 1 << (size.bit_length() - 21)
-        text = f"replica {sender} sends this one the whole tree: {mebibytes} MiB so far"
+        text = (
+            f"replica {sender} is sending this replica a snapshot of the tree: {mebibytes} MiB so"
+            " far"
+        )
         return Line(Level.INFO, text)
 
     def _leaders(self) -> Iterator[Line]:
@@ -228,20 +234,26 @@ class EventLog:
     def _end_of(self, leader: int, epoch: int) -> Line:
         node, name = self._replica.node, self._name(leader)
         if node.handed_over == epoch:
-            return Line(Level.INFO, f"an election begins: {name} hands the lead over")
+            return Line(
+                Level.INFO, f"an election begins: {name} hands the leadership over on purpose"
+            )
         if leader == self._replica.id and node.leader == leader:
-            return Line(Level.WARNING, "this replica leads no more: too few replicas answer it")
+            return Line(
+                Level.WARNING,
+                "this replica leads no more: too few replicas answer it. Check that the others"
+                " run, and the network to them",
+            )
         link = self._replica.links.ready.get(leader)
         if link is None and leader != self._replica.id:
-            why = f"the connection to {name}, which led, is lost"
+            why = f"the connection to the leader, {name}, is lost"
         elif node.leader == leader:
-            why = f"too few replicas answer {name}, which led"
+            why = f"too few replicas answer the leader, {name}"
         elif link is not None and self._now_ms - link.heard_ms >= self._election_ms:
-            why = f"{name}, which led, does not answer"  # its successor is elected already
+            why = f"the leader, {name}, does not answer"  # its successor is elected already
         elif node.established or leader == self._replica.id:
-            why = f"others did not hear {name}, which led"
+            why = f"other replicas lost contact with the leader, {name}"
         else:
-            why = f"{name}, which led, does not answer"
+            why = f"the leader, {name}, does not answer"
         return Line(Level.WARNING, f"an election begins: {why}")
 
     def _name(self, replica: int) -> str:
@@ -325,5 +337,5 @@ def _roster(configuration: Configuration) -> str:
 
 
 def _pause(gap_ms: int) -> Line:
-    cause = "its process, machine or disk was paused"
+    cause = "its process, machine or disk was paused. Check the host's load and disk"
     return Line(Level.WARNING, f"this replica stood still for {gap_ms / 1000:.1f} s: {cause}")

@@ -35,11 +35,31 @@ def metrics(status: Status) -> str:
 def _process(status: Status) -> Iterator[Metric]:
     """The metrics that every client library of Prometheus exports."""
     used = status.replica.measurements.process()
-    yield "process_cpu_seconds_total", "counter", "Processor time so far.", _one(used.cpu_s)
-    yield "process_resident_memory_bytes", "gauge", "Resident memory.", _one(used.resident_bytes)
-    yield "process_open_fds", "gauge", "Open descriptors.", _one(used.open_files)
+    yield (
+        "process_cpu_seconds_total",
+        "counter",
+        ("Processor time that this process has used, in seconds."),
+        _one(used.cpu_s),
+    )
+    yield (
+        "process_resident_memory_bytes",
+        "gauge",
+        "Resident memory of this process, in bytes.",
+        _one(used.resident_bytes),
+    )
+    yield (
+        "process_open_fds",
+        "gauge",
+        "File descriptors that this process has open.",
+        _one(used.open_files),
+    )
     yield "process_max_fds", "gauge", "Limit on open descriptors.", _one(used.files_max)
-    yield "process_start_time_seconds", "gauge", "Unix time of the start.", _one(used.started_s)
+    yield (
+        "process_start_time_seconds",
+        "gauge",
+        "Unix time at which this process started.",
+        _one(used.started_s),
+    )
 
 
 def _durations(status: Status) -> Iterator[Metric]:
@@ -47,13 +67,21 @@ def _durations(status: Status) -> Iterator[Metric]:
     syncs, elections = measurements.log_syncs, measurements.elections
     rounds = measurements.rounds.durations()
     for name, text, durations in (
-        ("coord_write_seconds", "Writes of clients here, from arrival to reply.", writes),
-        ("coord_log_sync_seconds", "Durable writes of the log.", syncs),
-        ("coord_round_seconds", "Rounds of the replica's loop, for which reads wait.", rounds),
+        (
+            "coord_write_seconds",
+            "Time from the arrival of a write at this replica to its reply.",
+            writes,
+        ),
+        ("coord_log_sync_seconds", "Flushes of the log to disk.", syncs),
+        (
+            "coord_round_seconds",
+            "Duration of one turn of the replica's loop. A read may wait this long.",
+            rounds,
+        ),
         ("coord_leaderless_seconds", "Periods in which this replica had no leader.", elections),
     ):
         yield name, "histogram", text, _histogram(durations)
-    yield "fsynctime", "summary", "Durable writes of the log, in ms.", _summary(syncs)
+    yield "fsynctime", "summary", "Duration of the log's flushes to disk, in ms.", _summary(syncs)
     yield "election_time", "summary", "Periods without a leader, in ms.", _summary(elections)
 
 
@@ -61,10 +89,25 @@ def _others(status: Status, known: dict[str, Any]) -> Iterator[Metric]:
     peers = [(f'{{peer="{each.peer}"}}', each.stored) for each in status.replica.node.peers]
     kinds = ("election", "replication")
     spare = [(f'{{quorum="{kind}"}}', known[f"coord_spare_for_{kind}"]) for kind in kinds]
-    yield "coord_requests_total", "counter", "Requests of clients.", _one(status.total.received)
-    yield "coord_replies_total", "counter", "Replies to clients.", _one(status.total.sent)
+    yield (
+        "coord_requests_total",
+        "counter",
+        "Requests that this replica has received from clients.",
+        _one(status.total.received),
+    )
+    yield (
+        "coord_replies_total",
+        "counter",
+        "Replies that this replica has sent to clients.",
+        _one(status.total.sent),
+    )
     yield "coord_spare_replicas", "gauge", SPARE, spare
-    yield "coord_peer_index", "gauge", "Leader: newest entry that a peer has.", peers
+    yield (
+        "coord_peer_index",
+        "gauge",
+        ("On the leader: index of the newest log entry that each other member has stored."),
+        peers,
+    )
     yield "coord_info", "gauge", "Texts about this replica, as labels.", _info(known)
 
 
@@ -74,7 +117,7 @@ def _metric(name: str, kind: Kind, words: str, samples: Samples) -> str:
 
 
 def _one(value: str | float | None) -> Samples:
-    assert not isinstance(value, str), "a text is no metric"
+    assert not isinstance(value, str), "a metric's value must be a number, not a text"
     return [] if value is None else [("", value)]
 
 
@@ -108,65 +151,97 @@ FIGURES: Final[dict[str, tuple[Kind, str]]] = {
     "avg_latency": ("gauge", "Mean time of a write since the start, in ms."),
     "max_latency": ("gauge", "Longest time of a write since the start, in ms."),
     "min_latency": ("gauge", "Shortest time of a write since the start, in ms."),
-    "packets_received": ("untyped", "Requests of clients."),
-    "packets_sent": ("untyped", "Replies to clients."),
+    "packets_received": ("untyped", "Requests that this replica has received from clients."),
+    "packets_sent": ("untyped", "Replies that this replica has sent to clients."),
     "num_alive_connections": ("gauge", "Client connections."),
-    "connection_request_count": ("untyped", "Clients that were let in to ask for a session."),
+    "connection_request_count": ("untyped", "Connections that were allowed to ask for a session."),
     "connection_rejected": ("untyped", "Clients refused by a connection limit."),
     "outstanding_requests": ("gauge", "Writes that wait for a commit."),
     "pending_syncs": ("gauge", "Syncs that wait for the leader."),
     "uptime": ("untyped", "Time since the start, in ms."),
     "znode_count": ("untyped", "Znodes."),
-    "watch_count": ("untyped", "Watches of clients here."),
+    "watch_count": ("untyped", "Watches that this replica's clients have set."),
     "ephemerals_count": ("untyped", "Ephemeral znodes."),
     "approximate_data_size": ("gauge", "Bytes of all data and paths."),
     "global_sessions": ("gauge", "Sessions of the ensemble."),
     "local_sessions": ("gauge", "Connected sessions that only this replica knows."),
     "open_file_descriptor_count": ("untyped", "Open descriptors; each connection takes one."),
     "max_file_descriptor_count": ("untyped", "Descriptors that the process may open."),
-    "log_syncs": ("untyped", "Durable writes of the log."),
-    "synced_followers": ("gauge", "Leader: voters that follow and are in step."),
-    "synced_observers": ("gauge", "Leader: others that follow and are in step."),
-    "synced_non_voting_followers": ("gauge", "Leader: learners that are in step."),
-    "learners": ("gauge", "Leader: replicas that answer it."),
-    "quorum_size": ("gauge", "Leader: voters of the ensemble."),
+    "log_syncs": ("untyped", "Flushes of the log to disk."),
+    "synced_followers": ("gauge", "On the leader: voters whose logs match its own."),
+    "synced_observers": (
+        "gauge",
+        "On the leader: members without a vote whose logs match its own.",
+    ),
+    "synced_non_voting_followers": ("gauge", "On the leader: learners whose logs match its own."),
+    "learners": ("gauge", "On the leader: replicas that answer it."),
+    "quorum_size": ("gauge", "On the leader: voters of the ensemble."),
     "coord_replica": ("gauge", "Id of this replica."),
-    "coord_serving": ("gauge", "1 while it has a leader that a quorum confirms."),
-    "coord_epoch": ("gauge", "Epoch that it follows or leads."),
+    "coord_serving": ("gauge", "1 while this replica has a leader that a quorum confirms."),
+    "coord_epoch": ("gauge", "Epoch (leader's term) that this replica follows or leads."),
     "coord_leader": ("gauge", "Id of the leader; 0: none is known."),
-    "coord_zxid": ("gauge", "Newest operation applied here."),
-    "coord_commit_index": ("gauge", "Newest entry known to be committed."),
-    "coord_applied_index": ("gauge", "Newest entry applied here."),
-    "coord_last_index": ("gauge", "Newest entry in the log."),
-    "coord_adopted_epoch": ("gauge", "Epoch whose history is on the disk."),
-    "coord_durable_index": ("gauge", "Newest entry on the disk."),
-    "coord_window": ("gauge", "The window in which it votes without the leader; 0: none."),
-    "coord_entries_total": ("counter", "Entries committed while it had a leader."),
-    "coord_entries_by_votes_total": ("counter", "Entries that voters decided without the leader."),
-    "coord_collisions_total": ("counter", "Leader: windows closed by colliding writes."),
-    "coord_settled_entries_total": ("counter", "Leader: entries it appended to close windows."),
+    "coord_zxid": ("gauge", "Number (zxid) of the newest write that this replica has applied."),
+    "coord_commit_index": ("gauge", "Index of the newest log entry known to be committed."),
+    "coord_applied_index": (
+        "gauge",
+        "Index of the newest log entry that this replica has applied.",
+    ),
+    "coord_last_index": ("gauge", "Index of the newest entry in this replica's log."),
+    "coord_adopted_epoch": ("gauge", "Epoch of the last leader whose log this replica has stored."),
+    "coord_durable_index": ("gauge", "Index of the newest log entry that is flushed to disk."),
+    "coord_window": (
+        "gauge",
+        "Fast path: the window in which this replica votes on writes; 0: writes go through the"
+        " leader.",
+    ),
+    "coord_entries_total": ("counter", "Log entries committed while this replica had a leader."),
+    "coord_entries_by_votes_total": (
+        "counter",
+        "Fast path: log entries committed without the leader.",
+    ),
+    "coord_collisions_total": (
+        "counter",
+        "On the leader: fast path windows that it closed because writes collided.",
+    ),
+    "coord_settled_entries_total": (
+        "counter",
+        "On the leader: log entries that it appended to close fast path windows.",
+    ),
     "coord_voters_configured": ("gauge", "Voters of the ensemble."),
-    "coord_voters_counting": ("gauge", "Voters that answer, and have their admitted disk."),
-    "coord_voters_without_vote": ("gauge", "Voters that run without their admitted disk."),
+    "coord_voters_counting": ("gauge", "Voters that answer and count in quorums."),
+    "coord_voters_without_vote": (
+        "gauge",
+        "Voters that run, but have no vote because their data folder was replaced.",
+    ),
     "coord_warnings": ("gauge", "Number of warnings for the operator."),
-    "coord_disk_free_bytes": ("gauge", "Free on the volume of the data folder."),
-    "coord_log_disk_free_bytes": ("gauge", "Free on the log's own volume; -1: it has none."),
+    "coord_disk_free_bytes": ("gauge", "Free bytes on the volume of the data folder."),
+    "coord_log_disk_free_bytes": ("gauge", "Free bytes on the log's own volume; -1: it has none."),
     "coord_files_gone": ("gauge", "1 while files of the data folder are gone or replaced."),
     "coord_disk_hangs": ("gauge", "1 while a write of the log hangs."),
-    "coord_disk_short": ("gauge", "1 while one of these volumes is nearly full."),
+    "coord_disk_short": (
+        "gauge",
+        "1 while the volume of the data folder or of the log is nearly full.",
+    ),
     "coord_log_disk_short": ("gauge", "1 while the log's own volume is nearly full."),
     "coord_disk_filling": ("gauge", "1 while the data folder's volume has little room left."),
     "coord_log_disk_filling": ("gauge", "1 while the log's own volume has little room left."),
-    "coord_writes_refused": ("gauge", "1 while writes that take room are refused."),
+    "coord_writes_refused": (
+        "gauge",
+        "1 while a full disk makes this replica refuse writes that need space.",
+    ),
     "coord_refusals_total": ("counter", "Refused requests and connections; the log says why."),
     "coord_backup_until_seconds": (
         "gauge",
-        "Unix time up to which the followed backup is complete; 0: it does not read from here.",
+        "Unix time up to which the followed backup is complete; 0: the backup does not read from"
+        " this replica.",
     ),
     "coord_backup_rehearsed_seconds": (
         "gauge",
         "Unix time of the followed backup's last rehearsed restore; 0: unknown.",
     ),
-    "coord_majority_lag": ("gauge", "Leader: committed entries that no majority has stored."),
+    "coord_majority_lag": (
+        "gauge",
+        "On the leader: committed entries that no majority has stored.",
+    ),
 }
 """The type and help text of each figure of `mntr` that is a metric."""

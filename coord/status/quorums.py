@@ -10,10 +10,10 @@ from coord.quorums import QuorumSystem, joint
 from coord.quorums.tolerance import named, shortage
 from coord.replica.replica import Replica
 
-OUTSIDE: Final = "nothing is heard of the ensemble that this replica joins: let it in"
+OUTSIDE: Final = "nothing is heard of the ensemble that this replica joins: add this replica to it"
 EMPTY: Final = (
-    "this data folder is empty, and others have the ensemble's data: it is filled once they have a"
-    " leader"
+    "this data folder is empty, and others have the ensemble's data: this replica gets the data"
+    " once the others have a leader"
 )
 
 
@@ -43,7 +43,10 @@ def missing(replica: Replica) -> str:
         return "" if replica.node.leader in replica.links.ready else EMPTY
     if not absent:
         return ""
-    return f"the ensemble is not founded, for which all voters are needed: start {named(absent)}"
+    return (
+        "the ensemble is not founded, because its first start needs all voters: start"
+        f" {named(absent)}"
+    )
 
 
 def needed(membership: Membership) -> QuorumSystem:

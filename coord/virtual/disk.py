@@ -26,7 +26,9 @@ class MemoryDisk:
 
     def read(self, first: int, last: int, bytes_max: int) -> list[LogEntry]:
         """Return at least one entry from `first` on; stop at `last` or at `bytes_max`."""
-        assert self.base.index < first <= last <= self.last_index, f"no entries {first}..{last}"
+        assert self.base.index < first <= last <= self.last_index, (
+            f"entries {first} to {last} must be in the log to be read"
+        )
         found: list[LogEntry] = []
         size = 0
         for index in range(first, last + 1):
@@ -53,9 +55,11 @@ class MemoryDisk:
         self.entries = []
 
     def _truncate(self, after: int) -> None:
-        assert after >= self.hard.commit_index, "a committed entry is truncated"
+        assert after >= self.hard.commit_index, "a committed entry must never be truncated"
         del self.entries[after - self.base.index :]
 
     def _append(self, entry: LogEntry) -> None:
-        assert entry.index == self.last_index + 1, f"entry {entry.index} leaves a gap"
+        assert entry.index == self.last_index + 1, (
+            f"entry {entry.index} must directly follow the log's last entry"
+        )
         self.entries.append(entry)

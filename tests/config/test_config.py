@@ -100,7 +100,10 @@ def test_a_wrong_form_of_replicas_is_refused_with_the_right_one(tmp_path, member
         ('four_letter_words = "ruok"', "four_letter_words: must be a list of strings, not 'ruok'"),
         ('super_users = ["bob"]', 'must begin with "x509:", "sasl:" or "digest:", but'),
         ('super_users = ["digest:super:secret"]', "the base64 of a hash"),
-        ('digest_algorithm = "MD2"', "digest_algorithm: 'MD2' is none of SHA-1, SHA3-256, "),
+        (
+            'digest_algorithm = "MD2"',
+            "digest_algorithm: the algorithm must be one of SHA-1, SHA3-256, ",
+        ),
         ('require_auth = ["ip"]', 'must be "sasl", "digest" or "x509", not \'ip\''),
         ('metrics_address = "127.0.0.1:2888"', "127.0.0.1:2888 is also the address of another"),
         ('metrics_address = "a:1"\nadmin_address = "a:1"', "a:1 is also the address of another"),

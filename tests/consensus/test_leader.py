@@ -109,7 +109,7 @@ def test_during_a_change_the_leader_serves_only_with_both_replication_quorums(an
 def test_a_change_is_refused_while_another_one_is_uncommitted():
     one = ScriptedNode().lead()
     one.node.change(attrs.evolve(one.configuration, settings=b"first"))
-    with pytest.raises(ChangeRefusedError, match="another change is under way"):
+    with pytest.raises(ChangeRefusedError, match="another change of the ensemble is under way"):
         one.node.change(attrs.evolve(one.configuration, settings=b"second"))
 
 

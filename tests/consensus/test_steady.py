@@ -35,5 +35,5 @@ def test_the_fast_encoder_gives_the_same_bytes_as_the_general_one(message, data)
 @pytest.mark.parametrize("size", [-1, 3])
 def test_an_entry_is_refused_if_its_length_is_impossible(size):
     head = jute.encode(LogEntry(1, 1, 1, 1, b""))[:-4]
-    with pytest.raises(jute.DecodeError, match="bytes of payload"):
+    with pytest.raises(jute.DecodeError, match="size of an entry's payload"):
         jute.decode(LogEntry, head + size.to_bytes(4, signed=True) + b"xy")

@@ -53,7 +53,7 @@ def test_with_one_replica_down_the_page_warns_that_the_next_failure_stops_writes
     ensemble.run(100)
     members = Visitor(console(ensemble, ensemble.leader)).told("ensemble")["members"]
     without = {member["id"]: member["without"] for member in members}
-    assert without[gone] == "Its vote is missing already: nothing more would stop."
+    assert without[gone] == "This replica's vote is missing already: nothing more would stop."
     assert without[other].startswith("Writes stop: start replica ")
 
 

@@ -13,4 +13,7 @@ def test_quorums_that_are_not_shown_are_counted():
 
 def test_a_missing_observer_changes_no_quorum():
     membership = SimpleNamespace(voters=(1, 2, 3))
-    assert without(4, membership, frozenset({1, 2, 3}), 1) == "Nothing would stop: it has no vote."
+    assert (
+        without(4, membership, frozenset({1, 2, 3}), 1)
+        == "Nothing would stop: this replica has no vote."
+    )

@@ -79,6 +79,6 @@ def test_the_acts_of_a_story_give_the_same_run_without_the_story(story):
 
 def test_a_story_that_never_ends_is_an_error_of_the_request_alone(monkeypatch):
     monkeypatch.setattr("coord.console.simulator.RUN_MS_MAX", 10)
-    with pytest.raises(NotShownError, match="has not come to its end") as raised:
+    with pytest.raises(NotShownError, match="has not ended within") as raised:
         ended(simulator().answer({"story": "lost-leader"}))
     assert raised.value.status == 500

@@ -37,7 +37,7 @@ async def test_the_service_manager_is_told_of_a_wait_once_there_is_one(
         ({2}, (1, 9), 1, ""),
         ({3}, (1, 9), 0, ""),  # only an observer is connected
         ({2}, (9, 9), HAND_OVER_S, "no successor took over"),
-        ({2}, (9, 1), 1, "ending without a successor"),
+        ({2}, (9, 1), 1, "a second signal came"),
     ],
 )
 async def test_a_leader_waits_for_a_successor_that_can_come(

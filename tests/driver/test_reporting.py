@@ -21,7 +21,7 @@ from tests.replica.ensemble import ServedEnsemble
 from tests.support.certificates import LONG_AGO, Authority
 from tests.support.episodes import twice
 
-CHANGED = "the certificates have changed: new connections are made with them"
+CHANGED = "the certificates have changed: new connections use the new ones"
 DIFFERS = (
     "the configuration file differs from the ensemble's configuration:"
     ' quorums = "simple L=2 R=1" in the file, "majority" in the ensemble'

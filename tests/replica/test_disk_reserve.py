@@ -63,7 +63,10 @@ def test_the_reserve_of_a_small_volume_is_an_eighth_of_it_and_it_fills_below_two
 
 def test_the_warning_explains_why_free_pages_in_the_file_are_not_enough():
     room = DiskReserve()
-    for reusable, why in ((0, "the last 512 MiB are for deletes"), (5, "256 MiB must be free on")):
+    for reusable, why in (
+        (0, "the last 512 MiB are reserved for deletes"),
+        (5, "256 MiB must be free on"),
+    ):
         room.measured(space(0.4, reusable))
         assert why in room.warnings()[0]
 

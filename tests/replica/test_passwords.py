@@ -32,4 +32,4 @@ def test_another_algorithm_holds_at_every_replica_and_console_and_keeps_the_supe
     assert alter(ensemble, superuser(ensemble, 2), "digest_algorithm=SHA3-256").refusal == ""
     bob = Id("digest", digest_id(b"bob:secret", "SHA3-256"))
     assert identities_of(ensemble[3].replica, b"digest bob:secret") == (bob,)
-    assert "is none of" in alter(ensemble, superuser(ensemble, 3), "digest_algorithm=x").refusal
+    assert "must be one of" in alter(ensemble, superuser(ensemble, 3), "digest_algorithm=x").refusal

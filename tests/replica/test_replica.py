@@ -352,7 +352,7 @@ def test_a_message_on_a_replaced_link_is_ignored(ensemble):
 def test_an_open_link_takes_a_refusal_but_no_second_hello(ensemble):
     follower = ensemble[ensemble.followers[0]].replica
     link = follower.links.ready[ensemble.leader]
-    with pytest.raises(PeerMessageError, match="a Hello is not expected"):
+    with pytest.raises(PeerMessageError, match="a Hello message, which is not allowed"):
         follower.received(link, encode(hello(ensemble.leader, follower.id)))
     follower.received(link, encode(LinkRefusal("no", RefusalGround.OTHER)))
     assert follower.links.refusals == {ensemble.leader: "no"}

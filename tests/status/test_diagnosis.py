@@ -51,7 +51,7 @@ STOPPED = "writes stop: start replica 2 or 3 ("
         (
             [replica(1, "leader", "1 3"), SECOND_DOWN, replica(3)],
             NOT_SERVING,
-            "the next failure may stop them\naway: replica 2. Start it again",
+            "the next failure may stop them\nnot running: replica 2. Start it again",
         ),
         ([replica(1, "looking", "1"), DOWN, DOWN], NOT_SERVING, STOPPED),
         # Nobody has noticed yet that replica 2 stands still.
@@ -62,18 +62,30 @@ STOPPED = "writes stop: start replica 2 or 3 ("
         (
             [replica(1, "leader", "1 2", without_vote="3"), replica(2), replica(3, "observer")],
             VOTER_LOST,
-            "or not mounted at data_dir. If it stays so: `coord member readmit 3`",
+            "or not mounted at data_dir. If this lasts, run `coord member readmit 3`",
         ),
         ([LEADER, replica(2), replica(3, disk_hangs="1")], VOTER_LOST, "disk hangs at replica 3"),
-        ([replica(1, "leader", "1 2")], VOTER_LOST, "not heard: replica 3. Where a"),
+        ([replica(1, "leader", "1 2")], VOTER_LOST, "not answering: replica 3. Start the"),
         ([LEADER, replica(2, writes_refused="1"), replica(3)], DISK_FULL, "replica 2: delete"),
         ([replica(2, writes_refused="1", log_disk_short="1")], DISK_FULL, "log's own volume"),
         ([LEADER, replica(2, "looking"), replica(3)], NOT_SERVING, "without a leader: replica 2."),
         ([replica(1, "leader", "1 2", voters="1 2"), replica(3, "observer")], WELL, "reads work"),
-        ([LEADER, replica(8, "looking", ensemble="00")], NOT_SERVING, "no member yet: replica 8. "),
-        ([LEADER, replica(9, "looking", ensemble="1f")], NOT_SERVING, "no member any more: rep"),
-        ([LEADER, DOWN, replica(3)], NOT_SERVING, "no member is known at ; not asked: c2:2181"),
-        ([{"address": "z:2181", "server_state": "leader"}], NOT_SERVING, "no replica of coord"),
+        (
+            [LEADER, replica(8, "looking", ensemble="00")],
+            NOT_SERVING,
+            "not a member yet: replica 8. ",
+        ),
+        ([LEADER, replica(9, "looking", ensemble="1f")], NOT_SERVING, "but still running: rep"),
+        (
+            [LEADER, DOWN, replica(3)],
+            NOT_SERVING,
+            "has the address ; these members were not asked: c2:2181",
+        ),
+        (
+            [{"address": "z:2181", "server_state": "leader"}],
+            NOT_SERVING,
+            "not as replicas of coord",
+        ),
     ],
 )
 def test_the_diagnosis_says_what_is_wrong_what_works_and_what_to_do(rows, status, words):
@@ -90,10 +102,10 @@ UNROUTED = SECOND_DOWN | {"fault": "No route to host"}
 @pytest.mark.parametrize(
     ("second", "words"),
     [
-        (replica(2, "looking", "2"), "cut off: replica 2. "),
-        (replica(2), "cut off: replica 2. "),  # its lease has not ended yet
-        (SILENT, "not heard: replica 2. "),
-        (UNROUTED, "not heard: replica 2. "),
+        (replica(2, "looking", "2"), "cut off from the leader: replica 2. "),
+        (replica(2), "cut off from the leader: replica 2. "),  # its lease has not ended yet
+        (SILENT, "not answering: replica 2. "),
+        (UNROUTED, "not answering: replica 2. "),
     ],
 )
 def test_the_diagnosis_never_advises_starting_a_replica_that_may_be_running(second, words):
@@ -106,7 +118,7 @@ def test_the_diagnosis_blames_the_network_on_a_host_that_is_cut_off():
     findings = diagnose(
         [replica(1, "looking", "1"), SILENT, DOWN | {"fault": "timed out"}]
     ).findings
-    assert any(each.startswith("not heard: replicas 2 and 3. ") for each in findings)
+    assert any(each.startswith("not answering: replicas 2 and 3. ") for each in findings)
 
 
 @pytest.mark.parametrize("state", ["leader", "looking"])
@@ -129,7 +141,10 @@ def test_a_rolling_upgrade_raises_no_warning(upgraded):
     rows = [LEADER, replica(2), replica(3)]
     mixed = [row if int(row["coord_replica"]) in upgraded else older(row) for row in rows]
     assert diagnose(mixed) == diagnose(rows)
-    assert diagnose([*map(older, rows[:2]), DOWN]).findings[1] == "away: replica 3. Start it again"
+    assert (
+        diagnose([*map(older, rows[:2]), DOWN]).findings[1]
+        == "not running: replica 3. Start it again"
+    )
     assert (
         diagnose([*map(older, rows[:2]), older(replica(3, "observer"))]).exit_status == VOTER_LOST
     )
@@ -141,13 +156,16 @@ def test_a_stopped_member_under_another_name_is_not_taken_for_a_former_one(told)
     places = {"client_1": "c1:2181", "client_2": told, "client_3": "c3:2181"}
     rows = [replica(1, "leader", "1 3", **places), replica(3, **places)]
     said = "\n".join(diagnose([*rows, DOWN | {"address": "10.0.0.2:2181"}]).findings)
-    assert "may be one of theirs" in said
-    assert "Take a former" not in said
+    assert "may belong to one of them" in said
+    assert "take it out of" not in said
 
 
 def test_a_replica_that_is_not_compiled_is_remarked_on():
     row = replica(1, not_compiled="no gcc", warning_1="a warning")
-    slower = "c1:2181 is slower than it could be, for it is not compiled: no gcc"
+    slower = (
+        "c1:2181 runs more slowly because its modules are not compiled: no gcc. Correct that, and"
+        " install coord again"
+    )
     assert list(remarks(row, [row])) == [slower, "c1:2181: a warning"]
 
 
@@ -160,5 +178,9 @@ def test_the_leader_is_that_of_the_newest_epoch_in_which_a_replica_serves():
 def test_lost_files_cost_a_vote_and_come_after_a_full_disk():
     rows = [LEADER, replica(2, files_gone="1"), replica(3)]
     assert diagnose(rows).exit_status == VOTER_LOST
-    assert diagnose(rows).findings[-1].startswith("files are gone at replica 2: stop no replica")
+    assert (
+        diagnose(rows)
+        .findings[-1]
+        .startswith("files of the data folder are gone at replica 2: do not stop")
+    )
     assert diagnose([*rows[:2], replica(3, writes_refused="1")]).exit_status == DISK_FULL

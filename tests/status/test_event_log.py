@@ -90,7 +90,7 @@ def test_a_stalled_leader_is_logged_as_silent(quiet):
     quiet.pause(silent)
     quiet.run(4000)
     assert quiet.news(quiet.leader) == [
-        (WARNING, f"an election begins: replica {silent}, which led, does not answer"),
+        (WARNING, f"an election begins: the leader, replica {silent}, does not answer"),
         (INFO, "this replica leads (epoch 2)"),
         (WARNING, f"replica {silent} is connected, but does not answer"),
     ]
@@ -98,8 +98,12 @@ def test_a_stalled_leader_is_logged_as_silent(quiet):
     quiet.run(1000)
     assert quiet.news(quiet.leader) == [(INFO, f"replica {silent} is connected")]
     assert quiet.news(silent) == [
-        (WARNING, "this replica stood still for 4.0 s: its process, machine or disk was paused"),
-        (WARNING, "an election begins: others did not hear this replica, which led"),
+        (
+            WARNING,
+            "this replica stood still for 4.0 s: its process, machine or disk was paused."
+            " Check the host's load and disk",
+        ),
+        (WARNING, "an election begins: other replicas lost contact with the leader, this replica"),
         (INFO, f"replica {quiet.leader} leads (epoch 2)"),
     ]
 
@@ -130,7 +134,7 @@ def test_a_leader_that_hands_over_is_no_warning(quiet):
         name = "this replica" if number == before else f"replica {before}"
         now = "this replica" if number == leader else f"replica {leader}"
         assert quiet.news(number) == [
-            (INFO, f"an election begins: {name} hands the lead over"),
+            (INFO, f"an election begins: {name} hands the leadership over on purpose"),
             (INFO, f"{now} leads (epoch 2)"),
         ]
 
@@ -146,7 +150,11 @@ def test_a_lost_quorum_is_logged_with_the_replicas_to_start_and_so_is_its_return
     assert f"start replica {first} or {second}" in missing(quiet[leader].replica)
     assert quiet.news(leader) == [
         (WARNING, f"the connection to replica {second} is lost"),
-        (WARNING, "this replica leads no more: too few replicas answer it"),
+        (
+            WARNING,
+            "this replica leads no more: too few replicas answer it. Check that the others"
+            " run, and the network to them",
+        ),
         (ERROR, missing(quiet[leader].replica)),
     ]
     quiet.until(lambda: quiet.node(leader).deadline_ms - quiet[leader].replica.now_ms < 40)
@@ -167,7 +175,10 @@ def test_a_replica_that_is_missing_at_the_start_is_logged_after_a_delay():
     ensemble.run(6000)
     *absent, (level, lack) = ensemble.news(1)
     assert absent == [(WARNING, f"replica {n} was not reached since the start") for n in (2, 3)]
-    needs = "the ensemble is not founded, for which all voters are needed: start replicas 2 and 3"
+    needs = (
+        "the ensemble is not founded, because its first start needs all voters: start replicas 2"
+        " and 3"
+    )
     assert (level, lack) == (WARNING, needs)
     replica = ensemble[1].replica
     replica.settings = attrs.evolve(replica.settings, joins=True)  # one that is no member yet
@@ -178,9 +189,9 @@ def test_a_refused_replica_or_one_with_a_new_disk_advises_starting_no_peer():
     ensemble = LoggedEnsemble(3)
     ensemble.stop(2, 3)
     links = ensemble[1].replica.links
-    links.refusals.update({2: "two run with one id", 3: "another reason"})
+    links.refusals.update({2: "two processes run with the same id", 3: "another reason"})
     ensemble.run(10_000)
-    told = "this replica is not let in by replicas 2 and 3: two run with one id"
+    told = "this replica is not let in by replicas 2 and 3: two processes run with the same id"
     assert ensemble.news(1) == [(WARNING, told)]
     ensemble.start(2)
     ensemble.run(1000)
@@ -225,7 +236,7 @@ def test_an_arriving_snapshot_is_logged_each_time_that_its_size_doubles(quiet, m
     for mebibytes in (63, 64, 65, 127, 128, 1500, 0):
         monkeypatch.setattr(Transfers, "incoming", (2, mebibytes * MIB))
         quiet.run(100)
-    text = "replica 2 sends this one the whole tree: {} MiB so far"
+    text = "replica 2 is sending this replica a snapshot of the tree: {} MiB so far"
     assert quiet.news(1) == [(INFO, text.format(size)) for size in (64, 128, 1024)]
 
 
@@ -244,7 +255,7 @@ def test_a_nearly_full_disk_is_logged_with_its_figures(quiet, look, disk, lastin
 
 
 def test_disks_that_leave_no_quorum_are_an_error_everywhere(quiet):
-    again = (INFO, "a replication quorum has room again")
+    again = (INFO, "enough replicas have disk space again: clients' writes are accepted")
     for free_mib, told in ((0, (ERROR, SHORT_ENSEMBLE)), (5000, again)):
         for number in (2, 3):
             quiet[number].clients.disk_reserve.measured(Space(100_000 * MIB, free_mib * MIB, 0, 0))
@@ -266,7 +277,7 @@ def test_a_lasting_loss_of_the_quorum_logs_the_advice_once(quiet):
     quiet.stop(2, 3)
     quiet.run(50_000)
     assert HOPELESS not in quiet.lines[1]
-    quiet[1].replica.links.refusals[2] = "two run with one id"
+    quiet[1].replica.links.refusals[2] = "two processes run with the same id"
     quiet.run(50_000)
     assert HOPELESS not in quiet.lines[1]
     quiet[1].replica.links.refusals.clear()
@@ -311,10 +322,10 @@ def test_omitted_changes_are_counted_in_one_line_only():
 @pytest.mark.parametrize(
     ("leader", "established", "quiet_ms", "why"),
     [
-        (2, False, 0, "too few replicas answer replica 2, which led"),
-        (None, False, 0, "replica 2, which led, does not answer"),
-        (3, True, 1000, "replica 2, which led, does not answer"),
-        (3, True, 999, "others did not hear replica 2, which led"),
+        (2, False, 0, "too few replicas answer the leader, replica 2"),
+        (None, False, 0, "the leader, replica 2, does not answer"),
+        (3, True, 1000, "the leader, replica 2, does not answer"),
+        (3, True, 999, "other replicas lost contact with the leader, replica 2"),
     ],
 )
 def test_the_end_of_a_leader_is_explained_by_what_this_replica_saw(

@@ -52,7 +52,7 @@ def test_before_the_founding_all_voters_are_missed_though_a_majority_runs():
     ensemble.stop(3)
     ensemble.run(5000)
     rows = [told(Status(ensemble[number].replica)) for number in (1, 2)]
-    assert "all voters are needed: start replica 3" in diagnose(rows).findings[0]
+    assert "needs all voters: start replica 3" in diagnose(rows).findings[0]
     assert uncommitted_slots(rows) == voted_slots(rows) == []
 
 

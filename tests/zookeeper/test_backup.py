@@ -58,4 +58,4 @@ def test_a_snapshot_replaces_the_one_that_was_read_before(tmp_path):
 def test_an_import_warns_of_hashes_that_no_password_fits(capsys, monkeypatch):
     monkeypatch.setattr("coord.cli.data.importing.hash_sizes", lambda _acl: {20})
     assert _algorithms(SimpleNamespace(acls=lambda: [b""]), ("SHA-256",)) == ("SHA-256",)
-    assert "no password fits those entries" in capsys.readouterr().err
+    assert "no password matches those entries" in capsys.readouterr().err

@@ -55,10 +55,23 @@ REFUSALS: Final[dict[int, tuple[int, str]]] = {
     errors.BadVersion.code: (409, CHANGED),
     errors.NodeExists.code: (409, CHANGED),
     errors.NotEmpty.code: (409, CHANGED),
-    errors.NoNode.code: (409, "{} or its parent is gone; nothing was written"),
-    errors.NoAuth.code: (403, "an ACL does not let this user change {}; nothing was written"),
-    errors.NoChildrenForEphemerals.code: (400, "{} was not created: its parent is ephemeral"),
-    errors.QuotaExceeded.code: (507, "a quota or a full disk leaves no room for {}"),
+    errors.NoNode.code: (
+        409,
+        "somebody has deleted {} or its parent meanwhile, so nothing was written",
+    ),
+    errors.NoAuth.code: (
+        403,
+        "an ACL does not let this user change {}; nothing was written. Sign in as a user who may",
+    ),
+    errors.NoChildrenForEphemerals.code: (
+        400,
+        "{} was not created: an ephemeral znode cannot have children, and its parent is ephemeral",
+    ),
+    errors.QuotaExceeded.code: (
+        507,
+        "a quota or a full disk leaves no room for {}: delete znodes, raise the quota or free"
+        " disk space",
+    ),
 }
 
 Admit = Callable[[socket.socket, str], object]
@@ -88,7 +101,11 @@ class PostedEdit:
             return cls(path, fields.get("seen", ""), data, int(zxid, 16) if zxid else None)
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
             pass
-        raise NotShownError(400, 'write the body as {"path": "/a", "seen": "…", "data": "base64"}')
+        raise NotShownError(
+            400,
+            "the request is malformed: write the body as"
+            ' {"path": "/a", "seen": "…", "data": "base64"}',
+        )
 
 
 class ConsoleSession:
@@ -122,7 +139,9 @@ class ConsoleSession:
     async def call(self, opcode: OpCode, request: object = None, xid: int = 1) -> bytes:
         """Return the reply's body; raises ZooKeeperError, EncodeError, BrokenResourceError."""
         reply = await self._exchange(self._protocol.encode_request(int(xid), int(opcode), request))
-        assert isinstance(reply, Reply), "the session sets no watch"
+        assert isinstance(reply, Reply), (
+            "the console's session sets no watch, so it must get only replies"
+        )
         if reply.error:
             raise errors.error_for(reply.error)
         return reply.body
@@ -162,7 +181,9 @@ class ConsoleEdits:
     async def post(self, request: AdminRequest) -> Page:
         """Answer a post."""
         if request.path not in self._actions:
-            return self._console.json_page(request, 405, {"error": "this page takes no POST"})
+            return self._console.json_page(
+                request, 405, {"error": f"{request.path} does not accept POST: use GET"}
+            )
         try:
             self._console.rules.admit(request)
             edit = PostedEdit.of(request.body or b"")
@@ -187,7 +208,11 @@ class ConsoleEdits:
             record = unchanged(self._tree(request), edit.path.encode(), edit.seen)
             if record is None:
                 if not past or past["was_ephemeral"]:
-                    raise NotShownError(400, "the console only brings back persistent znodes")
+                    raise NotShownError(
+                        400,
+                        f"{edit.path} does not exist, and the console restores only persistent"
+                        " znodes from the history. Create it instead",
+                    )
                 acl = jute.decode_all(AclList, b64decode(past["acl"])).acls
                 await session.call(OpCode.CREATE, CreateRequest(edit.path, data, acl, 0))
                 return {"version": 0}
@@ -196,7 +221,9 @@ class ConsoleEdits:
             after = jute.decode_all(StatRecord, await session.call(OpCode.SET_DATA, write))
         if after.czxid != before.czxid:  # setData can check the version, but not the czxid
             raise NotShownError(
-                409, f"{edit.path} was created again during this write, which has replaced its data"
+                409,
+                f"somebody deleted {edit.path} and created it again during this save, and the save"
+                " has overwritten the new znode's data: check that data",
             )
         return {"version": after.version}
 
@@ -236,13 +263,19 @@ class ConsoleEdits:
         if edit.data is not None:
             return edit.data, {}
         if edit.zxid is None:
-            raise NotShownError(400, "the body has neither `data` nor `zxid`")
+            raise NotShownError(
+                400, "the request does not say what to write: give `data` or `zxid` in its body"
+            )
         version = await _run(self._history_job(request, edit.path, edit.zxid), self._one_history)
         return b64decode(version["data"]), version
 
     def _history_job(self, request: AdminRequest, path: str, zxid: int | None) -> dict[str, Any]:
         if self._folder is None:
-            raise NotShownError(404, "this replica's file names no console_history")
+            raise NotShownError(
+                404,
+                "this replica has no history to show: set console_history in its configuration"
+                " file",
+            )
         tree = self._tree(request)
         if tree.store.get(path.encode()) is not None:
             tree.record(path.encode())  # raises unless the present ACL lets the user read
@@ -262,14 +295,18 @@ class ConsoleEdits:
                     has_begun = True
                     yield session
         except errors.ZooKeeperError as error:
-            other = 400, f"{{}} was not written: {type(error).__name__}"
+            other = 400, f"{{}} was not written: the replica refused with {type(error).__name__}"
             status, text = REFUSALS.get(error.code, other)
             raise NotShownError(status, text.format(path)) from None
         except jute.EncodeError:
-            raise NotShownError(413, "a write holds a little less than 1 MiB") from None
+            raise NotShownError(
+                413, f"the write to {path} is too large: it must be a little under 1 MiB"
+            ) from None
         except (trio.TooSlowError, trio.BrokenResourceError):
             outcome = "the write may still happen" if has_begun else "nothing was written"
-            raise NotShownError(503, f"this replica reaches no leader; {outcome}") from None
+            raise NotShownError(
+                503, f"this replica reaches no leader; {outcome}. Check the Ensemble page"
+            ) from None
 
 
 async def _run(job: dict[str, Any], turn: trio.Lock) -> dict[str, Any]:
@@ -284,10 +321,16 @@ async def _run(job: dict[str, Any], turn: trio.Lock) -> dict[str, Any]:
                     command, stdin=given, capture_stdout=True, capture_stderr=True, env=environment
                 )
     except trio.TooSlowError:
-        raise NotShownError(504, f"that takes over {JOB_WITHIN_S:g} s: use the commands") from None
+        raise NotShownError(
+            504,
+            f"the console gave up on this history or comparison after {JOB_WITHIN_S:g} s: use"
+            " `coord history` instead",
+        ) from None
     except (OSError, CalledProcessError) as error:
         why = text_of(getattr(error, "stderr", b"")).strip().rpartition("\n")[2] or error
-        raise NotShownError(500, f"the process for this job has failed: {why}") from None
+        raise NotShownError(
+            500, f"the subprocess that computes histories and differences has failed: {why}"
+        ) from None
     result: dict[str, Any] = json.loads(done.stdout)
     if "error" in result:
         raise NotShownError(result["status"], result["error"])

@@ -57,7 +57,7 @@ def history(folder: str, path: str, identities: list[list[str]], zxid: int | Non
     except NoSuchVersion as error:
         return {"status": 404, "error": str(error)}
     except (StorageError, NewerReleaseError, ValueError, OSError) as error:
-        return {"status": 503, "error": f"the history cannot be read: {error}"}
+        return {"status": 503, "error": f"the backup in console_history cannot be read: {error}"}
     changes = [each for each in past.events if isinstance(each, ZnodeChange)]
     last = (changes[-1].after or changes[-1].before) if changes else None
     if not (is_readable(last) and is_readable(wanted)):
@@ -81,7 +81,7 @@ def history(folder: str, path: str, identities: list[list[str]], zxid: int | Non
 
 def _change(change: "ZnodeChange", *, is_open: bool) -> dict[str, Any]:
     before, after, author = change.before, change.after, change.author
-    lines = ["@ the ACL of that time does not let this user read it"]
+    lines = ["@ the data is hidden: the ACL of that time does not let this user read it"]
     if is_open:
         lines = difference(before.data if before else None, after.data if after else None)
         if before and after and before.encoded_acl != after.encoded_acl:

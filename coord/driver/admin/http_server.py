@@ -59,7 +59,11 @@ def only_metrics(status: Callable[[], Status], request: AdminRequest) -> Page:
     """Answer a request to the metrics address."""
     if request.path == "/metrics":
         return admin_pages.page(request.path, status())
-    return Page(404, "text/plain", b"only /metrics is here\n")
+    return Page(
+        404,
+        "text/plain",
+        b"this address serves only /metrics; the other pages are at admin_address\n",
+    )
 
 
 class Admin:
@@ -129,7 +133,12 @@ class Admin:
     async def _page_or_failure(self, request: h11.Request, asked: AdminRequest) -> Page:
         if request.method not in self._methods:
             allowed = b", ".join(self._methods)
-            return Page(405, "text/plain", b"only %s\n" % allowed, (("Allow", allowed.decode()),))
+            return Page(
+                405,
+                "text/plain",
+                b"this HTTP method is not allowed: use one of %s\n" % allowed,
+                (("Allow", allowed.decode()),),
+            )
         with self._containment:
             is_general = asked.is_probe and request.target == b"*"
             answer = Page(200, "text/plain", b"") if is_general else self._answer(asked)
@@ -156,7 +165,9 @@ class Admin:
             elif isinstance(event, h11.Data):
                 body += event.data
                 if len(body) > BODY_BYTES_MAX:
-                    raise h11.RemoteProtocolError(f"a body has up to {BODY_BYTES_MAX} bytes", 413)
+                    raise h11.RemoteProtocolError(
+                        f"the request's body is too long: the limit is {BODY_BYTES_MAX} bytes", 413
+                    )
             else:
                 return request if isinstance(event, h11.EndOfMessage) else None, bytes(body)
 

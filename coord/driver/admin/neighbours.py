@@ -99,7 +99,9 @@ class Neighbours:
         else:
             has_numbers = all(row[key].isdecimal() for key in _NUMBERS & row.keys())
             if row.get("coord_replica") != str(member.id) or not has_numbers:
-                row = {"fault": "the answer there is not this replica's"}
+                row = {
+                    "fault": "another server answers there; check the replica's `client` address"
+                }
             elif count := row.get(FIGURES["clients"]):
                 row[FIGURES["clients"]] = str(int(count) - 1)  # leave out our own connection
         return row | {"address": member.client_address}

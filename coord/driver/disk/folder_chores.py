@@ -83,14 +83,14 @@ class OpenFiles:
         if set(gone) - _MADE_ANEW - {IDENTITY}:
             way = _AMONG_OTHERS if self._is_spare() else _ALONE
             return (
-                f"{what} This replica's data are lost when it ends, so first take a backup:"
-                " `coord backup FILE`. If the files were moved or unmounted, put them back; a copy"
-                f" will not do. Else {way}"
+                f"{what} This replica loses its data when its process ends, so first take a"
+                " backup: `coord backup FILE`. If the files were moved or unmounted, put them"
+                f" back; a copy will not do. Otherwise, {way}"
             )
         if IDENTITY in gone:
             command = identity_command(folder.path, folder.replica_id)
-            return f"{what} No data are lost, but the next start needs this first: `{command}`"
-        return f"{what} No data are lost: restart this replica, and it makes them anew"
+            return f"{what} No data are lost, but run this before the next start: `{command}`"
+        return f"{what} No data are lost: restart this replica, and it creates the files again"
 
 
 def stored_addresses(folder: Path) -> dict[str, tuple[str, ...]]:

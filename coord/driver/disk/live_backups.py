@@ -182,7 +182,9 @@ class LiveBackups(Backups):
             running.pieces.append(next(running.backup))
         except (StopIteration, TransferExpired) as error:
             if isinstance(error, TransferExpired):
-                self._checkpointer.tell(f"a backup has ended: {error}")
+                self._checkpointer.tell(
+                    f"a backup from this replica was aborted: {error}. Take it again"
+                )
             self.end()
             raise BadArguments from None
         except NoAuth:

@@ -98,7 +98,7 @@ class HistoryKeeper:
             while self._written_index < index and not self._fault:  # noqa: ASYNC110 - it is rare
                 await trio.sleep(CHECKPOINT_POLL_S)
             return self._fault
-        return "the replica is still writing them to its history"
+        return "the replica has not written the newest changes to its history yet: try again"
 
     async def run(self) -> None:
         """Run until cancelled. Only damage of the tree is raised: the replica must repair that."""
@@ -113,7 +113,7 @@ class HistoryKeeper:
                 await self._pause(str(error))
 
     async def _pause(self, reason: str) -> None:
-        self._fault = f"the replica's history pauses: {reason}"
+        self._fault = f"the replica has paused recording its history: {reason}"
         self._complain(self._fault)
         await trio.sleep(PAUSE_S)
 
@@ -154,7 +154,7 @@ class HistoryKeeper:
 
     async def _await_room(self) -> None:
         while self._reserve.is_filling:
-            await self._pause("the disk is nearly full")
+            await self._pause("the disk is nearly full; free some space")
 
     async def _copy_tree(self, writer: FollowedWriter, least_index: int) -> None:
         while True:
@@ -168,7 +168,9 @@ class HistoryKeeper:
                 if size <= self._quarter:
                     await trio.to_thread.run_sync(self._write_copy, writer, backup, size)
                     return
-            await self._pause("the tree takes over a quarter of history_bytes_max: raise that")
+            await self._pause(
+                "the tree is larger than a quarter of history_bytes_max; raise history_bytes_max"
+            )
             least_index = self._checkpointer.applied_index
 
     def _write_copy(self, writer: FollowedWriter, backup: Backup, size: int) -> None:

@@ -32,7 +32,9 @@ class TreeExport:
         try:
             return next(self._export, None)
         except TransferExpired as error:
-            self._tell(f"a snapshot to another replica restarts: {error}")
+            self._tell(
+                f"sending a snapshot to another replica has failed, and starts again: {error}"
+            )
             raise TransferBrokenError(str(error)) from error
 
     def close(self) -> None:

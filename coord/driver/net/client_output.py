@@ -76,7 +76,9 @@ class ClientOutput:
                 self.close()
                 return
         elif connection.outbox_bytes > connection.outbox_bytes_max:
-            self._clients.refusal_log.cut_off(connection, "it does not read its watch events")
+            self._clients.refusal_log.cut_off(
+                connection, "it does not read its watch events, so too many have piled up"
+            )
             self.close()
             return
         else:

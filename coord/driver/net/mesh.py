@@ -164,7 +164,7 @@ class Mesh:
             transport.start(link)
         except OSError as error:  # the kernel can watch no more sockets
             transport.close()
-            return f"a limit of this host is reached: {error.strerror}"
+            return f"a limit of this host is reached: {error.strerror}; raise that limit"
         finally:
             self._poller.flush_all()
         with trio.move_on_after(max(DIAL_BACK_S, self._config.election_ms / 1000)):
@@ -258,7 +258,10 @@ class Mesh:
         if link.ready:
             self._warn(f"replica {link.peer} at {address}: {error}")
         else:  # a stranger may repeat this at will, so log it only once
-            self._complain(f"refused a link from {host_of(address)}: it is not a replica")
+            self._complain(
+                f"refused a link from {host_of(address)}: it is not a replica. Clients must use"
+                " the client port"
+            )
         link.transport.close()
 
 

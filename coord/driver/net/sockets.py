@@ -32,7 +32,7 @@ ABSENT: Final = frozenset({errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
 """The errors of listening at an address that this host does not have."""
 HINTS: Final = {
     errno.EINVAL: 'a link-local address needs its interface, as in "[fe80::1%eth0]:2888"',
-    errno.EACCES: "only some users may listen at ports below 1024",
+    errno.EACCES: "this user may not listen at ports below 1024: choose a higher port",
 }
 """Hints that the system's messages lack."""
 NOT_SENT_BYTES: Final = 128 << 10
@@ -71,7 +71,7 @@ def listen(key: str, address: Address, port: int | None = None) -> list[socket.s
     try:
         found = _places(dns.look_up_blocking(address.host), port)
     except (OSError, UnicodeError) as error:
-        fault = f"{where}: the name is not known ({_reason(error)})"
+        fault = f"{where}: the host name cannot be resolved ({_reason(error)})"
         raise AbsentError(fault, _advice(key, address)) from None
     listeners: list[socket.socket] = []
     for place in found:
@@ -147,7 +147,7 @@ async def _resolve(address: Address) -> list[tuple[int, Any]]:
     try:
         return _places(await dns.look_up(address.host), address.port)
     except (OSError, UnicodeError) as error:
-        raise UnknownNameError(f"the name is not known ({_reason(error)})") from None
+        raise UnknownNameError(f"the host name cannot be resolved ({_reason(error)})") from None
 
 
 def _places(ips: Iterable[str], port: int) -> list[tuple[int, Any]]:
@@ -222,10 +222,10 @@ def _advice(key: str, address: Address) -> str:
     anywhere = f'"0.0.0.0:{address.port}"'
     if key in ("peer", "client"):
         return (
-            "Where others reach this replica at an address that its host does not have (published"
-            f" ports, NAT), {key}_address says where it listens, as {key}_address = {anywhere}"
+            "If others reach this replica at an address that its host does not have (published"
+            f" ports, NAT), say where it should listen, for example {key}_address = {anywhere}"
         )
-    return f"{anywhere} means every address of this host"
+    return f"To listen at every address of this host, write {anywhere}"
 
 
 def _reason(error: OSError | UnicodeError) -> str:

@@ -43,7 +43,10 @@ async def await_certificate(files: CredentialFiles, warn: Callable[[str], None])
             if not error.is_early:
                 return  # the listeners report other faults
             if not is_said:
-                warn(f"{error}; waiting until it is valid. If it should be, set this host's clock")
+                warn(
+                    f"{error}; waiting until it is valid. If it should be valid already, correct"
+                    " this host's clock"
+                )
             is_said = True
             await trio.sleep(LOOK_AGAIN_S)
         else:
@@ -113,12 +116,18 @@ class TlsSocket:
             except BlockingIOError:
                 return False
             if not piece:
-                raise ConnectionError("it ended the connection during the handshake")
+                raise ConnectionError(
+                    "the other side closed the connection during the TLS handshake; check its log"
+                    " and both certificates"
+                )
             record += piece
             if len(record) == RECORD_HEADER_BYTES:
                 length = int.from_bytes(record[3:])
                 if record[0] not in RECORD_TYPES or length > RECORD_BYTES_MAX:
-                    raise ConnectionError("it does not speak TLS")
+                    raise ConnectionError(
+                        "the other side does not speak TLS; turn TLS on there, or use a port"
+                        " without TLS"
+                    )
                 self._record_bytes += length
         self._incoming.write(record)
         self._record = bytearray()
@@ -213,7 +222,7 @@ async def speaks_tls(sock: socket.socket) -> bool:
             first = int.from_bytes(sock.recv(1, socket.MSG_PEEK))
             ending.pop_all()
             return first in RECORD_TYPES
-    raise HandshakeError("it has begun no handshake")
+    raise HandshakeError("the other side connected, but has begun no TLS handshake")
 
 
 class Handshakes:
@@ -228,7 +237,9 @@ class Handshakes:
         """Finish an incoming handshake; raises HandshakeError."""
         if self._under_way >= self._under_way_max:
             sock.close()
-            raise HandshakeError("too many handshakes are under way")
+            raise HandshakeError(
+                "too many TLS handshakes are under way; the other side should try again later"
+            )
         self._under_way += 1
         try:
             return await self.shake_hands(TlsSocket(sock, context))
@@ -249,7 +260,9 @@ class Handshakes:
                     await trio.lowlevel.wait_writable(tls.fileno())
             is_done = True
         except trio.TooSlowError:
-            raise MuteError(f"no handshake within {seconds:.0f} s") from None
+            raise MuteError(
+                f"the other side did not finish the TLS handshake within {seconds:.0f} s"
+            ) from None
         except ssl.SSLError as error:
             await _say_farewell(tls)
             raise HandshakeError(reason_of(error)) from None

@@ -71,10 +71,21 @@ NO_OPERATION: Final = internal_operation(Internal.EXPIRE, ExpireRequest(0, 0))
 NEED_LEADER: Final = frozenset(
     {*LAYOUTS, OpCode.SYNC, OpCode.CHECK, OpCode.RECONFIG, OpCode.ALTER, OpCode.DELETE_CONTAINER}
 )
-TOO_MANY: Final = "more clients connect than connects_max allows: some have to try again"
-TOO_MANY_OF_ONE: Final = "it has more connections than connections_per_host allows"
-LEFT_MANY: Final = "its host has left too many sessions behind that have not expired yet"
-LOST_WRITES: Final = "it has seen writes in its session that this ensemble has lost"
+TOO_MANY: Final = (
+    "more clients connect at once than connects_max allows, so some have to try again. Raise"
+    " connects_max if this lasts"
+)
+TOO_MANY_OF_ONE: Final = (
+    "its host has more connections than connections_per_host allows; close some, or raise the limit"
+)
+LEFT_MANY: Final = (
+    "its host has left too many sessions behind that have not expired yet; programs there should"
+    " close their sessions"
+)
+LOST_WRITES: Final = (
+    "it has seen writes that this ensemble no longer has, as after a restore; it must start a new"
+    " session"
+)
 _ALL_EPHEMERALS: Final = bytes(BODY_AT) + jute.encode(GetEphemeralsRequest("/"))
 _NO_PATHS: Final = bytes(4)
 

@@ -53,7 +53,9 @@ TOUCHED_BYTES_MAX: Final = 16 << 20
 """Size of the znodes that one client's pending deletes and setACLs name: 5 ms to read them."""
 STEP_MS: Final = 1000
 """A tick counts as this long at most: a stall of this process must not cut clients off."""
-READS_NOTHING: Final = "it has not read its replies for its whole session timeout"
+READS_NOTHING: Final = (
+    "it has not read its replies for its whole session timeout; check whether that program hangs"
+)
 DELETE: Final = int(OpCode.DELETE)
 SET_ACL: Final = int(OpCode.SET_ACL)
 

@@ -18,8 +18,8 @@ IN_FLIGHT_BYTES: Final = 384
 GROWTH: Final = 16
 """One byte from a client takes at most about this many bytes of memory, not counting watches."""
 TAKES_MOST: Final = (
-    "the watches, requests and unread replies of all clients exceed the memory budget,"
-    " and this client holds the most"
+    "the watches, requests and unread replies of all clients exceed the memory budget, and this"
+    " client holds the most; it should set fewer watches, or send fewer requests at once"
 )
 
 SHORT_BYTES_MAX: Final = 32 << 10
@@ -32,7 +32,10 @@ STEP_MS: Final = 500
 """A client that takes longer for STEP_BYTES has stalled. This allows for one lost packet."""
 ARRIVAL_MS: Final = 5000
 """A client that takes longer for the whole request has stalled, too."""
-STALLED: Final = "it does not finish a long request, and others wait for the room"
+STALLED: Final = (
+    "it has stopped in the middle of sending a large request, and other clients wait for the"
+    " memory that the request holds"
+)
 
 
 class MemoryBudget:

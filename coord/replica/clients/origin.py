@@ -36,8 +36,9 @@ class OvertakenError(Exception):
 
     def __init__(self, replica: int, newest: int, start: int) -> None:
         super().__init__(
-            f"the ensemble knows start {newest} of replica {replica}, and this one is {start}: a"
-            " clock was ahead, an older data folder was put back, or two run with one id"
+            f"the ensemble has seen a later start of replica {replica} (number {newest}) than this"
+            f" process's (number {start}): a clock was ahead, an older data folder was put back,"
+            " or two processes run with the same id"
         )
         self.newest = newest
 

@@ -148,7 +148,10 @@ class Outbox:
             self.held.append(data)
             self.held_bytes += len(data)
             if self.held_bytes > OUTBOX_BYTES_MAX:
-                self.abort("events pile up behind a long reply")
+                self.abort(
+                    "too many watch events have piled up while it reads a large reply; it should"
+                    " read faster, or watch less"
+                )
 
     def write_first(self, data: bytes) -> None:
         """Append bytes ahead of the unfinished long replies."""
@@ -305,7 +308,10 @@ class SlicedReplies:
         """Reserve a reply's place and make its first slice; `slices` returns whole frames."""
         if sum(isinstance(item, SlicedReply) for item in outbox.held) >= SLICED_MAX:
             slices.close()
-            outbox.abort(f"it has asked for more than {SLICED_MAX} long replies between writes")
+            outbox.abort(
+                f"it has pipelined more than {SLICED_MAX} reads with very large replies between"
+                " its writes; it should send fewer at once"
+            )
             return
         reply = SlicedReply(outbox, slices)
         outbox.hold(reply)

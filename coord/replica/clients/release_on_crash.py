@@ -66,6 +66,7 @@ class Crashes:
             if session is not None and session.attachment == request.attachment:
                 self._log.note(
                     f"the process of the client at {address} has ended: its session"
-                    f" {request.session_id:#x} expires now, by release_on_crash",
+                    f" {request.session_id:#x} expires at once, because the client asked for"
+                    " release_on_crash",
                     key=f"{host_of(address)} crashed",
                 )

@@ -85,7 +85,7 @@ NO_TOKEN: Final = jute.encode(SaslReply(None))
 READ_CONFIGURATION: Final = bytes(BODY_AT) + jute.encode(
     GetDataRequest(CONFIG_PATH.decode(), watch=False)
 )
-UNAUTHENTICATED: Final = "it has not authenticated, which require_auth demands"
+UNAUTHENTICATED: Final = "it has not logged in, and this replica's require_auth demands a login"
 CHECKS_PER_MS: Final = 20
 """Connections checked for timeouts per ms: with very many of them, not every tick checks."""
 
@@ -354,7 +354,7 @@ class Clients:
 
     def _whole_answer(self, connection: Connection, opcode: int, frame: bytes) -> bytes:
         body = self.machine.answer(connection.caller, opcode, frame)
-        assert isinstance(body, bytes), "this reply is never built in slices"
+        assert isinstance(body, bytes), "this reply must be built in one step, not in slices"
         return body
 
     def _log_misuse(
@@ -367,10 +367,10 @@ class Clients:
         if error.code == MARSHALLING_ERROR or (is_over_limit and str(error)):
             reason = str(error)
         elif _is_unknown(opcode, error.code):
-            reason = "there is no such operation"
+            reason = "coord does not know this op code"
         else:
             return
-        text = f"a request of {len(frame)} bytes with code {opcode}: {reason}"
+        text = f"its request of {len(frame)} bytes with op code {opcode} has failed: {reason}"
         self.refusal_log.say(connection.address, text)
 
     def _reply_error(self, connection: Connection, xid: int, opcode: int, code: int) -> None:
@@ -548,4 +548,7 @@ def _closing_if_refused(connection: Connection, slices: Slices) -> Slices:
 
 def _close_without_watches(connection: Connection) -> None:
     """Close the connection: clients ignore a setWatches error, and would await events in vain."""
-    connection.finish("it restores more watches than one connection may have")
+    connection.finish(
+        "after reconnecting, it restores more watches than one connection may have; it should"
+        " watch fewer paths"
+    )

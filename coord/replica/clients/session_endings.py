@@ -26,8 +26,8 @@ from coord.wire.errors import MarshallingError
 from coord.wire.numbers import OpCode
 
 CAUGHT: Final = (
-    "a client has to connect again: a read between its pending writes would have shown ephemeral "
-    "znodes of a session that has ended"
+    "a client was disconnected, and will reconnect: a read between its pending writes would have"
+    " shown ephemeral znodes of a session that has ended"
 )
 
 

@@ -61,7 +61,7 @@ RIVAL_MS: Final = 2000
 first process may hang for good."""
 REFUSAL_MS: Final = 30_000
 """A refusal is forgotten after this time; a peer that still runs repeats it every few seconds."""
-ONE_ID: Final = "two run with one id. Stop the wrong one, or correct its id"
+ONE_ID: Final = "two processes run with the same id. Stop the wrong one, or correct its id"
 OFFERED_BYTES_MAX: Final = 2 * VOTES_BYTES_MAX
 """With more unsent, a peer gets no fast-path Offer. That is more than is ever undecided, so the
 other voters are deciding without the peer; it gets the entries from the leader."""
@@ -141,8 +141,8 @@ class RemovedError(Exception):
 
     def __init__(self, replica: int) -> None:
         super().__init__(
-            f"replica {replica} was removed from the ensemble. If it is to come back: an empty data"
-            " folder, and a new id"
+            f"replica {replica} was removed from the ensemble. To add it again, give it an empty"
+            " data folder and a new id"
         )
 
 
@@ -248,7 +248,10 @@ class Links:
             self.refused(link, message)
             return False
         if not isinstance(message, Hello):
-            reason = f"{_place(link)} did not begin with a Hello"
+            reason = (
+                f"{_place(link)} did not begin with a replica's greeting (Hello); only replicas"
+                " may use the peer port"
+            )
             self._refuse(link, LinkRefusal(reason, RefusalGround.OTHER))
             return False
         objection = self._objection(link, message)
@@ -267,8 +270,8 @@ class Links:
         link.ready = True
         if link.belongs and self._node.is_untried and not self._node.ensemble:
             self._warn(
-                f"replica {link.peer} has the data of an ensemble, and this folder is empty: no"
-                " other one is founded, this replica waits for a leader of that one"
+                f"replica {link.peer} has the data of an ensemble, and this folder is empty: this"
+                " replica founds no new ensemble, and waits for a leader of the existing one"
             )
         self._refused_by.discard(link.peer)
         self.refusals.pop(link.peer, None)
@@ -279,7 +282,10 @@ class Links:
         """Take a peer's refusal, which may follow its Hello; raises as `greeted` does."""
         link.transport.close()
         if not link.peer:  # an unknown caller proves nothing about this replica
-            self._warn(f"refused by somebody at {_place(link)}")
+            self._warn(
+                f"refused by somebody at {_place(link)} that has not identified itself as a"
+                " replica; check who connects to the peer port"
+            )
             return
         reason = "".join(filter(str.isprintable, refusal.reason or ""))[:REASON_MAX]
         self._warn(f"refused by replica {link.peer}: {reason}")
@@ -290,11 +296,12 @@ class Links:
             return  # the refused Hello was stale: the peer has accepted a newer link since
         if refusal.ground == RefusalGround.OUTDATED:
             raise OutdatedFolderError(
-                f"the data folder is an older copy of this replica's: replica {link.peer} has"
-                f" heard of more than it holds ({reason}). It has forgotten what it"
-                " promised, so it must not vote. Give this replica its newest folder, or, where"
-                " that is lost, an empty one: it fetches the state, and the leader gives its vote"
-                " back. If it runs on another host by now, leave this one off"
+                f"the data folder is an older copy of this replica's: replica {link.peer} has seen"
+                f" this replica with newer data ({reason}). The copy lacks promises that this"
+                " replica made, so it must not vote. Give this replica its newest folder. If that"
+                " is lost, give it an empty one: it fetches the state, and the leader gives its"
+                " vote back. If the replica runs on another host by now, leave this process"
+                " stopped"
             )
         if refusal.ground == RefusalGround.FOREIGN:
             self._meet_foreign(link.peer, is_replaced=refusal.is_replaced)
@@ -304,7 +311,10 @@ class Links:
         if not self._refused_by.issuperset(self._node.others):
             return
         if refusal.ground == RefusalGround.FOREIGN:
-            why = f"all other replicas refuse it ({reason})"
+            why = (
+                f"all other replicas refuse it ({reason}). Check data_dir, or start with an empty"
+                " folder"
+            )
             raise ForeignEnsembleError(f"the data folder belongs to another ensemble: {why}")
         if self._node.has_joined:
             raise RemovedError(self._own_id)
@@ -322,14 +332,15 @@ class Links:
         if is_replaced and not self._node.is_relied_on:
             raise ForeignEnsembleError(
                 f"replica {peer} serves an ensemble that was founded later than that of this data"
-                " folder. Start with an empty folder, and this replica follows; or, to go on with"
-                " this one, stop all that serve the later one first"
+                " folder. To join the later ensemble, start this replica with an empty folder. To"
+                " go on with this folder's data instead, first stop all replicas of the later"
+                " ensemble"
             )
         if self._node.is_untried:
             raise ForeignEnsembleError(
-                f"replica {peer} still has the data folder of another ensemble, and this one, which"
-                " was restored or rescued, would serve beside it. Stop all replicas, start the one"
-                " that has what you want, and then the others with empty folders"
+                f"replica {peer} still has the data folder of another ensemble, and this one,"
+                " which was restored or rescued, would serve beside it. Stop all replicas, start"
+                " the one that has the data that you want, and then the others with empty folders"
             )
 
     def lost(self, link: Link) -> bool:
@@ -419,7 +430,10 @@ class Links:
         if known.is_beyond(hello.progress):
             lack = _lack(hello.progress, known)
             if self.rollback_detector.doubt(hello.sender, hello.disk_id, hello.progress):
-                reason = f"{who} has reported more progress than its Hello shows: {lack}"
+                reason = (
+                    f"{who} greets with less progress than it has reported before, and may try"
+                    f" again: {lack}"
+                )
                 return LinkRefusal(reason, RefusalGround.OTHER)
             reason = f"{who} comes with an older copy of its data folder: {lack}"
             return LinkRefusal(reason, RefusalGround.OUTDATED)
@@ -437,17 +451,28 @@ class Links:
     def _mistake(self, link: Link, hello: Hello) -> str:
         """Return what is wrong with a Hello's version, ids or certificate; "" if nothing is."""
         if hello.version != VERSION:
-            return f"speaks version {hello.version} of the peer protocol, not {VERSION}"
+            return (
+                f"speaks version {hello.version} of the peer protocol, not {VERSION}: install a"
+                " compatible release there"
+            )
         if max(1, hello.level) < self.level:
-            return "runs an older release than this ensemble permits: install the present one there"
+            return "runs an older release than this ensemble permits: upgrade coord there"
         if hello.receiver != self._own_id:
-            return f"looks for replica {hello.receiver}; this is replica {self._own_id}"
+            return (
+                f"looks for replica {hello.receiver}; this is replica {self._own_id}. Check the"
+                " `peer` addresses and ids"
+            )
         if link.dialed and hello.sender != link.peer:
-            return f"answers where replica {link.peer} was expected"
+            return (
+                f"answers where replica {link.peer} was expected: check the `peer` addresses and"
+                " ids"
+            )
         is_same = hello.sender == self._own_id
         if is_same or not (hello.sender in self._node.others or self._may_have_joined(hello)):
             return (
-                f"has this replica's id: {ONE_ID}" if is_same else "is no member of this ensemble"
+                f"has this replica's id: {ONE_ID}"
+                if is_same
+                else "is not a member of this ensemble: add it with `coord member add`, or stop it"
             )
         if not link.transport.vouches_for(hello.sender):
             return f"shows a certificate that does not name the host of replica {hello.sender}"
@@ -484,10 +509,18 @@ def _place(link: Link) -> str:
 
 def _lack(shown: DiskProgress, known: DiskProgress) -> str:
     if shown.promised < known.promised:
-        return f"it has promised epoch {shown.promised:x}, and had promised {known.promised:x}"
+        return (
+            f"it has now promised epoch {shown.promised:x}, but earlier it had promised"
+            f" {known.promised:x}"
+        )
     if shown.current_epoch < known.current_epoch:
-        return f"it is in epoch {shown.current_epoch:x}, and was in {known.current_epoch:x}"
-    return f"its log ends at entry {shown.last_index}, and went to {known.last_index}"
+        return (
+            f"it is now in epoch {shown.current_epoch:x}, but earlier it was in"
+            f" {known.current_epoch:x}"
+        )
+    return (
+        f"its log ends at entry {shown.last_index}, but earlier it reached entry {known.last_index}"
+    )
 
 
 _NOTHING_SAID: Final = (0, -1, -1)

@@ -69,9 +69,9 @@ RIVAL_STEADY_MS: Final = 20_000
 _HEIR: Final = re.compile(r"leader=(\d{1,3})")
 """A request to hand the lead over to a replica. It comes in the `joining` field of an ALTER."""
 _ROLES: Final = {
-    MemberRole.VOTER: "votes",
-    MemberRole.OBSERVER: "observes",
-    MemberRole.LEARNER: "is to vote when it has caught up",
+    MemberRole.VOTER: "becomes a voter",
+    MemberRole.OBSERVER: "becomes an observer",
+    MemberRole.LEARNER: "becomes a voter once it has caught up",
 }
 _NOTHING: Final = ReconfigRequest(None, None, None, -1)
 
@@ -140,7 +140,7 @@ class Changes:
     @property
     def _newest(self) -> Configuration:
         """The newest configuration in the log, even if it is uncommitted."""
-        assert self._node.configuration is not None, "a leader has a configuration"
+        assert self._node.configuration is not None, "a leader must have a configuration"
         return self._node.configuration
 
     def _answer(
@@ -188,17 +188,29 @@ class Changes:
         self, wanted: ReconfigRequest, version: int, levels: Mapping[int, int], *, forgives: bool
     ) -> Configuration:
         if any(levels.values()):
-            raise _RefusedError(ReconfigDisabled, "a member still runs the first release")
+            raise _RefusedError(
+                ReconfigDisabled,
+                "a member still runs coord 0.1, which cannot change an ensemble: upgrade it first",
+            )
         if wanted.config_id not in (-1, version):
-            raise _RefusedError(BadVersion, f"the configuration has version {version:x} by now")
+            raise _RefusedError(
+                BadVersion,
+                f"the ensemble's configuration has changed meanwhile, to version {version:x}: read"
+                " it again, and repeat the change",
+            )
         if not self._node.may_change:
-            raise _RefusedError(ReconfigInProgress, "another change is not over yet")
+            raise _RefusedError(
+                ReconfigInProgress, "another change of the ensemble is not finished yet: try again"
+            )
         try:
             changed = next_configuration(self._newest, wanted, self._disks(), forgives=forgives)
         except WrongChangeError as error:
             raise _RefusedError(BadArguments, str(error)) from None
         if away := [m.id for m in changed.members if m.id in levels]:
-            reason = f"replica {away[0]} is away, and may still run the first release"
+            reason = (
+                f"replica {away[0]} does not answer, and may still run coord 0.1, which cannot"
+                " change an ensemble"
+            )
             raise _RefusedError(ReconfigDisabled, f"{reason}: start it, or remove it")
         reason = self._node.why_not(changed)
         if not reason and self._own_id not in changed.voters():
@@ -212,17 +224,30 @@ class Changes:
         level = {m.id for m in configuration.members if disks.get(m.id) == m.disk_id}
         system = parse(configuration.quorums, configuration.voters())
         missing = system.missing_for_election(level)
-        return f"nobody else could be elected: {missing} is missing or behind" if missing else ""
+        return (
+            (
+                f"no other replica could be elected: {missing} is missing or behind. Start the"
+                " replicas, and let them catch up"
+            )
+            if missing
+            else ""
+        )
 
     def _hand_over(self, heir: int, *, is_trial: bool) -> None:
         if heir == self._own_id:
             return
         membership = self._node.membership
         if heir not in membership.voters:
-            raise _RefusedError(BadArguments, f"replica {heir} is no voter")
+            raise _RefusedError(
+                BadArguments, f"replica {heir} is not a voter, so it cannot lead: choose a voter"
+            )
         disk_id = self._disks().get(heir, 0)
         if not membership.counts(heir, disk_id):
-            raise _RefusedError(NewConfigNoQuorum, f"replica {heir} does not follow, or is behind")
+            raise _RefusedError(
+                NewConfigNoQuorum,
+                f"replica {heir} does not follow the leader, or is behind: start it, and let it"
+                " catch up",
+            )
         if reason := self._why_no_election(self._newest):
             raise _RefusedError(NewConfigNoQuorum, reason)
         if not is_trial:
@@ -404,9 +429,13 @@ def news_in(configuration: Configuration, before: Configuration | None) -> Itera
             yield f"{name} votes with its new data folder"
         elif old != member:
             yield f"{name} is at {member.peer_address}, for clients at {member.client_address}"
-    yield from (f"replica {gone} leaves" for gone in known)
+    yield from (f"replica {gone} is removed" for gone in known)
     if before is not None and before.members == configuration.members:
-        yield "other quorums" if before.quorums != configuration.quorums else "other settings"
+        yield (
+            "the quorums change"
+            if before.quorums != configuration.quorums
+            else "the settings change"
+        )
 
 
 def _dialable(ruling: str, own: str) -> str:

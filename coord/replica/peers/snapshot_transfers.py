@@ -148,7 +148,7 @@ class _Sending:
 
     def read_ahead(self) -> None:
         if not self.is_held:
-            raise TransferBrokenError("the receiver stood still for too long")
+            raise TransferBrokenError("the receiver of the snapshot has read nothing for too long")
         self.following = self.export.next_chunk()
 
     def offer(self) -> SnapshotOffer:

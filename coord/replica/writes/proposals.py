@@ -29,7 +29,9 @@ class ProposalQueue:
         """Take the writes of another replica, if this one leads; raises PeerMessageError."""
         bundle = message.bundle or b""
         if not is_bundle(bundle, peer):
-            raise PeerMessageError("a Forward without a bundle of its sender")
+            raise PeerMessageError(
+                "a peer forwarded writes that are malformed, or that are not its own"
+            )
         if self._leads:
             self.add(bundle)
 

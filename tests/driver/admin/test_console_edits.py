@@ -85,16 +85,20 @@ async def test_a_save_is_made_with_the_editors_identity(editor):
     own = editor.create("/own", acl=(Acl(31, BOB),))
     assert (await editor.post("save", "/own", b"", seen=own))[0] == 200
     refusal = await editor.refusal("save", data=b"", seen=editor.create("/a", acl=READABLE))
-    assert refusal == "403 an ACL does not let this user change /a; nothing was written"
+    assert refusal.startswith("403 an ACL does not let this user change /a; nothing was written")
 
 
 @pytest.mark.parametrize(
     ("action", "fields", "refusal"),
     [
-        ("nothing", {}, "405 this page takes no POST"),
-        ("save", {}, "400 the body has neither `data` nor `zxid`"),
-        ("save", {"path": "/b", "data": b"", "seen": ""}, "400 the console only brings back"),
-        ("save", {"data": bytes(1 << 20)}, "413 a write holds a little less than 1 MiB"),
+        ("nothing", {}, "405 /console/nothing does not accept POST"),
+        ("save", {}, "400 the request does not say what to write"),
+        (
+            "save",
+            {"path": "/b", "data": b"", "seen": ""},
+            "400 /b does not exist, and the console restores only",
+        ),
+        ("save", {"data": bytes(1 << 20)}, "413 the write to /a is too large"),
         ("preview-save", {"data": b"", "seen": "1"}, "409 somebody has changed /a"),
         ("delete", {"seen": "1"}, "409 somebody has changed /a or a znode below it"),
     ],
@@ -148,7 +152,7 @@ async def test_a_save_that_hit_a_znode_of_the_same_name_says_so(editor, monkeypa
 
     just_before(monkeypatch, OpCode.SET_DATA, create_again)
     refusal = await editor.refusal("save", data=b"", seen=editor.create("/a"))
-    assert refusal.startswith("409 /a was created again during this write")
+    assert refusal.startswith("409 somebody deleted /a and created it again during this save")
 
 
 @pytest.mark.parametrize(
@@ -161,7 +165,7 @@ async def test_a_save_without_a_leader_says_whether_it_was_sent(
     others = set(editor.ensemble.hosts) - {editor.life.replica.id}
     just_before(monkeypatch, opcode, lambda: editor.ensemble.stop(*others))
     refusal = await editor.refusal("save", data=b"", seen=editor.create("/a"))
-    assert refusal == f"503 this replica reaches no leader; {outcome}"
+    assert refusal.startswith(f"503 this replica reaches no leader; {outcome}.")
 
 
 @pytest.mark.parametrize("was_ephemeral", [False, True])
@@ -184,7 +188,10 @@ async def test_a_preview_shows_nothing_that_the_editor_may_not_read(editor, jobs
     seen = editor.create("/a/b", acl=(Acl(30, BOB),))
     path = "/a/b" if action == "preview-save" else "/a"
     refusal = await editor.refusal(action, path, b"", seen=seen)
-    assert (refusal, jobs.all) == ("403 sign in as a user who may read /a/b", [])
+    assert (refusal, jobs.all) == (
+        "403 an ACL protects this znode: sign in as a user who may read /a/b",
+        [],
+    )
 
 
 async def test_a_history_needs_a_folder_and_the_present_acl(editor, jobs):
@@ -194,7 +201,7 @@ async def test_a_history_needs_a_folder_and_the_present_acl(editor, jobs):
     (job,) = jobs.all
     assert [BOB.scheme, BOB.id] in job["identities"]
     editor.edits = ConsoleEdits(editor.console, editor.admit, None)
-    assert await editor.refusal("history") == "404 this replica's file names no console_history"
+    assert "404 this replica has no history to show" in await editor.refusal("history")
 
 
 async def test_a_session_that_the_replica_closes_writes_nothing(editor):
@@ -203,17 +210,17 @@ async def test_a_session_that_the_replica_closes_writes_nothing(editor):
 
     editor.edits = ConsoleEdits(editor.console, hang_up, None)
     with ExitStack() as stack:
-        assert (await editor.refusal("delete")).endswith("no leader; nothing was written")
+        assert "no leader; nothing was written" in await editor.refusal("delete")
 
 
 async def test_a_job_that_cannot_start_or_gets_no_turn_is_refused(autojump_clock, monkeypatch):
     monkeypatch.setattr(sys, "executable", "/nowhere/python")
     autojump_clock.autojump_threshold, turn = math.inf, trio.Semaphore(1)
-    with pytest.raises(NotShownError, match=r"the process for this job has failed: .*nowhere"):
+    with pytest.raises(NotShownError, match=r"the subprocess .* has failed: .*nowhere"):
         await console_edits._run({}, turn)
     autojump_clock.autojump_threshold = 0
     async with turn:
-        with pytest.raises(NotShownError, match="that takes over 50 s"):
+        with pytest.raises(NotShownError, match=r"gave up .* after 50 s"):
             await console_edits._run({}, turn)
 
 

@@ -158,7 +158,9 @@ def test_a_snapshot_that_had_to_give_up_the_tree_restarts(held, monkeypatch):
         patch.setattr(snapshot, "_export", expire())
         with pytest.raises(TransferBrokenError):
             snapshot.next_chunk()
-    assert lines == ["a snapshot to another replica restarts: the file has grown"]
+    assert lines == [
+        "sending a snapshot to another replica has failed, and starts again: the file has grown"
+    ]
 
 
 def test_a_large_memtable_causes_a_checkpoint_even_after_small_entries(held):

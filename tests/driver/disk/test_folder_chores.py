@@ -10,7 +10,7 @@ from coord.status.event_log import Level
 from coord.storage.errors import StorageFailed
 from coord.storage.storage import Storage
 
-LOST, ANEW = "first take a backup", "restart this replica, and it makes them anew"
+LOST, ANEW = "first take a backup", "restart this replica, and it creates the files again"
 
 
 @pytest.fixture

@@ -486,7 +486,10 @@ async def test_a_backup_that_had_to_give_up_the_tree_ends_and_frees_the_log(repl
     grant(replica.server.machine, backups=LiveBackups(checkpointer))
     with pytest.raises(BadArguments):
         ask(replica, 0)
-    assert (lines, checkpointer.needed) == (["a backup has ended: the file has grown"], (0, 0))
+    assert (lines, checkpointer.needed) == (
+        ["a backup from this replica was aborted: the file has grown. Take it again"],
+        (0, 0),
+    )
 
 
 async def test_the_hook_runs_once_after_each_write_and_each_backup(

@@ -39,7 +39,7 @@ async def test_clients_that_finish_no_handshake_keep_no_replica_out(tmp_path):
         clients = (address.host, address.port)
         with socket.create_connection(clients), socket.create_connection(clients):
             await listeners.serve_until(lambda: listeners.warnings, 30)
-            assert "too many handshakes are under way" in listeners.warnings[0]
+            assert "too many TLS handshakes are under way" in listeners.warnings[0]
             assert listeners.replica.clients.refusal_log.count == 1
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(listeners.serve_until, lambda: listeners.replica.links.ready, 30)

@@ -310,7 +310,7 @@ async def test_a_foreign_certificate_is_refused_at_each_step(tmp_path, step):
         with listeners.connect() as plain:
             say_hello(plain, receiver=1)
             await listeners.serve_until(lambda: warnings[1:], 30)
-        assert ("it does not speak TLS" in warnings[1]) == (step == NEED)
+        assert ("does not speak TLS" in warnings[1]) == (step == NEED)
 
 
 async def test_a_member_that_is_removed_is_neither_dialled_nor_counted_as_mute(tmp_path):

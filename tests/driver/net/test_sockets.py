@@ -149,7 +149,7 @@ def test_a_port_in_use_is_reported_with_its_key_and_address(stack, port):
     [
         ("peer", 'peer_address = "0.0.0.0:2888"'),
         ("client", 'client_address = "0.0.0.0:2888"'),
-        ("peer_address", '"0.0.0.0:2888" means every address'),
+        ("peer_address", 'every address of this host, write "0.0.0.0:2888"'),
     ],
 )
 def test_an_address_that_this_host_lacks_is_reported_with_advice(key, advice):
@@ -169,7 +169,7 @@ async def test_a_missing_address_is_logged_and_waited_for(port, names, autojump_
     assert not names.coming
     where = f"client: cannot listen on zk-0.zk:{port}"
     assert [line.partition(";")[0] for line in said] == [
-        f"{where}: the name is not known (Name or service not known)",
+        f"{where}: the host name cannot be resolved (Name or service not known)",
         f"{where}: this host has no such address",  # as that of the pod before this one
         f"admin_address: cannot listen on {NOBODYS}:{port}: this host has no such address",
     ]
@@ -202,7 +202,7 @@ async def test_a_host_whose_name_resolves_to_loopback_is_detected(names, means, 
 
 async def test_a_refused_connection_and_an_unknown_name_are_distinguished(port, names):
     assert await sockets.connect(Address("127.0.0.1", port)) is None
-    with pytest.raises(sockets.UnknownNameError, match="the name is not known"):
+    with pytest.raises(sockets.UnknownNameError, match="the host name cannot be resolved"):
         await sockets.connect(Address("nowhere", port))
 
 

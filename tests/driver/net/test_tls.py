@@ -128,7 +128,7 @@ def test_plain_text_is_recognised_by_its_first_bytes(pair, good, said):
 
 @pytest.mark.parametrize("accept", [Handshakes().accept, lambda sock, _context: speaks_tls(sock)])
 async def test_a_handshake_that_does_not_finish_in_time_is_cut(pair, good, autojump_clock, accept):
-    with pytest.raises(HandshakeError, match="no handshake"):
+    with pytest.raises(HandshakeError, match="TLS handshake"):
         await accept(pair[1], good.client_listener)
     assert trio.current_time() == pytest.approx(HANDSHAKE_S, abs=0.1)
     assert pair[0].recv(1) == b""
@@ -182,7 +182,10 @@ async def test_a_handshake_that_has_ended_frees_its_place(good, autojump_clock):
     for _ in range(2):
         ours, theirs = socket.socketpair()
         ours.settimeout(0)
-        with theirs, pytest.raises(HandshakeError, match="no handshake"):
+        with (
+            theirs,
+            pytest.raises(HandshakeError, match="TLS handshake"),
+        ):
             await handshakes.accept(ours, good.client_listener)
 
 
@@ -191,7 +194,7 @@ def test_an_end_in_the_middle_of_a_handshake_is_named(pair, good):
     pair[0].send(b"\x16\x03")
     assert not acceptor.shake_hands()
     pair[0].shutdown(socket.SHUT_WR)
-    with pytest.raises(ConnectionError, match="ended the connection during the handshake"):
+    with pytest.raises(ConnectionError, match="closed the connection during the TLS handshake"):
         acceptor.shake_hands()
 
 
@@ -236,5 +239,5 @@ async def test_a_failed_handshake_gives_its_place_back(good):
     for _ in range(2):
         ours, theirs = socket.socketpair()
         theirs.close()
-        with pytest.raises(HandshakeError, match="ended the connection"):
+        with pytest.raises(HandshakeError, match="closed the connection"):
             await handshakes.accept(ours, good.client_listener)

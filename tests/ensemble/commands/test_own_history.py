@@ -154,7 +154,7 @@ def test_a_tree_that_outgrows_the_history_pauses_it_and_not_the_replica(tmp_path
         listed(small.hosts, "/none --since 0")
         zk.set("/a", b"1" * 500_000)
         done = history(small.hosts, "/a")
-        assert "history_bytes_max: raise that" in done.stdout.splitlines()[-1]
+        assert "raise history_bytes_max" in done.stdout.splitlines()[-1]
         assert zk.set("/a", b"").version == 2
         zk.delete("/app/b")  # the last release, which the history lacks
         done = history(small.hosts, "revert /app --recursive --yes")

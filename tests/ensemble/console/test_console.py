@@ -377,7 +377,7 @@ def test_a_delete_lists_its_znodes_and_deletes_no_others(ensemble, tab, zk):
     tab.click("Cancel")
     zk.set_acls("/old/a", [make_digest_acl("bob", "his", all=True)])
     tab.click("Delete")
-    tab.shows("dialog [role=alert]", "Sign in as a user who may read /old/a")
+    tab.shows("dialog [role=alert]", "sign in as a user who may read /old/a")
     tab.click("Cancel")
     zk.add_auth("digest", "bob:his")
     zk.set_acls("/old/a", [make_digest_acl("ann", "secret", read=True, admin=True)])
@@ -546,7 +546,7 @@ def test_a_dead_leader_no_quorum_and_a_silent_replica_are_shown_as_such(watchful
     try:
         ensemble.kill(first)
         tab.shows(".verdict", f"needs attention. Replica {ensemble.leader()} leads.")
-        tab.shows(".findings", f"Away: replica {first}. Start it again.")
+        tab.shows(".findings", f"Not running: replica {first}. Start it again.")
         tab.shows(".events", f"the connection to replica {first} is lost")
         assert roles(tab)[first] == "does not answer"
         shows_findings_of_coord_status(ensemble, tab)

@@ -171,11 +171,11 @@ def test_no_label_touches_another_or_a_replica(page, voters):
 @pytest.mark.parametrize(
     ("query", "message"),
     [
-        ({"do": "<img src=x onerror=alert(1)>"}, "'<img src=x onerror=alert(1)>' is no act"),
+        ({"do": "<img src=x onerror=alert(1)>"}, "'<img src=x onerror=alert(1)>' is not an action"),
         ({"quorums": "simple L=1 R=1"}, "This link does not work"),
         ({"story": "__proto__"}, "story must be one of"),
         ({"at": "999999999"}, "from 0 to 20000"),
-        ({"at": "-1"}, "no number of milliseconds"),
+        ({"at": "-1"}, "not a number of milliseconds"),
         ({"do": "1write1_" * 10_000}, "too long"),
     ],
 )

@@ -48,7 +48,7 @@ def test_deleting_all_data_folders_under_running_replicas_is_recoverable(tmp_pat
         zk.create("/after")
         status = coord_here("status", "--hosts", ensemble.hosts)
         assert status.returncode == VOTER_LOST
-        assert "files are gone at replicas 1, 2 and 3" in status.stdout
+        assert "files of the data folder are gone at replicas 1, 2 and 3" in status.stdout
         assert "restart this replica with an empty folder" in status.stdout
         assert coord_here("status", "--hosts", ensemble.hosts_of([1])).returncode == 0, "no restart"
         assert "\ncoord_files_gone 1\n" in ensemble.get("/metrics")
@@ -98,7 +98,7 @@ def test_without_its_identity_a_replica_names_a_command_that_loses_nothing(tmp_p
         wait_for((ensemble.data(1) / "log" / "ahead").exists, "it has all its files")
         before = identity.read_text()
         identity.unlink()
-        ensemble.wait_until_told(1, "No data are lost, but the next start needs this first")
+        ensemble.wait_until_told(1, "No data are lost, but run this before the next start")
         process.kill()
         process.start()
         assert wait_for(lambda: process.status, "a refusal") == 2
@@ -195,11 +195,11 @@ class WithFaultyAnswers(WithAdminAddresses):
 def test_a_fault_in_one_answer_ends_that_answer_alone(tmp_path):
     with WithFaultyAnswers(tmp_path, 1, four_letter_words=["*"]) as ensemble:
         for word in ("envi", "dump", "dump"):
-            assert "this answer has failed" in ensemble.ask(1, word)
+            assert "the request has failed" in ensemble.ask(1, word)
         for path in ("/metrics", "/console/locks"):
             with pytest.raises(HTTPError, match="500") as failure:
                 ensemble.get(path)
             failure.value.close()
         assert ensemble.get("/health")
         assert ensemble.processes[1].terminate() == 0
-        assert ensemble.processes[1].output.count("answer has failed by an internal error") == 4
+        assert ensemble.processes[1].output.count("has failed with an internal error in") == 4

@@ -63,7 +63,7 @@ def test_an_impossible_change_is_refused_and_changes_nothing(ensemble, monkeypat
     ensemble.kill(6)
     assert "replica 3 is already a member" in refused("member", "add", *places(ensemble, 3))
     assert "no voter is left" in refused("member", "remove", "1,2,3")
-    assert "replica 9 is no member" in refused("member", "remove", "9")
+    assert "replica 9 is not a member" in refused("member", "remove", "9")
     assert "share no voter" in refused("quorum", "set", "simple L=1 R=1")
     assert coord_here("member", "list").stdout == before
 

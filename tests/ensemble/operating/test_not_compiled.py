@@ -19,4 +19,4 @@ def test_the_log_and_the_status_name_the_reason_if_the_build_left_one(tmp_path, 
     done = run(*coord, *dev, "--", *coord, "status", folder=tmp_path, PYTHONPATH=str(tmp_path))
     assert done.returncode == 0, done.stderr
     assert (f"could not be compiled: {reason}" in done.stderr) == bool(reason)
-    assert (f"it is not compiled: {reason}" in done.stdout) == bool(reason)
+    assert (f"are not compiled: {reason}" in done.stdout) == bool(reason)

@@ -20,11 +20,11 @@ NAMES = (
     | {peer_messages.LinkRefusal.TAG: "Refusal of a link"}
 )
 """Every kind of message, by its tag."""
-STRANGER = b"is no member"
+STRANGER = b"is not a member"
 """Why one is refused that joins, or was removed, where that is not known yet, or is."""
-OVERTAKEN = b"more progress than its Hello"
+OVERTAKEN = b"less progress than it has reported"
 """Why one is refused, for once, that has gone on over another link before its Hello came."""
-RIVAL = b"two run with one id"
+RIVAL = b"two processes run with the same id"
 """Why one is refused that has a new disk, while it is not seen yet that the old one is gone."""
 HARDY = frozenset(MESSAGES) | {130, 133, 134}
 """Tags of messages that may come in any way: Forward, BarrierRequest and BarrierReply, too."""

@@ -157,7 +157,7 @@ def test_a_crowd_that_finishes_nothing_delays_no_short_request_and_a_long_one_li
     pass_time(served, STEP_MS + 1)
     assert not long.connection.paused
     assert sum(client.is_cut for client in crowd) == FITTING
-    assert "does not finish a long request" in served.warnings[0]
+    assert "stopped in the middle of sending a large request" in served.warnings[0]
 
 
 def test_a_slow_client_keeps_its_room_while_nobody_waits_or_for_some_seconds(served):

@@ -43,7 +43,11 @@ def test_only_output_behind_a_long_reply_counts_against_the_limit(connection, mo
         sliced.begin(connection, long_reply())
         connection.write(bytes(size))
         sliced.make_slice()
-    assert (connection.cut, connection.fault) == (True, "events pile up behind a long reply")
+    assert (connection.cut, connection.fault) == (
+        True,
+        "too many watch events have piled up while it reads a large reply; it should read"
+        " faster, or watch less",
+    )
     assert not sliced
 
 

@@ -33,7 +33,7 @@ def test_a_malformed_request_is_logged_and_its_client_stays(client, lines):
     client.send_frame(pack(">ii", 2, OpCode.GET_DATA) + b"\0\0")
     assert [(xid, error) for xid, error, _ in client.replies()] == [(1, -5), (2, -5)]
     assert len(lines) == 2
-    assert all("a request of 10 bytes" in line for line in lines)
+    assert all("its request of 10 bytes" in line for line in lines)
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,7 @@ def test_the_session_ends_after_the_grace_and_the_log_says_why(served):
     assert not client.lives_after(1)
     assert not served.clients.are_waiting
     [line] = served.warnings
-    assert f"{client.session.session_id:#x} expires now, by release_on_crash" in line
+    assert f"{client.session.session_id:#x} expires at once" in line
 
 
 @pytest.mark.parametrize(

@@ -73,7 +73,7 @@ def test_a_client_that_has_seen_a_later_zxid_is_served_once_the_replica_has_caug
     resuming.connect(session.session_id, session.password, seen=1 << 40)
     served.commit()
     assert resuming.is_cut
-    assert "this ensemble has lost" in served.warnings[0]
+    assert "this ensemble no longer has" in served.warnings[0]
 
 
 def test_nothing_is_sent_after_a_connection_was_cut(served, client, other):
@@ -228,7 +228,7 @@ def test_sasl_fails_at_once_if_it_is_not_configured(client, lines):
     client.send(OpCode.SASL, SaslRequest(b""))
     assert client.replies() == [(1, -115, jute.encode(SaslReply(None)))]
     assert client.is_cut
-    assert "SASL is not set up here" in lines[0]
+    assert "this replica has no SASL logins" in lines[0]
 
 
 # ------------------------------------------------------------------------ sessions and their moves

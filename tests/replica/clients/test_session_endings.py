@@ -266,7 +266,7 @@ def test_a_read_that_is_caught_between_writes_in_the_middle_of_a_sweep_is_not_an
     announce()
     scene.commit()
     assert (scene.other.is_cut, scene.other.xids()) == (True, [])
-    assert "has to connect again" in scene.warnings[-1]
+    assert "was disconnected, and will reconnect" in scene.warnings[-1]
 
 
 @pytest.mark.parametrize("is_in_a_crowd", [False, True])

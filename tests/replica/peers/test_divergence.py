@@ -100,7 +100,9 @@ def test_clients_are_turned_away_while_a_state_is_fetched(ensemble, reloading):
     status = Status(ensemble[reloading].replica)
     assert (status.mode, status.serving) == ("looking", False)
     assert {answer(word, status) for word in ("cons", "srvr", "stat")} == {NOT_SERVING.encode()}
-    assert status.warnings == ("it serves nobody: its state is fetched from the leader anew",)
+    assert status.warnings == (
+        "this replica serves no clients until it has fetched its state from the leader again",
+    )
 
 
 def test_a_replica_that_fetches_its_state_votes_and_acknowledges_but_never_stands(

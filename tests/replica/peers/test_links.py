@@ -134,8 +134,8 @@ def test_a_stranger_whose_log_goes_further_joined_while_this_replica_was_away():
     [
         (hello(2, 1, ensemble=5), "belongs to ensemble"),
         (hello(2, 3), "looks for replica 3"),
-        (hello(9, 1), "is no member"),
-        (hello(1, 1), "two run with one id"),
+        (hello(9, 1), "is not a member"),
+        (hello(1, 1), "two processes run with the same id"),
         (hello(2, 1, version=9), "speaks version 9"),
         (Hello(VERSION, 77, 2, 1, 1002, HERE, FORMAT_LEVEL - 1), "runs an older release"),
         (hello(4, 1), "shows a certificate that does not name the host of replica 4"),
@@ -159,7 +159,7 @@ def test_a_peer_cannot_flood_or_forge_the_log_or_hide_a_members_problem():
     forged = LinkRefusal("no\nreplica 2: all is well" + 1000 * "!", RefusalGround.OTHER)
     met.accept(forged)
     met.dial(2, forged)
-    assert met.lines[0] == "refused by somebody at 10.0.0.9"
+    assert met.lines[0].startswith("refused by somebody at 10.0.0.9 that")
     assert met.lines[1].startswith("refused by replica 2: noreplica 2: all is well!!!")
     assert len(met.lines[1]) < 600
 
@@ -267,13 +267,25 @@ def heartbeat(epoch, stored):
 @pytest.mark.parametrize(
     ("said", "shown", "lack"),
     [
-        (ack(0x701, 41), HERE, "its log ends at entry 40, and went to 41"),
-        (alive(0x701, 41), HERE, "its log ends at entry 40, and went to 41"),
-        (heartbeat(0x701, 41), HERE, "its log ends at entry 40, and went to 41"),
-        (ack(0x803, 3), HERE, "it has promised epoch 701, and had promised 803"),
-        (Prepare(77, 0x802, 1002), HERE, "it has promised epoch 701, and had promised 802"),
-        (promise(0x803, 0x602), HERE, "it has promised epoch 701, and had promised 803"),
-        (promise(0x803, 0x701), DiskProgress(0x803, 0x602, 90), "in epoch 602, and was in 701"),
+        (ack(0x701, 41), HERE, "its log ends at entry 40, but earlier it reached entry 41"),
+        (alive(0x701, 41), HERE, "its log ends at entry 40, but earlier it reached entry 41"),
+        (heartbeat(0x701, 41), HERE, "its log ends at entry 40, but earlier it reached entry 41"),
+        (ack(0x803, 3), HERE, "it has now promised epoch 701, but earlier it had promised 803"),
+        (
+            Prepare(77, 0x802, 1002),
+            HERE,
+            "it has now promised epoch 701, but earlier it had promised 802",
+        ),
+        (
+            promise(0x803, 0x602),
+            HERE,
+            "it has now promised epoch 701, but earlier it had promised 803",
+        ),
+        (
+            promise(0x803, 0x701),
+            DiskProgress(0x803, 0x602, 90),
+            "in epoch 602, but earlier it was in 701",
+        ),
         (ack(0x701, 40), HERE, None),
         (alive(0x803, -1), HERE, None),  # an answer rests on no promise that is durable
         (ack(0x803, -1), HERE, None),
@@ -323,7 +335,7 @@ def test_of_two_replicas_with_one_id_the_voting_disk_wins_and_else_the_first():
         link = meeting.links.ready[2] = meeting.accept(hello(2, 1, disk_id=disk_id))
         link.heard_ms = 0 if meeting is met else -10_000  # only who leads is answered all the time
         reasons = [meeting.refusal(hello(2, 1, disk_id=other)).reason for other in others]
-        assert all("two run with one id" in reason for reason in reasons)
+        assert all("two processes run with the same id" in reason for reason in reasons)
     link.heard_ms = -10_000  # it may hang for good
     assert met.accept(hello(2, 1, disk_id=5)) is not None
 
@@ -384,13 +396,16 @@ def test_a_message_leaves_exactly_when_its_persist_is_flushed():
 
 
 def test_a_link_must_begin_with_a_hello():
-    assert "did not begin with a Hello" in Meeting().refusal(Ack(0x701, 1002, 1, 1)).reason
+    assert (
+        "did not begin with a replica's greeting"
+        in Meeting().refusal(Ack(0x701, 1002, 1, 1)).reason
+    )
 
 
 def test_an_empty_replica_says_that_it_waits_for_the_ensemble_of_a_peer():
     met = Meeting(ensemble=0, is_untried=True)
     assert met.accept(hello(2, 1)).belongs
-    assert "waits for a leader of that one" in met.lines[0]
+    assert "waits for a leader of the existing one" in met.lines[0]
 
 
 def test_a_link_is_busy_just_beyond_its_backlog_and_gets_no_offer_beyond_a_longer_one():
@@ -423,7 +438,7 @@ def test_no_ensemble_has_replaced_itself():
 
 def test_a_stranger_of_another_ensemble_does_not_end_a_restored_replica():
     stranger = hello(9, 1, ensemble=5, progress=FURTHER)
-    assert "is no member" in Meeting(is_untried=True).refusal(stranger).reason
+    assert "is not a member" in Meeting(is_untried=True).refusal(stranger).reason
 
 
 def test_a_late_message_lowers_no_progress_that_a_disk_has_reported():

@@ -103,10 +103,10 @@ def test_the_log_reports_each_members_change_of_role(ensemble):
     *rest, last = before.members
     for news, change in {
         "replica 3 votes with its new data folder": {"disk_id": 9},
-        "replica 3 observes": {"role": MemberRole.OBSERVER},
+        "replica 3 becomes an observer": {"role": MemberRole.OBSERVER},
         "replica 3 is at p3:1, for clients at new:1": {"client_address": "new:1"},
-        "replica 4 votes; replica 3 leaves": {"id": 4},
-        "other settings": {},
+        "replica 4 becomes a voter; replica 3 is removed": {"id": 4},
+        "the settings change": {},
     }.items():
         after = attrs.evolve(before, members=(*rest, attrs.evolve(last, **change)))
         assert "; ".join(news_in(after, before)) == news
@@ -150,7 +150,7 @@ def test_the_leadership_moves_to_the_requested_replica(ensemble):
     assert alter(ensemble, client, f"leader={heir}").refusal == ""
     ensemble.run(1000)
     assert ensemble.leader == heir
-    assert "is no voter" in alter(ensemble, superuser(ensemble, heir), "leader=9").refusal
+    assert "is not a voter" in alter(ensemble, superuser(ensemble, heir), "leader=9").refusal
 
 
 def test_the_super_user_and_the_lifetimes_change(ensemble):
@@ -200,7 +200,7 @@ def test_a_leader_stays_while_nobody_else_could_be_elected():
     ensemble.run(1500)
     observing = f"server.{leader}=p{leader}:1:1001:observer;c{leader}:1"
     for wanted in (f"leader={heir}", observing):
-        assert "nobody else could be elected" in alter(ensemble, client, wanted).refusal
+        assert "no other replica could be elected" in alter(ensemble, client, wanted).refusal
     ensemble.resume()
     ensemble.run(1500)
     assert alter(ensemble, client, observing).refusal == ""
@@ -320,10 +320,10 @@ def test_the_older_rules_hold_until_every_member_knows_newer_ones(quorums, away_
 def test_an_absent_member_of_the_first_release_blocks_every_change_but_its_removal():
     ensemble = founded_by_the_first_release()
     client = superuser(ensemble, ensemble.leader)
-    assert "a member still runs the first release" in alter(ensemble, client, "ttl=true").refusal
+    assert "a member still runs coord 0.1" in alter(ensemble, client, "ttl=true").refusal
     ensemble.stop(OLDER)
     ensemble.run(1500)
-    assert f"replica {OLDER} is away" in alter(ensemble, client, "ttl=true").refusal
+    assert f"replica {OLDER} does not answer" in alter(ensemble, client, "ttl=true").refusal
     assert asked(ensemble, client, ReconfigRequest(None, str(OLDER), None, -1))[0] == 0
     ensemble.run(1500)
     assert levels(ensemble) == [FORMAT_LEVEL] * 2
