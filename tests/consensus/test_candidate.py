@@ -51,6 +51,7 @@ def promise(replica, current_epoch, last_index, disk_id=0, owed=0):
 NEWER, OLDER = make_epoch(4, 2), make_epoch(2, 5)
 
 
+@pytest.mark.rule("C3")
 @pytest.mark.parametrize(
     ("promises", "fetched_from"),
     [
@@ -73,6 +74,7 @@ def test_a_candidate_leads_with_the_best_history_of_a_quorum(promises, fetched_f
     assert last is None if fetched_from else isinstance(last, Lead)
 
 
+@pytest.mark.rule("C5")
 @pytest.mark.parametrize(
     ("last", "outcome"),
     [
@@ -121,6 +123,7 @@ def test_a_candidate_fetches_entries_that_a_voter_repairs_during_the_election():
     assert [peer for peer, m in core.effects.send if isinstance(m, Fetch)] == [3]
 
 
+@pytest.mark.rule("C3")
 def test_a_better_history_is_fetched_from_the_candidates_own_log_on():
     candidate, core = standing()
     for each in (2, HELD, 11), (3, HELD, 9), (4, NEWER, 11):
@@ -139,6 +142,7 @@ def test_a_candidate_gives_up_when_the_voter_with_the_best_history_is_gone():
     assert isinstance(candidate.disconnected(2), Follow)
 
 
+@pytest.mark.rule("C5")
 def test_a_single_voter_founds_nothing_once_it_has_met_an_ensemble():
     settings = NodeSettings(id=1, disk_id=101, members=MEMBERS[:1], quorums="majority")
     core = NodeState(settings, Journal(Recovered(), SimulatedDisk(101), 1000), min, 0)
@@ -167,6 +171,7 @@ def fetching(last_index):
     return candidate, core
 
 
+@pytest.mark.rule("C2")
 def test_a_candidate_also_needs_the_voters_that_only_the_best_history_names():
     candidate, core = fetching(11)
     before, log = core.journal.configurations.newest, core.journal.log
@@ -209,6 +214,7 @@ def test_after_its_own_pause_a_candidate_gives_the_voters_two_heartbeats():
     assert one.node.role is RoleName.FOLLOWER
 
 
+@pytest.mark.rule("C1")
 def test_a_candidate_neither_asks_nor_leads_before_its_own_promise_is_durable():
     one = ScriptedNode()
     one.disk_works = False
@@ -232,6 +238,7 @@ def test_a_fetch_that_gets_no_answer_is_sent_again():
     assert [peer for peer, sent in core.effects.send if isinstance(sent, Fetch)] == [2, 2]
 
 
+@pytest.mark.rule("C4")
 def test_the_longest_loss_among_the_damaged_logs_decides_whether_it_may_lead():
     candidate, _ = standing()
     assert candidate.receive(2, promise(2, HELD, 8, owed=12)) is None

@@ -55,6 +55,7 @@ def test_impossible_settings_are_refused(change):
         attrs.evolve(settings, **change)
 
 
+@pytest.mark.rule("L2")
 @pytest.mark.parametrize("missing", [1, 2, 3])
 def test_the_first_entry_needs_every_voter(missing):
     members = tuple(EnsembleMember(n, n, MemberRole.VOTER, "", "") for n in (1, 2, 3))
@@ -65,6 +66,7 @@ def test_the_first_entry_needs_every_voter(missing):
     assert not checks.founding_suffices(founders, stored)
 
 
+@pytest.mark.rule("G2")
 @pytest.mark.parametrize(
     "check",
     [

@@ -18,6 +18,7 @@ def bench() -> Bench:
     return Bench()
 
 
+@pytest.mark.rule("J1")
 def test_a_log_without_a_configuration_is_not_taken_for_an_empty_one():
     disk = SimulatedDisk(disk_id=1)
     disk.base = LogPosition(4, 1 << 16, 99)
@@ -56,6 +57,7 @@ def test_after_a_restart_the_configuration_before_the_newest_is_known(bench):
     assert found.alone == second
 
 
+@pytest.mark.rule("G2")
 def test_a_truncated_configuration_is_no_longer_in_force(bench):
     with_new_disk(bench)
     assert len(bench.journal.configurations.in_force) == 2
@@ -64,6 +66,7 @@ def test_a_truncated_configuration_is_no_longer_in_force(bench):
     assert bench.journal.configurations.in_force == (CONFIGURATION,)
 
 
+@pytest.mark.rule("N4")
 def test_only_a_configuration_that_a_candidate_lacks_can_disqualify_its_disk(bench):
     with_new_disk(bench)
     known = bench.journal.configurations

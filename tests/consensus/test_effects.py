@@ -2,8 +2,10 @@
 
 import pytest
 
+from coord.consensus import messages as m
 from coord.consensus.effects import Effects
 from coord.virtual.node_driver import NodeDriver
+from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
 
 
 @pytest.mark.parametrize(
@@ -29,9 +31,23 @@ class ListingDriver(NodeDriver):
         self.done.append(message)
 
 
+@pytest.mark.rule("effects 3")
 def test_a_write_releases_its_own_messages_once():
     driver = ListingDriver()
     driver.waiting += [(1, 2, "a"), (1, 3, "b"), (2, 2, "c")]
     for _again in range(2):
         driver.send_held(1)
         assert driver.done == ["a", "b"]
+
+
+@pytest.mark.rule("effects 2", "effects 3")
+def test_a_driver_holds_back_only_the_messages_that_wait_for_a_write():
+    one, driver = ScriptedNode(), ListingDriver()
+    entries = entries_after(one.first, FIRST, b"2")
+    one.node.receive(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries))
+    one.node.receive(2, m.Heartbeat(ENSEMBLE, FIRST, 1, 0, 1, 1, True, 2, 1))
+    list(driver.perform(one.node))
+    write, reply = driver.done
+    assert isinstance(reply, m.HeartbeatReply)
+    driver.release(write.number)
+    assert driver.done[2:] == [m.Ack(FIRST, 1, 2, 2)]

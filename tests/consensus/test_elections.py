@@ -10,6 +10,7 @@ from tests.proofs.simulation.plan import Faults
 FEW_REPLICATE = "simple L=4 R=2"
 
 
+@pytest.mark.rule("G3")
 def test_the_first_entry_names_the_members_with_the_births_of_their_disks():
     ensemble = SimulatedEnsemble(3, observers=1)
     ensemble.until(lambda: ensemble.node(4).configuration is not None)
@@ -32,6 +33,7 @@ def test_an_observer_drops_the_first_entry_of_a_failed_founding():
     ensemble.demand_progress()
 
 
+@pytest.mark.rule("C5")
 @pytest.mark.parametrize("leader", [None, 2])
 def test_a_single_voter_with_a_new_disk_founds_nothing_beside_a_member_with_the_data(leader):
     """As its file has it: the others may have gone on without it."""
@@ -55,6 +57,7 @@ def test_an_ensemble_is_relied_on_after_it_has_served_for_a_minute_and_while_it_
         assert ensemble.node(3).is_relied_on == is_relied_on
 
 
+@pytest.mark.rule("F5")
 def test_a_replica_that_was_cut_off_neither_raises_the_epoch_nor_deposes_the_leader():
     ensemble = SimulatedEnsemble(3)
     leader = ensemble.await_leader()
@@ -87,6 +90,7 @@ def test_a_replica_without_an_election_quorum_does_not_raise_the_epoch():
     assert {ensemble.node(n).epoch for n in ensemble.living} == {epoch}
 
 
+@pytest.mark.rule("L4")
 def test_a_leader_that_is_heard_but_hears_nobody_is_replaced():
     ensemble = SimulatedEnsemble(3)
     deaf = ensemble.await_leader()
@@ -95,6 +99,7 @@ def test_a_leader_that_is_heard_but_hears_nobody_is_replaced():
     ensemble.commit()
 
 
+@pytest.mark.rule("L5")
 def test_a_member_that_promised_a_later_epoch_is_taken_back_by_a_new_epoch_of_the_leader():
     ensemble = SimulatedEnsemble(3)
     leader = ensemble.await_leader()

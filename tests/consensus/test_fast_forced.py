@@ -1,6 +1,7 @@
 """Which votes an election counts when it looks for entries that may have been decided."""
 
 import attrs
+import pytest
 
 from coord.consensus import messages as m
 from coord.consensus.epochs import make_epoch
@@ -10,6 +11,7 @@ from tests.consensus.scripted import FIRST, ScriptedNode, entries_after, voter
 LATER = make_epoch(5, 3)
 
 
+@pytest.mark.rule("C6", "W6")
 def test_an_election_counts_only_the_votes_of_whole_logs_in_the_best_epoch():
     one = ScriptedNode()
     votes = entries_after(one.first, FIRST, b"vote")

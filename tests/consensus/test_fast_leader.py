@@ -33,6 +33,7 @@ def pause_ms(one: ScriptedNode) -> int:
     return one.now_ms - begun_ms
 
 
+@pytest.mark.rule("W5")
 def test_a_window_is_closed_only_by_its_own_final_words():
     one = leader()
     for window in 1, 2:
@@ -62,6 +63,7 @@ def test_each_collision_doubles_the_pause_before_the_next_window():
     assert pauses == [200, 400, 800]
 
 
+@pytest.mark.rule("W5")
 def test_a_read_waits_until_the_forced_entries_are_committed():
     one = leader()
     (forced,) = entries_after(one.last, one.node.epoch, b"decided elsewhere")
@@ -84,6 +86,7 @@ def test_a_read_that_waits_for_a_window_fails_with_the_leader(is_deposed):
     assert one.failed == [1]
 
 
+@pytest.mark.rule("W7")
 def test_a_leader_with_too_few_final_words_asks_again_and_resigns_after_an_election_timeout():
     one = leader()
     one.node.offer(b"own")

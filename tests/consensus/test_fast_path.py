@@ -76,6 +76,7 @@ def test_without_fast_quorums_there_is_no_window() -> None:
     assert ensemble.leader.node.can_propose
 
 
+@pytest.mark.rule("W3")
 @pytest.mark.parametrize("writers", [2, 3])
 def test_colliding_writes_wait_no_longer_than_through_the_leader(writers: int) -> None:
     """Two are decided by votes, one after the other; three end the window."""
@@ -89,6 +90,7 @@ def test_colliding_writes_wait_no_longer_than_through_the_leader(writers: int) -
     assert ensemble.leader.node.window_counts.collisions == writers - 2
 
 
+@pytest.mark.rule("W5")
 def test_the_leader_goes_on_without_a_voter_that_the_fast_quorum_needs() -> None:
     ensemble = Clockwork(3, "simple L=2 R=2 F=3")
     gone, other = ensemble.followers
@@ -99,6 +101,7 @@ def test_the_leader_goes_on_without_a_voter_that_the_fast_quorum_needs() -> None
     assert ensemble.delays_until(other, other.applied + 1) <= 5
 
 
+@pytest.mark.rule("C6", "W6")
 def test_an_entry_decided_by_votes_survives_the_loss_of_the_leader() -> None:
     ensemble = Clockwork(3, "simple L=2 R=2 F=3")
     leader, (one, other) = ensemble.leader, ensemble.followers
@@ -112,6 +115,7 @@ def test_an_entry_decided_by_votes_survives_the_loss_of_the_leader() -> None:
     assert other.applied >= applied
 
 
+@pytest.mark.rule("W5")
 def test_more_final_words_are_needed_while_two_entries_may_be_decided() -> None:
     voters = tuple(EnsembleMember(n, n, MemberRole.VOTER, "", "") for n in range(1, 5))
     electorate = Electorate(voters, "simple L=3 R=2 F=3", is_founding=False)
@@ -177,6 +181,7 @@ def test_a_vote_that_becomes_durable_late_counts_in_its_own_window_only() -> Non
     assert voter.node.disk not in voter.node._fast.voting.heard
 
 
+@pytest.mark.rule("W4")
 def test_a_voter_that_joins_again_votes_for_the_offers_that_it_missed() -> None:
     """And what was offered twice may be decided twice."""
     scene = OpenedWindow()
@@ -285,6 +290,7 @@ def is_committed_by_an_ack(epochs_earlier: int) -> bool:
     return voter.node.commit_index == entry.index
 
 
+@pytest.mark.rule("F8")
 def test_a_follower_counts_only_acknowledgements_of_its_own_epoch() -> None:
     assert is_committed_by_an_ack(0)
     assert not is_committed_by_an_ack(1)

@@ -7,6 +7,7 @@ from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.fast_voter import SILENCE, VOTES_BYTES_MAX, VOTES_MAX
 from tests.consensus.scripted import (
     FIRST,
+    ScriptedNode,
     entries_after,
     open_window,
     prefix,
@@ -14,6 +15,7 @@ from tests.consensus.scripted import (
 )
 
 
+@pytest.mark.rule("W1")
 def test_only_the_leader_opens_a_window():
     one = voter()
     open_window(one, 2, sender=3)
@@ -35,6 +37,7 @@ def test_undecided_votes_are_limited_in_size():
     assert len(one.node.newest_votes(3)) == 2
 
 
+@pytest.mark.rule("W7")
 @pytest.mark.parametrize("trimmed", [0, 1])
 def test_a_voter_that_has_trimmed_the_entries_asked_for_gives_no_final_word(trimmed):
     one = voter()
@@ -59,6 +62,7 @@ def test_undecided_votes_are_limited_in_number():
     assert len(one.node.newest_votes(2 * VOTES_MAX)) == VOTES_MAX
 
 
+@pytest.mark.rule("W4")
 def test_a_missed_offer_gets_one_vote_though_the_voter_joins_its_window_twice():
     one = voter()
     one.hear(3, m.Offer(FIRST, 2, b"early"))
@@ -71,6 +75,7 @@ def test_a_missed_offer_gets_one_vote_though_the_voter_joins_its_window_twice():
     assert (one.node.can_offer, list(one.node._journal.voted)) == (True, [])
 
 
+@pytest.mark.rule("W2")
 @pytest.mark.parametrize("answer", [m.Vote, m.FinalWord])
 def test_a_vote_and_a_final_word_leave_only_when_they_are_durable(answer):
     one = voter()
@@ -83,6 +88,7 @@ def test_a_vote_and_a_final_word_leave_only_when_they_are_durable(answer):
     assert one.take(answer)
 
 
+@pytest.mark.rule("W3")
 def test_a_voter_counts_its_own_vote_only_when_it_is_durable():
     one = voter()
     one.disk_works = False
@@ -96,6 +102,7 @@ def test_a_voter_counts_its_own_vote_only_when_it_is_durable():
     assert one.applied == [one.first, offered]
 
 
+@pytest.mark.rule("W7")
 def test_a_voter_that_has_lost_a_vote_says_so_and_votes_only_in_a_later_window():
     one = voter()
     one.hear(3, m.Offer(FIRST, 1, b"lost"))
@@ -117,6 +124,7 @@ def test_a_late_close_neither_ends_a_later_window_nor_learns_of_its_votes():
     assert (one.node.window, [word.entries for _, word in one.take(m.FinalWord)]) == (2, [()])
 
 
+@pytest.mark.rule("W7")
 def test_a_voter_whose_log_is_damaged_gives_no_final_word():
     one = voter()
     one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries_after(one.first, FIRST, b"2")))
@@ -131,3 +139,15 @@ def test_missed_offers_are_limited_in_number():
     for number in range(VOTES_MAX + 1):
         one.hear(3, m.Offer(FIRST, 2, b"%d" % number))
     assert len(one.node._fast.voting._missed) == VOTES_MAX
+
+
+@pytest.mark.rule("W1")
+def test_a_voter_joins_a_window_only_if_its_log_ends_where_the_leaders_does():
+    one = ScriptedNode(3, "simple L=2 R=2 F=3")
+    one.heartbeat()
+    (missed,) = entries_after(one.first, FIRST, b"2")
+    one.hear(2, m.OpenWindow(FIRST, 1, prefix(missed)))
+    assert one.node.window == 0
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 2, (missed,)))
+    one.hear(2, m.OpenWindow(FIRST, 1, prefix(missed)))
+    assert one.node.window == 1

@@ -11,6 +11,7 @@ from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_afte
 LATER = make_epoch(5, 3)
 
 
+@pytest.mark.rule("F5")
 def test_only_replies_to_the_newest_pre_vote_count():
     one = ScriptedNode()
     old, new = one.pre_vote(), one.pre_vote()
@@ -52,6 +53,7 @@ def test_a_follower_holds_no_pre_vote_while_a_long_message_of_its_leader_arrives
     assert one.take(m.PreVote)
 
 
+@pytest.mark.rule("C1")
 def test_a_refused_candidate_stands_next_above_the_epoch_that_refused_it():
     one = ScriptedNode()
     one.stand()
@@ -76,6 +78,7 @@ def test_lost_entries_are_sent_only_within_the_ensemble(ensemble):
     assert bool(one.take(m.FoundEntries)) == (ensemble == ENSEMBLE)
 
 
+@pytest.mark.rule("F1", "N2", "log 2")
 def test_only_the_owner_of_the_epoch_appends_and_commits():
     one = ScriptedNode()
     proposal = m.Propose(FIRST, 1, prefix(one.first), 1, entries_after(one.first, FIRST, b"2"))
@@ -94,6 +97,7 @@ def test_a_follower_that_loses_the_leaders_connection_holds_a_pre_vote_within_20
         assert (one.node.leader, bool(one.take(m.PreVote))) == (leader, leader is None)
 
 
+@pytest.mark.rule("F5")
 def test_a_follower_grants_pre_votes_as_soon_as_the_leaders_connection_is_lost():
     one = ScriptedNode()
     one.heartbeat()
@@ -111,6 +115,7 @@ def test_a_follower_knows_no_leader_once_it_holds_a_pre_vote():
     assert one.node.leader is None
 
 
+@pytest.mark.rule("M3")
 def test_a_replica_asks_for_its_lost_entries_until_it_has_them():
     one = ScriptedNode()
     one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries_after(one.first, FIRST, b"2")))
@@ -121,12 +126,14 @@ def test_a_replica_asks_for_its_lost_entries_until_it_has_them():
         assert [peer for peer, _ in one.take(m.Lost)] == [2, 3]
 
 
+@pytest.mark.rule("C1")
 def test_a_candidate_stands_above_the_epochs_that_its_pre_vote_has_shown():
     one = ScriptedNode()
     one.hear(3, m.PreVoteReply(one.pre_vote().nonce, 3, granted=True, promised=LATER))
     assert one.node.epoch == make_epoch(6, 1)
 
 
+@pytest.mark.rule("F7")
 def test_a_follower_commits_by_itself_only_under_an_established_leader_and_up_to_its_disk():
     one = ScriptedNode()
     one.hear(3, m.Heartbeat(ENSEMBLE, LATER, 1, 0, 2, 1, True, 3, 2))
@@ -139,6 +146,7 @@ def test_a_follower_commits_by_itself_only_under_an_established_leader_and_up_to
     assert one.node.commit_index == 3
 
 
+@pytest.mark.rule("F3")
 def test_the_reply_to_a_heartbeat_claims_no_entry_until_the_epoch_is_durable():
     one = ScriptedNode()
     beat = m.Heartbeat(ENSEMBLE, LATER, 1, 0, 2, 1, True, 3, 2)
@@ -178,3 +186,63 @@ def test_a_replica_asks_for_its_lost_entries_from_where_its_log_ends_by_now():
     one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries[:1]))
     one.wait(2 * one.settings.heartbeat_ms)
     assert [lost.before.index for _, lost in one.take(m.Lost)] == [1, 1, 2, 2]
+
+
+@pytest.mark.rule("F1", "F2")
+def test_a_follower_stores_only_committed_entries_until_it_has_the_whole_history():
+    one = ScriptedNode()
+    second, third, fourth = entries_after(one.first, LATER, b"2", b"3", b"")
+    one.hear(3, m.Heartbeat(ENSEMBLE, LATER, 1, 0, 4, 2, True, 3, 4))
+    one.hear(3, m.Propose(LATER, 4, prefix(one.first), 2, (second, third)))
+    assert (one.disk.entries, one.disk.hard.current_epoch) == ([one.first, second], FIRST)
+    one.disk_works = False
+    one.hear(3, m.Propose(LATER, 4, prefix(third), 2, (fourth,)))
+    (write,) = one.disk.under_way
+    assert (write.entries, write.hard.current_epoch) == ((third, fourth), LATER)
+
+
+@pytest.mark.rule("F3")
+@pytest.mark.parametrize("answer", [m.Promise, m.Ack])
+def test_a_promise_and_an_acknowledgement_leave_only_when_they_are_durable(answer):
+    one = ScriptedNode()
+    one.disk_works = False
+    if answer is m.Promise:
+        one.hear(3, m.Prepare(ENSEMBLE, LATER, 3))
+    else:
+        entries = entries_after(one.first, FIRST, b"2")
+        one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries))
+    assert not one.take(answer)
+    one.disk_works = True
+    one.run()
+    assert one.take(answer)
+
+
+@pytest.mark.rule("F1", "F4", "N1")
+def test_after_a_promise_the_old_leader_cannot_change_the_log():
+    one = ScriptedNode()
+    one.hear(3, m.Prepare(ENSEMBLE, LATER, 3))
+    ((_, promise),) = one.take(m.Promise)
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 2, entries_after(one.first, FIRST, b"2")))
+    assert (one.node.last_index, one.sent) == (promise.last_index, [])
+
+
+@pytest.mark.rule("F6")
+def test_a_follower_with_a_damaged_tree_does_not_stand():
+    one = ScriptedNode()
+    one.node.abstain(abstains=True)
+    one.wait(3000)
+    assert not one.take(m.PreVote)
+    one.node.abstain(abstains=False)
+    one.pre_vote()
+
+
+@pytest.mark.rule("F6", "M1")
+def test_a_follower_with_a_damaged_log_does_not_stand_and_promises_with_what_it_owes():
+    one = ScriptedNode()
+    one.hear(2, m.Propose(FIRST, 1, prefix(one.first), 1, entries_after(one.first, FIRST, b"2")))
+    one.disk.entries.pop()
+    one.restart()
+    one.wait(3000)
+    assert not one.take(m.PreVote)
+    one.hear(3, m.Prepare(ENSEMBLE, LATER, 3))
+    assert [(each.last_index, each.owed) for _, each in one.take(m.Promise)] == [(1, 2)]

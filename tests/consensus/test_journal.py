@@ -10,6 +10,7 @@ from coord.consensus.invariants import BrokenInvariant
 from coord.consensus.journal import Journal
 from coord.consensus.log import (
     ORIGIN,
+    EntryKind,
     HardState,
     LogEntry,
     LogPosition,
@@ -38,6 +39,7 @@ def test_one_batch_of_changes_is_one_transaction_and_a_commit_alone_goes_with_th
     assert bench.journal.collect().hard.commit_index == 3
 
 
+@pytest.mark.rule("J4")
 def test_history_and_epoch_are_adopted_in_one_transaction(bench):
     shared = bench.lead(1 << 16, 3)
     bench.store()
@@ -51,6 +53,7 @@ def test_history_and_epoch_are_adopted_in_one_transaction(bench):
     assert persist.hard.current_epoch == 2 << 16
 
 
+@pytest.mark.rule("J2", "J3", "J4", "log 3")
 def test_only_the_promised_epoch_is_adopted_and_committed_entries_are_never_dropped(bench):
     """And nothing is appended until then, nor is the same promised again."""
     made = bench.lead(1 << 16, 3)
@@ -67,6 +70,7 @@ def test_only_the_promised_epoch_is_adopted_and_committed_entries_are_never_drop
         bench.journal.promise(2 << 16)
 
 
+@pytest.mark.rule("J4")
 def test_committed_entries_fill_the_log_ahead_of_the_epoch(bench):
     made = bench.lead(1 << 16, 3)
     bench.collect()
@@ -155,6 +159,7 @@ class RandomLife(Bench):
         assert self.disk.entries[: journal.log.durable_index] == model[: journal.log.durable_index]
 
 
+@pytest.mark.rule("J5")
 @pytest.mark.parametrize("seed", range(30))
 def test_the_journal_reads_the_same_whatever_its_disk_has_stored_so_far(seed):
     """The disk lags, and little is kept in memory."""
@@ -187,6 +192,7 @@ def test_a_log_is_whole_without_votes_that_its_disk_has_lost(bench):
     assert bench.journal.votes.are_all
 
 
+@pytest.mark.rule("J6", "log 4")
 def test_a_damaged_log_remembers_what_it_had_until_it_adopts_another_history(bench):
     with_new_disk(bench)
     bench.journal.commit(2)
@@ -200,12 +206,14 @@ def test_a_damaged_log_remembers_what_it_had_until_it_adopts_another_history(ben
     assert journal.owed is None
 
 
+@pytest.mark.rule("J2")
 def test_an_epoch_is_adopted_only_once(bench):
     bench.lead(1 << 16, 2)
     with pytest.raises(BrokenInvariant, match="J2"):
         bench.journal.adopt(1 << 16, (), 1)
 
 
+@pytest.mark.rule("J6")
 def test_a_log_that_has_grown_past_its_loss_records_its_new_end(bench):
     bench.lead(1 << 16, 3)
     bench.store()
@@ -213,3 +221,38 @@ def test_a_log_that_has_grown_past_its_loss_records_its_new_end(bench):
     journal = bench.recovered()
     journal.append(chained(journal.log.last, 1 << 16, 2))
     assert journal.collect().hard.reach == journal.log.last
+
+
+@pytest.mark.rule("J1", "log 1")
+def test_an_entry_that_leaves_a_gap_is_refused(bench):
+    bench.lead(1 << 16, 2)
+    _third, fourth = chained(bench.journal.log.last, 1 << 16, 2)
+    with pytest.raises(BrokenInvariant, match="J1"):
+        bench.journal.append([fourth])
+
+
+@pytest.mark.rule("J1", "log 1")
+def test_the_chain_of_an_entry_covers_all_earlier_entries(bench):
+    bench.lead(1 << 16, 1)
+    seconds = [chained(bench.journal.log.last, 1 << 16, 1, tag)[0] for tag in (b"a", b"b")]
+    one, other = (chained(position_after(second), 1 << 16, 3)[-1] for second in seconds)
+    assert (one.index, one.payload) == (other.index, other.payload)
+    assert one.chain != other.chain
+
+
+@pytest.mark.rule("log 3")
+def test_the_commit_index_never_falls(bench):
+    bench.lead(1 << 16, 3)
+    for index in 3, 2:
+        bench.journal.commit(index)
+    assert bench.journal.commit_index == 3
+
+
+@pytest.mark.rule("J7")
+@pytest.mark.parametrize(("payload", "left"), [(b"one", [b"two"]), (b"other", [])])
+def test_an_appended_entry_equals_the_first_vote_or_voids_all_votes(bench, payload, left):
+    bench.lead(1 << 16, 3)
+    for voted in b"one", b"two":
+        bench.journal.begin_voting().cast(1 << 16, voted)
+    bench.journal.append_new(EntryKind.OPERATIONS, payload)
+    assert [vote.payload for vote in bench.journal.voted] == left

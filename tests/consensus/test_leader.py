@@ -7,6 +7,7 @@ from coord.consensus import messages as m
 from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.epochs import make_epoch
 from coord.consensus.leader import BEHIND_MAX, ChangeRefusedError
+from coord.consensus.log import EntryKind
 from coord.consensus.replication import Progress
 from coord.consensus.settings import Limits
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, prefix, propose
@@ -21,6 +22,7 @@ def test_committed_entries_make_room_for_proposals():
         assert one.node.can_propose
 
 
+@pytest.mark.rule("L3")
 def test_acknowledgements_of_a_lost_disk_no_longer_count():
     one = ScriptedNode(5).lead()
     index = propose(one)
@@ -32,6 +34,7 @@ def test_acknowledgements_of_a_lost_disk_no_longer_count():
     assert one.node.commit_index == index
 
 
+@pytest.mark.rule("L6")
 def test_a_read_waits_for_entries_that_a_follower_may_have_committed_by_itself():
     one = ScriptedNode().lead()
     one.node.connected(2, 2, counts=True)
@@ -67,6 +70,7 @@ def test_a_follower_that_reconnects_is_told_the_commit_that_it_was_to_count():
     assert (2, m.Commit(one.node.epoch, index)) in one.sent
 
 
+@pytest.mark.rule("L4")
 def test_reads_fail_when_the_replication_quorum_is_gone():
     one = ScriptedNode().lead()
     one.node.barrier(1)
@@ -95,6 +99,7 @@ def test_a_change_does_not_count_on_a_voter_that_is_far_behind():
     assert "3 is missing or behind" in one.node.why_not(wanted)
 
 
+@pytest.mark.rule("G2")
 @pytest.mark.parametrize("answering", [[2], [2, 3]])
 def test_during_a_change_the_leader_serves_only_with_both_replication_quorums(answering):
     one = ScriptedNode().lead()
@@ -106,6 +111,7 @@ def test_during_a_change_the_leader_serves_only_with_both_replication_quorums(an
     assert one.node.established == (3 in answering)
 
 
+@pytest.mark.rule("G1", "L7")
 def test_a_change_is_refused_while_another_one_is_uncommitted():
     one = ScriptedNode().lead()
     one.node.change(attrs.evolve(one.configuration, settings=b"first"))
@@ -153,6 +159,7 @@ def test_after_its_own_pause_a_leader_that_served_serves_for_an_election_timeout
     assert not one.node.established
 
 
+@pytest.mark.rule("L6")
 def test_a_read_is_not_confirmed_by_the_answer_to_an_earlier_heartbeat():
     one = ScriptedNode().lead()
     one.beat()
@@ -176,6 +183,7 @@ def test_an_heir_that_is_behind_is_asked_only_after_an_election_timeout():
     assert [peer for peer, _ in one.take(m.TimeoutNow)] == [3]
 
 
+@pytest.mark.rule("L5")
 def test_each_refusal_makes_the_leader_hold_one_pre_vote():
     one = ScriptedNode().lead()
     for _ in range(2):
@@ -212,6 +220,7 @@ def test_a_members_new_disk_is_heard_while_a_change_counts_both_of_its_disks():
     assert (one.node.peers[0].disk_id, one.node.peers[0].stored) == (99, index)
 
 
+@pytest.mark.rule("L7")
 def test_a_removed_member_stays_known_until_the_final_entry_is_committed():
     one = ScriptedNode().lead()
     wanted = attrs.evolve(one.configuration, members=one.configuration.members[:2])
@@ -257,6 +266,7 @@ def test_a_change_does_not_count_on_a_voter_that_is_silent_on_an_open_connection
     assert one.node.why_not(wanted) == ""
 
 
+@pytest.mark.rule("L8")
 @pytest.mark.parametrize(("quorums", "hands_over"), [("majority", True), ("simple L=3 R=2", False)])
 def test_a_hung_disk_makes_a_leader_hand_over_only_if_the_others_can_elect(quorums, hands_over):
     one = ScriptedNode(3, quorums, limits=Limits(uncommitted=1000)).lead()
@@ -266,6 +276,7 @@ def test_a_hung_disk_makes_a_leader_hand_over_only_if_the_others_can_elect(quoru
     assert bool(one.take(m.TimeoutNow)) == hands_over
 
 
+@pytest.mark.rule("L8")
 @pytest.mark.parametrize(
     ("storing", "answering", "hands_over"),
     [([2, 3, 4], [2, 3, 4], True), ([2, 3], [2, 3, 4], False), ([2, 3, 4], [2, 3], False)],
@@ -298,3 +309,55 @@ def test_a_late_answer_to_a_heartbeat_does_not_move_the_last_contact_back():
     for number in 2, 1:
         progress.answer(m.HeartbeatReply(FIRST, number, 100 * number, 2, 5, 5))
     assert (progress.answered_beat, progress.contact_ms) == (2, 200)
+
+
+def elected() -> ScriptedNode:
+    """A leader whose epoch no follower has adopted yet."""
+    one = ScriptedNode()
+    one.stand()
+    one.disk_works = False
+    one.hear(2, m.Promise(one.node.epoch, 0, 2, FIRST, 1, (prefix(one.first),), 0))
+    return one
+
+
+@pytest.mark.rule("L1")
+def test_a_new_leader_stores_its_own_entry_and_its_epoch_in_one_transaction():
+    one = elected()
+    (write,) = one.disk.under_way
+    assert [(each.index, each.kind) for each in write.entries] == [(2, EntryKind.EMPTY)]
+    assert write.hard.current_epoch == write.entries[0].epoch == one.node.epoch
+
+
+@pytest.mark.rule("L2")
+def test_a_leader_does_nothing_until_a_replication_quorum_has_adopted_its_epoch():
+    one = elected()
+    one.disk_works = True
+    one.node.barrier(1)
+    one.run()
+    assert (one.node.commit_index, one.node.can_propose, one.failed) == (1, False, [1])
+    one.acknowledge(2, 2)
+    assert (one.node.commit_index, one.node.can_propose) == (2, True)
+
+
+@pytest.mark.rule("L3")
+def test_the_leaders_disk_counts_only_after_its_flush_and_need_not_be_in_the_quorum():
+    one = ScriptedNode().lead()
+    one.disk_works = False
+    index = propose(one)
+    one.acknowledge(2, index)
+    assert one.node.commit_index < index
+    one.acknowledge(3, index)
+    assert one.node.commit_index == index
+
+
+@pytest.mark.rule("L4")
+def test_a_leader_serves_exactly_while_a_replication_quorum_answers():
+    """Two replicas commit here, and an election would need all three."""
+    one = ScriptedNode(3, "simple L=3 R=2").lead()
+    epoch = one.node.epoch
+    for answering in [2], [], [2]:
+        one.wait(1500, answering)
+        one.beat()
+        says_so = {beat.is_quorate for _, beat in one.take(m.Heartbeat)}
+        assert says_so == {one.node.established} == {bool(answering)}
+    assert one.node.epoch == epoch

@@ -13,6 +13,7 @@ from coord.consensus.settings import NodeSettings
 from tests.consensus.memberships import MEMBERS, SHAPES, disks, ruled_by
 
 
+@pytest.mark.rule("L3")
 @pytest.mark.parametrize("quorums", ["majority", "replication=1*2", *SHAPES])
 @given(st.dictionaries(st.sampled_from([*sorted(disks(range(1, 8))), (2, 9)]), st.integers(-1, 4)))
 def test_the_commit_index_is_the_highest_that_a_quorum_of_named_disks_has_stored(quorums, stored):
@@ -37,6 +38,7 @@ def test_a_voter_counts_only_with_the_disk_it_was_admitted_with():
     assert not ruled_by("majority", disk_id=106, replica=6).is_voter
 
 
+@pytest.mark.rule("G3")
 def test_before_the_founding_voters_count_with_any_disk_and_any_ensemble_is_known():
     """Later another ensemble's messages are told apart."""
     membership = ruled_by(None, disk_id=55)
@@ -49,6 +51,7 @@ def test_before_the_founding_voters_count_with_any_disk_and_any_ensemble_is_know
     assert [founded.knows(ensemble) for ensemble in (7, 0, 8)] == [True, True, False]
 
 
+@pytest.mark.rule("F6")
 def test_a_replaced_disk_may_not_stand_for_election():
     """Both would use the same epochs; who is only removed may stand until the change is over."""
     before = Configuration(7, b"", "majority", MEMBERS)

@@ -8,6 +8,7 @@ from coord.consensus.effects import InstalledSnapshot
 from coord.consensus.epochs import epoch_above, make_epoch
 from coord.consensus.log import EntryKind, make_entry, position_after
 from coord.consensus.node import NotLeading
+from coord.consensus.role import RoleName
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
 
 LATER = make_epoch(5, 3)
@@ -46,6 +47,7 @@ def test_a_snapshot_replaces_the_history_that_was_being_gathered():
     assert (one.node.adopted_epoch, one.node.last_index) == (LATER, 5)
 
 
+@pytest.mark.rule("N3")
 def test_nothing_is_applied_until_the_snapshot_before_it_is_durable():
     one = ScriptedNode()
     entries = entries_after(one.first, FIRST, b"2", b"3", b"4")
@@ -76,6 +78,7 @@ def test_a_follower_does_nothing_that_only_a_leader_can():
             method(one.configuration)
 
 
+@pytest.mark.rule("N2")
 @pytest.mark.parametrize(
     ("sender", "ensemble", "epoch"),
     [(3, ENSEMBLE, LATER), (3, 0, LATER), (2, ENSEMBLE, FIRST), (3, ENSEMBLE + 1, FIRST)],
@@ -86,6 +89,7 @@ def test_an_epoch_is_promised_only_to_its_owner_in_this_ensemble(sender, ensembl
     assert (one.node.epoch, len(one.take(m.Promise))) == (epoch, epoch == LATER)
 
 
+@pytest.mark.rule("N4")
 @pytest.mark.parametrize(("disk_id", "is_heard"), [(3, False), (33, True)])
 def test_a_candidate_is_ignored_whose_disk_was_replaced(disk_id, is_heard):
     one = ScriptedNode()
@@ -132,6 +136,7 @@ def test_a_removal_ends_a_replica_only_when_it_has_caught_up(leaders_commit, has
     assert (one.node.has_stable_members, one.node.has_left) == (True, has_left)
 
 
+@pytest.mark.rule("log 4")
 def test_a_replica_that_has_lost_its_whole_log_does_not_pass_for_an_empty_one():
     one = ScriptedNode()
     one.disk.entries.clear()
@@ -139,3 +144,22 @@ def test_a_replica_that_has_lost_its_whole_log_does_not_pass_for_an_empty_one():
     one.hear(3, m.PreVote(0, 3, 1, True, 0))
     assert [reply.granted for _, reply in one.take(m.PreVoteReply)] == [False]
     assert one.node.progress() == m.DiskProgress(FIRST, FIRST, 1)
+
+
+@pytest.mark.rule("N1")
+def test_a_later_epoch_ends_the_role_and_an_older_one_is_refused():
+    one = ScriptedNode().lead()
+    one.hear(3, m.Prepare(ENSEMBLE, LATER, 3))
+    assert (one.node.role, one.node.epoch) == (RoleName.FOLLOWER, LATER)
+    one.heartbeat()
+    one.hear(2, m.Prepare(ENSEMBLE, FIRST, 2))
+    assert one.take(m.Refusal) == [(2, m.Refusal(FIRST, LATER))] * 2
+
+
+@pytest.mark.rule("N3")
+def test_committed_entries_are_applied_in_order_and_once_however_often_they_arrive():
+    one = ScriptedNode()
+    entries = entries_after(one.first, FIRST, b"2", b"3", b"4")
+    for commit_index in 2, 3, 2, 3:
+        one.hear(2, m.Propose(FIRST, 1, prefix(one.first), commit_index, entries))
+    assert one.applied == [one.first, *entries[:2]]

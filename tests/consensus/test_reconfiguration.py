@@ -17,6 +17,7 @@ def configurations(ensemble: SimulatedEnsemble) -> list[Configuration]:
     return [Configuration.decode(e.payload) for e in entries if e.kind == EntryKind.CONFIGURATION]
 
 
+@pytest.mark.rule("L7")
 def test_a_new_member_follows_and_is_counted_when_it_has_caught_up():
     ensemble = SimulatedEnsemble(3)
     ensemble.commit()
@@ -32,6 +33,7 @@ def test_a_new_member_follows_and_is_counted_when_it_has_caught_up():
     ensemble.commit()  # three of four
 
 
+@pytest.mark.rule("L7")
 @pytest.mark.parametrize("place", [0, 1, 2])
 def test_a_removed_leader_hands_over_even_if_one_voter_does_not_stand(place):
     ensemble = SimulatedEnsemble.agreed(4)
@@ -51,6 +53,7 @@ def test_a_change_is_refused_whose_voters_cannot_replicate():
     assert len(configurations(ensemble)) == 1
 
 
+@pytest.mark.rule("C2")
 @pytest.mark.parametrize("is_broken", [False, True])
 def test_an_uncommitted_configuration_does_not_elect_the_only_replica_that_has_it(
     monkeypatch, is_broken

@@ -21,6 +21,7 @@ def damage(ensemble: SimulatedEnsemble, number: int, *, lost: int) -> None:
     disk.damage(disk.last_index - lost + 1)
 
 
+@pytest.mark.rule("M3")
 def test_a_peer_sends_lost_entries_even_without_a_leader():
     ensemble = SimulatedEnsemble.agreed(3, entries=5)
     damaged, other = ensemble.followers
@@ -35,6 +36,7 @@ def test_a_peer_sends_lost_entries_even_without_a_leader():
     ensemble.demand_progress()
 
 
+@pytest.mark.rule("C4", "M4")
 def test_a_committed_entry_that_cannot_be_read_is_not_voted_away():
     """The third never had it: these two are a quorum, and must not lead without it."""
     ensemble = SimulatedEnsemble.agreed(3)
@@ -53,6 +55,7 @@ def test_a_committed_entry_that_cannot_be_read_is_not_voted_away():
     assert not ensemble.node(damaged).owes
 
 
+@pytest.mark.rule("M2")
 @pytest.mark.parametrize("lost", [1, 2])
 def test_a_damaged_entry_that_no_peer_has_gives_way_to_the_next_leaders_history(lost):
     ensemble = SimulatedEnsemble.agreed(3)
@@ -69,6 +72,7 @@ def test_a_damaged_entry_that_no_peer_has_gives_way_to_the_next_leaders_history(
     assert not ensemble.node(first).owes
 
 
+@pytest.mark.rule("C4", "M4")
 @pytest.mark.parametrize("count", [2, 4])
 def test_a_damaged_entry_that_cannot_have_been_committed_blocks_no_election(count):
     """Half of them never had it: no majority can have stored it, and none is without the owing."""
@@ -84,6 +88,7 @@ def test_a_damaged_entry_that_cannot_have_been_committed_blocks_no_election(coun
     assert not ensemble.node(first).owes
 
 
+@pytest.mark.rule("M3")
 def test_lost_entries_are_not_appended_to_another_history():
     """It was asked for; before it came, a later leader's history replaced the entry before it."""
     bench = Bench()
@@ -117,6 +122,7 @@ def test_a_lost_configuration_is_in_force_again_once_it_is_repaired():
     assert journal.configurations.newest is not None
 
 
+@pytest.mark.rule("M3")
 def test_lost_entries_come_in_pieces_and_those_of_another_history_are_dropped():
     bench = Bench()
     entries = bench.lead(1 << 16, 5)

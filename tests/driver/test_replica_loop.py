@@ -194,6 +194,7 @@ async def test_a_sleeping_loop_stops_at_once(autojump_clock):
     assert trio.current_time() == 1
 
 
+@pytest.mark.rule("effects 1")
 def test_a_write_that_is_flushed_first_counts_only_with_the_one_before_it(slow):
     slow.loop._disk_waits = SimpleNamespace(is_for_loop=bool, written_in_thread=max)
     for number in (1, 2):

@@ -311,6 +311,7 @@ def test_a_leader_whose_log_waits_for_a_checkpoint_leads_on_while_that_makes_pro
     assert len(client.xids()) == 60
 
 
+@pytest.mark.rule("effects 4")
 def test_a_replica_serves_the_snapshot_that_includes_its_own_pending_write():
     ensemble = ServedEnsemble.led(3, flush_every=1)
     writer, behind = ensemble.client(ensemble.leader), ensemble[ensemble.followers[0]].replica

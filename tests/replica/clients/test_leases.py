@@ -80,6 +80,7 @@ def test_a_late_ping_waits_for_the_echo_of_a_report_that_left_after_it(client):
         assert len(barriers.waiting) == waiting
 
 
+@pytest.mark.rule("effects 6")
 def test_a_sync_that_the_old_leader_never_got_goes_to_the_new_one_at_once(ensemble):
     leader, (home, heir) = ensemble.leader, ensemble.followers
     client = ensemble.client(home)
@@ -92,6 +93,7 @@ def test_a_sync_that_the_old_leader_never_got_goes_to_the_new_one_at_once(ensemb
     assert client.xids() == [xid]
 
 
+@pytest.mark.rule("effects 6")
 def test_a_sync_is_answered_when_the_entries_that_waited_before_it_are_applied(ensemble, follower):
     reader, writer = ensemble.client(follower.id), ensemble.client(ensemble.leader)
     fan_out = follower.clients.back_pressure.fan_out

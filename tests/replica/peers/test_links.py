@@ -382,6 +382,7 @@ def test_a_replica_stays_whose_old_hello_is_refused_after_a_newer_one_was_accept
     assert met.links.refusals == {}
 
 
+@pytest.mark.rule("effects 3")
 def test_a_message_leaves_exactly_when_its_persist_is_flushed():
     met, transport = Meeting(), FakeTransport()
     met.links.ready[2] = Link(transport, 2)

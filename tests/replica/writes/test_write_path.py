@@ -100,6 +100,7 @@ def test_each_entry_of_a_leader_gathers_for_its_own_time(ensemble):
     assert not group_commit.has_waited(ensemble.now_ms)
 
 
+@pytest.mark.rule("effects 5")
 def test_a_write_is_applied_in_the_round_that_commits_it(ensemble):
     client, replica = ensemble.client(ensemble.leader), ensemble[ensemble.leader].replica
     before = replica.node.commit_index
