@@ -24,14 +24,13 @@ MAY_DIFFER = {
     "Session.proofs": "clocks",
     "Session.id": "a new session has its own",
     "Session.password": "a new session has its own",
-    "_zxid": "grows with each write",
+    "<running>": "zxids and xids",
+    "SessionLoop.<number>": "the zxid grows with each write",
     "zxid": "grows with each write",
-    "_last_ordered_zxid": "grows with each write",
-    "_xid": "numbers the requests",
-    "_numbers": "numbers the requests",
-    "_failed_passes": "reset when the connection is lost, if it has lasted",
-    "ServerList._order": "the next server is tried",
-    "ServerList._reached": "the next server is tried",
+    "SessionLoop.<count>": "numbers the requests",
+    "ServerList.<number>": "failed passes: reset when the connection is lost, if it has lasted",
+    "ServerList.<list>": "the next server is tried",
+    "ServerList.<tuple>": "the next server is tried",
 }
 MAY_GROW = {"open_stream": "the test's servers", "stream": "the same"}
 
@@ -155,7 +154,7 @@ async def test_a_client_is_as_new_after(fake, episode):
         await zk.sync()
         await trio.sleep(2)  # a shorter connection would count as a failure
         tasks = task_names(zk._nursery)
-        counters = {"Instruments._instruments": "counters"}
+        counters = {"Instruments.<list>": "counters"}
         await twice_async(zk, until_idle, may_differ=MAY_DIFFER | counters, may_grow=MAY_GROW)
 
 

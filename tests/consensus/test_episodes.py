@@ -16,30 +16,22 @@ def because(reason: str, names: str) -> dict[str, str]:
 
 MAY_GROW = {
     **because("the world around the node", "reader draw"),
-    **because("the log, up to its limit", "_tail"),
-    **because("one index for each disk", "_leaders_stored _others_stored"),
+    **because("the log's tail, up to its limit", "EntryLog.<list>"),
+    **because("what the leader has stored", "FollowerRole.<tuple>"),
 }
 MAY_DIFFER = {
-    **because("a clock", "now_ms deadline_ms _heard_ms _beat_ms _disk_ms _idle_ms contact_ms"),
-    **because("a clock", "_contact_ms _resign_ms _catch_up_ms _grace_ms _asked_ms"),
-    **because("drawn for each pre-vote", "_patience_ms _retry_ms"),
-    **because("a counter", "number stored_number counts _last_beat _answered answered_beat"),
-    **because("a counter", "_started_beat _noted_beat window_counts"),
-    **because("an index", "_applied_index commit_index durable_index _written_index last reach"),
-    **because("an index", "_announced _leader_commit _stored _noted_index _tail_first"),
+    **because("clocks, counters and indexes", "<running>"),
+    **because("a clock", "now_ms deadline_ms contact_ms"),
+    **because("a counter", "number stored_number counts answered_beat window_counts"),
+    **because("an index", "commit_index durable_index last reach"),
     **because("an index", "Progress.next Progress.stored told_commit told_stored"),
-    **because("the log, up to its limit", "_tail_bytes"),
     **because("once learned, true for good", "has_met_ensemble seen_epoch handed_over"),
 }
-NEW_EPOCH = because(
-    "belongs to the epoch", "promised current_epoch epoch _epoch _initial _is_founding"
-)
-WINDOWS = {
-    **because("a clock", "_open_ms _closing_ms _sent_ms _stuck_ms _pause_ms"),
-    **because("a counter", "window closed _heard_window _number"),
-    **because("an index", "_end _sent_index _stuck_index _opened_at _closed_at _announced_until"),
-    **because("an index", "after"),
+NEW_EPOCH = {
+    **because("belongs to the epoch", "promised current_epoch epoch"),
+    **because("only the first leader founds", "LeaderRole.<bool>"),
 }
+WINDOWS = because("a counter", "window closed") | because("an index", "after")
 
 
 def leaves_nothing(
@@ -126,7 +118,10 @@ def test_a_failed_hand_over_leaves_nothing_behind():
     leaves_nothing(
         stage.nodes,
         episode,
-        because("the next hand-over tries another voter", "_heir _last_asked _asked_in_vain"),
+        because(
+            "the next hand-over tries another voter",
+            "LeaderRole.<number> LeaderRole.<tuple> LeaderRole.<set>",
+        ),
     )
 
 
@@ -160,7 +155,7 @@ def test_a_voter_that_becomes_a_learner_and_a_voter_again_leaves_nothing_behind(
         stage.nodes,
         episode,
         because("an index", "newest_index configuration_index follows"),
-        because("a stale candidate is judged by them", "_known"),
+        because("a stale candidate is judged by them", "ConfigurationLog.<list>"),
     )
 
 
@@ -193,10 +188,7 @@ def test_a_repair_leaves_nothing_behind():
     leaves_nothing(
         stage.nodes,
         episode,
-        because(
-            "set at the start",
-            "_started_ms _configuration_at_start _commit_at_start _ask_ms",
-        ),
+        because("set at the start", "Journal.<number>*2"),
     )
 
 
@@ -216,7 +208,9 @@ def test_a_window_that_decides_collides_and_closes_for_a_read_leaves_nothing_beh
     leaves_nothing(
         lambda: [each.node for each in ensemble.replicas],
         episode,
-        WINDOWS | because("one index for each disk", "voted _decided_by"),
+        WINDOWS
+        | because("one index for each disk", "voted Voting.<dict> FollowerRole.<dict>")
+        | because("an index", "LeaderRole.<number>*2 WindowKeeper.<number>"),
     )
 
 
@@ -234,4 +228,5 @@ def test_windows_of_another_leader_leave_nothing_behind():
             ensemble.pass_time(1200)
             assert ensemble.leader is heir
 
-    leaves_nothing(lambda: [each.node for each in ensemble.replicas], episode, WINDOWS | NEW_EPOCH)
+    may_differ = WINDOWS | NEW_EPOCH | because("a clock", "FollowerRole.<number>")
+    leaves_nothing(lambda: [each.node for each in ensemble.replicas], episode, may_differ)

@@ -51,9 +51,16 @@ def reads(ensemble):
     if ensemble.leader is None:
         return False
     node = ensemble.node(ensemble.leader)
-    node.barrier(ensemble.leader)
-    barriers = node._role._barriers
-    return ensemble.run(PATIENCE_MS, lambda: node.established and not barriers)
+    take_effects, confirmed = node.take_effects, []
+
+    def noting_confirmed():
+        effects = take_effects()
+        confirmed.extend(token for token, _index in effects.confirmed)
+        return effects
+
+    node.take_effects = noting_confirmed
+    node.barrier(token := ensemble.leader)
+    return ensemble.run(PATIENCE_MS, lambda: token in confirmed)
 
 
 def test_a_majority_with_slow_disks_lags_by_little_and_stalls_no_commit():

@@ -107,7 +107,7 @@ def test_an_emptied_queue_leaves_nothing_behind(stage):
             stage.leave(each)
             dates.collect()
 
-    world = dict.fromkeys(("_replica", "_machine"), "the replica goes on")
+    world = dict.fromkeys(("<Replica>", "<StateMachine>"), "the replica goes on")
     twice(HoldDates(stage.ensemble[1].replica), episode, may_grow=world)
 
 

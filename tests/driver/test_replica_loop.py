@@ -157,7 +157,7 @@ async def test_writes_in_threads_count_when_flushed_and_a_held_one_goes_on(slow)
             loop.round(0.0)
         slow.stored.clear()
 
-    changing = ["_replica", "_log", "_last_round_ms", "_handed_out", "_wanted_since"]
+    changing = ["<GatheringReplica>", "<SlowLog>", "ReplicaLoop.<number>*3"]
     twice(slow.loop, write_three, may_grow=dict.fromkeys(changing, "a clock or a statistic"))
     assert slow.replica.measurements.log_syncs.sum_ms == 2 * (7000 + 14_000 + 14_000)
 

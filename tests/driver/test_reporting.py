@@ -135,7 +135,7 @@ def test_short_troubles_do_not_add_up_and_each_lasting_one_is_logged():
         return [(at, line.text) for at, *logged in lines for line in logged]
 
     trouble = LastingTrouble("bad", "good")
-    logged = twice(trouble, come_and_go, may_differ={"_looked": "a clock"})
+    logged = twice(trouble, come_and_go, may_differ={"LastingTrouble.<number>": "a clock"})
     assert logged == [(14 + LASTING_S, "bad"), (26, "good")]
 
 

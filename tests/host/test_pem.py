@@ -103,7 +103,7 @@ def test_each_bad_renewal_is_logged_and_good_files_are_read_once(tmp_path):
 
     file.write_text("1")
     kept = Renewed([file], read, warnings.append, lambda: now[0])
-    twice(kept, renew, may_differ={"_seen": "the time of the file"})
+    twice(kept, renew, may_differ={"<running>": "the time of the file"})
     assert (len(warnings), len(reads)) == (2, 5)
 
 

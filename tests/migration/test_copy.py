@@ -371,7 +371,9 @@ async def test_the_copy_deletes_children_first_and_forgets_them(servers):
             await copy.catch_up()
             return [each.path for each in target.take(OpCode.DELETE)]
 
-        world = dict.fromkeys(("_source", "_target", "_feed"), "the client has its own episodes")
+        world = dict.fromkeys(
+            ("<Calls>", "<NotingTarget>", "<Feed>"), "the client has its own episodes"
+        )
         latest = dict.fromkeys(("Copy.zxid", "last_changed"), "of the last transfer")
         deleted = await twice_async(copy, create_and_delete, may_differ=latest, may_grow=world)
         assert deleted == ["/a/b", "/a"]

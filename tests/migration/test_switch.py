@@ -223,7 +223,7 @@ async def test_a_switch_that_was_refused_twice_leaves_nothing_and_then_succeeds(
         with pytest.raises(NotYet, match="in time"):
             await switch.carry_out()
 
-    late = {"_is_late": "reset by each attempt"}
+    late = {"Switch.<bool>": "whether it is late: reset by each attempt"}
     await twice_async(switch, refused, may_differ=late, may_grow={"told": "the test's"})
     copy.delay_s = 0
     await switch.carry_out()

@@ -13,12 +13,12 @@ from tests.state.trees import check
 from tests.support.episodes import twice
 
 MAY_DIFFER = {
-    **dict.fromkeys(("zxid", "last_session", "_origins", "_numbered"), "a counter"),
-    **dict.fromkeys(("digest", "sum", "_nodes"), "the Stat of a parent counts its children"),
-    "_rows": "META and ORIGINS hold counters; `run_twice` compares the other tables",
+    **dict.fromkeys(("zxid", "last_session", "<running>", "WatchTable.<number>"), "a counter"),
     **dict.fromkeys(
-        ("_parent", "_parent_path", "_last_change", "_grandparent"), "unused if nothing is deferred"
+        ("digest", "sum", "DictStore.<dict>"), "the Stat of a parent counts its children"
     ),
+    "DictStore.<list>": "META and ORIGINS hold counters; `run_twice` compares the other tables",
+    "DataTree.<bytes>*3": "the last parent: unused if nothing is deferred",
     **dict.fromkeys(
         ("Context.session_id", "identities", "deleted", "counted"), "set before each use"
     ),

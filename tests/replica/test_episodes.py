@@ -11,42 +11,37 @@ from tests.replica.ensemble import ServedEnsemble, superuser
 from tests.replica.served import ServedClient
 from tests.support.episodes import twice
 
-CLOCKS = (
-    "now_ms _now_ms _next_check_ms _asked_ms echoed_ms _ticked_ms _looked_ms _sent_ms _reported_ms"
-    " _worked_ms _deadline_ms _led_since_ms _leader_ahead_ms _resent_ms _patience_ends_ms"
-    " _stored_ms heard_ms quiet_since_ms _latest_ms _containers_due_ms paused_ms"
-)
+CLOCKS = "now_ms echoed_ms heard_ms quiet_since_ms paused_ms"
 INDEXES = (
-    "_received_count _sent_count RefusalLog.count admitted first_pending _token applied"
-    " _applied_index Idleness._index _leader_epoch _oldest_pending Links._stored"
-    " _last_transfer"
+    "RefusalLog.count admitted first_pending applied Transfers.<number> PendingChanges.<number>"
 )
 MAY_DIFFER = {
     **dict.fromkeys(CLOCKS.split(), "a time"),
     **dict.fromkeys(INDEXES.split(), "a counter"),
-    **dict.fromkeys(("_expected", "newest_size", "PeerLatency._ms"), "an estimate"),
-    "_estimate_bytes": "an upper bound, which is corrected when it reaches the budget",
-    "_unsent_bytes": "each turn adds it up anew",
+    **dict.fromkeys(("Reaper.<number>", "Changes.<number>", "PeerLatency.<number>"), "a time"),
+    **dict.fromkeys(
+        ("newest_size", "GroupCommit.<number>", "MemoryBudget.<number>"), "an estimate"
+    ),
+    "<running>": "clocks, counters and indexes",
+    "Clients.<number>*3": "a time and two counters",
+    "BackPressure.<number>": "each turn adds up the unsent bytes anew",
     "unanswered_bytes": "it depends on the moment",
-    "_forward_now": "the next write clears it",
     "configuration": "it has the index of its entry",
     "Link.disk_id": "a lost disk is replaced",
     "Link.belongs": "it tells of the peer at the handshake",
     "reports": "the newest of each replica",
-    "_homes": "the newest report of each replica",
-    "_agreed": "the newest comparison with each replica",
-    "Changes._heard": "since when each disk has answered",
+    "SessionExpiry.<dict>": "the newest report of each replica",
 }
 MAY_GROW = {
-    **dict.fromkeys(("node", "_node", "machine"), "they have their own episodes"),
-    **dict.fromkeys(("_driver", "transport", "_trees", "__self__"), "the simulated world"),
+    **dict.fromkeys(("node", "<Node>", "machine"), "they have their own episodes"),
+    **dict.fromkeys(("<Life>", "transport", "<Stock>", "__self__"), "the simulated world"),
     **dict.fromkeys(("measurements", "latency"), "histograms"),
-    "_digests": "DIGESTS_KEPT bounds it",
-    "_ages": "NOTES_MAX bounds it",
+    "SessionTracker.<dict>": "DIGESTS_KEPT bounds the digests",
+    "<WriteAges>": "NOTES_MAX bounds it",
     "rollback_detector": "it remembers every disk",
-    "_due": "an entry goes when its time has come",
-    "_allowed_ms": "one entry for each peer",
-    "_taken": "the last complete transfer",
+    "SessionExpiry.<list>": "an entry goes when its time has come",
+    "Idleness.<dict>": "one entry for each peer",
+    "Transfers.<tuple>": "the last complete transfer",
     "delivered": "one entry for each peer",
 }
 

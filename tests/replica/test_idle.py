@@ -19,14 +19,19 @@ def idle(*arguments, **plan):
     return ensemble, client
 
 
+def last_heartbeat(ensemble):
+    """The number of the newest heartbeat that a follower has answered."""
+    progress = ensemble.node(ensemble.leader)._role.progress
+    return max(each.answered_beat for each in progress.values())
+
+
 def heartbeats_in(ensemble, duration_ms, each_100_ms=lambda: None):
-    role = ensemble.node(ensemble.leader)._role
-    before = role._last_beat
+    before = last_heartbeat(ensemble)
     for _ in range(duration_ms // 100):
         each_100_ms()
         ensemble.run(100)
         assert all(ensemble[number].replica.serves for number in ensemble.living)
-    return role._last_beat - before
+    return last_heartbeat(ensemble) - before
 
 
 def test_pings_are_answered_and_leave_the_ensemble_idle():
@@ -107,9 +112,9 @@ def test_a_peer_on_a_new_link_allows_nothing_until_it_has_reported():
     leader, peer = ensemble[ensemble.leader].replica, ensemble.followers[0]
     ensemble[peer].replica._report = lambda: None
     leader.idleness.link_changed(peer, 0)
-    before = ensemble.node(ensemble.leader)._role._last_beat
+    before = last_heartbeat(ensemble)
     ensemble.run(1200)
-    assert ensemble.node(ensemble.leader)._role._last_beat - before >= 8
+    assert last_heartbeat(ensemble) - before >= 8
 
 
 def test_a_replica_without_a_lease_is_not_idle():

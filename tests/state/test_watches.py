@@ -166,7 +166,7 @@ def test_many_watchers_that_come_and_go_leave_nothing(paths):
         while table.needs_sweep:
             table.sweep(1000)
 
-    twice(WatchTable(), episode, may_differ={"_numbered": "a counter"})
+    twice(WatchTable(), episode, may_differ={"WatchTable.<number>": "a counter"})
 
 
 def test_a_dropped_watcher_is_freed_before_its_watches_are_swept():

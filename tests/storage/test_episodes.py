@@ -27,14 +27,12 @@ from tests.storage.survivors import StoredReplica
 from tests.support.episodes import twice
 
 LOG_MOVES_ON = {
-    "_state": "where the log stands",
-    "_next_state": "the same",
-    "_transaction_number": "a counter",
+    **dict.fromkeys(("hard", "base", "last_index", "configuration"), "where the log stands"),
+    "<running>": "the numbers of transactions",
     "cycle": "names the last transaction",
-    "_marked": "the same",
 }
-TREE_MOVES_ON = {"_flushed": "the last checkpoint"}
-TREE_CACHES = {"_cache": "bounded in bytes", "keys": "bounded in bytes"}
+TREE_MOVES_ON = {"TreeStore.<Checkpoint>": "the last checkpoint"}
+TREE_CACHES = {"<RecordCache>": "bounded in bytes", "keys": "bounded in bytes"}
 
 
 @pytest.fixture(autouse=True)
@@ -63,8 +61,11 @@ def test_staged_frames_leave_nothing_once_a_transaction_has_taken_them_over(open
 
     log = open_log()
     log.write_ahead()
-    moving = LOG_MOVES_ON | {"_descriptors": "their order"}
-    assert twice(log, fill_the_file, may_differ=moving) == (write_ahead.UNDER_WAY_MAX, 8, True)
+    assert twice(log, fill_the_file, may_differ=LOG_MOVES_ON) == (
+        write_ahead.UNDER_WAY_MAX,
+        8,
+        True,
+    )
 
 
 def test_a_repair_leaves_no_hidden_entry(open_log, tmp_path):
@@ -187,5 +188,5 @@ def test_a_scrub_forgets_removed_files_and_their_damage(followed):
     clock = (READ_AGAIN_S * n for n in range(9))
     scrub = FollowedScrub(followed.writer.folder)
     scrub.reread(next(clock))
-    found = twice(scrub, damage_and_replace, may_differ={"_read": "other files"})
+    found = twice(scrub, damage_and_replace, may_differ={"FollowedScrub.<dict>": "other files"})
     assert found == ([1, 0], [])

@@ -9,7 +9,7 @@ An episode ends where it began: a link breaks and comes back, a session opens an
         return links.take_events()
 
     twice(Links(), break_and_return, may_differ={"Peer.sent_count": "a counter for mntr"})
-    await twice_async(client, lock_and_unlock, may_grow={"_ensemble": "the test's servers"})
+    await twice_async(client, lock_and_unlock, may_grow={"<Ensemble>": "the test's servers"})
 
 The checks:
 
@@ -19,17 +19,29 @@ The checks:
 3. No container grows from the first run to the second, not even in a field that may differ.
 
 `may_differ` exempts fields from check 1: counters, clocks, indexes. `may_grow` exempts them from
-check 3 too: a log, or the world around the subject. Both map a name to the reason. A name is
-`field`, `Class.field` or the end of a path without its subscripts (`peers.unsent`). A name that
+check 3 too: a log, or the world around the subject. Both map a name to the reason. A name that
 matches no field fails the test.
+
+A public field is named as `field`, `Class.field` or the end of a path without its subscripts
+(`peers.unsent`). A private field is described instead, so that renaming it fails no test:
+
+    <Ensemble>         a private field that holds an `Ensemble`
+    Links.<set>        one private field of `Links` that holds a set
+    Links.<number>*3   three private fields of `Links` that hold an int or a float
+    <running>          every private number that is above zero in the new object
+
+`<running>` suits clocks, counters and indexes, also in containers. It still checks the numbers that
+rest at zero, such as bytes in flight. A description fails if more fields differ than it counts.
 
 A failure shows the path: `links.peers[2].unsent: 3 items, new: 0`.
 """
 
 import gc
 import itertools
+import math
+import re
 import weakref
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Set
 from enum import Enum
 from functools import partial
@@ -51,6 +63,7 @@ OUR_PACKAGES = {"coord", "tests", "benchmarks", "__main__"}
 PLAIN = (type(None), int, float, str, bytes, Enum, PurePath, range, itertools.count)
 NO_FIELDS: Reasons = {}
 NOT_SET = "(not set)"
+RUNNING = "<running>"
 PROBES = ("is_set", "locked", "qsize", "done", "closed", "value", "cancel_called", "statistics")
 """What an object of another package (a lock, an event, a channel) tells about its state."""
 
@@ -60,6 +73,9 @@ class FieldCopy:
 
     def __init__(self, value: object) -> None:
         self.classes = [cls.__name__ for cls in type(value).__mro__]
+        is_number = isinstance(value, int | float) and not isinstance(value, bool | Enum)
+        self.kinds = ["number"] if is_number else self.classes
+        self.is_running = is_number and 0 < value < math.inf
         self.text = _text(value)
         items = _items(value)
         sized = value if isinstance(value, bytearray) else items
@@ -154,10 +170,16 @@ class EpisodeCheck:
 
     def __init__(self, new: object, may_differ: Reasons, may_grow: Reasons) -> None:
         assert all([*may_differ.values(), *may_grow.values()]), "each name needs a reason"
+        private = [name for name in (*may_differ, *may_grow) if re.search(r"(^|[.<])_[^_]", name)]
+        assert not private, f"describe these private fields instead of naming them: {private}"
         self._root = type(new).__name__.lower()
         self._new = copy_fields(new)
-        self._may_grow = set(may_grow)
-        self._exempt = {*may_differ, *may_grow}
+        counted = (name.partition("*") for name in (*may_differ, *may_grow))
+        self._counts = {name: int(count or 1) for name, _, count in counted}
+        self._may_grow = {name.partition("*")[0] for name in may_grow}
+        self._exempt = set(self._counts)
+        self._described: defaultdict[str, set[str]] = defaultdict(set)
+        """For each description, the private fields that it has exempted and that did differ."""
         self._matched: set[str] = set()
         self._runs: list[tuple[FieldCopy, object]] = []
 
@@ -170,6 +192,11 @@ class EpisodeCheck:
             f"{path}: {difference}"
             for path, now, new in self._pairs(left, self._new, self._exempt)
             if (difference := _difference(now, new))
+        ]
+        problems += [
+            f"{name} counts {self._counts[name]}, but these differ: {', '.join(sorted(fields))}"
+            for name, fields in self._described.items()
+            if len(fields) > self._counts[name]
         ]
         if len(self._runs) == 2:
             problems += self._compare_runs()
@@ -200,9 +227,25 @@ class EpisodeCheck:
             for step, part, counterpart in _counterparts(one, other):
                 inner = dotted + step if step[0] == "." else dotted
                 names = self._names(inner, one.classes, step) if step[0] == "." else set()
+                if inner.rpartition(".")[2].startswith("_"):
+                    names |= self._describe(one, step, part, counterpart)
                 self._matched |= names
                 if names.isdisjoint(skipped):
                     pending.append((path + step, inner, part, counterpart))
+
+    def _describe(self, owner: FieldCopy, step: str, now: FieldCopy, before: FieldCopy) -> set[str]:
+        """Return the descriptions that fit a private field, or an item of one."""
+        if RUNNING in self._exempt and before.is_running and now.kinds == ["number"]:
+            return {RUNNING}
+        prefixes = ["", *(f"{name}." for name in owner.classes)] if step[0] == "." else []
+        fitting = {f"{prefix}<{kind}>" for prefix in prefixes for kind in now.kinds + before.kinds}
+        if now.text == "None":  # in another episode it may hold any kind
+            starts = tuple(f"{prefix}<" for prefix in prefixes[1:])
+            self._matched |= {name for name in self._exempt if name.startswith(starts)}
+        if _difference(now, before):
+            for name in fitting & self._exempt:
+                self._described[name].add(step[1:])
+        return fitting & self._exempt
 
     def _names(self, dotted: str, classes: list[str], step: str) -> set[str]:
         by_class = self._exempt & {name + step for name in classes}

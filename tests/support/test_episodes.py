@@ -89,6 +89,31 @@ def test_a_name_that_matches_no_field_fails():
         twice(ToyLinks(), ToyLinks.send, may_differ=COUNTER | {"count": "renamed"})
 
 
+class ToyCounters:
+    def __init__(self):
+        self._now_ms, self._sent, self._in_flight, self._seen = 1000, 0, 0, set()
+
+    def send(self, leak=0):
+        self._now_ms += 5
+        self._sent += 1
+        self._in_flight += leak
+        self._seen.add("peer")
+
+
+DESCRIBED = {"<running>": "a clock", "ToyCounters.<number>": "a counter", "<set>": "for good"}
+
+
+def test_a_private_field_is_described_and_cannot_be_named():
+    twice(ToyCounters(), ToyCounters.send, may_differ=DESCRIBED)
+    with pytest.raises(AssertionError, match="describe these private fields"):
+        twice(ToyCounters(), ToyCounters.send, may_differ=DESCRIBED | {"_sent": "a counter"})
+
+
+def test_a_description_exempts_no_more_fields_than_it_counts():
+    with pytest.raises(AssertionError, match="counts 1, but these differ: _in_flight, _sent"):
+        twice(ToyCounters(), lambda counters: counters.send(leak=1), may_differ=DESCRIBED)
+
+
 def test_a_used_subject_is_compared_with_a_new_one():
     used = ToyLinks()
     used.send()

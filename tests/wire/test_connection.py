@@ -281,7 +281,7 @@ def test_requests_and_replies_leave_nothing_in_either_end(pieces):
         replies = _received(client, pieces(encode_reply(1, 7, 0, b"ab")))
         return [len(each) for each in requests], [each.body for each in replies]
 
-    may_differ = {"_wanted": "unused while no bytes are held"}
+    may_differ = {"<running>": "the wanted length is unused while no bytes are held"}
     assert twice((server, client), episode, may_differ=may_differ) == ([322, 8], [b"ab"])
 
 

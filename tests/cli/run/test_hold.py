@@ -41,7 +41,7 @@ async def test_lock_keeps_nothing_of_a_command_that_has_ended():
     options = {"data": "me", "layout": "coord", "wait": True, "session_timeout": None}
     holding = Holding(**RUNNING, what="lock", **options)
     async with testing.ensemble(replicas=1) as servers, servers.connect(session_timeout=40) as zk:
-        times = {"_deadline": "a clock"}
+        times = {"Holding.<number>": "a clock"}
         await twice_async(holding, lambda holding: holding._work(zk), may_differ=times)
         assert await zk.get_ephemerals("/") == []
 

@@ -13,7 +13,7 @@ from tests.support.episodes import twice_async
 
 __all__ = ["autojump_clock", "fake", "shell"]
 WORLD = {
-    "_nursery": "the test's tasks",
+    "<Nursery>": "the test's tasks",
     "history": "one line per command",
     "client_nowait": "has its own episodes",
 }

@@ -14,7 +14,7 @@ from tests.support.episodes import twice_async
 
 MAY_GROW = {"loop": "it leads to the test's servers; `as_new_after` checks what recipes put there"}
 MAY_DIFFER = dict.fromkeys(
-    ["_known", "_known_until", "busy"], "the parents of the latest second's joins"
+    ["Queues.<set>", "Queues.<number>", "busy"], "the parents of the latest second's joins"
 )
 
 HOLDS = {

@@ -74,13 +74,9 @@ def test_on_a_nearly_full_disk_deletes_are_checkpointed_soon(checkpointer):
 
 
 RISING = dict.fromkeys(
-    [
-        *("applied_index", "applied_bytes", "_awaited_number", "_durable_number"),
-        *("_segment_after", "_segment_after_bytes"),
-    ],
-    "it follows the log",
+    ["applied_index", "applied_bytes", "Checkpointer.<number>*4"], "it follows the log"
 )
-STORED = {"_storage": "it has its own tests", "_retention": "it keeps the newest entries"}
+STORED = {"<Storage>": "it has its own tests", "<LogRetention>": "it keeps the newest entries"}
 
 
 @pytest.mark.parametrize("end", [finish, Checkpointer.stop])

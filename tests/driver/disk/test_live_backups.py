@@ -423,9 +423,9 @@ async def test_a_follower_keeps_nothing_of_a_repair(mending):
                 await mending.until(mending.has_every_write)
                 nursery.cancel_scope.cancel()
 
-        world = {"_zk": "the replica", "_writer": "has its own episodes"}
+        world = {"<FlushingClient>": "the replica", "<FollowedWriter>": "has its own episodes"}
         await twice_async(
-            follower, damage_and_repair, may_differ={"_due_s": "a clock"}, may_grow=world
+            follower, damage_and_repair, may_differ={"<running>": "a clock"}, may_grow=world
         )
 
 

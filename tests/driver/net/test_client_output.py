@@ -28,7 +28,7 @@ def test_each_backlog_of_a_client_is_charged_to_the_memory_budget(ends):
         assert transport.connection.unsent_parts
         assert read_all(poller, theirs, len(LARGE)) == LARGE
 
-    shared = dict.fromkeys(["_clients", "connection"], "it has its own tests")
+    shared = dict.fromkeys(["<Clients>", "connection"], "it has its own tests")
     twice(transport, fall_behind, may_grow=shared)
 
 

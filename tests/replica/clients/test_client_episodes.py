@@ -20,26 +20,22 @@ from tests.support.episodes import twice
 
 TIMEOUT_MS = 4000
 ROOMY = Space(100_000 * MIB, 50_000 * MIB, 0, 0)
-CLOCKS = (
-    "now_ms _next_check_ms _asked_ms echoed_ms _ticked_ms _looked_ms _sent_ms _costly_round_ms"
-    " heard_ms _seen_ms"
-)
+CLOCKS = "now_ms echoed_ms heard_ms BackPressure.<number>"
 COUNTERS = (
-    "_received_count _sent_count received_count sent_count last_operation RefusalLog.count admitted"
-    " first_pending _token _numbered _reader_count notified"
+    "received_count sent_count last_operation RefusalLog.count admitted first_pending notified"
+    " FanOut.<number> LocalSessions.<number> WatchTable.<number> Admission.<number>"
 )
 MAY_DIFFER = {
     **dict.fromkeys(CLOCKS.split(), "a time"),
     **dict.fromkeys(COUNTERS.split(), "a counter"),
-    "_estimate_bytes": "an upper bound, which is corrected when it reaches the budget",
-    "_is_newest_next": "it alternates",
+    "<running>": "clocks, counters and estimates",
+    "Clients.<number>*3": "a time and two counters",
+    "LongRequests.<bool>": "it alternates",
     "longest_write": "it is set anew when a write joins an empty queue",
     "unread_bytes": "it is set anew when a pause begins",
     "stuck_ms": "the next tick resets it, because the client has read since",
-    "_wanted": "it counts only while a part of a frame is held",
-    "_short": "a histogram",
 }
-MAY_GROW = {"machine": "the tree", "transport": "the test's client", "_warn": "the test's log"}
+MAY_GROW = {"machine": "the tree", "transport": "the test's client"}
 
 
 class Stage(Served):
