@@ -49,5 +49,5 @@ def test_a_driver_holds_back_only_the_messages_that_wait_for_a_write():
     list(driver.perform(one.node))
     write, reply = driver.done
     assert isinstance(reply, m.HeartbeatReply)
-    driver.release(write.number)
+    driver.send_held(write.number)
     assert driver.done[2:] == [m.Ack(FIRST, 1, 2, 2)]

@@ -7,6 +7,7 @@ from coord.consensus.epochs import make_epoch
 from coord.consensus.fast_leader import STEADY
 from coord.consensus.settings import Limits
 from tests.consensus.scripted import ENSEMBLE, FIRST, ScriptedNode, entries_after, prefix
+from tests.consensus.transcript import Ensemble
 
 LATER = make_epoch(5, 3)
 
@@ -132,3 +133,36 @@ def test_a_window_that_decides_many_entries_resets_the_pause():
         offer(b"by 2", b"by 3")
         one.acknowledge(2, one.last.index)
         assert pause_ms(one) == 200
+
+
+@pytest.mark.rule("L6", "F8")
+def test_a_sync_just_after_a_collision_waits_for_what_a_follower_has_committed():
+    """Nodes 2 and 3 commit a write that the leader has heard no acknowledgement of."""
+    ensemble = Ensemble()
+    ensemble.create(voters="1,2,3,4,5", quorums="simple L=3 R=3 F=4")
+    for step in ensemble.timeout, ensemble.timeout, ensemble.allow_windows:
+        step("1")
+        ensemble.settle()
+    for node in "234":
+        ensemble.offer(node, f"by {node}")
+    ensemble.deliver()
+    leading, following = ensemble.replicas[1], ensemble.replicas[2]
+    assert leading.node.window_counts.collisions == 1
+    ensemble.propose("1", "later")
+    later = leading.node.last_index
+
+    def is_lost(sender: int, receiver: int, message: m.Message) -> bool:
+        is_later = isinstance(message, m.Propose) and any(e.index == later for e in message.entries)
+        return (is_later and receiver > 3) or (sender in (2, 3) and receiver == 1)
+
+    def settle() -> None:
+        while ensemble.in_flight:
+            ensemble.in_flight = [each for each in ensemble.in_flight if not is_lost(*each)]
+            ensemble.deliver()
+
+    settle()
+    assert (leading.node.commit_index, following.node.commit_index) == (later - 1, later)
+    leading.node.barrier(7)
+    leading.run()
+    settle()
+    assert leading.confirmed == [(7, later)]

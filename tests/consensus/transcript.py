@@ -49,7 +49,7 @@ SHOWN = {
     m.FoundEntries: "entries",
     m.OpenWindow: "window after",
     m.Offer: "payload",
-    m.Vote: "marks",
+    m.Vote: "prefixes",
     m.CloseWindow: "window",
     m.FinalWord: "entries",
 }
@@ -85,8 +85,8 @@ def field_text(name: str, value) -> str:
             return f"{name}={value.index}"
         case "entries":
             return entries_text(value)
-        case "marks":
-            return " ".join(f"{mark.index}#{mark.chain % 0x1000:03x}" for mark in value[1:])
+        case "prefixes":
+            return " ".join(f"{each.index}#{each.chain % 0x1000:03x}" for each in value[1:])
         case "payload":
             return value.decode()
         case "owed" if not value:
@@ -117,6 +117,7 @@ class Replica(NodeDriver):
         self.ensemble, self.settings, self.id = ensemble, settings, settings.id
         self.disk = MemoryDisk(settings.disk_id)
         self.now_ms = 0
+        self.confirmed: list[tuple[int, int]] = []
         self.start()
 
     def start(self) -> None:
@@ -132,6 +133,7 @@ class Replica(NodeDriver):
         for effects in self.perform(self.node):
             if effects.apply:
                 self.say(f"applies {entries_text(effects.apply)}")
+            self.confirmed += effects.confirmed
         if self.unflushed:
             self.flush(self.unflushed.pop(0))
             self.run()
@@ -152,7 +154,7 @@ class Replica(NodeDriver):
             parts.append(f"closed={hard.votes.closed}")
         if parts:
             self.say(f"stores {' '.join(parts)}")
-        self.release(write.number)
+        self.send_held(write.number)
         self.node.stored(write.number)
 
     def say(self, text: str) -> None:

@@ -1,6 +1,8 @@
-"""What happens to clients, threads and callbacks when the process exits."""
+"""What happens to clients, threads and callbacks when the process exits or forks."""
 
 import asyncio
+import multiprocessing
+import os
 import socket
 import sys
 import threading
@@ -13,10 +15,11 @@ import trio
 from outcome import Value
 
 from coord import client
-from coord.client import threads
-from coord.client._flavours import asyncio_tasks
+from coord.client import blocking, testing, threads
+from coord.client._flavours import asyncio_tasks, bridge
 from coord.client._flavours.bridge import Visit
 from coord.client._process import exit_and_fork
+from tests.support.processes import PATIENCE_S
 
 
 @pytest.mark.parametrize(
@@ -96,3 +99,32 @@ def test_only_a_daemon_thread_pauses_at_exit(monkeypatch, is_daemon):
     process.ended_by = threading.Thread()
     monkeypatch.setattr(exit_and_fork, "threading", SimpleNamespace(current_thread=lambda: caller))
     assert process.pauses_caller is is_daemon
+
+
+def test_a_fork_connects_while_another_thread_of_its_parent_starts_the_clients_thread(monkeypatch):
+    """That thread holds a lock, and the fork has no such thread to release it."""
+    parent, running, begin = os.getpid(), bridge.trio_thread(), bridge.TrioThread.begin
+    is_starting, has_forked = threading.Event(), threading.Event()
+
+    def begin_slowly():
+        if os.getpid() != parent:
+            return begin()
+        is_starting.set()
+        has_forked.wait()
+        return running
+
+    def connect():
+        with blocking.entered(testing.ensemble(replicas=1)) as servers, servers.connect() as zk:
+            zk.create("/from-the-fork")
+
+    monkeypatch.setattr(bridge, "_thread", None)
+    monkeypatch.setattr(bridge.TrioThread, "begin", begin_slowly)
+    (starter := threading.Thread(target=bridge.trio_thread)).start()
+    is_starting.wait()
+    (child := multiprocessing.get_context("fork").Process(target=connect)).start()
+    has_forked.set()
+    starter.join()
+    child.join(PATIENCE_S)
+    child.kill()  # if it hangs
+    child.join()
+    assert child.exitcode == 0
