@@ -1,4 +1,4 @@
-"""Whatever happens to the files of a followed backup, nobody is given less in silence."""
+"""No damage to the files of a followed backup makes a restore silently lose writes."""
 
 import os
 import random

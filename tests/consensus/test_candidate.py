@@ -1,4 +1,4 @@
-"""Whose promises a candidate counts, and whose history it begins with."""
+"""Which promises a candidate counts, and which history it begins with."""
 
 import random
 

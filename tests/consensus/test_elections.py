@@ -1,4 +1,4 @@
-"""Who leads when, from the founding on."""
+"""Which replica leads, from the founding on."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Entries that were stored and cannot be read any more: they are mended, and never denied."""
+"""Stored entries that cannot be read any more are repaired, and never taken for absent."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""Who stands in a queue, by the names that each library gives."""
+"""The contenders of a queue, recognised by the names that each library gives them."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Who may edit in the console, from where, and what a delete may take."""
+"""Which users may edit in the console, from where, and what a delete may remove."""
 
 import attrs
 import pytest

@@ -1,4 +1,4 @@
-"""Who holds what, and since when: on a replica in memory, whose time the tests control."""
+"""The console's list of locks, on a replica in memory whose time the tests control."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""What a replica's log is told."""
+"""The warnings about a replica's file, certificates, disk and clock."""
 
 import os
 import time

@@ -1,4 +1,4 @@
-"""What changes while a large tree is looked at is carried over before the door is shut."""
+"""Changes during the copy of a large tree are carried over before the switch."""
 
 from collections.abc import Sequence
 from contextlib import aclosing, suppress

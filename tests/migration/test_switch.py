@@ -1,4 +1,4 @@
-"""The door of a migration is not shut for longer than sessions live."""
+"""The switch holds clients back for less time than their sessions live."""
 
 import resource
 import socket

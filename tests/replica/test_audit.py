@@ -1,4 +1,4 @@
-"""Who changed what, as the audit log tells it."""
+"""The audit log names each change and its writer."""
 
 from struct import pack
 from typing import Any

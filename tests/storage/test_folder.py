@@ -1,4 +1,4 @@
-"""Who may use a data folder."""
+"""Which data folders a replica may use."""
 
 import json
 import os

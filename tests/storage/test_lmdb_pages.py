@@ -1,4 +1,4 @@
-"""What the look at the pages of a file finds; random damage is in `flips`."""
+"""What the check of a file's pages finds; random damage is in `test_bit_flips`."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A large tree is served while it is looked at: nothing is answered from a page not looked at."""
+"""A large tree is served during its scrub, and never from an unchecked page."""
 
 import mmap
 import random

@@ -1,4 +1,4 @@
-"""Folders of ZooKeeper: what is compressed is read, and what is lacking is told."""
+"""ZooKeeper's data folders: which snapshot is used, and what is reported as missing."""
 
 import gzip
 

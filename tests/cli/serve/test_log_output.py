@@ -1,4 +1,4 @@
-"""The log on standard error: its forms, and that nobody waits for who reads it."""
+"""The log on standard error: its forms, and that a slow reader never blocks the replica."""
 
 import json
 import logging

@@ -1,4 +1,4 @@
-"""Who holds and who waits, as `coord locks` reads it from an ensemble in memory."""
+"""The holders and waiters that `coord locks` reads from an ensemble in memory."""
 
 from contextlib import AsyncExitStack
 

@@ -1,4 +1,4 @@
-"""Barriers: who waits at a closed one does not get through, whatever happens to connections."""
+"""Barriers: no waiter passes a closed one, whatever happens to connections."""
 
 from functools import partial
 

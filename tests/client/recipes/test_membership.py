@@ -1,4 +1,4 @@
-"""Membership: registered in every session, told to others, and gone when its block has ended."""
+"""A member is registered in every session, seen by others, and gone when its block has ended."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""Who waits for the disk: the loop while nobody is held up for long by that, else the thread."""
+"""The loop flushes the log itself while the disk is quick, and else a thread does."""
 
 from itertools import permutations
 

@@ -1,4 +1,4 @@
-"""Who is let in and kept: those who say who they are, and are there."""
+"""Which connections a replica accepts and keeps, at its client and peer ports."""
 
 import select
 import socket

@@ -1,4 +1,4 @@
-"""TLS over a pair of sockets: what comes through, what is told, and what is left to be done."""
+"""TLS over a pair of sockets: handshakes, their errors, and buffered bytes."""
 
 import contextlib
 import math

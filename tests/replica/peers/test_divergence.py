@@ -1,4 +1,4 @@
-"""Whose state is wrong when states differ: who is believed, and when."""
+"""When states differ: which replica counts as wrong, and when it reloads."""
 
 from types import SimpleNamespace
 

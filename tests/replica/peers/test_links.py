@@ -1,4 +1,4 @@
-"""Who may speak to a replica, and what strangers are told."""
+"""Which peers may open a link to a replica, and how strangers are refused."""
 
 from contextlib import nullcontext
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""What clients ask for who change the ensemble; that it serves meanwhile, the simulation shows."""
+"""Clients' requests to change the ensemble. The simulation shows that it serves meanwhile."""
 
 import attrs
 import pytest

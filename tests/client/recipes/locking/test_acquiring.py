@@ -1,4 +1,4 @@
-"""The queue of contenders: who enters, who is refused, and in which order."""
+"""The queue of contenders: which contender enters, which is refused, and in which order."""
 
 import random
 from contextlib import suppress
