@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from functools import partial, wraps
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, ParamSpec, TypeVar
 from weakref import ref
 
 import trio
@@ -101,12 +101,11 @@ class Enterable:
         def __init_subclass__(cls) -> None:
             super().__init_subclass__()
             explain_protocols(cls)
+            # Python's own error for `await connect()` shows this name.
+            cls.__name__ += f" (write `{cls._statement}`)"
 
         def __dir__(self) -> list[str]:
             return [name for name in super().__dir__() if name.startswith("_")]
-
-        def __await__(self) -> NoReturn:
-            raise TypeError(f"`await` does not fit here: {self._advise()}")
 
         def __getattr__(self, name: str) -> Any:
             """Explain `connect().get` and `zk.lock(…).acquire`: both lack their `with`."""

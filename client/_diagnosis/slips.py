@@ -1,13 +1,14 @@
 """Errors that name the right way after a natural slip: a word of another flavour, or of kazoo.
 
-Frameworks ask `hasattr` and `isinstance` whether an object needs `with` or `async with`. Both must
-still get the true answer. So the missing protocol gets only one of its two methods, and that is a
-`Guess`, which raises an AttributeError when it is looked up.
+Frameworks ask `hasattr` and `isinstance` whether an object needs `with`, `for` or `await`, and must
+still get the true answer. So a missing `with` gets only one of its two methods, and that is a
+`Guess`, which raises an AttributeError when it is looked up. `for` and `await` have only one method
+each, so no class has those only to refuse them.
 """
 
 import sys
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NoReturn
+from typing import Final, NoReturn
 
 _FIRST: Final = "exit" if sys.version_info >= (3, 14) else "enter"
 """The method that a `with` statement looks up first."""
@@ -71,14 +72,14 @@ class Guess:
         self.name, self.way = name, way
 
     def __get__(self, instance: object, owner: type) -> NoReturn:
-        raise AttributeError(f"{owner.__name__} has no attribute {self.name!r}: {self.way}")
+        raise AttributeError(f"{owner.__qualname__} has no attribute {self.name!r}: {self.way}")
 
 
 class WrongStatement(Guess):
     """The first method of a kind of `with` that a class does not support."""
 
     def __get__(self, instance: object, owner: type) -> NoReturn:
-        raise UsageError(_advice(instance, f"{owner.__name__} {self.way}"))
+        raise UsageError(_advice(instance, f"{owner.__qualname__} {self.way}"))
 
 
 def _advice(instance: object, otherwise: str) -> str:
@@ -87,32 +88,17 @@ def _advice(instance: object, otherwise: str) -> str:
     return otherwise if advise is None else str(advise(instance))  # type: ignore[call-arg]
 
 
-def _refusal(way: str) -> Callable[[object], NoReturn]:
-    def refuse(instance: object) -> NoReturn:
-        raise TypeError(_advice(instance, f"{type(instance).__name__} {way}"))
-
-    return refuse
-
-
-def is_refusal(member: object) -> bool:
-    """Whether `explain_protocols` has added this member."""
-    return isinstance(member, Guess) or getattr(member, "__module__", "") == __name__
-
-
 def explain_protocols(cls: type) -> None:
-    """Make a class that has `with` or `for` in one flavour explain the statements of the other."""
-    own, added = vars(cls), dict[str, Any]()
-    blocks = f"of client.blocking is not asynchronous. With asyncio, begin with `{IN_ASYNCIO}`"
+    """Make a class that has `with` in one flavour explain the statement of the other."""
+    own = vars(cls)
     if "__aenter__" in own:
-        added[f"__{_FIRST}__"] = WrongStatement("", "is asynchronous: write `async with`")
+        setattr(cls, f"__{_FIRST}__", WrongStatement("", "is asynchronous: write `async with`"))
     elif "__enter__" in own:
-        added[f"__a{_FIRST}__"] = WrongStatement("", f"{blocks}; else write plain `with`")
-    if "__anext__" in own:
-        added["__iter__"] = added["__await__"] = _refusal("is an async iterator: write `async for`")
-    elif "__next__" in own:
-        added["__aiter__"] = _refusal(f"{blocks}; else write plain `for`")
-    for name, member in added.items():
-        setattr(cls, name, member)
+        way = (
+            f"of client.blocking is not asynchronous. With asyncio, begin with `{IN_ASYNCIO}`; else"
+            " write plain `with`"
+        )
+        setattr(cls, f"__a{_FIRST}__", WrongStatement("", way))
 
 
 def refuse_block(cls: type, way: str) -> None:

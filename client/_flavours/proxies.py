@@ -25,7 +25,7 @@ import trio
 
 from coord.client import Answer, Batch, Cache, Client, ConfigWatch, Held
 from coord.client._diagnosis.completion import Curated, Former, unlisted
-from coord.client._diagnosis.slips import Guess, is_refusal, made_directly
+from coord.client._diagnosis.slips import Guess, made_directly
 from coord.client._flavours.bridge import HOME, Errand, ReadErrand, TrioThread, Visit
 from coord.client._flavours.cache_view import VIEWED, WAITS, CacheView
 from coord.client._process.worker_threads import run_blocking
@@ -157,7 +157,7 @@ class Flavour(ABC):
         members["_hidden"] = " ".join({*unlisted(cls), *FOR_TRIO})
         for name in type.__dir__(cls):
             member = inspect.getattr_static(cls, name)
-            if name.startswith("_") and (name not in PROTOCOLS or is_refusal(member)):
+            if name.startswith("_") and name not in PROTOCOLS:
                 continue
             member = getattr(cls, name) if isinstance(member, Former) else member
             if isinstance(member, Guess):

@@ -3,6 +3,7 @@
 import ast
 import asyncio  # noqa: TID251
 import inspect
+from collections.abc import AsyncIterable, Iterable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 
 import pytest
@@ -45,24 +46,18 @@ ANYWHERE = {
 }
 WITH_AWAIT = {
     'with zk.lock("/l"): pass': "write `async with`",
-    'await zk.lock("/l")': "write `async with`",
     "with zk.transaction(): pass": "write `async with`",
     'with zk.config("/a", int): pass': "write `async with`",
-    'for _ in zk.watch("/a"): pass': "write `async for`",
-    'await zk.watch("/a")': "write `async for`",
 }
 IN_THREADS = {
     'async with zk.lock("/l"): pass': "write `with`",
-    'await zk.lock("/l")': "write `with`",
     "async with zk.transaction(): pass": "write plain `with`",
-    'async for _ in zk.watch("/a"): pass': "write plain `for`",
 }
 WITHOUT_A_CLIENT = {
     "with client.connect(): pass": PLAIN,
     "with client.asyncio.connect(): pass": PLAIN,
     "async with client.connect(): pass": ASYNCIO,
     "async with client.blocking.connect(): pass": ASYNCIO,
-    "await client.asyncio.connect()": ASYNCIO,
     'with client.blocking.shared("host:1"): pass': "needs no `with`",
     'async with client.asyncio.shared("host:1"): pass': "needs no `with`",
     'client.blocking.shared("host:1").start()': "leave this call out",
@@ -121,5 +116,30 @@ def test_frameworks_still_see_which_with_a_block_needs():
     assert isinstance(block, AbstractContextManager)
     assert not isinstance(block, AbstractAsyncContextManager)
     assert not hasattr(block, "__aenter__")
-    assert not inspect.iscoroutine(block)
     del block
+
+
+@pytest.mark.parametrize(
+    ("flavour", "way"),
+    [("client", "async with"), ("client.asyncio", "async with"), ("client.blocking", "with")],
+)
+def test_a_block_is_not_awaitable_and_await_names_its_statement(flavour, way):
+    with pytest.warns(RuntimeWarning, match="never entered"):
+        assert not inspect.isawaitable(eval(f"{flavour}.connect()"))
+    with pytest.warns(RuntimeWarning, match="never entered"):
+        assert f"write `{way}`" in asyncio.run(told(f"await {flavour}.connect()"))
+
+
+def test_frameworks_still_see_which_for_a_watch_needs():
+    def kinds(watch):
+        is_awaitable = inspect.isawaitable(watch)
+        return isinstance(watch, Iterable), isinstance(watch, AsyncIterable), is_awaitable
+
+    async def in_asyncio(servers):
+        async with servers as entered, entered.connect() as zk:
+            return kinds(zk.watch("/a"))
+
+    with client.blocking.entered(testing.ensemble(replicas=1)) as servers, servers.connect() as zk:
+        assert kinds(zk.watch("/a")) == (True, False, False)
+    servers = client.asyncio.entered(testing.ensemble(replicas=1))
+    assert asyncio.run(in_asyncio(servers)) == (False, True, False)
