@@ -5,6 +5,7 @@ lock at the machine's ZooKeeper, without the chroot of the other contenders.
 """
 
 import os
+import re
 from contextlib import suppress
 from typing import Final
 
@@ -17,7 +18,10 @@ from coord.frozen import frozen
 
 DEV_ADDRESSES: Final = tuple(("127.0.0.1", port) for port in (2181, 2182, 2183))
 ANSWER_SECONDS: Final = 5.0
+MEMBER_SECONDS: Final = 0.5
+"""How long to wait for the other members, once a replica of `coord dev` has named them."""
 _DEV_LINE: Final = b"\nzk_coord_dev\t1\n"
+_MEMBER: Final = re.compile(rb"\nzk_coord_client_\d+\t([\d.]+):(\d{1,5})\b")
 _ANSWER_MAX: Final = 1 << 16
 
 Addresses = tuple[tuple[str, int], ...]
@@ -64,25 +68,32 @@ async def dev_answers(addresses: Addresses = DEV_ADDRESSES) -> bool:
 
 
 async def _ask(addresses: Addresses) -> dict[tuple[str, int], bool]:
-    """Return for each address at which something listens whether that is `coord dev`."""
-    answers = dict.fromkeys(addresses, False)
+    """Return for each address at which something listens whether that is `coord dev`.
+
+    A paused replica is silent. It counts as `coord dev` if another replica names it as a member.
+    """
+    silent = set(addresses)
+    answers: dict[tuple[str, int], bool] = {}
+    members: set[tuple[str, int]] = set()
 
     async def ask(address: tuple[str, int]) -> None:
-        try:
-            stream = await trio.open_tcp_stream(*address)
-        except OSError:
-            del answers[address]
-        else:
-            answers[address] = await _is_dev(stream)
+        with suppress(OSError):
+            told = await _tell(await trio.open_tcp_stream(*address))
+            answers[address] = _DEV_LINE in told
+            if answers[address]:
+                members.update((host.decode(), int(port)) for host, port in _MEMBER.findall(told))
+        silent.remove(address)
+        if silent <= members:
+            patience.deadline = min(patience.deadline, trio.current_time() + MEMBER_SECONDS)
 
-    with trio.move_on_after(ANSWER_SECONDS):
+    with trio.move_on_after(ANSWER_SECONDS) as patience:
         async with trio.open_nursery() as nursery:
             for address in addresses:
                 nursery.start_soon(ask, address)
-    return answers
+    return answers | {address: address in members for address in silent}
 
 
-async def _is_dev(stream: trio.abc.Stream) -> bool:
+async def _tell(stream: trio.abc.Stream) -> bytes:
     """Send `tell`, which every replica answers. ZooKeeper closes the connection."""
     told = b""
     async with stream:
@@ -90,4 +101,4 @@ async def _is_dev(stream: trio.abc.Stream) -> bool:
             await stream.send_all(b"tell\n")
             while len(told) < _ANSWER_MAX and (piece := await stream.receive_some()):
                 told += piece
-    return _DEV_LINE in told
+    return told

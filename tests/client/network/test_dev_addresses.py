@@ -15,6 +15,7 @@ from coord.client._network import dev_addresses
 DEV = b"zk_version\t3.9\nzk_coord_dev\t1\n"
 PRODUCTION = b"zk_version\t3.9\n"
 ZOOKEEPER = b""
+PAUSED = "silent"
 
 
 @pytest.fixture(autouse=True)
@@ -29,7 +30,9 @@ def guessed(monkeypatch, nursery):
 
     async def answer(text, stream):
         await stream.receive_some()
-        await stream.send_all(text)
+        if text is PAUSED:
+            await trio.sleep_forever()
+        await stream.send_all(text.replace(b"LAST", b"%d" % dev_addresses.DEV_ADDRESSES[-1][1]))
 
     async def start(*answers):
         ports = []
@@ -82,6 +85,14 @@ async def test_it_refuses_another_server_at_those_addresses(guessed, answers):
     with pytest.raises(client.Away, match=f"the server at 127.0.0.1:{port} is not `coord dev`"):
         async with client.connect(wait=False):
             pass
+
+
+async def test_a_silent_server_passes_only_if_coord_dev_names_it_as_a_member(guessed, monkeypatch):
+    await guessed(DEV + b"zk_coord_client_2\t127.0.0.1:LAST\n", PAUSED)
+    assert await dev_addresses.dev_answers(dev_addresses.DEV_ADDRESSES)
+    monkeypatch.setattr(dev_addresses, "ANSWER_SECONDS", 0.2)
+    await guessed(DEV, PAUSED)
+    assert not await dev_addresses.dev_answers(dev_addresses.DEV_ADDRESSES)
 
 
 def in_threads():
