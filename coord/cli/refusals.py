@@ -25,5 +25,9 @@ def refusal_text(error: ZooKeeperError, path: str) -> str:
     name = type(error).__name__
     if error.args and str(error.args[0]).startswith("/"):  # perhaps a znode below `path`
         path = str(error.args[0])
-    meaning = None if name == "BadArguments" and error.reason else _MEANINGS.get(name)
+    meaning = _MEANINGS.get(name)
+    if name == "NotEmpty":  # the library's note names an argument of Python
+        return visible(f"{name}: {path}: {meaning}")
+    if name in ("BadArguments", "BadVersion") and error.reason:
+        meaning = None
     return visible(with_reasons(": ".join(filter(None, (name, path, meaning))), error))

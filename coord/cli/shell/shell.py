@@ -167,7 +167,9 @@ class Shell:
             is_secret = name in ("create", "set", "addauth")  # their words are data or a password
             about = " ".join(map(str, error.args if is_secret else words[1:]))
             sentence = f"{name}: {kind}: {about}"
-            self._fail(REFUSED, kind, with_reasons(sentence, error))
+            if kind != "NotEmpty":  # the library's note names an argument of Python
+                sentence = with_reasons(sentence, error)
+            self._fail(REFUSED, kind, sentence)
         except* (NotConnected, ClientClosed):
             sentence = f"{name}: there is no session; open one with `connect`"
             self._fail(REFUSED, "NotConnected", sentence)

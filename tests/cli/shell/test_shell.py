@@ -72,6 +72,8 @@ set --dry-run --if-version 0 /a {} | coord: set: BadVersion: *
 set /a {} --json --if-version 1
 set /a -- --json
 get /a | --json
+create /a/b | /a/b
+delete /a | coord: delete: NotEmpty: /a
 """,
     "data that is no text": """
 create /a | /a

@@ -116,6 +116,15 @@ def test_a_failure_names_its_cause_and_changes_nothing(kit, command, words, stat
     assert kit.found in (None, TREE)
 
 
+@pytest.mark.parametrize(
+    ("words", "start"),
+    [(["/app"], "NotEmpty: /app: the"), (["/app", "--if-version=3"], "BadVersion: /app; expected")],
+)
+def test_a_refusal_is_explained_once_and_in_the_words_of_the_command(kit, words, start):
+    _, [line] = kit.run(rm, words)
+    assert (start in line, "=True" in line) == (True, False), line
+
+
 def test_endless_input_is_refused(kit):
     status, lines = kit.run(put, ["/new"], bytes(2**20 + 1))
     assert (status, "less than 1 MiB" in lines[-1]) == (2, True)
