@@ -18,7 +18,7 @@ if not os.path.isdir(os.path.join(__path__[0], "client")):
             checkout = os.path.dirname(__path__[0])
             return PathFinder.find_spec(name, [checkout]) if name == "coord.client" else None
 
-    sys.meta_path.append(_ClientBeside)
+    sys.meta_path.insert(0, _ClientBeside)  # before the finder of another editable installation
 
 if not TYPE_CHECKING:
 
