@@ -887,6 +887,8 @@ class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings
     Entering never waits or raises. It is also an iterator, with or without a block: it yields the
     object or a `BadConfig` at once, and the latest after each change.
 
+    A single text, duration or the like needs no quotes: `hello` is a `str`, and `10s` a timedelta.
+
     If the znode has no data, its children are the fields, and each transaction arrives whole:
 
     * The file `max-rate`, `max_rate.json` or `max_rate.txt` is the field `max_rate`. A folder is a

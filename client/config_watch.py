@@ -10,7 +10,8 @@
 
 import os
 from collections.abc import Callable, Mapping
-from inspect import isawaitable
+from functools import partial
+from inspect import isawaitable, isroutine
 from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 import trio
@@ -255,14 +256,21 @@ class ConfigReader:
     def _decode(self, files: Mapping[str, bytes | None]) -> Any:
         if "/" not in files:
             raise BadData([f"{self.path} does not exist"])
-        if any(data != b"" for path, data in files.items() if path != "/"):
-            raw = FileFields(files, self._codec, self.path).read(self._cls)
-        elif self._options.ignore_unknown:
-            raw = conversion.parsed(self._codec, files["/"] or b"")
-        else:
-            return self._codec.decode(files["/"] or b"", self._cls)
-        lenient = self._options.ignore_unknown
-        return conversion.structured(self._codec, raw, self._cls, ignore_unknown=lenient)
+        codec, data = self._codec, files["/"] or b""
+        fields = FileFields(files, codec, self.path)
+        make = partial(
+            conversion.structured, codec, cls=self._cls, ignore_unknown=self._options.ignore_unknown
+        )
+        if any(each != b"" for path, each in files.items() if path != "/"):
+            return make(fields.read(self._cls))
+        try:
+            if self._options.ignore_unknown:
+                return make(conversion.parsed(codec, data))
+            return codec.decode(data, self._cls)
+        except BadData:
+            if (plain := fields.plain_value(self._cls)) is None:
+                raise
+        return make(plain)
 
     def _use(self, valid: ValidRelease) -> None:
         self.valid, self.refused, self._may_recall = valid, None, False
@@ -318,6 +326,8 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
     Entering never waits or raises. It is also an iterator, with or without a block: it yields the
     object or a `BadConfig` at once, and the latest after each change.
 
+    A single text, duration or the like needs no quotes: `hello` is a `str`, and `10s` a timedelta.
+
     If the znode has no data, its children are the fields, and each transaction arrives whole:
 
     * The file `max-rate`, `max_rate.json` or `max_rate.txt` is the field `max_rate`. A folder is a
@@ -340,6 +350,11 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         codec: Codec,
         options: ConfigOptions = PLAIN,
     ) -> None:
+        if isroutine(cls):
+            raise TypeError(
+                f"cls must be a class such as int or a dataclass, not the function {cls!r:.60}:"
+                " to check values, raise ValueError in a dataclass's __post_init__"
+            )
         self._reader = ConfigReader(calls, full, cls, codec, options)
         super().__init__(calls, full, self._reader.stop)
         self._seen = 0

@@ -385,7 +385,7 @@ def structured(codec: Codec, raw: Any, cls: type[T], *, ignore_unknown: bool = F
         raise  # the class is at fault, not the data
     except Exception as error:
         problems = cattrs.transform_error(error, path="$", format_exception=_describe)
-        raise BadData(problems) from error
+        raise BadData([each.removesuffix(" @ $") for each in problems]) from error
     finally:
         _IS_LENIENT.reset(token)
 

@@ -55,6 +55,15 @@ class FileFields:
             raise BadData(self._problems)
         return raw
 
+    def plain_value(self, cls: Any) -> Any:
+        """Return the root's data as one value without quotes; None if they are meant as JSON."""
+        data, shape = self._files["/"], self._shape(cls)
+        if self._codec is not JSON or shape.is_nested or shape.needed in (Any, bytes):
+            return None
+        if not data or data.lstrip().startswith((b'"', b"{", b"[")):
+            return None
+        return self._value("/", cls)
+
     def _folder(self, path: str, cls: Any) -> Any:
         names, (_, cls, fields, _) = self._names.get(path, []), self._shape(cls)
         if is_many(cls):

@@ -286,3 +286,33 @@ async def test_a_reader_is_not_behind_for_a_file_that_it_neither_needs_nor_may_r
             assert report.standing(await state_of(ann)) == "uses"
             await ann.set("/app/rate", b"2")
             assert report.standing(await state_of(ann)) == "behind"
+
+
+@pytest.mark.parametrize(
+    ("cls", "data", "value"),
+    [
+        (str, "Grüß Gott\n".encode(), "Grüß Gott"),
+        (str, b'"hello"', "hello"),
+        (str, b"5", "5"),
+        (int | str, b"5", 5),
+        (timedelta, b"1m30s", timedelta(seconds=90)),
+    ],
+)
+async def test_a_single_value_needs_no_quotes(zk, cls, data, value):
+    await zk.put("/one", data)
+    async with zk.config("/one", cls) as config:
+        await config.ready(timeout=5)
+        assert config.current == value
+
+
+@pytest.mark.parametrize(
+    ("cls", "data"), [(int, b"5x"), (str, b'"hello'), (str, b'{"a": 1}'), (dict, b"hello")]
+)
+async def test_plain_text_stands_for_no_other_type_and_for_no_broken_json(zk, cls, data):
+    await zk.put("/one", data)
+    assert isinstance(await anext(zk.config("/one", cls)), client.BadConfig)
+
+
+async def test_a_function_in_place_of_the_class_is_refused_at_once(zk):
+    with pytest.raises(TypeError, match="__post_init__"):
+        zk.config("/one", lambda text: int(text))
