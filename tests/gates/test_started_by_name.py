@@ -1,0 +1,24 @@
+"""A running process of a release starts programs by name, also after its files were upgraded."""
+
+import json
+import signal
+import subprocess
+import sys
+
+from coord.cli import guardian
+from tests.support.commands import COMMAND_S, run
+
+
+def test_a_replica_of_release_0_3_can_start_a_job_of_its_console():
+    job = json.dumps({"sides": ["YQ==", "Yg=="]})
+    done = run(sys.executable, "-P", "-m", "coord.tasks.console_job", typed=job)
+    assert [line[0] + line[-1] for line in json.loads(done.stdout)["difference"][-2:]] == [
+        "-a",
+        "+b",
+    ]
+
+
+def test_a_coord_lock_of_a_release_can_start_a_guardian_that_kills_its_command():
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=0) as command:
+        run(sys.executable, "-I", "-S", guardian.__file__, "1.0", typed=f"{command.pid}\n")
+        assert command.wait(COMMAND_S) == -signal.SIGKILL
