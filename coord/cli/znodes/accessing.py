@@ -39,14 +39,14 @@ class Access:
     def __init__(self, hosts: str, path: str, *, as_json: bool) -> None:
         if sys.stdout is None:  # closed, as by `>&-`
             sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115
-        self.hosts, self.path = hosts, path
+        self.hosts, self.path, self._writes = hosts, path, False
         self.output = Output(as_json=as_json, colours=False)
 
     def put(self, data: bytes, version: int | None) -> None:
         """Create or replace the znode; with a version, only replace it."""
 
         async def work(zk: Client) -> None:
-            await say_if_guessed()
+            await self._begin_to_write()
             if version is None:
                 stat = await zk.put(self.path, data, idempotent=True)
             else:
@@ -86,7 +86,7 @@ class Access:
         """Delete the znode, or the subtree."""
 
         async def work(zk: Client) -> None:
-            await say_if_guessed()
+            await self._begin_to_write()
             expected, deleted = -1 if version is None else version, True
             try:
                 if not recursive:
@@ -127,6 +127,10 @@ class Access:
         if error is not None:
             self._fail(error)
 
+    async def _begin_to_write(self) -> None:
+        await say_if_guessed()
+        self._writes = True
+
     async def _watch_connection(self, zk: Client, is_endless: bool) -> None:  # noqa: FBT001
         was_away = False
         while True:
@@ -146,9 +150,8 @@ class Access:
             name, status, text = "ConnectionLoss", UNAVAILABLE, no_answer(self.hosts)
         elif name == "ConnectionLoss":
             status = UNAVAILABLE
-            text = (
-                f"the connection broke, so a write may or may not be done; {no_answer(self.hosts)}"
-            )
+            doubt = f", so {self.path} may or may not have changed" if self._writes else ""
+            text = f"the connection broke{doubt}; {no_answer(self.hosts)}"
         elif isinstance(error, ZooKeeperError):
             status = UNAVAILABLE if isinstance(error, ConnectionLoss) else REFUSED
             text = refusal_text(error, self.path)

@@ -138,7 +138,19 @@ def test_a_command_gives_up_when_the_servers_stay_away(kit, capsys):
     kit.inspect = None
     with pytest.raises(SystemExit, match="69"):
         Access("a:1", "/app", as_json=False).run(work)
-    assert "no server of a:1 answers" in capsys.readouterr().err
+    assert "the connection broke; no server of a:1 answers" in capsys.readouterr().err
+
+
+def test_a_write_that_gives_up_says_that_its_outcome_is_unknown(kit, capsys, monkeypatch):
+    async def stop():
+        kit.servers.stop(1)
+        await trio.lowlevel.checkpoint()
+
+    kit.inspect = None
+    monkeypatch.setattr("coord.cli.znodes.accessing.say_if_guessed", stop)
+    with pytest.raises(SystemExit, match="69"):
+        Access("a:1", "/app", as_json=False).put(b"1", None)
+    assert "/app may or may not have changed" in capsys.readouterr().err
 
 
 def test_a_closed_pipe_ends_a_command_silently(kit, capsys):
