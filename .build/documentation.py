@@ -29,7 +29,7 @@ client, so they are shown where they are used. What is "never sent" to a client 
 HANDLED = {"MarshallingError", "RuntimeInconsistency", "SessionMoved"}
 """Errors of servers that no user meets, for the client deals with them."""
 
-UNSEEN = ("never sent", "Never sent", "Between servers", "At the client")
+UNSEEN = ("never sent", "Never sent", "raises the subclasses")
 
 
 @attrs.frozen

@@ -23,10 +23,10 @@ PAGE = Path(__file__).resolve().parents[1] / "docs" / "reference" / "client.md"
 HEAD = """\
 # Client reference
 
-All public names of `coord.client` and of its test kit, as `help(client.Client.lock)` tells of them.
-[The guide](../guide/first-steps.md) says what to take; most begins with [connect](#connect) and the
-[Client](#client) that it gives. Calls are those of Trio; in
-[asyncio and threads](../guide/flavours.md) they have the same names and arguments.
+All public names of `coord.client` and of its test kit, as `help()` shows them.
+Read [the guide](../guide/first-steps.md) first. A program begins with [connect](#connect) and the
+[Client](#client) that it gives. The examples use Trio; in
+[asyncio and threads](../guide/flavours.md) the calls have the same names and arguments.
 """
 
 
@@ -75,14 +75,16 @@ class _Default:
 
 def attributes(cls: type) -> Iterator[str]:
     """Yield what a class says of its attributes, and from which other one it has more."""
-    tree = find(cls.__module__, cls.__name__).node
-    inits = [each.body for each in tree.body if getattr(each, "name", "") == "__init__"]
-    told = [each for body in (tree.body, *inits) for each in _told(body)]
+    inner = [base for base in cls.__bases__ if base.__name__ == "BaseHold"]  # has `token`
+    trees = [find(each.__module__, each.__name__).node for each in (*inner, cls)]
+    members = [node for tree in trees for node in tree.body]
+    inits = [each.body for each in members if getattr(each, "name", "") == "__init__"]
+    told = [each for body in (members, *inits) for each in _told(body)]
     if rows := [f"* `{name}`: {about}" for name, about in told if name not in unlisted(cls)]:
         yield "\n".join(rows)
     for base in cls.__bases__:
         if base.__name__ in client.__all__ and not issubclass(cls, Exception):
-            yield f"It has what [{base.__name__}](#{base.__name__.lower()}) has, too."
+            yield f"It also has the members of [{base.__name__}](#{base.__name__.lower()})."
 
 
 def _told(body: list[ast.stmt]) -> Iterator[tuple[str, str]]:

@@ -69,7 +69,8 @@ async def kept_history(zk: Client, request: HistoryRequest) -> bytes | None:
             silent.append("{}:{}".format(*address))
     if silent:
         raise Away(
-            f"no replica that keeps a history answers; nothing came from {', '.join(silent)}"
+            f"cannot read the history, because these replicas do not answer: {', '.join(silent)}."
+            " Start them, or try again later"
         )
     return None
 

@@ -34,4 +34,8 @@ async def follow(calls: Calls, servers: ServerList) -> None:
     except ClientClosed:
         return
     except (ZooKeeperError, ValueError) as error:
-        _log.warning("the members of the ensemble cannot be followed: %s", error)
+        _log.warning(
+            "follow_members cannot read the ensemble's members, so the client keeps the servers"
+            " that it knows: %s",
+            error,
+        )

@@ -215,10 +215,10 @@ class Barrier:
     Every method waits while there is no connection, and raises the servers' errors, such as NoAuth."""
 
     path: str
-    """The path that was asked for."""
+    """The path, as the caller gave it."""
 
     def close(self) -> bool:
-        """Close it; return False when it was closed already. It stays closed until `open`.
+        """Close the barrier until `open`; return False if it was closed already.
 
         gate = zk.barrier("/migration")
         if gate.close():
@@ -226,19 +226,19 @@ class Barrier:
         gate.open()"""
 
     def open(self) -> bool:
-        """Open it, whoever closed it; return False when it was open already.
+        """Open the barrier, whoever closed it; return False if it was open already.
 
         After a lost reply it returns True, though another client may have opened it. Raises
-        NotEmpty if the znode has children, which a barrier does not have."""
+        NotEmpty if the znode has children."""
 
     def is_closed(self) -> bool:
-        """Return whether it is closed, after a sync with the leader."""
+        """Return whether the barrier is closed, after a sync with the leader."""
 
     def wait(self, *, timeout: float | None=None) -> None:
-        """Wait until it is open. See `Client.lock` for `timeout` and TimedOut."""
+        """Wait until the barrier is open. See `Client.lock` for `timeout` and TimedOut."""
 
     def closed(self) -> AbstractContextManager[None]:
-        """Keep it closed while a block runs. Raises NodeExists when it was closed already.
+        """Keep the barrier closed during a block. Raises NodeExists if it was closed already.
 
         However the block ends, the barrier opens: at once, or as soon as there is a connection."""
 
@@ -246,7 +246,7 @@ class BaseHold:
     """A hold of any kind, from the start of its block to its release."""
 
     path: str
-    """The path that was asked for."""
+    """The path, as the caller gave it."""
 
     token: int
     """The fencing token: greater than that of every earlier holder that it excludes."""
@@ -275,7 +275,7 @@ class BaseHold:
 
     @property
     def lost(self) -> str | None:
-        """Why it is no longer held, which may be that its block has ended; None while it is held.
+        """Why the hold has ended, by a loss or with its block; None while it is held.
 
         After a loss the block raises LockLost."""
 
@@ -439,7 +439,7 @@ class ChangeStream(Iteration[ChangeSet]):
             stream = zk.changes("/app", since=0)
             print("after a restart, go on from", stream.zxid)
 
-        It also rises while the path is quiet. So it makes a younger `since` than the last change."""
+        It also rises while the path is quiet. So it is the best value to resume from."""
 
 class Claim(Held):
     """An entry of a queue, while its block runs.
@@ -451,7 +451,7 @@ class Claim(Held):
 
     @property
     def id(self) -> str:
-        """What `put` returned for it."""
+        """The entry's id, which `put` returned."""
 
     @property
     def data(self) -> bytes:
@@ -459,7 +459,7 @@ class Claim(Held):
 
     @property
     def attempt(self) -> int:
-        """How often it was claimed, this time included: 1 the first time."""
+        """How often the entry has been claimed: 1 the first time."""
 
     @property
     def is_last_attempt(self) -> bool:
@@ -479,7 +479,7 @@ class Claim(Held):
 
         The result of the work is thus written exactly once. Raises LockLost when the claim was
         lost. If one of the writes fails, its error is raised and the entry stays. After a lost
-        reply the results are []; OutcomeUnknown is raised if not even the outcome can be found out."""
+        reply the results are []; OutcomeUnknown is raised if the outcome cannot be found out."""
 
 class Client(Operations):
     """A client of an ensemble, for as long as the block of `connect` runs.
@@ -551,7 +551,7 @@ class Client(Operations):
                 print("gone" if znode is None else znode.data)
 
         Like all watches it yields the current state at once, and then the latest after each change.
-        Its `stale_since` is None unless it is cut off. Raises NoAuth if it may not read the znode."""
+        Its `stale_since` is set during an outage. Raises NoAuth for an unreadable znode."""
 
     def watch_children(self, path: str) -> Iteration[list[str] | None]:
         """Iterate over the sorted names of the children of `path`; None while it is missing.
@@ -617,7 +617,8 @@ class Client(Operations):
         codec: the format of the data, `JSON` or `TOML`.
         on_change: is called with the first valid object, and with the latest after each change, one
             call at a time. It may be async. With threads it runs in a thread of its own, with
-            asyncio in the caller's loop. Its errors are logged.
+            asyncio in the caller's loop. Its errors are logged. Without a block, the calls go on
+            until the client closes.
         ignore_unknown: whether to skip keys and files that `cls` lacks, instead of refusing them.
         cache_file: keeps the last valid configuration, readable for its owner only. The program
             starts from it if no server answers within 3 s, or if the servers' configuration is
@@ -632,7 +633,7 @@ class Client(Operations):
             service = zk.typed("/services/web", Service)
             service.update(lambda old: attrs.evolve(old, port=8080))
 
-        `codec` is the format of the data; `JSON` by default, which says what `cls` may be."""
+        `codec` is the format of the data; see `JSON`, the default, for the supported classes."""
 
     def lock(self, path: str, data: bytes=b'', *, layout: LayoutName='coord', timeout: float | None=None, wait: bool | float=True, prove: Prove | None=None) -> AbstractContextManager[Held]:
         """Hold the exclusive lock at `path`.
@@ -897,10 +898,10 @@ class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings
       list have the format of the codec. The rest are plain text, such as `80`, `true` or `10s`; a
       single line loses its line end. A field for `bytes` gets the data as they are.
     * Ephemeral znodes are ignored, and so are unknown znodes that have no data in or below them.
-    * A field that this client may not read is NoAuth, even if it has a default. No event tells
+    * A field that this client may not read raises NoAuth, even if it has a default. No event tells
       that an ACL has closed a file. Until a check finds that, within 5 s for each eight znodes, a
       release may still have that file's old data.
-    * A subtree without any data counts as an empty znode, which is no JSON."""
+    * A subtree without any data counts as an empty znode, which is invalid JSON."""
 
     def __enter__(self) -> Self:
         ...
@@ -1249,7 +1250,7 @@ class Kept:
     """Its time to live."""
 
     failure: Exception | None
-    """Why it could not be kept."""
+    """The error that has ended the renewals."""
 
     def update(self, data: bytes) -> None:
         """Write other data; return when they are written.
@@ -1284,7 +1285,7 @@ class Member:
     """The fencing token, which grows with each registration: the znode's czxid, or else 0."""
 
     failure: Exception | None
-    """Why it could not be kept up."""
+    """The error that has ended the membership."""
 
     @property
     def name(self) -> str:
@@ -1519,13 +1520,13 @@ class Operations:
         Raises AuthFailed; the client then reconnects."""
 
     def who_am_i(self) -> list[tuple[str, str]]:
-        """Return scheme and id of each identity that the server knows of.
+        """Return the scheme and id of each of this client's identities.
 
         for scheme, name in zk.who_am_i():
             print(scheme, name)"""
 
     def get_config(self, *, sync: bool=False) -> Znode:
-        """Return the configuration of the ensemble, as text; the chroot does not count here.
+        """Return the configuration of the ensemble, as text; the chroot does not apply.
 
             data, stat = zk.get_config()
             print(data.decode())

@@ -123,7 +123,10 @@ class Cache(Mapping[str, Znode]):
                 return tree
             if not wait:
                 path = self._calls.user_path(self._feed.path)
-                raise WouldBlock(f"the state of {path} does not satisfy the predicate")
+                raise WouldBlock(
+                    f"the subtree {path} does not satisfy the predicate now: pass a longer timeout"
+                    " to wait for it"
+                )
             del tree  # a tree that is kept makes the next change copy the cache
             await self.wait_beyond(seen)
 
@@ -152,8 +155,11 @@ class Cache(Mapping[str, Znode]):
 
     async def _next_update(self) -> None:
         if self._has_ended:
-            raise ClientClosed("the block of this cache has ended")
-        with self._calls.waiting_for("news of", self._feed.path):
+            raise ClientClosed(
+                "this cache gets no more updates, because its `with` block has ended: wait for"
+                " changes inside the block"
+            )
+        with self._calls.waiting_for("a change of", self._feed.path):
             await self._news.wait()
 
     def _end(self) -> None:

@@ -158,15 +158,17 @@ class ChangeReader(EventListener):
         if ABILITY not in abilities_in(asked.reply):
             error = Unimplemented(self._calls.user_path(self._top))
             error.reason = (
-                "the server cannot tell past changes: it is ZooKeeper, or an older coord."
-                " `watch`, `watch_tree` and `events` work with it"
+                "zk.changes() needs a newer coord, and this server is ZooKeeper or an older"
+                " coord: use zk.watch(), zk.watch_tree() or zk.events()"
             )
             raise error
         self._place = self._place or (asked.reply.zxid, ALL_OF_ZXID)
         self._able = connection
 
     def _request(self, *, watch: bool) -> ChangesRequest:
-        assert self._place is not None, "the first reply has set it"
+        assert self._place is not None, (
+            "the first reply must have set the position in the change stream"
+        )
         return ChangesRequest(self._top, self._is_deep, *self._place, watch)
 
     async def _fetch(self, connection: SessionConnection) -> None:
@@ -223,8 +225,9 @@ class ChangeReader(EventListener):
             await trio.sleep(PAUSE_SECONDS)
         elif loop.zxid < zxid:
             raise ValueError(
-                f"the start, zxid {zxid:#x}, is in the future: the ensemble is at {loop.zxid:#x}."
-                " It may be that of another ensemble, or of this one before a restore"
+                f"since={zxid:#x} is in the future: the ensemble has only reached zxid"
+                f" {loop.zxid:#x}. The zxid may be from another ensemble, or from before a"
+                " restore. Read the present state, and go on from its zxid"
             )
 
     async def _fetch_elsewhere(self, lost_zxid: int) -> None:
@@ -242,8 +245,8 @@ class ChangeReader(EventListener):
                 return
         path, since = self._calls.user_path(self._top), self.zxid or 0
         text = (
-            f"the start is too old: the changes of {path} after zxid {since:#x} are no longer kept,"
-            f" only those after {lost_zxid:#x}. Read the present state, and go on from its zxid"
+            f"the changes of {path} after zxid {since:#x} are no longer kept, only those after"
+            f" {lost_zxid:#x}. Read the present state, and go on from its zxid"
         )
         raise StartTooOld(text, since, lost_zxid)
 
@@ -267,7 +270,7 @@ class ChangeStream(Iteration[ChangeSet]):
             stream = zk.changes("/app", since=0)
             print("after a restart, go on from", stream.zxid)
 
-        It also rises while the path is quiet. So it makes a younger `since` than the last change.
+        It also rises while the path is quiet. So it is the best value to resume from.
         """
         return self._returned[-1].zxid - 1 if self._returned else self._reader.zxid
 

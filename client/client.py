@@ -130,7 +130,10 @@ class Client(Operations):
         """
         session = self._calls.loop.session
         if session is None:
-            raise Away("there is no session yet")
+            raise Away(
+                "the client has no session yet, because it has reached no server with a quorum:"
+                " wait for one with zk.sync()"
+            )
         return session
 
     def export_session(self) -> ExportedSession:
@@ -169,7 +172,7 @@ class Client(Operations):
         """
         loop, state = self._calls.loop, self.state
         reasons = {State.AWAY: loop.servers.why, State.EXPIRED: loop.servers.why}
-        reasons[State.CLOSED] = "the block of connect has ended"
+        reasons[State.CLOSED] = "the block of connect() has ended"
         return ClientStanding(state, trio.current_time() - loop.since, reasons.get(state, ""))
 
     def pending(self) -> list[PendingRequest]:
@@ -191,7 +194,7 @@ class Client(Operations):
                 print("gone" if znode is None else znode.data)
 
         Like all watches it yields the current state at once, and then the latest after each change.
-        Its `stale_since` is None unless it is cut off. Raises NoAuth if it may not read the znode.
+        Its `stale_since` is set during an outage. Raises NoAuth for an unreadable znode.
         """
         return Watch(self._calls, self._full(path))
 
@@ -264,7 +267,9 @@ class Client(Operations):
         if since is not None:
             refuse_fraction("since", since)
             if not 0 <= since < 1 << 63:
-                raise ValueError(f"since must be a zxid, not {since}")
+                raise ValueError(
+                    f"since must be a zxid from 0 to 2**63 - 1, such as tree.zxid, not {since}"
+                )
         return ChangeStream(self._calls, self._full(path), since, recursive=recursive)
 
     def config(  # noqa: PLR0913  (each is one feature)
@@ -290,7 +295,8 @@ class Client(Operations):
         codec: the format of the data, `JSON` or `TOML`.
         on_change: is called with the first valid object, and with the latest after each change, one
             call at a time. It may be async. With threads it runs in a thread of its own, with
-            asyncio in the caller's loop. Its errors are logged.
+            asyncio in the caller's loop. Its errors are logged. Without a block, the calls go on
+            until the client closes.
         ignore_unknown: whether to skip keys and files that `cls` lacks, instead of refusing them.
         cache_file: keeps the last valid configuration, readable for its owner only. The program
             starts from it if no server answers within 3 s, or if the servers' configuration is
@@ -311,7 +317,7 @@ class Client(Operations):
             service = zk.typed("/services/web", Service)
             await service.update(lambda old: attrs.evolve(old, port=8080))
 
-        `codec` is the format of the data; `JSON` by default, which says what `cls` may be.
+        `codec` is the format of the data; see `JSON`, the default, for the supported classes.
         """
         return Typed(self, self._calls, self._full(path), cls, codec, self._lines)
 
@@ -415,9 +421,9 @@ class Client(Operations):
         TimedOut, LockLost and RuntimeError. `timeout` limits the wait for all locks together.
         """
         if isinstance(paths, str):
-            raise ValueError(f"paths must be a list: [{paths!r}]")  # noqa: TRY004
+            raise ValueError(f"paths must be a list of paths, not one string: write [{paths!r}]")  # noqa: TRY004
         if len(set(paths)) != len(paths):
-            raise ValueError("a lock is named twice")
+            raise ValueError(f"paths must name each lock only once, not {sorted(paths)!r:.200}")
         chosen = layout_of(LOCKS, layout, "lock")
         queues = [(path, self._queue(path, chosen, data, prove)) for path in sorted(paths)]
         return with_wait_limit(wait, partial(hold_all, queues), timeout)
@@ -454,9 +460,12 @@ class Client(Operations):
         if limit is not None:
             refuse_fraction("limit", limit)
             if limit < 1:
-                raise ValueError(f"a semaphore that admits {limit}")
+                raise ValueError(f"limit must be at least 1, not {limit}")
         elif not chosen.stores_limit:
-            raise ValueError(f"layout {layout!r} keeps no limit: it must be given")
+            raise ValueError(
+                f"limit must be given with layout={layout!r}, which does not store it on the"
+                " servers"
+            )
         full = self._below_root(path)
         door = self._queue(path, chosen.door_layout, data, prove)
         semaphore = Semaphore(
@@ -478,7 +487,7 @@ class Client(Operations):
         """
         refuse_fraction("limit", limit)
         if limit < 0:
-            raise ValueError(f"a semaphore that admits {limit}")
+            raise ValueError(f"limit must be at least 0, not {limit}")
         await self.ensure_path(path)
         await self.set(path, b"%d" % limit, idempotent=True)
 
@@ -641,7 +650,7 @@ class Client(Operations):
         """
         unique = name or f"{new_marker()}__party__"  # kazoo's Party looks for this ending
         if not isinstance(unique, str) or "/" in unique:
-            raise ValueError(f"{name!r} is no name for a member: write a text without slashes")
+            raise ValueError(f"name must be a string without slashes, not {name!r}")
         own = f"{path.rstrip('/')}/{unique}"
         make = partial(Member, self._calls, own, self._full(own), data, self._members)
         if check is not None:
@@ -705,7 +714,7 @@ class Client(Operations):
         for name, number in (("attempts", attempts), ("bucket_entries", bucket_entries)):
             refuse_no_number(name, number)
             if number < 1:
-                raise ValueError(f"{name} must be 1 at least, not {number}")
+                raise ValueError(f"{name} must be at least 1, not {number}")
         root = self._below_root(path)
         claims = Claims(*self._shared(prove), root, attempts, self._full)
         return WorkQueue(path, self._calls, root, claims, bucket_entries)
@@ -759,7 +768,7 @@ class Client(Operations):
         """
         refuse_no_number("seconds", seconds)
         if not 0 < seconds < math.inf:
-            raise ValueError(f"a znode is kept for some seconds, not for {seconds}")
+            raise ValueError(f"seconds must be finite and above 0, not {seconds}")
         full = self._below_root(path)
         return keeping(self._calls, self._janitor, self._nursery, full, data, seconds)
 
@@ -778,7 +787,10 @@ class Client(Operations):
     def _below_root(self, path: str) -> str:
         full = self._full(path)
         if full == "/":
-            raise ValueError("the root cannot be used for this")
+            raise ValueError(
+                "path must not be the root '/' for a lock or another recipe: name a znode below"
+                " it, such as '/locks/job'"
+            )
         return full
 
 

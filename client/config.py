@@ -90,7 +90,10 @@ def structure(cls: type[Record], raw: Mapping[str, Any]) -> Record:
     """Build a record from a mapping. An unknown key is a fault; a missing required one is None."""
     fields = attrs.fields_dict(cls)
     known = ", ".join(fields)
-    found = [f"{key}: unknown key; known are {known}" for key in sorted(raw.keys() - fields.keys())]
+    found = [
+        f"{key}: there is no such setting; the settings are {known}"
+        for key in sorted(raw.keys() - fields.keys())
+    ]
     values = {
         name: raw.get(name)
         for name, field in fields.items()
@@ -120,10 +123,12 @@ _SETTING: Final = (
 )
 _VARIABLE: Final = r"\$[{(]|\$[A-Z_]{2}|\{\{|(?<!%[0-9A-F]{2})%[A-Z_]{3,}%"
 _SLIPS: Final = {
-    r"#[^\d/]|&\w+=": "begins settings or a comment",
-    _VARIABLE: "begins a variable that nobody filled in",
-    r"[\\\u2018\u201c\u201d]|\u2019(?!\w)": "is left over from quoting",
-    r"(?<=[ -~])[\uff03\uff06\uff0c\uff1b\uff1f]|\uff0f": "only looks like a separator",
+    r"#[^\d/]|&\w+=": "looks like the start of settings or of a comment",
+    _VARIABLE: "looks like a variable that was not expanded",
+    r"[\\\u2018\u201c\u201d]|\u2019(?!\w)": "looks like a leftover of quoting",
+    r"(?<=[ -~])[\uff03\uff06\uff0c\uff1b\uff1f]|\uff0f": (
+        "looks like a separator, but is a full-width character"
+    ),
 }
 """Likely mistakes in a chroot. A znode's name may contain them, but they must then be escaped."""
 _UNSEEN: Final = re.compile("[\u034f\u115f\u1160\u2800\u3164\uffa0\ufffd]|[ -~][\ufe00-\ufe0f]")
@@ -153,11 +158,15 @@ class Hosts:
         """
         if "?" in text:
             raise ValueError(
-                'settings behind a "?" are read by connect, ClientConfig.of and from_url, and in'
-                ' COORD_HOSTS: here give them by their names. A chroot has "%3F", behind "zk://"'
+                'settings after a "?" work only in connect(), ClientConfig.of(),'
+                " ClientConfig.from_url() and COORD_HOSTS: here pass them as separate settings."
+                ' For a "?" in the chroot, begin with "zk://" and write "%3F"'
             )
         if re.search(r"/[ \t]+[^\s,;:/.]+\s*$", text):
-            raise ValueError("a blank behind the slash would make a server of the chroot")
+            raise ValueError(
+                "there is a space after the slash, so the chroot would be read as a server:"
+                " remove the space"
+            )
         is_url = _ANY_SCHEME.match(text) is not None
         if is_url:
             text = re.sub("(?<=://)[^/]+", lambda servers: unquote(servers[0]), text)
@@ -165,18 +174,19 @@ class Hosts:
         parts = [_split_server(word) for word in words if word]
         addresses = [Address.parse(server, PORT) for server, _path in parts if server]
         if not addresses:
-            raise ValueError(f"no server in {text!r}")
+            raise ValueError(f'{text!r} names no server: write "host:port,host:port/chroot"')
         for each in addresses:
             if is_service(each.host) and (each.port != PORT or len(addresses) > 1):
                 raise ValueError(
-                    f"{each.host} stands alone, without a port: the DNS has its servers"
+                    f"{each.host} is a name with SRV records, which list the servers: write it"
+                    " without a port and without other servers"
                 )
         *others, last = [_chroot(path, is_url=is_url) for _server, path in parts]
         if any(other not in ("", last) for other in others) or ("" in others and any(others)):
             raise ValueError(
-                f"the servers have different chroots: {', '.join(map(repr, [*others, last]))};"
-                " write one, behind the last server."
-                ' A chroot has "%20" for a blank and "%2C" for a comma, behind "zk://"'
+                f"the servers have different chroots: {', '.join(map(repr, [*others, last]))}."
+                " Write one chroot, after the last server."
+                ' For a space or a comma in it, begin with "zk://" and write "%20" or "%2C"'
             )
         return cls(tuple((each.host, each.port) for each in addresses), last)
 
@@ -198,42 +208,56 @@ def is_service(host: str) -> bool:
 def refuse_odd_path(path: str) -> None:
     """Raise ValueError for a path that is no text or has wrong slashes. Servers check the rest."""
     if not isinstance(path, str):
-        raise ValueError(f"a path must be a text, as '/app', not {path!r}")  # noqa: TRY004
+        raise ValueError(f"path must be a string such as '/app', not {path!r}")  # noqa: TRY004
     if path != "/" and (not path.startswith("/") or path.endswith("/") or "//" in path):
         names = [name for name in path.split("/") if name] or ["name"]
         fault = "ends with a slash" if path.endswith("/") else "has two slashes in a row"
         fault = fault if path.startswith("/") else "does not begin with a slash"
-        raise ValueError(f"{path!r} is no path: write {'/' + '/'.join(names)!r}; it {fault}")
+        raise ValueError(f"the path {path!r} {fault}: write {'/' + '/'.join(names)!r}")
 
 
 def _split_server(word: str) -> tuple[str, str]:
     found = _SCHEME.match(word)
     server, slash, path = word[found.end() if found else 0 :].partition("/")
     if "@" in server:
-        raise ValueError('"@" has no place before a server: an identity is given as `auth`')
+        raise ValueError(
+            'a server must not have a login and "@" before it: pass the login as `auth`, or in'
+            " COORD_AUTH"
+        )
     is_scheme = server.endswith(":") and path.startswith("/")
     if is_scheme or server.lower() in ("zks:", "http:", "https:"):
-        raise ValueError(f'write "host:port" without "{server}//"; `tls` is a setting of its own')
+        raise ValueError(
+            f'the scheme "{server}//" is not supported here: write "host:port", and turn TLS on'
+            " with the setting `tls`"
+        )
     if server and not re.search(r":\d+$", server) and re.match(r"/*[^/]+:\d{4,5}(/|$)", path):
-        raise ValueError(f'{word!r} has its port in the chroot: write "host:port/chroot"')
+        raise ValueError(f'{word!r} has its port after the chroot: write "host:port/chroot"')
     return server, slash + path
 
 
 def _chroot(written: str, *, is_url: bool) -> str:
     found = re.search(rf"\W{_SETTING}", written) or re.search(rf"\?{_SETTING}", unquote(written))
     if found:  # the rest may be secret, so it is not shown
-        way = 'If the znode is called so, write "zk://" first, and "%3D" for "="'
-        raise ValueError(f'{found[0]!r} stands in the chroot: settings follow a "?". {way}')
+        way = 'If the znode really has this name, begin with "zk://" and write "%3D" for "="'
+        raise ValueError(
+            f'the chroot contains {found[0]!r}, which looks like a setting: put a "?" before the'
+            f" settings. {way}"
+        )
     for slip, why in _SLIPS.items():
         if found := re.search(slip, written):
-            way = f'write "zk://" first, and "{_escaped(found[0][0])}" for {found[0][0]!r}'
-            raise ValueError(f"{found[0]!r} in the chroot {why}. If the znode is called so, {way}")
+            way = f'begin with "zk://" and write "{_escaped(found[0][0])}" for {found[0][0]!r}'
+            raise ValueError(
+                f"{found[0]!r} in the chroot {why}. If the znode really has this name, {way}"
+            )
     path = unquote(written) if is_url else written
     names = [name for name in path.split("/") if name]
     is_unseen = not path.isprintable() or _UNSEEN.search(path)
     is_odd = any(name in (".", "..") or name != name.strip() for name in names)
     if is_unseen or is_odd or set(written) & set(_AROUND):
-        raise ValueError(f"{path!a} is no path for a chroot")
+        raise ValueError(
+            f"the chroot {path!a} is not a valid path: remove quotes, invisible characters, spaces"
+            ' around names, and the names "." and ".."'
+        )
     return "".join(f"/{name}" for name in names)
 
 
@@ -267,13 +291,13 @@ OpenStream = Callable[[str, int], Awaitable[trio.abc.Stream]]
 
 def _path(value: str | Path | None) -> Path | None:
     if not isinstance(value, str | Path | None) or value == "":
-        raise ValueError(f"{value!r} is not the name of a file")
+        raise ValueError(f"must be the name of a file, not {value!r}")
     return located(value) if isinstance(value, str) else value
 
 
 def _truth(value: bool) -> bool:  # noqa: FBT001
     if not isinstance(value, bool):
-        raise ValueError(f"{value!r} is neither true nor false")  # noqa: TRY004
+        raise ValueError(f"must be true or false, not {value!r}")  # noqa: TRY004
     return value
 
 
@@ -301,7 +325,9 @@ class Tls:
     def __attrs_post_init__(self) -> None:
         _raise_faults(self)
         if self.key is not None and self.certificate is None:
-            raise ClientConfigError(["certificate: is missing, and the key belongs to one"])
+            raise ClientConfigError(
+                ["certificate: is missing, but `key` is set: set both, or neither"]
+            )
 
     def context(self) -> ssl.SSLContext:
         """Return the SSL context; raise ClientConfigError if a file is missing or unreadable.
@@ -361,7 +387,7 @@ def _settings_in(
         key = name.removeprefix(PREFIX).lower()
         if key not in known:
             near = difflib.get_close_matches(key, known, 1)
-            hint = f"; is {PREFIX}{near[0].upper()} meant?" if near else ""
+            hint = f"; did you mean {PREFIX}{near[0].upper()}?" if near else ""
             unknown.append(f"{name}: there is no such setting{hint}")
         elif value := _unquoted(text, is_secret=key == "auth"):
             found[key] = value
@@ -446,7 +472,7 @@ def _hosts(value: str | Hosts) -> Hosts:
     if isinstance(text, list | tuple) and all(isinstance(each, str) for each in text):
         text = ",".join(text)  # as an array of TOML has them
     if not isinstance(text, str):
-        what = "is missing" if text is None else f"{text!r:.40} is no text"
+        what = "is missing" if text is None else f"must be a string, not {text!r:.40}"
         raise ValueError(f'{what}: write "host:port,host:port/chroot"')  # noqa: TRY004
     return Hosts.parse(text)
 
@@ -458,9 +484,11 @@ def _seconds_or_none(value: float | str | None) -> float | None:
 def _seconds(value: float | str) -> float:
     seconds = seconds_of(value) if isinstance(value, str) else value
     if not isinstance(seconds, int | float) or isinstance(seconds, bool):
-        raise ValueError(f'{value!r} is no time: write seconds, or "10s", "500ms"')  # noqa: TRY004
+        raise ValueError(  # noqa: TRY004
+            f'must be a number of seconds or a duration such as "10s" or "500ms", not {value!r}'
+        )
     if not 0 < seconds <= SECONDS_MAX:
-        raise ValueError(f"{value} is not more than 0 and at most {SECONDS_MAX:.0f} seconds")
+        raise ValueError(f"must be above 0 and at most {SECONDS_MAX:.0f} seconds, not {value}")
     return float(seconds)
 
 
@@ -485,10 +513,15 @@ def _read_auth(value: Any) -> Auth:
     if isinstance(value, Mapping) and value.keys() == {"scheme", "credential"}:
         value = value["scheme"], value["credential"]
     if not isinstance(value, list | tuple) or len(value) != 2:
-        raise ValueError("an identity is a scheme and a credential")
+        raise ValueError(
+            'an identity must be a scheme and a credential, such as ("digest", "user:password")'
+            ' or "digest:user:password"'
+        )
     scheme, credential = value
     if not isinstance(scheme, str) or not isinstance(credential, str | bytes):
-        raise ValueError("scheme and credential are texts")  # noqa: TRY004
+        raise ValueError(  # noqa: TRY004
+            "an identity's scheme must be a string, and its credential a string or bytes"
+        )
     return Auth(scheme, credential)
 
 
@@ -498,7 +531,7 @@ def _tls(value: Tls | Mapping[str, Any] | bool | None) -> Tls | None:  # noqa: F
     if isinstance(value, bool):
         return Tls() if value else None
     if not isinstance(value, Mapping):
-        raise ValueError(f"{value!r} is neither true nor false, nor a table")  # noqa: TRY004
+        raise ValueError(f"must be true, false or a table of TLS settings, not {value!r}")  # noqa: TRY004
     return structure(Tls, value)
 
 
@@ -512,13 +545,13 @@ def _prove(value: Prove) -> Prove:
 
 def _read_choice(value: Choice, choices: tuple[str, ...]) -> Choice:
     if value not in choices:
-        raise ValueError(f"{value!r} is none of {', '.join(map(repr, choices))}")
+        raise ValueError(f"must be {' or '.join(map(repr, choices))}, not {value!r}")
     return value
 
 
 def _count(value: int) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value <= IN_FLIGHT_MAX:
-        raise ValueError(f"{value!r} is not a whole number from 1 to {IN_FLIGHT_MAX}")
+        raise ValueError(f"must be a whole number from 1 to {IN_FLIGHT_MAX}, not {value!r}")
     return value
 
 
@@ -701,16 +734,23 @@ def _texts_of_url(url: str) -> list[tuple[str, str]]:
     found = _ANY_SCHEME.match(servers)
     has_tls = SCHEMES.get(found[1].lower()) if found else False
     if found and has_tls is None:
-        raise ClientConfigError([f'scheme: {found[1]!r} is neither "zk" nor "zks" (with TLS)'])
+        raise ClientConfigError([f'scheme: must be "zk", or "zks" for TLS, not {found[1]!r}'])
     if found:
         servers = f"zk://{servers[found.end() :]}"
     if swallowed := re.search(rf"[?;,\s]{_SETTING}", query):
-        raise ClientConfigError([f'hosts: {swallowed[0]!r}: settings are separated by "&"'])
+        raise ClientConfigError(
+            [f'hosts: {swallowed[0]!r} has the wrong separator: separate settings with "&"']
+        )
     settings = parse_qsl(query, keep_blank_values=True)
     if "hosts" in dict(settings):
-        raise ClientConfigError(['hosts: the servers stand before the "?", and only there'])
+        raise ClientConfigError(
+            ['hosts: is not allowed after the "?": write the servers before it']
+        )
     if query and "=" not in query:
-        way = 'settings are written "?name=value". A chroot has "%3F" for "?", behind "zk://"'
+        way = (
+            'the text after "?" must be settings of the form name=value. For a "?" in the chroot,'
+            ' begin with "zk://" and write "%3F"'
+        )
         raise ClientConfigError([f"hosts: {way}"])
     texts = [("hosts", servers), *settings]
     texts = [("session_timeout" if key == "timeout" else key, text) for key, text in texts]

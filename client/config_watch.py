@@ -25,7 +25,7 @@ from coord.client._process.worker_threads import run_blocking, run_users_code
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit
 from coord.client.conversion import BadData, Codec
-from coord.client.errors import CLOSED, Away, ClientClosed, ForeignUse, WouldBlock
+from coord.client.errors import CLOSED, FORKED, Away, ClientClosed, ForeignUse, WouldBlock
 from coord.client.instruments import State
 from coord.client.releases import Release, Releases, files_of, release_of
 from coord.client.watches import Iteration, Watch
@@ -42,6 +42,8 @@ RETRY_SECONDS = 5.0
 """The pause after an error, such as NoAuth."""
 
 _REFUSALS = (NoAuth, AuthFailed, SessionClosedRequireSaslAuth)
+_WAITS = "waiting until a valid configuration is published at %s: %s"
+_KEEPS = "the configuration at %s is refused, and the last valid one stays in use: %s"
 _log = LibraryLog("readers")
 
 
@@ -214,7 +216,11 @@ class ConfigReader:
         if self.stale_since is None:
             self.stale_since = trio.current_time()
         if repr(error) != repr(self.failure):
-            _log.warning("cannot read the configuration at %s, trying on: %r", self.path, error)
+            _log.warning(
+                "cannot read the configuration at %s, and will retry every 5 s: %r",
+                self.path,
+                error,
+            )
             if self._reporter is not None:
                 self._reporter.refuses(release_of({}), [repr(error)])
             self.failure = error
@@ -245,7 +251,7 @@ class ConfigReader:
                 self.path, error.problems, self.valid and self.valid.value, stat
             )
             if self.is_started:  # else the consumer hears of it
-                _log.warning("the configuration at %s is refused: %s", self.path, error)
+                _log.warning(_WAITS if self.valid is None else _KEEPS, self.path, error)
             if self._reporter is not None:
                 self._reporter.refuses(release, error.problems, znodes)
             return
@@ -294,12 +300,20 @@ class ConfigReader:
                     value = await run_users_code(self._decode, kept[1])
                     if self._may_recall:  # the servers may have answered meanwhile
                         _log.warning(
-                            "%s starts from the older copy in %s", self.path, self._file.file
+                            "the servers have given no valid configuration for %s, so the program"
+                            " starts from the older copy in %s",
+                            self.path,
+                            self._file.file,
                         )
                         self._use(ValidRelease(value, kept[0], is_from_file=True))
                         self._announce()
             except Exception as error:  # noqa: BLE001  (the servers may still have a valid one)
-                _log.warning("%s is ignored: %s", self._file.file, error)
+                _log.warning(
+                    "ignoring the cache file %s, whose configuration is invalid: %s. The program"
+                    " waits for the servers",
+                    self._file.file,
+                    error,
+                )
             self._may_recall = False
 
     async def _call_back(self, on_change: Callable[[Any], object]) -> None:
@@ -312,7 +326,11 @@ class ConfigReader:
                     if isawaitable(result := on_change(valid.value)):
                         await result
                 except Exception:  # noqa: BLE001  (it is logged)
-                    _log.exception("on_change has failed for the configuration at %s", self.path)
+                    _log.exception(
+                        "the on_change function for the configuration at %s has raised an error;"
+                        " it will be called again at the next change",
+                        self.path,
+                    )
             await news.wait()
 
 
@@ -336,11 +354,14 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
       list have the format of the codec. The rest are plain text, such as `80`, `true` or `10s`; a
       single line loses its line end. A field for `bytes` gets the data as they are.
     * Ephemeral znodes are ignored, and so are unknown znodes that have no data in or below them.
-    * A field that this client may not read is NoAuth, even if it has a default. No event tells
+    * A field that this client may not read raises NoAuth, even if it has a default. No event tells
       that an ACL has closed a file. Until a check finds that, within 5 s for each eight znodes, a
       release may still have that file's old data.
-    * A subtree without any data counts as an empty znode, which is no JSON.
+    * A subtree without any data counts as an empty znode, which is invalid JSON.
     """
+
+    _outlives_references = False
+    """Whether only `on_change` uses it, so that the program need not keep a reference."""
 
     def __init__(
         self,
@@ -359,6 +380,13 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         super().__init__(calls, full, self._reader.stop)
         self._seen = 0
         self._needs_task = options._replace(ignore_unknown=False) != PLAIN
+        if options.on_change is not None:
+            self._outlives_references = True
+            self._reader.start()
+
+    def _dropped(self) -> None:
+        if not self._outlives_references:
+            self.stop()
 
     async def __aenter__(self) -> Self:
         self._reader.start()
@@ -374,13 +402,17 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         reader = self._reader
         valid, refused, failure = reader.valid, reader.refused, reader.failure
         if self._calls.loop.is_forked:
-            raise ForeignUse("this is a fork of the process that connected: connect anew in it")
+            raise ForeignUse(FORKED)
         if valid is not None:
             value: Settings = valid.value
             return value
         if failure is not None:
             raise failure.with_traceback(None)
-        why = "wait for it with ready()" if refused is None else "; ".join(refused.problems)
+        why = (
+            "call ready() first, which waits for it"
+            if refused is None
+            else "; ".join(refused.problems)
+        )
         raise NotReady(f"there is no valid configuration at {reader.path} yet: {why}")
 
     async def ready(self, *, timeout: float | None = None) -> Settings:
@@ -399,10 +431,16 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         await trio.lowlevel.checkpoint_if_cancelled()
         while reader.valid is None and reader.failure is None:
             if reader.has_ended:
-                raise ClientClosed("the block of this configuration has ended")
+                raise ClientClosed(
+                    "this configuration is no longer followed, because its `with` block has"
+                    " ended: call ready() inside the block"
+                )
             why = "" if reader.refused is None else f" ({'; '.join(reader.refused.problems)})"
             if why and not wait:
-                raise WouldBlock(f"there is no valid configuration at {reader.path}{why}")
+                raise WouldBlock(
+                    f"there is no valid configuration at {reader.path}{why}: publish one, or pass"
+                    " a longer timeout to wait for it"
+                )
             with self._calls.waiting_for(f"a valid configuration{why} at", self._path):
                 await reader.news.wait()
         return self.current
@@ -434,7 +472,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         return reader.source.watch.stale_since if since is None else since
 
     async def _next(self) -> Settings | BadConfig[Settings]:
-        reader = self._reader
+        reader, self._outlives_references = self._reader, False
         if self._needs_task:
             reader.start()
         if not reader.is_started:

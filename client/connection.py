@@ -82,10 +82,12 @@ class PendingRequest:
     is_sent: bool
     """Whether it was handed to a connection, so that servers may carry it out."""
     session: Session | None
-    """The session that it was sent in, or must be sent in; None: unsent, and any will do."""
+    """The session that the request is tied to; None if it is unsent and any will do."""
 
     def __str__(self) -> str:
-        since = f"sent {self.seconds:.1f} s ago" if self.is_sent else f"waits {self.seconds:.1f} s"
+        since = (
+            f"sent {self.seconds:.1f} s ago" if self.is_sent else f"unsent for {self.seconds:.1f} s"
+        )
         return f"{self.operation} {self.path} ({since})"
 
 
@@ -205,8 +207,8 @@ class Pending:
         error = refusal(reply.error, self.request, own)
         if reply.error == QuotaExceeded.code and reply.zxid == DISK_FULL_ZXID:
             error.add_note(
-                "a server's disk is nearly full, so writes that take room are refused:"
-                " `coord status` says where to make room"
+                "a server's disk is nearly full, so writes that add data are refused: run `coord"
+                " status` to see which server needs space"
             )
         return error
 
@@ -216,7 +218,11 @@ class Pending:
 
     def _abandon(self, _raise_cancel: object) -> trio.lowlevel.Abort:
         self._wake = None
-        _log.debug("nobody waits for the reply to %s %s", self.opcode.name.lower(), self.path)
+        _log.debug(
+            "%s %s was cancelled after it was sent, so its reply will be ignored",
+            self.opcode.name.lower(),
+            self.path,
+        )
         return trio.lowlevel.Abort.SUCCEEDED
 
 
@@ -325,11 +331,11 @@ class SessionConnection:
         session_id, password = (0, bytes(16)) if session is None else (session.id, session.password)
         timeout_ms = round(config.session_timeout * 1000)
         request = ConnectRequest(0, self.zxid, timeout_ms, session_id, password, read_only)
-        ended = "the server closed the connection instead of greeting"
+        ended = "the server closed the connection during the handshake"
         if self.zxid:  # a server refuses a client that is ahead of it
             ended += (
-                ": it may lack what this client has seen; where its ensemble is a new one,"
-                " start this program anew"
+                ": its data may be older than what this client has seen. If the ensemble was"
+                " replaced or restored, restart this program"
             )
         offer = b"" if self.lifeline is None else OFFER + self.lifeline.ends
         response = await self._exchange_first(self._wire.connect_frame(request, offer), ended)
@@ -346,10 +352,10 @@ class SessionConnection:
     async def ask_first(self, opcode: OpCode, request: object) -> Reply:
         """Send a request of the handshake and return its reply, before `run` starts the reader."""
         self._xid += 1
-        ended = "the server closed the connection instead of answering"
+        ended = "the server closed the connection before it answered the first request"
         frame = self._wire.encode_request(self._xid, opcode, request)
         reply = await self._exchange_first(frame, ended)
-        assert isinstance(reply, Reply), "nothing else was asked for"
+        assert isinstance(reply, Reply), "only a reply can arrive before the first watch is set"
         return reply
 
     async def _exchange_first(self, frame: bytes, ended: str) -> object:
@@ -376,7 +382,7 @@ class SessionConnection:
                     nursery.start_soon(self._until_lost, self._ping)
                     nursery.start_soon(self._until_lost, self._expect_replies)
         finally:
-            self.drop("the client gave it up")
+            self.drop("the client closed the connection")
             await self.aclose()
 
     def drop(self, reason: str) -> None:
@@ -549,7 +555,7 @@ class SessionConnection:
             except BlockingIOError:
                 pass
             except OSError as error:
-                raise ConnectionBroken(f"socket connection broken: {error}") from None
+                raise ConnectionBroken(f"the connection to the server broke: {error}") from None
         return await stream.receive_some(RECEIVE_BYTES)
 
     def _take(self, item: Reply | Notification | ConnectResponse) -> None:
@@ -562,7 +568,9 @@ class SessionConnection:
         if xid < 0:
             queue = self._pings if xid == Xid.PING else self._auths
         if not queue or (queue is self._pending and xid != self._oldest_xid()):
-            raise ConnectionBroken(f"a reply to xid {xid}, which is not its turn")
+            raise ConnectionBroken(
+                f"the server broke the protocol: it sent a reply out of order (xid {xid})"
+            )
         pending = queue.popleft()
         if error in _REFUSALS:
             self._refused(item, pending)
@@ -615,13 +623,15 @@ class SessionConnection:
                 return
             silent_for = trio.current_time() - self.heard_at
             if silent_for > timeout * 2 / 3 - almost or self._is_overdue(timeout / 3 - almost):
-                raise ConnectionBroken("the server has fallen silent")
+                raise ConnectionBroken("the server stopped answering")
             if self.session.syncing or any(hold.prove == "sync" for hold in self.session.holds):
                 if asked is not None and not asked.is_settled:
                     is_repeated = self._clock() - asked.sent_at < timeout / 6 - almost
                     if is_repeated or self._is_behind_replies(asked, timeout / 6):
                         continue
-                    raise ConnectionBroken("the server has no word from its leader")
+                    raise ConnectionBroken(
+                        "the server did not answer a sync, so it may be cut off from its leader"
+                    )
                 if self._clock() - self.session.proofs.ordered >= timeout / 6 - almost:
                     asked = Pending(OpCode.SYNC, SyncRequest("/"))
                     self.post(asked)
@@ -656,7 +666,7 @@ class SessionConnection:
             # If the whole process was paused, the reply may be unread: let the reader run first.
             await trio.sleep(UNANSWERED_SECONDS / 25)
             if self.heard_at == heard_at:
-                raise ConnectionBroken("the server has fallen silent")
+                raise ConnectionBroken("the server stopped answering")
 
     def _unanswered_for(self) -> float:
         firsts = [queue[0] for queue in (self._pending, self._pings, self._auths) if queue]
@@ -698,7 +708,7 @@ async def attach(
     gives = response.timeout_ms > 0
     if session is None:
         if not gives:
-            raise ConnectionBroken("the server gives no session")
+            raise ConnectionBroken("the server refused to open a session")
         return _session(response, sent_at)
     if gives and response.session_id != session.id and await _owns_anything(connection):
         # The new id owns ephemeral znodes, so it is our session, renumbered by `coord migrate`.
@@ -727,7 +737,7 @@ async def attach_read_only(
     sent_at = clock()
     response = await connection.greet(None, config, read_only=True)
     if response.timeout_ms <= 0 or not response.read_only:
-        raise ConnectionBroken("the server is not read-only")
+        raise ConnectionBroken("the server did not offer a read-only session")
     return _session(response, sent_at)
 
 
@@ -749,15 +759,23 @@ async def log_in(connection: SessionConnection, credential: bytes) -> None:
     try:
         told, proof = answer(user, password, challenge, os.urandom(32).hex().encode())
     except ValueError:
-        raise _login_refused("the server takes no passwords by SASL") from None
+        raise _login_refused(
+            "the server does not support password logins by SASL (DIGEST-MD5): use the scheme"
+            ' "digest"'
+        ) from None
     if await _next_step(connection, told) != proof:
-        raise _login_refused("the server does not know the password of this client")
+        raise _login_refused(
+            "the server could not prove that it knows this client's password: check the server's"
+            " address and its SASL users"
+        )
 
 
 async def _next_step(connection: SessionConnection, token: bytes) -> bytes:
     reply = await connection.ask_first(OpCode.SASL, SaslRequest(token))
     if reply.error:
-        raise _login_refused("the server refuses the login of this client")
+        raise _login_refused(
+            "the server refused this client's login: check the user name and the password"
+        )
     return jute.decode(SaslReply, reply.body)[0].token or b""
 
 

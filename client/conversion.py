@@ -44,7 +44,7 @@ T = TypeVar("T")
 Structure = Callable[[Any, Any], Any]
 """Builds an object of a type from dicts, lists and the like."""
 
-_JSON_NAMES = {dict: "an object", list: "a list", str: "a text", bool: "true or false"}
+_JSON_NAMES = {dict: "an object", list: "a list", str: "a string", bool: "true or false"}
 _JSON_NAMES |= {int: "a whole number", float: "a number", type(None): "null"}
 
 _IS_LENIENT = ContextVar("_IS_LENIENT", default=False)
@@ -81,7 +81,7 @@ def strict_converter() -> "cattrs.preconf.json.JsonConverter":
         def structure(value: object, cls: type) -> Any:
             if type(value) not in accepted:
                 needed = name or _json_name(kind)
-                raise ValueError(f"{needed} is needed, not {_json_name(type(value))}")
+                raise ValueError(f"expected {needed}, not {_kind_of(value)}")
             return (cls if isinstance(cls, EnumType) else make or kind)(value)  # as a StrEnum
 
         return structure
@@ -120,7 +120,7 @@ def _duration(value: str | float) -> timedelta:
 
 def _duration_text(value: timedelta) -> str:
     if not isinstance(value, timedelta):
-        raise ValueError(f"a timedelta is needed, not {value!r:.40}")  # noqa: TRY004
+        raise ValueError(f"expected a timedelta, not {value!r:.40}")  # noqa: TRY004
     whole = abs(value)
     parts = [(whole.days, "d"), (whole.seconds // 3600, "h"), (whole.seconds // 60 % 60, "m")]
     parts.append((whole.seconds % 60, "s"))
@@ -136,10 +136,10 @@ def _decimal(value: object) -> "decimal.Decimal":
             isinstance(value, float)
             and len(number.normalize().as_tuple().digits) > sys.float_info.dig
         ):
-            raise ValueError("a number with so many digits is exact only as a text: quote it")
+            raise ValueError("this number has too many digits to be read exactly: put it in quotes")
         if number.is_finite():
             return number
-    raise ValueError(f"{value!r:.40} is no number")
+    raise ValueError(f"expected a decimal number, not {value!r:.40}")
 
 
 def _moment(kind: type[date], value: str | date) -> date:
@@ -169,7 +169,7 @@ def _made_of(
         def structure(value: object, cls: Any) -> Any:
             if not isinstance(value, accepted):
                 needed = _json_name(accepted[0])
-                raise ValueError(f"{needed} is needed, not {_json_name(type(value))}")  # noqa: TRY004
+                raise ValueError(f"expected {needed}, not {_kind_of(value)}")  # noqa: TRY004
             return made(value, cls)
 
         return structure
@@ -223,7 +223,9 @@ def _mapping(converter: "cattrs.Converter", cls: Any) -> Structure:
     def structure(value: dict[Any, Any], cls: Any) -> Any:
         keyed = {key_of(key): each for key, each in value.items()}
         if len(keyed) != len(value):
-            raise ValueError("two keys mean the same")
+            raise ValueError(
+                'two keys convert to the same value, as "1" and "01" do: remove one of them'
+            )
         return make(keyed, cls)
 
     return structure
@@ -237,7 +239,7 @@ def _choose(value: object, cls: Any) -> Any:
     for choice in get_args(cls):
         if type(choice) is type(value) and choice == value:
             return choice
-    raise ValueError(f"{' or '.join(map(repr, get_args(cls)))} is needed, not {value!r}")
+    raise ValueError(f"expected {' or '.join(map(repr, get_args(cls)))}, not {value!r}")
 
 
 def _record(converter: "cattrs.Converter", cls: Any) -> Structure:
@@ -313,6 +315,10 @@ def _mend_duration(raw: Any, fault: Mapping[str, Any]) -> bool:
     return True
 
 
+def _kind_of(value: object) -> str:
+    return "a number with a decimal point" if type(value) is float else _json_name(type(value))
+
+
 def _json_name(kind: type) -> str:
     return _JSON_NAMES.get(kind, kind.__name__)
 
@@ -358,13 +364,16 @@ class Codec:
             or kind in (bool, int, float, str)
         )
         if is_exact and not isinstance(value, int | float if kind is float else kind):
-            raise ValueError(f"an object of {kind.__name__} is needed, not {value!r:.40}")
+            raise ValueError(f"value must be an instance of {kind.__name__}, not {value!r:.40}")
         try:
             return self.dumps(self.converter.unstructure(value, unstructure_as=cls))
         except AttributeError as error:  # as for a text in a field for an Enum
             raise ValueError(f"a field of {value!r:.200} has the wrong type: {error}") from error
         except TypeError as error:
-            error.add_note("what is no attrs class or dataclass needs a hook: see strict_converter")
+            error.add_note(
+                "the codec cannot encode this type: use a dataclass or an attrs class, or"
+                " register a hook on client.strict_converter()"
+            )
             raise
 
 
@@ -373,7 +382,7 @@ def parsed(codec: Codec, data: bytes) -> Any:
     try:
         return codec.loads(data)
     except (ValueError, RecursionError) as error:
-        raise BadData([f"not {codec.name}: {error}"]) from error
+        raise BadData([f"the data are not {codec.name}: {error}"]) from error
 
 
 def structured(codec: Codec, raw: Any, cls: type[T], *, ignore_unknown: bool = False) -> T:
@@ -399,10 +408,18 @@ def readable(codec: Codec, value: object, cls: Any) -> bytes:
     try:
         back = codec.decode(data, cls)
     except BadData as error:
-        error.add_note("nothing was written, because no reader could decode it")
+        error.add_note(
+            "nothing was written, because readers could not decode this value: make it fit its"
+            " class"
+        )
         raise
     if (codec is JSON or codec is TOML) and not _is_same(value, back):
-        raise BadData([f"{value!r:.200} is not written: it would be read as {back!r:.200}"])
+        raise BadData(
+            [
+                f"{value!r:.200} was not written, because readers would get {back!r:.200}: make"
+                " each field fit its type"
+            ]
+        )
     return data
 
 
@@ -453,11 +470,11 @@ JSON = _built_in("JSON", from_json, to_json)
 
     assert JSON.decode(b'{"host": "a", "port": 80}', Service) == Service("a", 80)
 
-A `timedelta` is a text such as "1h30m", or a number of seconds. A `Decimal` is a text or a number,
-and a `UUID` a text. A pydantic model validates by its own rules. From pydantic 2.12 on, it refuses
-unknown keys too, unless it sets `extra`.
+A `timedelta` is a string such as "1h30m", or seconds. A `Decimal` is a string or a number,
+and a `UUID` a string. A pydantic model validates by its own rules. From pydantic 2.12 on, it
+refuses unknown keys too, unless it sets `extra`.
 
-The first conversion in a process imports `cattrs`, which blocks Trio's loop for about 20 ms. Read
+The first conversion in a process imports `cattrs`, which blocks the client for 20 ms. Read
 `JSON.converter` to import it earlier.
 """
 

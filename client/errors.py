@@ -72,7 +72,9 @@ class ReplyLost(ConnectionLoss):
     """
 
     def __init__(self, zxid: int, session: Session | None) -> None:
-        super().__init__("the connection broke before the reply came")
+        super().__init__(
+            "the connection broke before the reply arrived, so the request may or may not have run"
+        )
         self.zxid = zxid
         """If the request ran, its zxid is greater than this one."""
         self.session = session
@@ -82,7 +84,9 @@ class MultiFailed(Exception):
     """Nothing was applied, because one of the writes failed. Users get that write's `error`."""
 
     def __init__(self, place: int, error: ZooKeeperError) -> None:
-        super().__init__(f"operation {place + 1} of a multi: {error!r}")
+        super().__init__(
+            f"operation {place + 1} of a transaction failed, so none was applied: {error!r}"
+        )
         self.place = place
         """The position of the failed write, from 0."""
         self.error = error
@@ -118,9 +122,13 @@ class OutcomeUnknown(PicklableError, ConnectionLoss):
     """
 
     def __init__(self, operation: str, path: str) -> None:
-        super().__init__(f"{operation} {path}: the reply was lost, it may have been done or not")
+        super().__init__(
+            f"{operation} {path}".rstrip()
+            + ": the reply was lost, so the write may or may not have been applied. Read the data"
+            " to find out before you retry"
+        )
         self.operation = operation
-        """The method that was called, as "set"."""
+        """The method that was called, such as "set"."""
         self.path = path
         """The znode it was about, without the chroot; "" for a transaction."""
 
@@ -141,14 +149,16 @@ class NotAllPut(PicklableError):
 
     def __init__(self, failures: Mapping[str, Exception], total: int) -> None:
         path, first = next(iter(failures.items()))
-        reason = f"the first is {path}: {type(first).__name__}: {first}"
-        super().__init__(f"{len(failures)} of {total} znodes were not put; {reason}")
+        reason = f"the first failure is {path}: {type(first).__name__}: {first}"
+        super().__init__(
+            f"{len(failures)} of {total} znodes were not written (see error.failures); {reason}"
+        )
         self.failures = failures
         """The error of each, by its path."""
 
 
 class Away(ConnectionLoss):
-    """There is no connection, and when_away="fail" or `connect_timeout` has passed.
+    """There is no connection, and the client may not wait: see `when_away` and `connect`.
 
     Nothing was sent. The text gives the reason for each server that was tried.
 
@@ -174,7 +184,7 @@ class SessionChanged(SessionExpired):
 
 
 class ClientClosed(Exception):
-    """The block of `connect` has ended, and with it this client.
+    """The client is closed, because the block of `connect` has ended.
 
     async with connect("host:2181") as zk:
         await zk.sync()
@@ -185,8 +195,14 @@ class ClientClosed(Exception):
     """
 
 
-CLOSED = "the client is closed"
+CLOSED = "the client is closed, because the block of connect() has ended"
 """The reason given when a client's close ends a request or a hold."""
+
+
+FORKED = (
+    "this client belongs to the parent process and cannot be used after a fork: connect again in"
+    " the child, or use a shared() client"
+)
 
 
 class ForeignUse(RuntimeError):
@@ -201,6 +217,9 @@ class ForeignUse(RuntimeError):
 
 BLOCK_ENDED = "its block has ended"
 """The reason of `LockLost` when a task uses a hold after its normal release."""
+
+DELETED = "the holder's znode was deleted"
+"""The reason of `LockLost` when another client has removed the holder."""
 
 
 class LockLost(PicklableError):
@@ -218,13 +237,13 @@ class LockLost(PicklableError):
     """
 
     def __init__(self, path: str, token: int, reason: str) -> None:
-        super().__init__(f"{path} (token {token}): {reason}")
+        super().__init__(f"{path} (token {token}) is no longer held: {reason}")
         self.path = path
         """The lock."""
         self.token = token
         """The fencing token of the hold that was lost."""
         self.reason = reason
-        """What ended it, in words."""
+        """Why the hold has ended."""
 
 
 class NothingToGuard(LockLost, NoNode):
@@ -283,7 +302,10 @@ class StaleToken(PicklableError):
     """
 
     def __init__(self, token: int, highest: int) -> None:
-        super().__init__(f"token {token} is stale: {highest} has been seen")
+        super().__init__(
+            f"the fencing token {token} is stale, because {highest} has been seen: its holder has"
+            " lost the lock and must stop"
+        )
         self.token = token
         """The token that was refused."""
         self.highest = highest
@@ -294,9 +316,9 @@ class StaleToken(PicklableError):
 
 _FORBIDDEN: Final = {
     r"[\0-\x1f\x7f-\x9f]": "is a control character",
-    r"[\ud800-\udfff]": "is a surrogate, as Python has for bytes that are no UTF-8",
-    r"[\ue000-\uf8ff]": "is for private use",
-    r"[\ufff0-\uffff]": "is one of Unicode's specials",
+    r"[\ud800-\udfff]": "is a surrogate, which stands for a byte that is not UTF-8",
+    r"[\ue000-\uf8ff]": "is a private-use character",
+    r"[\ufff0-\uffff]": "is in Unicode's Specials block",
     r"[\U00010000-\U0010ffff]": "is beyond U+FFFF, as most emoji are",
 }
 """The characters that ZooKeeper allows in no path, and coord neither."""
@@ -317,16 +339,25 @@ def refusal(code: int, request: object, own: Callable[[str], str]) -> ZooKeeperE
     needed = parent_of(path) if makes else path
     if code == NoNode.code and needed == "/" and path != full:
         chroot = full if path == "/" else full.removesuffix(path)
-        error.add_note(f"the chroot {chroot} is not there; create -p makes it (makepath=True)")
+        error.add_note(
+            f"the chroot {chroot} does not exist: create it with makepath=True (in the shell:"
+            " create -p)"
+        )
     elif code == NoNode.code and makes and not error.reason:
         error.reason = (
             f"its parent {needed} does not exist: create the parent first, or pass makepath=True to"
             " zk.create (in the shell: create -p)"
         )
     if code == Unimplemented.code and isinstance(request, CreateTtlRequest):
-        error.add_note("the servers permit no time to live; those of coord do with `ttl = true`")
+        error.add_note(
+            "the servers do not allow a time to live: set `ttl = true` in the configuration of"
+            " coord's replicas"
+        )
     if code == InvalidAcl.code:
-        error.add_note('it names nobody, or the id "auth" without an identity: see add_auth')
+        error.add_note(
+            'the ACL is empty, has an invalid id, or uses the scheme "auth" although this client'
+            " has not logged in: correct it, or log in first (auth, COORD_AUTH or add_auth)"
+        )
     return error
 
 
@@ -336,10 +367,10 @@ def fault_of_path(path: str) -> str:
         if found := re.search(forbidden, path):
             name = f"U+{ord(found[0]):04X} {unicodedata.name(found[0], '')}".rstrip()
             way = "escape the name, as with urllib.parse.quote"
-            return f"a path cannot have {found[0]!r} ({name}), which {why}: {way}"
+            return f"a path must not contain {found[0]!r} ({name}), which {why}: {way}"
     for name in path.split("/"):
         if name in (".", ".."):
-            return f"a path cannot have the name {name!r}: write it in full, from the root"
+            return f"a path must not contain the name {name!r}: write the full path from the root"
     return ""
 
 
@@ -349,9 +380,9 @@ def refused_identity(scheme: str) -> AuthFailed:
     An unknown scheme is not shown: if the user left the scheme out, that text is part of the
     secret.
     """
-    error = AuthFailed("the server refuses a credential of this client")
+    error = AuthFailed("the server refused a login of this client")
     error.reason = (
-        f"its {scheme} identity is not accepted"
+        f"check the {scheme} credential in COORD_AUTH, auth or add_auth"
         if scheme in _SCHEMES
         else "an identity in COORD_AUTH, auth or add_auth has an unknown scheme. For a password the"
         ' scheme is "digest", as in COORD_AUTH=digest:USER:PASSWORD'

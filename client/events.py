@@ -163,7 +163,7 @@ class FilledEvents(Iteration[Event | Resynced]):
     def _show(self, change: Change) -> Event:
         event = Event(change.kind, self._calls.user_path(change.path), change.zxid)
         path, zxid = event.path, event.zxid
-        assert self._shown is not None, "there is a gap at the start"
+        assert self._shown is not None, "the first Resynced must come before any other event"
         known = self._shown.get(path, Known(-1, -1, -1))
         if event.kind == EventType.NODE_DATA_CHANGED:
             self._shown[path] = known._replace(mzxid=zxid)
@@ -192,7 +192,7 @@ class FilledEvents(Iteration[Event | Resynced]):
         feed.changed.clear()
 
     def _follow(self) -> None:
-        assert self._shown is not None, "there is a gap at the start"
+        assert self._shown is not None, "the first Resynced must come before any other event"
         znodes = self._feed.mirror.nodes.znodes
         for below in self._feed.changed:
             if below in znodes:

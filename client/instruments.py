@@ -30,7 +30,7 @@ class State(enum.Enum):
     AWAY = "away"
     """There is no connection; the session may live on."""
     EXPIRED = "expired"
-    """There is no connection, and the session has ended: a new one comes with the next."""
+    """There is no connection, and the session has ended. A reconnect opens a new one."""
     CLOSED = "closed"
     """The client takes no more requests."""
 
@@ -157,7 +157,10 @@ class Instruments:
             try:
                 getattr(each, method.__name__)(*arguments)
             except Exception:  # noqa: BLE001  (whatever it is, the client goes on)
-                _log.exception("%r fails, and is not called any more", each)
+                _log.exception(
+                    "the instrument %r has raised an error, so the client will not call it again",
+                    each,
+                )
                 self._instruments.remove(each)
 
 
@@ -173,27 +176,33 @@ class LogInstrument(Instrument):
         self._log = logger if logger is not None else LibraryLog()
 
     def request(self, call: Call) -> None:  # noqa: D102
-        self._log.debug("#%d %s %s", call.number, call.opcode.name, call.path)
+        self._log.debug("request #%d begins: %s %s", call.number, call.opcode.name, call.path)
 
     def reply(self, call: Call, error: int | None, seconds: float) -> None:  # noqa: D102
-        outcome = "given up" if error is None else f"error {error}" if error else "done"
-        self._log.debug("#%d %s after %.1f ms", call.number, outcome, seconds * 1000)
+        outcome = (
+            "got no reply"
+            if error is None
+            else f"failed with error {error}"
+            if error
+            else "succeeded"
+        )
+        self._log.debug("request #%d %s after %.1f ms", call.number, outcome, seconds * 1000)
 
     def watch(self, kind: EventType, path: str) -> None:  # noqa: D102
-        self._log.debug("%s %s", kind.name, path)
+        self._log.debug("watch event %s for %s", kind.name, path)
 
     def state(self, state: State) -> None:  # noqa: D102
         level = logging.WARNING if state is State.EXPIRED else logging.INFO
-        self._log.log(level, "%s", state.value)
+        self._log.log(level, "the client's state is now: %s", state.value)
 
     def lock_waited(self, path: str, token: int, seconds: float) -> None:  # noqa: D102
-        self._log.info("%s is held (token %d) after %.3f s", path, token, seconds)
+        self._log.info("acquired %s (token %d) after waiting %.3f s", path, token, seconds)
 
     def lock_held(self, path: str, token: int, seconds: float) -> None:  # noqa: D102
-        self._log.info("%s is given back (token %d) after %.3f s", path, token, seconds)
+        self._log.info("released %s (token %d) after holding it for %.3f s", path, token, seconds)
 
     def lock_lost(self, path: str, token: int, reason: str) -> None:  # noqa: D102
-        self._log.warning("%s is lost (token %d): %s", path, token, reason)
+        self._log.warning("lost %s (token %d): %s", path, token, reason)
 
 
 @frozen

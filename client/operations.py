@@ -247,9 +247,6 @@ class Operations(Curated):
             except BadVersion as error:
                 await explain_version(self._calls, error, DeleteRequest(full, version))
                 raise
-            except NotEmpty as error:
-                error.add_note("the znode has children: recursive=True deletes them too")
-                raise
             except ReplyLost as lost:
                 if not await LostWrite(self._requests, full, lost, idempotent).delete(version):
                     continue
@@ -470,7 +467,7 @@ class Operations(Curated):
             await self._requests.loop.add_auth(scheme, secret)
 
     async def who_am_i(self) -> list[tuple[str, str]]:
-        """Return scheme and id of each identity that the server knows of.
+        """Return the scheme and id of each of this client's identities.
 
         for scheme, name in await zk.who_am_i():
             print(scheme, name)
@@ -481,7 +478,7 @@ class Operations(Curated):
     # The ensemble.
 
     async def get_config(self, *, sync: bool = False) -> Znode:
-        """Return the configuration of the ensemble, as text; the chroot does not count here.
+        """Return the configuration of the ensemble, as text; the chroot does not apply.
 
             data, stat = await zk.get_config()
             print(data.decode())

@@ -180,6 +180,9 @@ class ExportedSession:
         return Session(self.id, self.password, proofs, is_inherited=True)
 
 
+UNCONFIRMED = "no server confirmed in time that the session is still alive"
+"""The reason of `LockLost` when a hold's latest proof is too old."""
+
 WATCH_SECONDS = 1.0
 """The interval of clock checks during a hold: the clock jumps after the machine has slept."""
 
@@ -227,7 +230,7 @@ class Watchdog:
             return math.inf
         now = self._clock()
         left = {each: session.proofs.deadline(each.prove) - now for each in session.holds}
-        reason = self.lookout.explain("no server proved in time that the session lives")
+        reason = self.lookout.explain(UNCONFIRMED)
         for each, seconds in left.items():
             if seconds <= 0:
                 each._lose(reason)

@@ -108,7 +108,10 @@ class Sharing:
     def _open(self) -> tuple[ThreadScope, Client]:
         left = seconds_left()
         if not self._opening.acquire(timeout=-1 if left is None else left):
-            raise TimeoutError(f"there is no session yet: no server answered: {self._config.hosts}")
+            raise TimeoutError(
+                "the shared client has no session yet, because no server answered in time at"
+                f" {self._config.hosts}: check that the servers run"
+            )
         try:
             if (opened := self._opened) is None:
                 scope = ThreadScope(trio_thread(), self._connect)

@@ -148,7 +148,10 @@ class ThreadBody:
     def demand(self) -> None:
         """Raise the error that ends the body, if it has to end."""
         if self.body.is_over:
-            over = Ended("the block of this body has ended from within")
+            over = Ended(
+                "the block around this call is ending, as after term.resign(): let this error"
+                " leave the block"
+            )
             self.loss = self.loss or bridge.loss_in(self._value, self.thread) or over
             raise self.loss.with_traceback(None)  # else the traceback grows with each raise
 
@@ -340,7 +343,7 @@ class ThreadScope(ThreadBody, Enterable):
 
 def _too_late(outcome: Outcome[Any]) -> TimeoutError:
     waits = "; ".join(bridge.awaited_by(outcome))
-    return TimeoutError(f"it took too long: {waits}".removesuffix(": "))
+    return TimeoutError(f"the time limit of fail_after() has passed: {waits}".removesuffix(": "))
 
 
 def _end_of(errand: Errand, answers: Answers) -> Outcome[Any]:
@@ -390,7 +393,7 @@ def _wait(
     try:
         while isinstance(outcome := _next(answers), Visit):
             if _pause_at_exit(give_up):
-                raise ClientClosed(ENDS)  # noqa: TRY301
+                raise ClientClosed(f"the client is closed, because {ENDS}")  # noqa: TRY301
             outcome.run()
     except Empty:
         give_up()
@@ -402,7 +405,7 @@ def _wait(
         refuse(end())
         raise
     if _pause_at_exit(give_up) and is_block:
-        raise ClientClosed(ENDS)
+        raise ClientClosed(f"the client is closed, because {ENDS}")
     if is_abandoned(outcome):
         _demand_bodies()
     return outcome.unwrap()

@@ -24,17 +24,19 @@ class OpenTelemetryInstrument(Instrument):
         meter = meter if meter is not None else metrics.get_meter("coord.client")
         histogram, counter = meter.create_histogram, meter.create_counter
         self._requests = histogram(
-            "coord.client.request", unit="s", description="From a request to its outcome."
+            "coord.client.request", unit="s", description="Time from a request to its outcome."
         )
         self._waits = histogram(
-            "coord.client.lock_wait", unit="s", description="How long locks were waited for."
+            "coord.client.lock_wait", unit="s", description="Time spent waiting for locks."
         )
         self._holds = histogram(
             "coord.client.lock_hold", unit="s", description="How long locks were held."
         )
         self._losses = counter("coord.client.locks_lost", description="Locks that were lost.")
-        self._events = counter("coord.client.watch_events", description="Events of watches.")
-        self._states = counter("coord.client.states", description="Changes to each state.")
+        self._events = counter("coord.client.watch_events", description="Watch events received.")
+        self._states = counter(
+            "coord.client.states", description="Changes of the connection's state, by new state."
+        )
         self._spans: dict[Call, Span] = {}
 
     def request(self, call: Call) -> None:  # noqa: D102

@@ -105,7 +105,7 @@ def demanded(guard: Guard | None, calls: Calls) -> tuple[MultiOperation, ...]:
 
 def _guard(given: object) -> Guard:
     if not isinstance(given, Guard):
-        raise ValueError(f"a guard must be what held.guard() returns, not {given!r:.40}")  # noqa: TRY004
+        raise ValueError(f"guard must be the result of held.guard(), not {given!r:.40}")  # noqa: TRY004
     return given
 
 
@@ -154,7 +154,7 @@ class Snapshot(Collector[MultiOperation]):
     It needs coord, or ZooKeeper 3.6 or later. Older servers answer Unimplemented.
     """
 
-    _forgotten = "nobody has called read() of this snapshot, so nothing was read"
+    _forgotten = "a snapshot was dropped without read(), so nothing was read: call its read()"
 
     def get(self, path: str) -> None:
         """Read the znode at `path`; the result is a `Znode`."""
@@ -199,7 +199,10 @@ class Transaction(Collector[MultiOperation]):
     note that names the write. Raises OutcomeUnknown when the reply was lost.
     """
 
-    _forgotten = "nobody has entered this transaction, or called commit(), so nothing was written"
+    _forgotten = (
+        "a transaction was dropped without a commit, so nothing was written: use it in a `with`"
+        " block, or call its commit()"
+    )
 
     def __init__(
         self, calls: Calls, full: Paths, send: Callable[..., Awaitable[list[Any]]] | None = None
@@ -289,7 +292,10 @@ class Transaction(Collector[MultiOperation]):
         """
         self._is_used = True
         if self._is_committing:
-            raise RuntimeError("this transaction is being committed already")
+            raise RuntimeError(
+                "this transaction is being committed already: wait for that commit, or use one"
+                " transaction for each task"
+            )
         if self._applied == len(self._items):
             return self.results
         writes, self._is_committing = tuple(self._items), True
@@ -314,8 +320,8 @@ class Transaction(Collector[MultiOperation]):
             operation = writes[failed.place]
             path = self._calls.user_path(getattr(operation.request, "path", ""))
             failed.error.add_note(
-                f"operation {failed.place + 1} of {len(writes)}"
-                f" ({operation.opcode.name.lower()} {path}); nothing was done"
+                f"operation {failed.place + 1} of {len(writes)} ({operation.opcode.name.lower()}"
+                f" {path}) failed, so the transaction wrote nothing"
             )
             if isinstance(failed.error, BadVersion):
                 earlier = [each.request for each in writes[: failed.place]]
@@ -373,7 +379,9 @@ class Answer(Pending, Curated, Generic[Result]):
     def result(self) -> Result:
         """Return the result, or raise the request's error: OutcomeUnknown for a lost write."""
         if not self.is_settled:
-            raise RuntimeError("the batch has not been sent")
+            raise RuntimeError(
+                "the batch has not been sent yet: call result() after its block, or after send()"
+            )
         try:
             return cast("Result", self.decoded(self._decode, self._own))
         except ReplyLost as lost:
@@ -405,7 +413,10 @@ class Batch(Collector[Answer[Any]]):
     for `set`, the failure is logged as a warning.
     """
 
-    _forgotten = "nobody has entered this batch, or called send(), so nothing was sent"
+    _forgotten = (
+        "a batch was dropped unsent, so its requests did not run: use it in a `with` block, or"
+        " call its send()"
+    )
 
     def get(self, path: str) -> Answer[Znode]:
         """Read the znode at `path`."""
@@ -523,7 +534,8 @@ def _warn(failures: Sequence[Exception]) -> None:
         kinds = Counter(type(each).__name__ for each in failures)
         told = ", ".join(f"{count} {kind}" for kind, count in kinds.items())
         _log.warning(
-            "requests of a batch failed and their results were never read: %s; first %s",
+            "requests of a batch failed and their results were never read: %s; first %s. Call"
+            " result() on each answer to handle its error",
             told,
             failures[0],
         )

@@ -99,7 +99,7 @@ class Typed(Generic[T]):
                 await run_users_code(self._codec.decode, znode.data, self._cls), znode.stat
             )
         except BadData as error:
-            error.add_note(f"at {self._path}, version {znode.stat.version}")
+            error.add_note(f"the invalid data are at {self._path}, version {znode.stat.version}")
             raise
 
     async def create(
@@ -171,7 +171,7 @@ class Typed(Generic[T]):
         """
         guards = demanded(guard, self._calls)
         operation = exactly_once.Operation(self._calls, self._full, "update")
-        with await self._lines.take(f"{self._full} for a change", alone=True, wait=True):
+        with await self._lines.take(f"{self._full} (update)", alone=True, wait=True):
             while True:
                 found = since or await self.get()
                 value: T = change if since else change(found.value)

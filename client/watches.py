@@ -70,7 +70,7 @@ class Iteration(Curated, Generic[Item]):
         with trio.CancelScope() as waiting:
             self._waiting.add(waiting)
             try:
-                with self._calls.waiting_for("news of", self._path):
+                with self._calls.waiting_for("a change of", self._path):
                     return await self._next()
             finally:
                 self._waiting.discard(waiting)
@@ -92,6 +92,9 @@ class Iteration(Curated, Generic[Item]):
         self.stop()
 
     def __del__(self) -> None:
+        self._dropped()
+
+    def _dropped(self) -> None:
         self.stop()
 
     def stop(self) -> None:

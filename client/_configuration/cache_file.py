@@ -32,11 +32,22 @@ class CacheFile:
             files = {path: text.encode("latin-1") for path, text in raw["files"].items()}
             if raw["path"] == self._path and "/" in files:
                 return release_in(raw), files
-            _log.warning("%s is ignored: it is for %s, not %s", self.file, raw["path"], self._path)
+            _log.warning(
+                "ignoring the cache file %s, because it holds the configuration at %s, not at %s:"
+                " give each configuration its own cache_file",
+                self.file,
+                raw["path"],
+                self._path,
+            )
         except FileNotFoundError:
             pass
         except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:
-            _log.warning("%s is ignored: %r", self.file, error)
+            _log.warning(
+                "ignoring the cache file %s, which cannot be read: %r. The next valid"
+                " configuration will replace it",
+                self.file,
+                error,
+            )
         return None
 
     def store(self, release: Release, files: Mapping[str, bytes]) -> None:
@@ -52,6 +63,10 @@ class CacheFile:
                 os.fsync(stream.fileno())
             new.replace(self.file)
         except OSError as error:
-            _log.warning("cannot keep the configuration for a start without servers: %s", error)
+            _log.warning(
+                "cannot write the configuration's cache file: %s. Until that is fixed, this"
+                " program cannot start with the latest configuration while the servers are down",
+                error,
+            )
             with suppress(OSError):
                 new.unlink()

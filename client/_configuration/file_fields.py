@@ -74,7 +74,9 @@ class FileFields:
         for name in names:
             child, key = child_of(path, name), _key_of(name, fields)
             if key in raw:
-                self._problems.append(f"{child[1:]} is a second file for {key!r}")
+                self._problems.append(
+                    f"two znodes give the field {key!r}: remove {child[1:]} or the other one"
+                )
             elif fields is None:
                 raw[key] = self._value(child, item)
             elif key in fields:

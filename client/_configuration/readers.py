@@ -87,7 +87,9 @@ class ReleaseReporter:
 
     def __init__(self, calls: Calls, full: str, name: str) -> None:
         if not isinstance(name, str) or not name:
-            raise ValueError(f"the name of a reader must be a text, not {name!r}")
+            raise ValueError(
+                f"name must be a non-empty string that identifies this reader, not {name!r}"
+            )
         self.report = ReaderReport(name)
         self._calls = calls
         self._full = full
@@ -143,7 +145,8 @@ class ReleaseReporter:
 
     def _tell_of(self, error: ZooKeeperError) -> None:
         _log.warning(
-            "the reader %s works, but cannot report: %r. It must be able to create znodes below %s",
+            "the reader %s gets its configuration, but cannot report to `coord config status`:"
+            " %r. Allow it to create znodes below %s",
             self.report.name,
             error,
             self._calls.user_path(self._folder),

@@ -90,7 +90,7 @@ class Asker(ABC):
     def describe(self) -> str:
         """Return the asker's name and current line."""
         if (who := self.who) is None:
-            return "a block that was left open"
+            return "a `with` block that was left open"
         name, line = self._find(who)
         return f"the {name}" if line is None else f"the {name} (at {line})"
 

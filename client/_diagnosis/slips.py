@@ -1,9 +1,11 @@
 """Errors that name the right way after a natural slip: a word of another flavour, or of kazoo.
 
-Frameworks ask `hasattr` and `isinstance` whether an object needs `with`, `for` or `await`, and must
-still get the true answer. So a missing `with` gets only one of its two methods, and that is a
-`Guess`, which raises an AttributeError when it is looked up. `for` and `await` have only one method
-each, so no class has those only to refuse them.
+Programs ask `hasattr` and `isinstance` which protocols an object has, and must get the true answer:
+
+1. The missing kind of `with` gets only one of its two methods. That is a `Guess`, which raises an
+   AttributeError when it is looked up.
+2. `for` over an async iterator is explained by `__getitem__`, which Python tries after `__iter__`.
+3. `await` and `async for` have no such way, so they get Python's own errors.
 """
 
 import sys
@@ -88,17 +90,25 @@ def _advice(instance: object, otherwise: str) -> str:
     return otherwise if advise is None else str(advise(instance))  # type: ignore[call-arg]
 
 
+def _refuse_for(instance: object, _index: object) -> NoReturn:
+    raise TypeError(f"{type(instance).__qualname__} is an async iterator: write `async for`")
+
+
+def is_refusal(member: object) -> bool:
+    """Whether `explain_protocols` has added this member."""
+    return isinstance(member, Guess) or member is _refuse_for
+
+
 def explain_protocols(cls: type) -> None:
-    """Make a class that has `with` in one flavour explain the statement of the other."""
+    """Make a class that has `with` or `for` in one flavour explain the statements of the other."""
     own = vars(cls)
     if "__aenter__" in own:
         setattr(cls, f"__{_FIRST}__", WrongStatement("", "is asynchronous: write `async with`"))
     elif "__enter__" in own:
-        way = (
-            f"of client.blocking is not asynchronous. With asyncio, begin with `{IN_ASYNCIO}`; else"
-            " write plain `with`"
-        )
+        way = f"is not asynchronous: write plain `with`, or with asyncio begin with `{IN_ASYNCIO}`"
         setattr(cls, f"__a{_FIRST}__", WrongStatement("", way))
+    if "__anext__" in own:
+        setattr(cls, "__getitem__", _refuse_for)  # noqa: B010  (no class declares it)
 
 
 def refuse_block(cls: type, way: str) -> None:

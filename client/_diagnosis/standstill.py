@@ -113,8 +113,9 @@ def watch_end(path: str, body: trio.lowlevel.Task, has_ended: Callable[[], bool]
             stack = traceback.StackSummary.extract(body.iter_await_frames())
             if not any(each.filename in _PATIENT for each in stack):
                 _log.warning(
-                    "the hold of %s is lost, but its body goes on, as it waits for a thread or is"
-                    " shielded, at %s: call held.check() before each side effect there",
+                    "%s is no longer held, but the code in its block goes on, because it waits"
+                    " for a thread or is shielded from cancellation, at %s: call held.check()"
+                    " before each side effect there",
                     path,
                     _line_in(reversed(stack)),
                 )
@@ -161,7 +162,11 @@ class Lookout(trio.abc.Instrument):
     def explain(self, reason: str) -> str:
         """Return the reason, with the line that blocked Trio if one did."""
         at = self._blocked
-        return reason if at is None else f"{reason}, for Trio was blocked at {at}"
+        return (
+            reason
+            if at is None
+            else f"{reason}, because the program blocked Trio's event loop at {at}"
+        )
 
     def end(self) -> None:
         """Stop the thread."""
@@ -179,7 +184,7 @@ class Lookout(trio.abc.Instrument):
                 self._blocked = line_of(self._trio)
                 if self._blocked is not None:
                     _log.warning(
-                        "Trio is blocked, and its holds will be lost, at %s: call what blocks"
-                        " with trio.to_thread.run_sync",
+                        "the program blocks Trio's event loop at %s, so its locks will be lost:"
+                        " run blocking code with trio.to_thread.run_sync",
                         self._blocked,
                     )

@@ -55,7 +55,11 @@ class Answers:
         try:
             self._loop = asyncio.get_running_loop()
         except RuntimeError:
-            text = "this is for asyncio, which does not run here: see client.connect for Trio"
+            text = (
+                "client.asyncio needs a running asyncio event loop, and this thread has none:"
+                " call it inside asyncio.run(), or use client.blocking.connect() in plain Python"
+                " and client.connect() with Trio"
+            )
             raise RuntimeError(text) from None
         self._mailbox = _mailbox_of(self._loop)
         self._queue: asyncio.Queue[Outcome[Any] | Visit] = asyncio.Queue()
@@ -122,7 +126,7 @@ async def _wait(
     try:
         while isinstance(outcome := await answers.get(), Visit):
             if await _pause_at_exit(give_up):
-                raise ClientClosed(ENDS)
+                raise ClientClosed(f"the client is closed, because {ENDS}")
             await outcome.run()
     except asyncio.CancelledError as cancelled:
         give_up()
@@ -130,14 +134,14 @@ async def _wait(
         _note_wait(cancelled, end)
         raise
     if await _pause_at_exit(give_up) and is_block:
-        raise ClientClosed(ENDS)
+        raise ClientClosed(f"the client is closed, because {ENDS}")
     error = getattr(outcome, "error", None)
     if isinstance(error, Abandoned):  # a body around the call has to end
         raise asyncio.CancelledError
     if isinstance(error, ClientClosed) and error.args == (CLOSED,):
         raise ClientClosed(
-            f"{CLOSED}: its block has ended, as a generator's does with its event loop. For one"
-            " client in several loops use client.asyncio.shared()"
+            f"{CLOSED}. A block in an async generator also ends with its event loop: to use one"
+            " client in several loops, call client.asyncio.shared()"
         )
     return outcome.unwrap()
 
@@ -268,8 +272,9 @@ class TaskBody:
         function = getattr(task.get_coro(), "__name__", "")
         if self.body.holds and function in ("__aenter__", "enter_async_context"):
             _log.warning(
-                "a block was entered in a task of its own, so nothing cancels its body when what it"
-                " holds is lost: enter it within asyncio.timeout(), not with asyncio.wait_for()"
+                "a lock or another hold was entered in a separate task, so the client cannot"
+                " cancel your code if the hold is lost: limit the wait with timeout= or"
+                " asyncio.timeout(), not with asyncio.wait_for()"
             )
 
     def _is_gone(self) -> bool:
@@ -290,8 +295,9 @@ class TaskBody:
                 _mailbox_of(task.get_loop()).put(self._cancel)
         elif self._handles and self.body.holds and PROCESS.ended_by is None:
             _log.warning(
-                "the hold of %s is lost, and nothing is cancelled, for the task that entered its"
-                " block has ended: write with held.client, or call held.check() first",
+                "%s is no longer held, but the client cannot cancel your code, because the task"
+                " that entered the block has ended: write through held.client, or call"
+                " held.check() before each side effect",
                 self.body.holds[0].path,
             )
 
@@ -414,7 +420,10 @@ class Asyncio(Flavour):
 
         async def call(value: Any) -> None:
             if loop.is_closed():
-                raise RuntimeError("the event loop in which it was given is closed")
+                raise RuntimeError(
+                    "on_change cannot run, because the event loop that called zk.config() is"
+                    " closed: call zk.config() again in the new loop"
+                )
             future, ended = asyncio.run_coroutine_threadsafe(here(value), loop), trio.Event()
             future.add_done_callback(lambda _future: thread.soon(ended.set))
             try:

@@ -36,7 +36,8 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.self_deadlock import ASKER, Asker
 from coord.client._flavours.mailbox import Mailbox
 from coord.client._process.exit_and_fork import FORGETTERS, PROCESS, THREAD_NAME, notice_fork
-from coord.client.errors import ClientClosed, ForeignUse, LockLost
+from coord.client.errors import FORKED, ClientClosed, ForeignUse, LockLost
+from coord.client.session import UNCONFIRMED
 from coord.client.watches import Iteration
 from coord.frozen import define, frozen
 from coord.host.clock import boottime, steady_trio
@@ -89,8 +90,9 @@ def refuse_green(module: str) -> None:
     else:
         return
     raise RuntimeError(
-        f"this client needs real threads, and {name} has patched the process: use workers with"
-        f" threads (gunicorn -k gthread, celery -P threads), or kazoo with its handler for {name}"
+        f"coord's client needs real threads, but {name} has monkey-patched this process: use"
+        " workers with threads (gunicorn -k gthread, celery -P threads), or kazoo with its"
+        f" handler for {name}"
     )
 
 
@@ -139,7 +141,10 @@ class TrioThread:
             except BaseException as error:  # for example, no free file descriptor
                 if is_running:
                     raise
-                error.add_note("the clients need a thread that runs Trio")
+                error.add_note(
+                    "coord's client could not start its background thread: check the limits on"
+                    " threads and open files (ulimit -u, ulimit -n)"
+                )
                 begun.put(Error(error))
 
         refuse_green("thread")
@@ -161,9 +166,12 @@ class TrioThread:
     def soon(self, function: Callable[..., object], *arguments: object) -> None:
         """Schedule a synchronous function in the thread."""
         if sys.is_finalizing():  # Python has stopped the thread: a caller would wait for ever
-            raise ClientClosed("the process has ended, and with it all clients")
+            raise ClientClosed(
+                "the client is closed, because Python is shutting down: make this call before the"
+                " program ends"
+            )
         if self.is_foreign:
-            raise ForeignUse("this is a fork of the process that connected: connect anew in it")
+            raise ForeignUse(FORKED)
         self._mailbox.put(function, *arguments)
 
     def spawn(self, function: Callable[[], Awaitable[None]], context: Context) -> None:
@@ -183,7 +191,10 @@ class TrioThread:
         """Raise RuntimeError if the caller must not wait: it is this thread, or a greenlet."""
         refuse_green("thread")
         if self.is_current:
-            raise RuntimeError("this call runs in the clients' thread, so it would wait for itself")
+            raise RuntimeError(
+                "this call was made in the client's background thread, where it would deadlock:"
+                " do not call the client from an instrument or from open_stream"
+            )
 
     def ask(self, function: Callable[[], Result]) -> Result:
         """Run a quick synchronous function in the thread, and return its result."""
@@ -227,7 +238,7 @@ def loss_in(value: Any, thread: TrioThread) -> LockLost | None:
     """Return the error of the first lost hold in the value of a block, if any."""
     for each in holds_in(value):
         if thread.ask_hold(each, each.seconds_left) <= 0:
-            return LockLost(each.path, each.token, each.lost or "its proof is too old")
+            return LockLost(each.path, each.token, each.lost or UNCONFIRMED)
     return None
 
 
@@ -308,8 +319,8 @@ class Body:
                 goes_on = not self._ended.is_set() and PROCESS.ended_by is None
                 if goes_on and (line := standstill.line_of(self.runs_in) or self._line()):
                     _log.warning(
-                        "a hold is lost, but its body goes on, at %s:"
-                        " call held.check() before each side effect there",
+                        "a lock or another hold is lost, but the code in its block goes on, at"
+                        " %s: call held.check() before each side effect there",
                         line,
                     )
                 await self._until_ended()

@@ -25,7 +25,7 @@ import trio
 
 from coord.client import Answer, Batch, Cache, Client, ConfigWatch, Held
 from coord.client._diagnosis.completion import Curated, Former, unlisted
-from coord.client._diagnosis.slips import Guess, made_directly
+from coord.client._diagnosis.slips import Guess, is_refusal, made_directly
 from coord.client._flavours.bridge import HOME, Errand, ReadErrand, TrioThread, Visit
 from coord.client._flavours.cache_view import VIEWED, WAITS, CacheView
 from coord.client._process.worker_threads import run_blocking
@@ -92,7 +92,10 @@ class Remote(Curated):
         return repr(self._target)
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError(f"a {type(self).__name__} stays in its process: connect in the other one")
+        raise TypeError(
+            f"a {type(self).__name__} cannot be pickled or copied: connect again in the other"
+            " process, or pass it a shared() client"
+        )
 
 
 def _in_thread(value: Any) -> Any:
@@ -106,7 +109,7 @@ def _ask_hold(remote: Remote, function: Make) -> Any:
 def _stop(remote: Remote) -> None:
     """Stop a watch whose proxy the program has dropped."""
     if not remote._thread.is_foreign:
-        remote._thread.soon(remote._target.stop)
+        remote._thread.soon(remote._target._dropped)
 
 
 class Flavour(ABC):
@@ -157,7 +160,7 @@ class Flavour(ABC):
         members["_hidden"] = " ".join({*unlisted(cls), *FOR_TRIO})
         for name in type.__dir__(cls):
             member = inspect.getattr_static(cls, name)
-            if name.startswith("_") and name not in PROTOCOLS:
+            if name.startswith("_") and (name not in PROTOCOLS or is_refusal(member)):
                 continue
             member = getattr(cls, name) if isinstance(member, Former) else member
             if isinstance(member, Guess):
@@ -209,7 +212,7 @@ class Flavour(ABC):
         """Run a coroutine in the Trio thread. Its callback arguments run in the caller."""
         WAITS.count += 1
         read = READS.get(function.func)
-        if read is not None and type(remote._target) is Client and "sync" not in function.keywords:
+        if read and type(remote._target) is Client and function.keywords.keys() <= {"path"}:
             batch = remote._target.batch()
             batch._is_used = True  # no warning: the request is sent without `batch.send`
             answer = read(batch, *function.args[1:], **function.keywords)

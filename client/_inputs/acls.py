@@ -23,7 +23,10 @@ def acl_of_text(text: str) -> tuple[Acl, ...]:
     while end < len(text):
         found = _ENTRY.match(text, end)
         if found is None or not found[3] or set(found[3]) - set(PERMISSION_OF):
-            raise ValueError('an ACL is written scheme:id:cdrwa,…, as "auth::cdrwa,world:anyone:r"')
+            raise ValueError(
+                "an ACL must be entries of the form scheme:id:permissions, with permissions from"
+                ' "cdrwa", such as "auth::cdrwa,world:anyone:r"'
+            )
         permissions = Permission(sum(PERMISSION_OF[letter] for letter in set(found[3])))
         entries.append(Acl(permissions, Id(found[1], found[2])))
         end = found.end()
@@ -37,11 +40,20 @@ def default_acl_of(value: Sequence[Acl | str] | str | None) -> tuple[Acl, ...]:
     entries: list[Acl] = []
     for each in value if isinstance(value, list | tuple) else [value]:
         if not isinstance(each, Acl | str):
-            raise ValueError('write a list of client.Acl, or a text such as "auth::cdrwa"')  # noqa: TRY004
+            raise ValueError(  # noqa: TRY004
+                'an ACL must be a list of client.Acl or a string such as "auth::cdrwa", not'
+                f" {type(each).__name__}"
+            )
         entries += acl_of_text(each) if isinstance(each, str) else [each]
     if not entries:
-        raise ValueError('it names nobody: write "auth::cdrwa", or leave it out for the open ACL')
+        raise ValueError(
+            'the ACL is empty, so nobody could use the znodes: write "auth::cdrwa", or leave it'
+            " out for the open ACL"
+        )
     for entry in entries:
         if entry.id.scheme == "digest" and " " in (entry.id.id or "").partition(":")[2]:
-            raise ValueError('a digest has no blank: in a URL write "%2B" for "+"')
+            raise ValueError(
+                'a digest in the ACL contains a space, probably a "+" that a URL has decoded:'
+                ' write "%2B" for "+"'
+            )
     return tuple(entries)

@@ -64,14 +64,16 @@ def data_by_path(znodes: Any) -> dict[str, bytes]:
 def refuse_no_function(name: str, given: object) -> None:
     """Raise ValueError unless `given` is callable: users pass `f()` for `f`."""
     if not callable(given):
-        raise ValueError(f"{name} must be a function, not what it returns, as {given!r:.40}")  # noqa: TRY004
+        raise ValueError(  # noqa: TRY004
+            f"{name} must be a function, not {given!r:.40}: pass the function without calling it"
+        )
 
 
 def refuse_odd_session(session: object) -> None:
     """Raise ValueError for a wrong type. The value may be secret, so the error omits it."""
     if not isinstance(session, ExportedSession | None):
         kind = type(session).__name__
-        raise ValueError(f"session must be what zk.export_session() returned, not a {kind}")  # noqa: TRY004
+        raise ValueError(f"session must be the result of zk.export_session(), not a {kind}")  # noqa: TRY004
 
 
 def refuse_odd_request(request: Any) -> None:
@@ -83,6 +85,8 @@ def refuse_odd_request(request: Any) -> None:
             raise ValueError(f"{path!r}: {fault_of_path(path)}")
         version, acl = getattr(part, "version", 0), getattr(part, "acl", None) or ()
         if not isinstance(version, int):
-            raise ValueError(f"version must be a whole number, as stat.version, not {version!r}")  # noqa: TRY004
+            raise ValueError(  # noqa: TRY004
+                f"version must be a whole number, such as stat.version, not {version!r}"
+            )
         if not all(isinstance(each, Acl) for each in acl):
-            raise ValueError("acl must be a list of client.Acl, as client.OPEN_ACL")
+            raise ValueError("acl must be a list of client.Acl objects, such as client.OPEN_ACL")

@@ -14,17 +14,17 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(found) != len(pairs):
         names = [name for name, _ in pairs]
         twice = sorted({name for name in names if names.count(name) > 1})
-        raise ValueError(f"keys that come twice: {', '.join(twice)}")
+        raise ValueError(f"an object has duplicate keys: {', '.join(twice)}")
     return found
 
 
 def _constant(name: str) -> None:
-    raise ValueError(f"{name} is no number of JSON")
+    raise ValueError(f"JSON does not allow {name}: write a finite number")
 
 
 def _finite(text: str) -> float:
     if math.isinf(number := float(text)) and "inf" not in text:  # TOML has that word
-        raise ValueError(f"{text[:40]} is too large for a number")
+        raise ValueError(f"the number {text[:40]} is too large for a float")
     return number
 
 
@@ -52,7 +52,10 @@ def from_toml(data: bytes) -> Any:
 def to_toml(raw: Any) -> bytes:
     """Return TOML. It has no null, so keys whose value is None are left out."""
     if not isinstance(raw, dict):
-        raise ValueError(f"TOML holds keys and values, not {raw!r:.40}")  # noqa: TRY004
+        raise ValueError(  # noqa: TRY004
+            f"TOML needs a table at the top level, not {raw!r:.40}: use a class or a dict, or the"
+            " JSON codec"
+        )
     return "".join(_table(raw, "")).lstrip("\n").encode()
 
 
@@ -73,7 +76,9 @@ def _key(key: object) -> str:
 
 def _inline(value: object) -> str:
     if value is None:
-        raise ValueError("TOML has no null for an item of a list")
+        raise ValueError(
+            "TOML cannot store None in a list: leave the item out, or use the JSON codec"
+        )
     if isinstance(value, dict):
         pairs = (f"{_key(key)} = {_inline(one)}" for key, one in value.items() if one is not None)
         return "{" + ", ".join(pairs) + "}"

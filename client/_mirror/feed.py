@@ -262,8 +262,8 @@ class Feed(EventListener):
             self.stale_since = self._pass_ended  # the moment of the cut that was published
         elif self.mirror.starved == STARVED_PASSES:
             _log.warning(
-                "%s changes faster than this client can read one state of it, so its watch is"
-                " behind: watch a part that changes less",
+                "%s changes faster than this client can read a consistent state of it, so its"
+                " watch lags: watch a subtree that changes less often",
                 self._calls.user_path(self.path),
             )
         self._pass_ended = trio.current_time()

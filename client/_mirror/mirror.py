@@ -331,7 +331,9 @@ class Mirror:
             self._hot.clear()
         else:
             if self._cut is not None:
-                assert not self._open, "4: a cut that was not spoiled lacks nothing after a pass"
+                assert not self._open, (
+                    "rule 4: a cut that was not spoiled must be complete after a pass"
+                )
                 self._publish(self._cut)
             omissible = self._omissible if self.starved >= PATIENCE else set()
             self._cut = Cut(zxid, self._news, self._is_whole, self.heard, omissible, set())

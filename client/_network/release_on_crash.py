@@ -33,10 +33,12 @@ _CLOSE_IN_ORDER, _RESET_AT_CLOSE = struct.pack("ii", 0, 0), struct.pack("ii", 1,
 _TCP = (socket.AF_INET, socket.AF_INET6)
 
 _REFUSALS: dict[bytes, str] = {
-    CrashVerdict.INDIRECT: "a proxy or NAT stands between this client and its server",
-    CrashVerdict.UNABLE: "the server's system cannot tell a close from a reset, as Linux can",
+    CrashVerdict.INDIRECT: "there is a proxy or NAT between this client and its server",
+    CrashVerdict.UNABLE: (
+        "the server does not run on Linux, so it cannot tell a closed connection from a reset one"
+    ),
 }
-_UNKNOWN = "the server does not know the option: it is ZooKeeper, or an older release of coord"
+_UNKNOWN = "the server is ZooKeeper or an older coord, and does not support the option"
 _EXPORTED = "the session was exported, so it outlives its process"
 
 _log = LibraryLog("lifeline")
@@ -117,17 +119,20 @@ class Lifelines:
         while isinstance(stream, trio.SSLStream):
             stream = stream.transport_stream
         if self._process != os.getpid():
-            return "this is a fork of the process that connected"
+            return "this process is a fork of the one that connected"
         if isinstance(stream, Lifeline):
             return stream
         if sys.platform == "win32":
-            return "Windows resets the connections of a process that ends"
+            return "the client runs on Windows, which resets the connections of a process that ends"
         if type(stream) is not trio.SocketStream or stream.socket.family not in _TCP:
-            return "the stream from `open_stream` is no trio.SocketStream over TCP"
+            return "open_stream has returned a stream that is not a trio.SocketStream over TCP"
         try:
             return SocketLifeline(stream.socket)
         except OSError as error:
-            return f"the client cannot control how its connection ends: {error}"
+            return (
+                "the client cannot set the socket option that decides how its connection closes:"
+                f" {error}"
+            )
 
     def attached(self, verdict: bytes) -> None:
         """Note that the newest connection has its session, and the server's answer to its offer."""
@@ -143,4 +148,8 @@ class Lifelines:
     def _fall_back(self, reason: str) -> None:
         if self._is_wanted and not self._has_warned:
             self._has_warned = True
-            _log.warning("release_on_crash falls back to the session timeout: %s", reason)
+            _log.warning(
+                "release_on_crash falls back to the session timeout, so after a crash this"
+                " client's locks stay held until its session expires: %s",
+                reason,
+            )

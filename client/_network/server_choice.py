@@ -43,7 +43,7 @@ ATTEMPT_SECONDS_MIN = 0.5
 
 WINSOCK = 10_000
 """Error numbers from this one on are Winsock's, which `os.strerror` does not know."""
-NO_NAME = "no answer yet, perhaps from the name server"
+NO_NAME = "no answer yet; the DNS may not have resolved the name"
 
 _log = LibraryLog("servers")
 
@@ -60,7 +60,10 @@ def service_of(host: str) -> "SrvRecords | None":
         from coord.client._network.srv_records import SrvRecords
     except ImportError as error:
         install = f"{sys.executable} -m pip install 'coord[srv]'"
-        fault = f"hosts: to look up {host} takes dnspython: {install}"
+        fault = (
+            f"hosts: looking up the SRV records of {host} needs the package dnspython: run"
+            f" {install}"
+        )
         raise ClientConfigError([fault]) from error
     return SrvRecords(host)
 
@@ -222,13 +225,18 @@ class ServerList:
         reasons = [f"{Address(*each)}: {why}" for each, why in self._reasons.items()]
         if self._service is not None and self._service.why:
             reasons.insert(0, self._service.why)
-        return "; ".join(reasons) or "none was tried yet"
+        return "; ".join(reasons) or "no server has been tried yet"
 
     async def complain(self, scope: trio.CancelScope) -> None:
         """Log why each server has failed, unless the scope is cancelled within TOLD_SECONDS."""
         with scope:
             await trio.sleep(TOLD_SECONDS)
-            _log.warning("no server for %.0f s, trying on: %s", TOLD_SECONDS, self.why)
+            _log.warning(
+                "no server has accepted a session for %.0f s; check the addresses and that the"
+                " servers run. The client keeps trying: %s",
+                TOLD_SECONDS,
+                self.why,
+            )
 
     def serves(self) -> None:
         """Forget why servers have failed, because one has accepted the session."""

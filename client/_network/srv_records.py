@@ -77,7 +77,10 @@ class SrvRecords:
                 found[record.target.to_text(omit_final_dot=True), record.port] = record.priority
         if not found:
             _last.pop(self._name, None)
-            raise OSError("the DNS says that there is no such service")
+            raise OSError(
+                "the name's SRV record says that the service is not available: check the name and"
+                " its records"
+            )
         return found
 
 

@@ -81,7 +81,9 @@ class Calls:
     def acls_of(self, acl: Sequence[Acl] | None) -> tuple[Acl, ...]:
         """Return a user's ACL as a tuple; None means `default_acl`."""
         if isinstance(acl, Acl):
-            raise ValueError("acl must be a list of client.Acl, as client.OPEN_ACL")  # noqa: TRY004
+            raise ValueError(  # noqa: TRY004
+                "acl must be a list of client.Acl objects, not a single one: write [acl]"
+            )
         return self.default_acl if acl is None else tuple(acl)
 
     @property
@@ -329,9 +331,11 @@ def create_flag(*, ephemeral: bool, sequence: bool, container: bool, ttl: bool) 
     refuse_odd_flags(ephemeral=ephemeral, sequence=sequence, container=container)
     ephemeral, sequence, container = bool(ephemeral), bool(sequence), bool(container)
     if ephemeral + container + ttl > 1:
-        raise ValueError("a znode is ephemeral, or a container, or has a ttl")
+        raise ValueError("ephemeral, container and ttl exclude each other: pass only one of them")
     if container and sequence:
-        raise ValueError("a container gets no number")
+        raise ValueError(
+            "container=True cannot be combined with sequence=True: pass only one of them"
+        )
     if container:
         return CreateFlag.CONTAINER
     if ttl and sequence:

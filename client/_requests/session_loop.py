@@ -42,6 +42,7 @@ from coord.client.connection import (
 )
 from coord.client.errors import (
     CLOSED,
+    FORKED,
     Away,
     ClientClosed,
     ForeignUse,
@@ -50,7 +51,7 @@ from coord.client.errors import (
     refused_identity,
 )
 from coord.client.instruments import Call, Instrument, Instruments, State
-from coord.client.session import Clock, ExportedSession, Prove, Session, Watchdog
+from coord.client.session import UNCONFIRMED, Clock, ExportedSession, Prove, Session, Watchdog
 from coord.frozen import frozen
 from coord.jute import EncodeError
 from coord.wire.connection import Notification, Reply
@@ -194,13 +195,16 @@ class SessionLoop:
     def too_old(self) -> str:
         """Return the reason to give for a hold that has no recent proof."""
         if self.is_forked:
-            return "this is a fork of the process that holds it"
-        return self.watchdog.lookout.explain("its proof is too old")
+            return "this process is a fork, and the hold belongs to its parent"
+        return self.watchdog.lookout.explain(UNCONFIRMED)
 
     async def add_auth(self, scheme: str, credential: bytes) -> None:
         """Send a credential, and keep it for later connections."""
         if scheme == SASL:
-            raise ValueError("a login by SASL comes first on a connection: give it to connect()")
+            raise ValueError(
+                "add_auth() cannot add a SASL login, which must begin a connection: pass"
+                ' auth=[("sasl", "user:password")] to connect()'
+            )
         post = partial(SessionConnection.post_auth, scheme=scheme, credential=credential)
         reply = None
         while reply is None:
@@ -403,7 +407,10 @@ class SessionLoop:
             if connection and connection.room > 0 and session in (None, connection.session):
                 return connection
             if connection is None and not waits and self._was_connected:
-                raise Away(f"there is no connection: {self.servers.why}")
+                raise Away(
+                    "the request was not sent, because there is no connection and when_away is"
+                    f" 'fail': {self.servers.why}"
+                )
             waiting = waiting or Waiting(trio.current_time(), requests, session)
             self._waiting[waiting] = None
             try:
@@ -428,9 +435,11 @@ class SessionLoop:
         if self._refusal is not None:
             raise copy(self._refusal)
         if self.is_forked:
-            raise ForeignUse("this is a fork of the process that connected: connect anew in it")
+            raise ForeignUse(FORKED)
         if trio.lowlevel.current_trio_token() is not self._trio_run:
-            raise ForeignUse("another run of Trio connected: connect anew in this one")
+            raise ForeignUse(
+                "this client belongs to another trio.run(): call connect() again in this one"
+            )
 
     @property
     def is_forked(self) -> bool:
@@ -476,7 +485,10 @@ class SessionLoop:
         with trio.move_on_after(math.inf if seconds is None else seconds):
             await self.room()
             return
-        away = Away(f"no connection within {seconds:g} s: {self.servers.why}")
+        away = Away(
+            f"no connection within {seconds:g} s (connect_timeout); check the addresses and that"
+            f" the servers run: {self.servers.why}"
+        )
         self._fail(away)  # other threads or tasks may have queued requests already
         raise copy(away)
 
@@ -535,7 +547,11 @@ class SessionLoop:
                 await goodbye.settled()
         if left := self.pending():
             first = ", ".join(str(each) for each in left[:LOGGED])
-            _log.debug("closed with %d without an outcome, first: %s", len(left), first)
+            _log.debug(
+                "the client closed while %d requests had no reply; the first are: %s",
+                len(left),
+                first,
+            )
         self._fail(self._refusal)
         self._tell_state()
 
@@ -656,16 +672,21 @@ class SessionLoop:
         )
 
     def _replace(self, connection: SessionConnection, session: Session) -> None:
-        _log.info("session %#x attached", session.id)
+        _log.info("connected with session %#x", session.id)
         asked = self.config.session_timeout
         if session is not self.session and session.timeout < asked:
-            _log.warning("asked for a session_timeout of %g s, got %g", asked, session.timeout)
+            _log.warning(
+                "the client asked for a session_timeout of %g s, but the server allows only %g s:"
+                " ask for less, or raise the servers' maximum",
+                asked,
+                session.timeout,
+            )
         self.lifelines.attached(connection.verdict)
         self.servers.serves()
         self.session = session
         session.detached = trio.Event()
         if self._connection is not None:
-            self._connection.drop("a server with a quorum was found")
+            self._connection.drop("the client left its read-only server for one with a quorum")
             self.watches.interrupt(self._connection.heard_at)
         self._install(connection)
 
@@ -698,7 +719,7 @@ class SessionLoop:
 
     def _detach(self, connection: SessionConnection) -> None:
         if self._refusal is None:
-            _log.info("connection lost: %s", connection.lost)
+            _log.info("connection lost, and the client reconnects: %s", connection.lost)
         if connection.session is not None:
             connection.session.detached.set()
         if connection is self._connection:

@@ -80,7 +80,9 @@ def seconds_to_wait(timeout: object) -> float:
         return seconds_of(timeout)
     given: Any = timeout
     if isinstance(timeout, bool) or not isinstance(timeout, numbers.Number) or math.isnan(given):
-        raise ValueError(f"timeout must be seconds, or None for no limit, not {timeout!r:.40}")
+        raise ValueError(
+            f"timeout must be a number of seconds, or None for no limit, not {timeout!r:.40}"
+        )
     return float(given)
 
 
@@ -103,7 +105,7 @@ def time_limit(seconds: float, late: type[WouldBlock] = TimedOut) -> Iterator[tr
                 raise
             raise late(*refusal.args) from None
     if limit.cancelled_caught:
-        raise late(f"{seconds:g} s have passed: {told}".removesuffix(": "))
+        raise late(f"timed out after {seconds:g} s: {told}".removesuffix(": "))
 
 
 def with_wait_limit(
@@ -115,7 +117,9 @@ def with_wait_limit(
     """
     if timeout is not None:
         if wait is not True:
-            raise ValueError("pass timeout without wait: timeout=0 tries once")
+            raise ValueError(
+                "timeout and wait cannot be combined: pass only timeout, where timeout=0 tries once"
+            )
         seconds = seconds_to_wait(timeout)
         return make(wait=True) if seconds == math.inf else _entered_within(seconds, make, TimedOut)
     if isinstance(wait, bool):

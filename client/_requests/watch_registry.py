@@ -221,7 +221,9 @@ class WatchRegistry:
         if any(each.recursive is not listener.recursive for each in listeners):
             # Servers before 3.9 keep one watch of one mode for a path and a connection.
             raise ValueError(
-                f"{listener.path} is being watched in the other mode, recursive or not"
+                f"this client already watches {listener.path} with another value of `recursive`,"
+                " and a connection can have only one of the two: use the same value, or a second"
+                " client"
             )
         listeners.append(listener)
 

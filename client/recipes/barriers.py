@@ -78,13 +78,13 @@ class Barrier:
     """
 
     path: str
-    """The path that was asked for."""
+    """The path, as the caller gave it."""
     _full: str
     _calls: Calls
     _janitor: Janitor
 
     async def close(self) -> bool:
-        """Close it; return False when it was closed already. It stays closed until `open`.
+        """Close the barrier until `open`; return False if it was closed already.
 
         gate = zk.barrier("/migration")
         if await gate.close():
@@ -94,10 +94,10 @@ class Barrier:
         return await self._close(new_marker())
 
     async def open(self) -> bool:
-        """Open it, whoever closed it; return False when it was open already.
+        """Open the barrier, whoever closed it; return False if it was open already.
 
         After a lost reply it returns True, though another client may have opened it. Raises
-        NotEmpty if the znode has children, which a barrier does not have.
+        NotEmpty if the znode has children.
         """
         is_first = True
         while True:
@@ -111,12 +111,12 @@ class Barrier:
                 return True
 
     async def is_closed(self) -> bool:
-        """Return whether it is closed, after a sync with the leader."""
+        """Return whether the barrier is closed, after a sync with the leader."""
         await self._calls.sync()
         return await self._calls.exists(self._full) is not None
 
     async def wait(self, *, timeout: float | None = None) -> None:
-        """Wait until it is open. See `Client.lock` for `timeout` and TimedOut."""
+        """Wait until the barrier is open. See `Client.lock` for `timeout` and TimedOut."""
         with time_limit(seconds := seconds_to_wait(timeout)):
             await self._pass(wait=seconds > 0)
 
@@ -130,7 +130,9 @@ class Barrier:
                 if await self._calls.exists(self._full, watch=True) is None:
                     return
                 if not wait:
-                    raise WouldBlock(f"the barrier {self.path} is closed")
+                    raise WouldBlock(
+                        f"the barrier {self.path} is closed: try later, or pass a longer timeout"
+                    )
                 with self._calls.waiting_for("the opening of the barrier", self._full):
                     await waiter.wait()
         finally:
@@ -138,7 +140,7 @@ class Barrier:
 
     @scope
     async def closed(self) -> AsyncIterator[None]:
-        """Keep it closed while a block runs. Raises NodeExists when it was closed already.
+        """Keep the barrier closed during a block. Raises NodeExists if it was closed already.
 
         However the block ends, the barrier opens: at once, or as soon as there is a connection.
         """
@@ -197,7 +199,7 @@ class DoubleBarrier(Acquirer):
 
     def __attrs_post_init__(self) -> None:
         if not 1 <= self.count <= COUNT_MAX:
-            raise ValueError(f"a round has 1 to {COUNT_MAX} members, not {self.count}")
+            raise ValueError(f"count must be from 1 to {COUNT_MAX}, not {self.count}")
 
     @property
     def members(self) -> str:
@@ -213,7 +215,10 @@ class DoubleBarrier(Acquirer):
         """Join, and wait until a round begins with us; return our place and the znode `round`."""
         if any(map(BARE_KAZOO.fullmatch, await self.calls.names(self.parent))):
             path = self.calls.user_path(self.parent)
-            raise ValueError(f"kazoo has a double barrier at {path}: take another path")
+            raise ValueError(
+                f"kazoo clients use a double barrier at {path}, and coord's cannot join it: use"
+                " another path"
+            )
         while True:
             session = await self.calls.loop.attached()
             member = Place(session, self.members, new_marker())
@@ -228,7 +233,7 @@ class DoubleBarrier(Acquirer):
 
     async def end_round(self, begun: Znode, session: Session | None = None) -> None:
         """Wait until the members of a round have left, and let the next one begin (rule 3)."""
-        with await self.lines.take(f"{self.parent} to end a round", alone=True, wait=True):
+        with await self.lines.take(f"{self.parent} (leaving the barrier)", alone=True, wait=True):
             if await self._has_changed(begun, session):
                 return
             left = set(begun.data.decode().split())
@@ -256,15 +261,18 @@ class DoubleBarrier(Acquirer):
                     return znode
                 if inside := znode.data.decode().split():
                     if not wait and {*inside} & {*await self.calls.names(self.members, session)}:
-                        raise self._would_block("is in a round of others")
+                        raise self._would_block("is in use by an earlier group")
                     await self.end_round(znode, session)
                 elif not await self._begin(member, znode, watched):
                     if not wait:
-                        raise self._would_block(f"has fewer than {self.count} members")
+                        raise self._would_block(f"has fewer than {self.count} participants")
                     await watched.wait()
 
     def _would_block(self, why: str) -> WouldBlock:
-        return WouldBlock(f"the barrier {self.calls.user_path(self.parent)} {why}")
+        return WouldBlock(
+            f"the barrier {self.calls.user_path(self.parent)} {why}: try later, or pass a longer"
+            " timeout"
+        )
 
     async def _begin(self, member: Place, empty: Znode, watched: WatchSet) -> bool:
         """Try to begin a round; return False if there are too few members yet."""
@@ -275,7 +283,7 @@ class DoubleBarrier(Acquirer):
         stat = await self.calls.exists(self.members, session=session)
         if stat is not None and stat.num_children < self.count:
             return False
-        with await self.lines.take(f"{self.parent} to begin a round", alone=True, wait=True):
+        with await self.lines.take(f"{self.parent} (entering the barrier)", alone=True, wait=True):
             if not await self._has_changed(empty, session):
                 await self._write_round(empty.stat.version, session)
         return True

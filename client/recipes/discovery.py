@@ -74,7 +74,7 @@ class Instance:
     @weight.validator
     def _check_weight(self, _attribute: object, weight: float) -> None:
         if type(weight) not in (int, float) or not 0 < weight < math.inf:
-            raise ValueError(f"a weight is a number above 0, not {weight!r}")
+            raise ValueError(f"weight must be a finite number above 0, not {weight!r}")
 
     @labels.validator
     def _check_labels(self, _attribute: object, labels: Mapping[str, str]) -> None:
@@ -96,13 +96,19 @@ class Instance:
             data, _ = await zk.get("/services/web/a")
             print(Instance.decode("a", data).address)
 
-        Raises a ValueError that says what is wrong.
+        Raises ValueError for invalid data.
         """
         raw = json.loads(data)
         if not isinstance(raw, dict) or "address" not in raw:
-            raise ValueError("an object with an address is needed")
+            raise ValueError(
+                'an instance\'s data must be a JSON object with the key "address": register with'
+                " Instance(address).encode()"
+            )
         if unknown := raw.keys() - set(_KEYS):
-            raise ValueError(f"unknown keys: {', '.join(sorted(unknown))}")
+            raise ValueError(
+                f"an instance's data have unknown keys: {', '.join(sorted(unknown))}. The known"
+                f" keys are {', '.join(_KEYS)}"
+            )
         try:
             return cls(**raw, name=name)
         except TypeError as error:
@@ -163,7 +169,7 @@ EJECT_FACTOR_MAX = 64
 
 
 class NoInstance(Exception):  # noqa: N818  (it says what there is)
-    """There is no instance of the service that could be picked.
+    """The service has no instance that can be picked.
 
     async with zk.discover("/services/web") as web:
         try:
@@ -262,7 +268,10 @@ class Discovery:
                 instance = self.pick(key)
             except NoInstance:
                 if not wait:
-                    raise WouldBlock(f"{self.path} has no instance") from None
+                    raise WouldBlock(
+                        f"the service {self.path} has no instance: start one, or pass a longer"
+                        " timeout"
+                    ) from None
                 loop = self._cache._calls.loop  # noqa: SLF001
                 with waiting_for(f"an instance of {self.path}", loop):
                     await self._cache.wait_beyond(seen)
@@ -299,7 +308,10 @@ class Discovery:
             if not usage.instance.draining and where(usage.instance)
         ]
         if not usages:
-            raise NoInstance(f"no instance of {self.path} can be picked")
+            raise NoInstance(
+                f"the service {self.path} has no instance to pick: none is registered, or all are"
+                " draining or excluded by `where`. Call wait() to wait for one"
+            )
         now = trio.current_time()
         working = [usage for usage in usages if usage.ejected_until <= now]
         if working:

@@ -18,7 +18,7 @@ from attrs.validators import ge, gt
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._requests.calls import until_answered
-from coord.client.errors import ClientClosed, LockLost, MultiFailed, ReplyLost, TimedOut
+from coord.client.errors import DELETED, ClientClosed, LockLost, MultiFailed, ReplyLost, TimedOut
 from coord.client.recipes._locking.acquiring import Queue
 from coord.client.recipes._locking.layouts import ELECTIONS
 from coord.client.recipes._writes import multi
@@ -126,7 +126,7 @@ class Term(Held):
         try:
             await until_answered(partial(call, OpCode.SET_DATA, request, self.session, take))
         except NoNode:
-            raise self._error("its znode was deleted") from None
+            raise self._error(DELETED) from None
 
     def resign(self) -> None:
         """Give up the leadership: the body is cancelled, and the block ends without an error.
@@ -153,7 +153,10 @@ class Term(Held):
         """
         self._demand_block()
         if self._source.layout is not ELECTIONS["coord"]:
-            raise ValueError("in the layout of another library nobody can say who leads next")
+            raise ValueError(
+                'resign_to() needs layout="coord", because contenders of other libraries cannot'
+                " be reordered: call resign() instead"
+            )
         still_leads = multi.check(self._place.path)
         # The contenders in between lose their znodes, and so join again at the end.
         while True:
@@ -165,7 +168,7 @@ class Term(Held):
                 continue
             except MultiFailed as failed:
                 if failed.place == 0:
-                    raise self._error("its znode was deleted") from None
+                    raise self._error(DELETED) from None
                 failed.raise_unless(NoNode)  # a contender has left meanwhile
         self.resign()
 
@@ -180,7 +183,10 @@ class Term(Held):
                 if znode.data == data:
                     return deletes
                 deletes.append(multi.delete(path))
-        raise LookupError(f"nobody with the data {data!r} waits to lead {self.path}")
+        raise LookupError(
+            f"no contender with the data {data!r} waits to lead {self.path}, so this client still"
+            " leads: zk.describe_lock() lists the contenders"
+        )
 
 
 @frozen
@@ -257,12 +263,16 @@ async def run_leader(
         except Exception as error:
             pauses = _renewed(pauses, restart, began)
             if isinstance(error, LockLost) and term is not None and error.token == term.token:
-                _log.warning("leadership lost: %s", error)
+                _log.warning("leadership lost, so run_leader joins the election again: %s", error)
                 continue
             pause = None if pauses is None else next(pauses, None)
             if pause is None or (term is None and isinstance(error, ClientClosed | TimedOut)):
                 raise
-            _log.warning("leader failed, again in %.1f s: %r", pause, error)
+            _log.warning(
+                "the leader's work failed, so run_leader joins the election again in %.1f s: %r",
+                pause,
+                error,
+            )
             await trio.sleep(pause)
         else:
             pauses = _renewed(pauses, restart, began)

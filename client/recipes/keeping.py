@@ -60,7 +60,7 @@ class Kept:
         self.scope = trio.CancelScope()
         """The body's cancel scope."""
         self.failure: Exception | None = None
-        """Why it could not be kept."""
+        """The error that has ended the renewals."""
         self._calls = calls
         self._znode = znode
         self._writing = trio.Lock()

@@ -120,7 +120,11 @@ class Lease(BaseHold):
         return self._place.sent_at + self.seconds * (1 - DRIFT - MARGIN)
 
     def _overdue(self) -> str:
-        return super()._overdue() if self._calls.loop.is_forked else "its last renewal is too old"
+        return (
+            super()._overdue()
+            if self._calls.loop.is_forked
+            else "the lease's last renewal is too old, so the lease may have expired"
+        )
 
     def _start_watching(self) -> None:
         self._source.nursery.start_soon(self._renew)
@@ -140,9 +144,9 @@ class Lease(BaseHold):
                 while self._reason is None:
                     await self._renew_when_due()
         except NoNode:
-            self._lose("its term has gone")
+            self._lose("another client has deleted or taken over the lease")
         except (ClientClosed, ZooKeeperError) as error:
-            self._lose(f"it cannot be renewed: {error!r}")
+            self._lose(f"the lease cannot be renewed: {error!r}")
         finally:
             if not self._renewing.cancel_called:
                 self._lose(CLOSED)
@@ -152,7 +156,7 @@ class Lease(BaseHold):
         while self.lost is None:
             left = self._seconds_proved()
             if left <= 0:
-                self._lose("its renewals were not answered in time")
+                self._lose("no server confirmed the lease's renewals in time")
             await trio.sleep(min(left, LOOK_SECONDS))
 
     async def _renew_when_due(self) -> None:
@@ -197,7 +201,7 @@ class LeaseContender(Acquirer):
 
     def __attrs_post_init__(self) -> None:
         if not 0 < self.seconds < math.inf:
-            raise ValueError(f"a lease is good for some seconds, not for {self.seconds}")
+            raise ValueError(f"seconds must be finite and above 0, not {self.seconds}")
 
     @property
     def parent(self) -> str:
@@ -211,7 +215,7 @@ class LeaseContender(Acquirer):
 
     async def acquire(self, *, wait: bool) -> LeaseTerm:
         """Begin a term once no other term is running."""
-        turn = await self.lines.take(f"{self.parent} as a lease", alone=True, wait=wait)
+        turn = await self.lines.take(f"{self.parent} (lease)", alone=True, wait=wait)
         return await self._in_turn(turn, self._acquire(wait=wait))
 
     async def _acquire(self, *, wait: bool) -> LeaseTerm:
@@ -248,7 +252,10 @@ class LeaseContender(Acquirer):
                 return await self._replace_in_door(term, root, ends, wait=wait)
         if not wait:
             path = self.calls.user_path(self.parent)
-            raise WouldBlock(f"{path} is held for {left:.1f} s more")
+            raise WouldBlock(
+                f"another client holds the lease {path} for {left:.1f} s more: try later, or pass"
+                " a longer timeout"
+            )
         with trio.move_on_after(min(left, PAUSE_SECONDS_MAX)):
             await watched.wait()
         return None
@@ -325,6 +332,10 @@ async def leased(source: LeaseContender, path: str, *, wait: bool) -> AsyncItera
     lease = Lease(path, place.token, source.seconds, source=source, place=place)
     if lease.seconds_left() <= 0:  # another client may have it by now
         await source.release(place)
-        raise LockLost(path, lease.token, "its beginning was not answered in time")
+        raise LockLost(
+            path,
+            lease.token,
+            "the servers granted the lease too late to use it: try again, or pass more seconds",
+        )
     async with lease._block():
         yield lease

@@ -15,7 +15,7 @@ import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.waiting import waiting_for, with_wait_limit
-from coord.client.errors import ClientClosed
+from coord.client.errors import DELETED, ClientClosed
 from coord.client.instruments import Instrument
 from coord.client.operations import Operations
 from coord.client.recipes._locking.acquiring import Queue
@@ -133,7 +133,7 @@ class Held(BaseHold):
 
     def _released(self, *, was_missing: bool) -> None:
         if was_missing:
-            self._lose("its znode had gone before it was released")
+            self._lose("the holder's znode was already gone at the release")
         if self._reason is None:
             loop = self._calls.loop
             seconds = loop.clock() - self._since
@@ -142,7 +142,7 @@ class Held(BaseHold):
     def _on_presence(self, _path: str) -> None:
         presence = self._place.presence
         if presence.gone:
-            self._lose("its znode was deleted")
+            self._lose(DELETED)
         elif presence.is_blind and self._watching is None and self._reason is None:
             self._watching = trio.CancelScope()
             self._source.nursery.start_soon(self._watch_znodes, self._watching)
@@ -160,7 +160,7 @@ class Held(BaseHold):
             except SessionExpired:
                 self._lose("the session has expired")
             except (ClientClosed, ZooKeeperError) as error:
-                self._lose(f"its znode cannot be watched: {error!r}")
+                self._lose(f"the holder's znode cannot be watched: {error!r}")
 
 
 @define(eq=False)
@@ -203,7 +203,7 @@ async def hold(
     """Acquire a lock, a permit or a leadership, and hold it while the body runs."""
     loop = source.calls.loop
     began = loop.clock()
-    with waiting_for(f"its turn at {path}", loop):
+    with waiting_for(f"its turn to acquire {path}", loop):
         place = await source.acquire(wait=wait)
     held = cls(path, place.token, source=source, place=place)
     loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)

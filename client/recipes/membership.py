@@ -66,17 +66,22 @@ class HealthCheck:
 
     async def passes(self, what: str) -> bool:
         """Run the check once. `what` names the member in the log."""
-        reason = f"no answer within {self.seconds} s"
+        reason = f"the check took longer than {self.seconds} s"
         with trio.move_on_after(self.seconds):
             try:
                 if await self._ask() is not False:
                     self._told = ""
                     return True
-                reason = "it returned False"
+                reason = "the check returned False"
             except Exception as error:  # noqa: BLE001  (whatever it is, it does not work)
                 reason = repr(error)
         if reason != self._told:
-            _log.warning("%s fails its check: %s", what, reason)
+            _log.warning(
+                "the member %s fails its health check, and stays out of its group until the check"
+                " passes: %s",
+                what,
+                reason,
+            )
             self._told = reason
         return False
 
@@ -113,7 +118,10 @@ class Member:
 
     def __init__(self, calls: Calls, path: str, full: str, data: bytes, taken: set[str]) -> None:
         if full in taken:
-            raise RuntimeError(f"this client is {path} already")
+            raise RuntimeError(
+                f"this client is already the member {path}: leave that block first, or use another"
+                " name"
+            )
         calls.loop.check_use()  # after the client has closed, a clearer error than Trio's
         taken.add(full)
         self._members = taken
@@ -125,7 +133,7 @@ class Member:
         self._left_by = trio.CancelScope()
         """The body's cancel scope: cancelled when the membership cannot be kept up."""
         self.failure: Exception | None = None
-        """Why it could not be kept up."""
+        """The error that has ended the membership."""
         self._registration: Registration | None = None
         """The znode that may exist."""
         self._calls = calls
@@ -197,8 +205,13 @@ class Member:
                 return
             self._demand_block()
             if self._is_kept_out and not wait:
-                why = "fails its check" if self._is_out else "belongs to another session"
-                raise WouldBlock(f"the member {self.path} {why}")
+                why = (
+                    "it fails its health check" if self._is_out else "another session uses its name"
+                )
+                raise WouldBlock(
+                    f"the member {self.path} is not registered, because {why}: try later, or pass"
+                    " a longer timeout"
+                )
             with waiting_for(f"the znode of the member {self.path}", self._calls.loop):
                 await self._lot.park()
 

@@ -94,8 +94,9 @@ class Semaphore(Acquirer):
                 entry = await self.door.acquire(wait=True, until=until)
             except trio.WouldBlock:
                 raise WouldBlock(
-                    f"others kept the door of {self.calls.user_path(self.root)} busy for"
-                    f" {DOOR_SECONDS:g} s, so this client could not look for a free permit"
+                    f"could not check the semaphore {self.calls.user_path(self.root)} for a free"
+                    f" permit within {DOOR_SECONDS:g} s, because other clients were ahead: try"
+                    " again, or pass a longer timeout"
                 ) from None
             try:
                 return await self._enter(entry, wait=wait)
@@ -140,7 +141,10 @@ class Semaphore(Acquirer):
                 raise self._would_block()
 
     def _would_block(self) -> WouldBlock:
-        return WouldBlock(f"{self.calls.user_path(self.root)} has no permit left")
+        return WouldBlock(
+            f"the semaphore {self.calls.user_path(self.root)} has no permit left: try later, or"
+            " pass a longer timeout"
+        )
 
     async def _count(
         self, session: Session, watched: WatchSet | None = None, *, is_synced: bool = False
@@ -174,7 +178,8 @@ class Semaphore(Acquirer):
             return int(data)
         if self.limit is None:
             raise ValueError(
-                f"{self.calls.user_path(self.root)} has no limit yet: its data is {data!r}"
+                f"the semaphore {self.calls.user_path(self.root)} has no limit yet, because its"
+                " data are not a number: pass limit, or call zk.set_limit()"
             )
         # Foreign data stay, as with kazoo.
         return self.limit if data or not self.layout.stores_limit else None
@@ -206,7 +211,10 @@ class Semaphore(Acquirer):
             raise rivals.refusal(calls, self.root, "a lease", "a semaphore")
         if library := await self._other_library(listing, session, count):
             path = calls.user_path(self.root)
-            raise ValueError(f'{library} has a semaphore at {path}, too: pass layout="{library}"')
+            raise ValueError(
+                f"{library} clients use a semaphore at {path}, and would not count this permit:"
+                f' pass layout="{library}"'
+            )
 
     async def _other_library(
         self, listing: Listing, session: Session, count: _Count | None

@@ -75,7 +75,7 @@ class Value:
         """
         after = await self._change("update", change, guard)
         if after is None:
-            raise ValueError("change must return bytes, and returned None")
+            raise ValueError("the function passed to update() must return the new bytes, not None")
         return after
 
     async def _change(
@@ -85,7 +85,7 @@ class Value:
         operation = exactly_once.Operation(self._calls, self._path, name)
         guards = demanded(guard, self._calls)
         is_synced = False
-        with await self._lines.take(f"{self._path} for a change", alone=True, wait=True):
+        with await self._lines.take(f"{self._path} (update)", alone=True, wait=True):
             while True:
                 znode = await self._calls.synced(is_synced).get_or_create(self._path)
                 after = change(znode.data)
@@ -147,4 +147,7 @@ class Counter:
         try:
             return int(data or b"0")
         except ValueError as error:
-            raise ValueError(f"{self._path} holds no number: {data[:40]!r}") from error
+            raise ValueError(
+                f"{self._path} is not a counter, because its data are not a whole number: use"
+                " another path, or reset it with set()"
+            ) from error

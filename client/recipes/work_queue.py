@@ -41,7 +41,7 @@ from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import waiting_for, with_wait_limit
 from coord.client._requests.watch_registry import WatchSet
-from coord.client.errors import ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
+from coord.client.errors import DELETED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.leftovers import SharedName
 from coord.client.recipes._writes import exactly_once, multi
@@ -130,7 +130,7 @@ class Claim(Held):
 
     @property
     def id(self) -> str:
-        """What `put` returned for it."""
+        """The entry's id, which `put` returned."""
         return _id_of(self._place.name)
 
     @property
@@ -140,7 +140,7 @@ class Claim(Held):
 
     @property
     def attempt(self) -> int:
-        """How often it was claimed, this time included: 1 the first time."""
+        """How often the entry has been claimed: 1 the first time."""
         return self._place.attempt
 
     @property
@@ -163,7 +163,7 @@ class Claim(Held):
         if self._is_finished:
             return
         if self._is_finishing:
-            reason += "; the entry may have been finished just before, or not"
+            reason += "; the entry may or may not have been finished just before"
         super()._lose(reason)
 
     def finish(self) -> Transaction:
@@ -176,7 +176,7 @@ class Claim(Held):
 
         The result of the work is thus written exactly once. Raises LockLost when the claim was
         lost. If one of the writes fails, its error is raised and the entry stays. After a lost
-        reply the results are []; OutcomeUnknown is raised if not even the outcome can be found out.
+        reply the results are []; OutcomeUnknown is raised if the outcome cannot be found out.
         """
         self._demand_block()
         return Transaction(self._calls, self._source.full, self._settle_in_block)
@@ -191,7 +191,9 @@ class Claim(Held):
         Raise LockLost when the claim is lost, MultiFailed when one of the writes failed.
         """
         if self._is_finished:
-            raise RuntimeError(f"the entry {self.id} is finished already")
+            raise RuntimeError(
+                f"the entry {self.id} is finished already: commit claim.finish() only once"
+            )
         self._is_finishing = True
         self._ignore_presence()  # our own delete must not count as a loss of the claim
         try:
@@ -217,7 +219,7 @@ class Claim(Held):
                 if await self._calls.exists(claimed.path, session=session) is not None:
                     continue
                 if await self._calls.exists(claimed.entry, session=session) is not None:
-                    raise self._error("its znode was deleted") from None
+                    raise self._error(DELETED) from None
             except MultiFailed as failed:
                 raise self._taken_over(failed) from None
             return []
@@ -269,7 +271,10 @@ class Claims(Acquirer):
         """Raise ValueError if there are entries of kazoo among these children."""
         if any(name.startswith("entry-") for name in names):
             path = self.calls.user_path(self.root)
-            raise ValueError(f"kazoo has entries in the queue {path}: take another path")
+            raise ValueError(
+                f"the queue {path} has entries of kazoo, whose format coord's queue cannot read:"
+                " use another path"
+            )
 
     async def ensure_parts(self) -> None:
         """Create the children of the queue's znode that are missing."""
@@ -280,14 +285,17 @@ class Claims(Acquirer):
         """Warn that no worker will claim this entry again."""
         where = self.calls.user_path(path)
         _log.warning(
-            "an entry was claimed %d times and never finished, so it is dead: %s", attempts, where
+            "a queue's entry was claimed %d times and never finished, so it has moved to the dead"
+            " entries, which queue.dead() lists: %s",
+            attempts,
+            where,
         )
 
     async def acquire(self, *, wait: bool) -> Claimed:
         """Claim an entry. One task of a client looks for work; the others wait in line."""
         if not wait:
             return await self._acquire({}, wait=False)
-        with await self.lines.take(f"{self.root} for work", alone=True, wait=True) as turn:
+        with await self.lines.take(f"{self.root} (claim)", alone=True, wait=True) as turn:
             return await self._acquire(turn.notes, wait=True)
 
     async def _acquire(self, untried: dict[str, list[str]], *, wait: bool) -> Claimed:
@@ -305,7 +313,10 @@ class Claims(Acquirer):
                     return claimed
                 if not wait:
                     path = self.calls.user_path(self.root)
-                    raise WouldBlock(f"{path} has no entry to claim")
+                    raise WouldBlock(
+                        f"the queue {path} has no entry to claim: try later, or pass a longer"
+                        " timeout"
+                    )
                 await watched.wait()
 
     async def _claim_next(

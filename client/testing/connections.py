@@ -179,7 +179,9 @@ class Dialer:
             await trio.sleep_forever()
         process = self._running.get(port)
         if process is None:
-            raise ConnectionRefusedError(errno.ECONNREFUSED, f"replica {port} does not run")
+            raise ConnectionRefusedError(
+                errno.ECONNREFUSED, f"replica {port} of the test kit is not running"
+            )
         self._dialed += 1
         address = f"127.0.0.1:{self._number}-{self._dialed}"
         stream = ClientStream(address)

@@ -59,13 +59,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--ensemble-seed",
         type=int,
         default=0,
-        help="seed of the ensembles in memory that client.testing runs",
+        help=(
+            "Seed for the in-memory ensembles of coord's test kit. Another seed gives other"
+            " elections, delays and orders of tasks (default: 0)."
+        ),
     )
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Register the marker `asyncio`."""
-    config.addinivalue_line("markers", "asyncio: a test for asyncio, where others are for Trio")
+    config.addinivalue_line("markers", "asyncio: run this async test with asyncio instead of Trio")
 
 
 def pytest_report_header(config: pytest.Config) -> str:
@@ -153,7 +156,10 @@ async def in_memory(config: pytest.Config, path: str = "a test") -> AsyncIterato
                 raise
     if scope.cancelled_caught:
         place = place.rpartition("/")[2]
-        raise TookTooLong(f"{place} still waits after {PATIENCE_SECONDS:.0f} s")
+        raise TookTooLong(
+            f"{place} still waits after {PATIENCE_SECONDS:.0f} s on the test's clock, so the test"
+            " has hung: look for a wait that nothing ends"
+        )
 
 
 def _place(error: BaseException, path: str) -> str:

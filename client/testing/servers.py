@@ -181,7 +181,9 @@ class Ensemble:
         await servers.restart(leader)
         """
         if replica in self._world.running:
-            raise ValueError(f"replica {replica} runs already")
+            raise ValueError(
+                f"replica {replica} is already running: stop it first, or call restart()"
+            )
         self.network.trace("start", replica)
         self._world.start(replica)
         self._world.dial()
@@ -195,7 +197,11 @@ class Ensemble:
     def _running(self, replica: int) -> MemoryProcess:
         process = self._world.running.get(replica)
         if process is None:
-            what = "does not run" if replica in self._world.disks else "is none of this ensemble"
+            what = (
+                "is not running: start it first"
+                if replica in self._world.disks
+                else f"does not exist: the ids are {self.replicas}"
+            )
             raise ValueError(f"replica {replica} {what}")
         return process
 
@@ -278,7 +284,7 @@ class Ensemble:
             for connection in list(process.connections.values()):
                 if isinstance(connection, KitConnection) and connection.dialer is dialer:
                     connection.stream.close()
-        zk._calls.loop.halt("its process has crashed")  # noqa: SLF001
+        zk._calls.loop.halt("the test kit has crashed this client's process")  # noqa: SLF001
 
     def _break_connections(self, process: MemoryProcess, zk: Client | None = None) -> None:
         for connection in list(process.connections.values()):
@@ -290,13 +296,16 @@ class Ensemble:
         if isinstance(named, Client):
             return self._dialer(named)
         if named not in self._world.disks:
-            raise ValueError(f"replica {named} is none of this ensemble")
+            raise ValueError(f"replica must be one of {self.replicas}, not {named!r}")
         return named
 
     def _dialer(self, zk: Client) -> Dialer:
         dialer = self._dialers.get(zk)
         if dialer is None:
-            raise ValueError("a client that this ensemble's `connect` has not made, or has closed")
+            raise ValueError(
+                "zk must be an open client from this ensemble's connect(), but it is closed or"
+                " was made elsewhere"
+            )
         return dialer
 
     def drop_next_reply(self, zk: Client | None = None, opcode: OpCode | None = None) -> trio.Event:
@@ -390,7 +399,7 @@ async def ensemble(
     Raises ValueError if the number of replicas or the quorums are invalid.
     """
     if not 1 <= replicas <= REPLICAS_MAX:
-        raise ValueError(f"an ensemble has 1 to {REPLICAS_MAX} replicas, not {replicas}")
+        raise ValueError(f"replicas must be from 1 to {REPLICAS_MAX}, not {replicas}")
     parse(quorums, range(1, replicas + 1))
     steady_trio()
     error: BaseException | None = None

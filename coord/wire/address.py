@@ -91,7 +91,7 @@ def _parts(text: str, *, needs_port: bool) -> tuple[str, str]:
         if ":" in host and not (needs_port and _is_ipv6(host)):
             in_brackets = any(_is_ipv6(each) for each in (host, text))
             way = 'an IPv6 address needs brackets, as in "[::1]:2181"'
-            raise _refusal(text, way if in_brackets else 'write "host:port", with one port')
+            raise _refusal(text, way if in_brackets else 'write "host:port", with only one colon')
     if needs_port and not port:
         raise _refusal(text, 'write "host:port"')
     return host, port
@@ -109,7 +109,7 @@ def _host_fault(host: str) -> str:
     if ":" in host:
         return "" if _is_ipv6(host) else f"{_shown(host)} is not an IPv6 address"
     if not host:
-        return "it names no host"
+        return 'the host is missing: write "host:port"'
     for char in host:
         if not _is_host_character(char):
             return f"{char!r} is not allowed in a host name"
@@ -117,12 +117,16 @@ def _host_fault(host: str) -> str:
         try:
             ipaddress.IPv4Address(host)
         except ValueError:
-            return f"{_shown(host)} is not an IPv4 address: four numbers from 0 to 255"
+            return f"{_shown(host)} is not an IPv4 address: write four numbers from 0 to 255"
     try:
         length = len(host.encode("idna"))
     except UnicodeError:
-        return "between its dots, a name has 1 to 63 letters and digits"
-    return "" if length <= HOST_LENGTH_MAX else f"a name has at most {HOST_LENGTH_MAX} letters"
+        return "each part of a host name must have 1 to 63 characters"
+    return (
+        ""
+        if length <= HOST_LENGTH_MAX
+        else f"a host name must have at most {HOST_LENGTH_MAX} characters"
+    )
 
 
 def _is_host_character(char: str) -> bool:

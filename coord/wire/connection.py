@@ -168,7 +168,9 @@ class ServerConnection:
         if self._state is ServerState.GREETING:
             return self._greeting()
         if len(self._kept) > KEPT_BYTES_MAX:
-            raise FrameError(f"over {KEPT_BYTES_MAX} bytes before its session was attached")
+            raise FrameError(
+                f"the client sent over {KEPT_BYTES_MAX} bytes before its session was attached"
+            )
         return []
 
     def _greeting(self) -> Sequence[ServerEvent]:
@@ -198,7 +200,10 @@ class ServerConnection:
         try:
             self._state = SERVER_TRANSITIONS[self._state, step]
         except KeyError:
-            raise StateError(f"{step.name} while {self._state.name}") from None
+            raise StateError(
+                f"internal error: the step {step.name} is not allowed in the connection's state"
+                f" {self._state.name}"
+            ) from None
         if self._state is ServerState.CLOSED:
             self._kept = bytearray()
 
@@ -206,10 +211,19 @@ class ServerConnection:
 def _wrong_protocol(beginning: bytearray) -> str:
     """Name the protocol of a peer that sent neither a command nor a ConnectRequest."""
     if beginning.startswith(b"\x16\x03"):
-        return "it speaks TLS, and this port does not"
+        return (
+            "the client speaks TLS, but this port does not: connect it to the TLS port, or turn"
+            " its TLS off"
+        )
     if beginning.startswith((b"GET ", b"HEAD", b"POST", b"PUT ", b"OPTI")):
-        return "it speaks HTTP, and this port does not"
-    return f"it begins with {bytes(beginning[:8])!r}, which no ZooKeeper client does"
+        return (
+            "the client speaks HTTP, but this port is for ZooKeeper's protocol: use the replica's"
+            " admin_address"
+        )
+    return (
+        f"the first bytes, {bytes(beginning[:8])!r}, are not ZooKeeper's protocol: check which"
+        " program connects to this port"
+    )
 
 
 class ClientState(enum.Enum):
@@ -304,7 +318,10 @@ class ClientConnection:
         body = b"" if record is None else jute.encode(record)
         length = _REQUEST_HEADER_BYTES + len(body)
         if length > FRAME_BYTES_MAX:
-            raise jute.EncodeError(f"a request of {length} bytes: the limit is {FRAME_BYTES_MAX}")
+            raise jute.EncodeError(
+                f"the request has {length} bytes, but the limit is {FRAME_BYTES_MAX}: write less"
+                " data, or split it over several znodes or requests"
+            )
         frame = BytesWriter()
         write_i32_be(frame, length)
         write_i32_be(frame, xid)
@@ -324,7 +341,10 @@ class ClientConnection:
 
     def _receive(self, data: bytes) -> list[ClientEvent]:
         if self._state is ClientState.NEW and data:
-            raise FrameError("the server spoke first")
+            raise FrameError(
+                "the server sent data before the handshake, so it is neither coord nor ZooKeeper:"
+                " check the port"
+            )
         events: list[ClientEvent] = []
         for frame in self._frames.feed(data):
             if self._state is ClientState.OPEN:
@@ -342,12 +362,17 @@ class ClientConnection:
         try:
             self._state = CLIENT_TRANSITIONS[self._state, step]
         except KeyError:
-            raise StateError(f"{step.name} while {self._state.name}") from None
+            raise StateError(
+                f"internal error: the step {step.name} is not allowed in the connection's state"
+                f" {self._state.name}"
+            ) from None
 
 
 def _reply_or_notification(frame: bytes) -> Reply | Notification:
     if len(frame) < _REPLY_HEADER_BYTES:
-        raise FrameError(f"a reply of {len(frame)} bytes")
+        raise FrameError(
+            f"the server sent a reply of {len(frame)} bytes, which is too short for its header"
+        )
     xid, zxid, error = read_i32_be(frame, 0), read_i64_be(frame, 4), read_i32_be(frame, 12)
     if xid == Xid.NOTIFICATION:
         return Notification(zxid, _decode(WatcherEvent, frame, _REPLY_HEADER_BYTES))

@@ -28,7 +28,7 @@ def directives(token: bytes) -> dict[bytes, bytes]:
     while at < len(token):
         directive = _DIRECTIVE.match(token, at)
         if directive is None:
-            raise ValueError("no directives of DIGEST-MD5")
+            raise ValueError("the SASL token is not a DIGEST-MD5 list of name=value pairs")
         name, quoted, plain = directive.groups()
         found[name] = plain if quoted is None else re.sub(rb"\\(.)", rb"\1", quoted)
         at = directive.end()
@@ -42,7 +42,9 @@ def answer(user: str, password: str, challenge: bytes, cnonce: bytes) -> tuple[b
     """
     asked = directives(challenge)
     if asked.get(b"realm") != REALM or not asked.get(b"nonce"):
-        raise ValueError("a challenge of another kind")
+        raise ValueError(
+            "the server's SASL challenge lacks the nonce or ZooKeeper's DIGEST-MD5 realm"
+        )
     given = {
         b"username": user.encode(),
         b"realm": REALM,

@@ -22,7 +22,7 @@ class ZooKeeperError(Exception):
 
 
 class RuntimeInconsistency(ZooKeeperError):
-    """In a multi: not done, because an operation before it failed."""
+    """An operation of a transaction did not run, because an earlier one failed."""
 
     code = -2
 
@@ -40,49 +40,49 @@ class DataInconsistency(ZooKeeperError):
 
 
 class ConnectionLoss(ZooKeeperError):
-    """At the client: the connection broke before the reply came; the outcome is unknown."""
+    """The connection is lost. The client raises the subclasses `Away` and `OutcomeUnknown`."""
 
     code = -4
 
 
 class MarshallingError(ZooKeeperError):
-    """The body of the request cannot be read; the connection stays open."""
+    """The server cannot decode the request. The connection stays open."""
 
     code = -5
 
 
 class Unimplemented(ZooKeeperError):
-    """There is no such operation (then the connection is closed), or it is switched off."""
+    """The server has switched the operation off, or lacks it and closes the connection."""
 
     code = -6
 
 
 class OperationTimeout(ZooKeeperError):
-    """At the client: no reply in time."""
+    """A timeout in ZooKeeper's own client; never sent."""
 
     code = -7
 
 
 class BadArguments(ZooKeeperError):
-    """An invalid path, flag or time to live."""
+    """The request has an invalid path, flag or time to live."""
 
     code = -8
 
 
 class UnknownSession(ZooKeeperError):
-    """Between servers; clients get `SessionExpired`."""
+    """Never sent to clients: they get `SessionExpired`."""
 
     code = -12
 
 
 class NewConfigNoQuorum(ZooKeeperError):
-    """Reconfiguration: no quorum of the new configuration has caught up."""
+    """A reconfiguration is refused, because no quorum of the new members has caught up."""
 
     code = -13
 
 
 class ReconfigInProgress(ZooKeeperError):
-    """Reconfiguration: another one is not finished."""
+    """Another reconfiguration is still running."""
 
     code = -14
 
@@ -94,19 +94,19 @@ class ApiError(ZooKeeperError):
 
 
 class NoNode(ZooKeeperError):
-    """There is no such znode, or none to be its parent."""
+    """The znode, or the parent of a new znode, does not exist."""
 
     code = -101
 
 
 class NoAuth(ZooKeeperError):
-    """The ACL does not permit it to any identity of the connection."""
+    """The znode's ACL does not allow this client the operation."""
 
     code = -102
 
 
 class BadVersion(ZooKeeperError):
-    """The znode's version is not the expected one."""
+    """The znode does not have the expected version. The client's message names the present one."""
 
     code = -103
 
@@ -118,7 +118,7 @@ class NoChildrenForEphemerals(ZooKeeperError):
 
 
 class NodeExists(ZooKeeperError):
-    """There is such a znode already."""
+    """The znode exists already."""
 
     code = -110
 
@@ -136,7 +136,7 @@ class SessionExpired(ZooKeeperError):
 
 
 class InvalidCallback(ZooKeeperError):
-    """At the client only."""
+    """An error in ZooKeeper's own client; never sent."""
 
     code = -113
 
@@ -148,7 +148,7 @@ class InvalidAcl(ZooKeeperError):
 
 
 class AuthFailed(ZooKeeperError):
-    """The credential was refused; then the connection is closed."""
+    """The server has refused a login, and closes the connection."""
 
     code = -115
 
@@ -160,7 +160,7 @@ class SessionMoved(ZooKeeperError):
 
 
 class NotReadOnly(ZooKeeperError):
-    """A write, to a replica that only reads."""
+    """A read-only server has refused a write."""
 
     code = -119
 
@@ -178,7 +178,7 @@ class NoWatcher(ZooKeeperError):
 
 
 class RequestTimeout(ZooKeeperError):
-    """At the client: no reply in time."""
+    """A timeout in ZooKeeper's own client; never sent."""
 
     code = -122
 
@@ -209,7 +209,7 @@ A body cannot carry the cause: ClickHouse ends its session if a body follows an 
 
 
 class ThrottledOp(ZooKeeperError):
-    """The request waited too long and was not done."""
+    """A busy server has dropped the request without running it."""
 
     code = -127
 
@@ -222,6 +222,6 @@ def error_for(code: int, *details: object) -> ZooKeeperError:
     cls = ERRORS.get(code)
     if cls is not None:
         return cls(*details)
-    error = ZooKeeperError(f"error {code}", *details)
+    error = ZooKeeperError(f"the server answered with the unknown error code {code}", *details)
     vars(error)["code"] = code
     return error

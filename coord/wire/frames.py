@@ -79,7 +79,7 @@ class FrameBuffer:
             length: int = read_i32_be(data, at)
             if not least <= length <= limit:
                 raise FrameError(
-                    f"{self._what} of {length} bytes: it must be of {least} to {limit}"
+                    f"{self._what} has {length} bytes, but must have {least} to {limit}"
                 )
             end = start + length
             if end > size:

@@ -74,7 +74,7 @@ class MultiRequest:
     @operations.validator
     def _of_one_kind(self, _attribute: object, operations: tuple[MultiOperation, ...]) -> None:
         if len({each.opcode in READS for each in operations}) > 1:
-            raise ValueError("reads and writes in one multi")
+            raise ValueError("a multi request must contain either only reads or only writes")
 
     def to_jute(self) -> bytes:
         """Return the bytes of the request."""
@@ -142,13 +142,15 @@ def _decode_parts(
     parts: list[Part] = []
     while True:
         if at + _HEADER.size > len(data):
-            raise jute.DecodeError("a multi without its last header")
+            raise jute.DecodeError(
+                "the multi request or reply is cut off: its closing header is missing"
+            )
         number, is_done, _error = _HEADER.unpack_from(data, at)
         at += _HEADER.size
         if is_done:
             return tuple(parts), at
         if number not in classes:
-            raise jute.DecodeError(f"op code {number} in a multi")
+            raise jute.DecodeError(f"op code {number} is not allowed in a multi request or reply")
         opcode, body = _OPCODES[number], None
         if classes[opcode] is not None:
             body, at = jute.decode(classes[opcode], data, at)

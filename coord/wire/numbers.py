@@ -76,7 +76,7 @@ class CreateFlag(enum.IntEnum):
 
 
 class Permission(enum.IntFlag):
-    """What an ACL grants. Source: ZooDefs.java."""
+    """What an ACL grants."""
 
     READ = 1
     WRITE = 2
@@ -96,7 +96,7 @@ def letters_of(permissions: int, order: str = "cdrwa") -> str:
 
 
 class EventType(enum.IntEnum):
-    """What a notification reports. Source: org/apache/zookeeper/Watcher.java."""
+    """The kind of a watch event."""
 
     NONE = -1
     NODE_CREATED = 1
@@ -106,7 +106,7 @@ class EventType(enum.IntEnum):
 
 
 class KeeperState(enum.IntEnum):
-    """The state of a session; a server sends SYNC_CONNECTED only. Source: Watcher.java."""
+    """The state of a session; a server sends SYNC_CONNECTED only."""
 
     DISCONNECTED = 0
     SYNC_CONNECTED = 3
@@ -118,7 +118,7 @@ class KeeperState(enum.IntEnum):
 
 
 class WatcherType(enum.IntEnum):
-    """Which watches to check or remove. Source: Watcher.java."""
+    """Which watches to check or remove."""
 
     CHILDREN = 1
     DATA = 2

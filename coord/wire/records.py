@@ -34,7 +34,7 @@ class StatRecord:
 
 @frozen
 class Id:
-    """An identity in a scheme of authentication. Source: data.Id."""
+    """An identity in a scheme of authentication."""
 
     scheme: Text
     """Such as "world", "auth", "digest", "ip"; null when the peer sent none."""
@@ -44,7 +44,7 @@ class Id:
 
 @frozen
 class Acl:
-    """One entry of an ACL: an identity and its `Permission` bits. Source: data.ACL."""
+    """One entry of an ACL: an identity and its `Permission` bits."""
 
     perms: Int
     id: Id

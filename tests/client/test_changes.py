@@ -145,7 +145,7 @@ async def test_a_reader_that_falls_behind_gets_an_error_and_holds_nothing(server
         await zk.set("/a", LARGE)
     machine = machine_of(servers, 1)
     assert (machine.watches.count, servers.requests[OpCode.CHANGES]) == (0, 1)
-    with pytest.raises(client.StartTooOld, match="too old") as raised:
+    with pytest.raises(client.StartTooOld, match="no longer kept") as raised:
         await anext(stream)
     assert await taken(zk.changes("/a", since=raised.value.oldest)) == [[(SET, "/a", LARGE)]]
 
@@ -231,7 +231,7 @@ async def test_a_reader_needs_the_right_to_read_then_and_now(servers, zk):
 
 async def test_an_older_replica_is_never_sent_the_request(servers, zk, monkeypatch):
     monkeypatch.setattr(queries, "_ABILITIES_PATH", b"")
-    with pytest.raises(client.Unimplemented, match="the server cannot"):
+    with pytest.raises(client.Unimplemented, match="needs a newer coord"):
         await anext(zk.changes("/a", since=0))
     assert not servers.requests[OpCode.CHANGES]
 
@@ -243,6 +243,6 @@ def test_threads_get_the_changes_from_coord_and_a_reason_from_zookeeper(request,
         if request.node.callspec.params["real_server"] == "coord":
             assert next(stream).changes[0].data == b"1"
         else:
-            with pytest.raises(client.Unimplemented, match="the server cannot"):
+            with pytest.raises(client.Unimplemented, match="needs a newer coord"):
                 next(stream)
         assert zk.exists("/a").ephemeral_owner == zk.session.id

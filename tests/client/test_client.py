@@ -23,7 +23,7 @@ async def test_an_expired_client_says_why_it_has_no_new_session(fake, zk):
 async def test_a_closed_client_says_why_it_is_closed(fake):
     async with fake.connect() as zk:
         pass
-    assert str(zk.standing) == "closed for 0.0 s: the block of connect has ended"
+    assert str(zk.standing) == "closed for 0.0 s: the block of connect() has ended"
 
 
 CHROOTED = PROVED | {

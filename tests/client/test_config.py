@@ -129,7 +129,7 @@ def test_foreign_variables_are_ignored_and_a_misspelled_one_is_warned_of(caplog)
     slips = {"COORD_HOSTS": "a", "COORD_SESION_TIMEOUT": "5s", "COORD_TLS_CACERT": "x"}
     assert ClientConfig.from_env(slips) == ClientConfig("a", tls=Tls()), "TLS is not turned off"
     assert caplog.messages[0] == (
-        "COORD_SESION_TIMEOUT: there is no such setting; is COORD_SESSION_TIMEOUT meant?"
+        "COORD_SESION_TIMEOUT: there is no such setting; did you mean COORD_SESSION_TIMEOUT?"
     )
     assert len(caplog.records) == 2
 
@@ -197,7 +197,7 @@ check_hostname = "no"
     with pytest.raises(ClientConfigError) as caught:
         ClientConfig.from_env({"COORD_TLS_KEYS": "x", "COORD_HOST": "a"})
     assert keys(caught.value) == "COORD_HOST COORD_TLS_KEYS COORD_HOSTS"
-    with pytest.raises(ClientConfigError, match=r"^tls_keys: unknown key"):
+    with pytest.raises(ClientConfigError, match=r"^tls_keys: there is no such setting"):
         ClientConfig.from_url("zk://a?tls_keys=x")
 
 
@@ -270,16 +270,16 @@ def test_a_connection_string_is_taken_apart(text, addresses, chroot):
 
 
 REFUSED = {
-    "no server in": ["", "/app", ",", " \n"],
+    "names no server": ["", "/app", ",", " \n"],
     "is not an address": [":1", "a:0", "a:65536", "a:x", "[::1", "[::1]5"],
     "different chroots: '/app', '/other'": ["a:1/app,b:2/other"],
     "different chroots: '/app', ''": ["a:1/app,b:2"],
     "different chroots": ["a:1,b:2/app,c:3/app", "a:1/my app"],
-    "is no path for a chroot": ["a:1/app\u200b", "a:1/../app", 'a:1/"app"x'],
-    "ClientConfig.of and from_url": ["zk://a:1/app?timeout=6s"],
-    "`tls` is a setting of its own": ["zks://a:1/app"],
-    "stands alone": ["_zk._tcp.a:1", "b,_zk._tcp.a"],
-    "given as `auth`": ["zk://ann:secret@a:1"],
+    "is not a valid path": ["a:1/app\u200b", "a:1/../app", 'a:1/"app"x'],
+    "ClientConfig.from_url": ["zk://a:1/app?timeout=6s"],
+    "with the setting `tls`": ["zks://a:1/app"],
+    "a name with SRV records": ["_zk._tcp.a:1", "b,_zk._tcp.a"],
+    "pass the login as `auth`": ["zk://ann:secret@a:1"],
 }
 
 

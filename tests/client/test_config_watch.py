@@ -193,14 +193,14 @@ async def test_files_and_folders_are_fields_and_a_lock_beside_them_is_none(zk):
     async with zk.config("/app", Site) as config, zk.lock("/app/locks/job", b"me"):
         pools = {"a": Limits(1), "b": Limits(2)}
         assert await anext(config) == Site(7, pools, "one\ntwo\n", b"\x89\0", ("a",), Limits(3))
-        for path, problem in (("max_rate.json", "second file"), ("README.md", "unknown keys")):
+        for path, problem in (("max_rate.json", "two znodes give"), ("README.md", "unknown keys")):
             await zk.create(f"/app/{path}", b"1")
             await until_quiet()
             assert problem in config.refused.problems[0]
             await zk.delete(f"/app/{path}")
         await zk.set("/app/pools/a.json", b"{")
         await until_quiet()
-        assert config.refused.problems[0].startswith("pools/a.json: not JSON")
+        assert config.refused.problems[0].startswith("pools/a.json: the data are not JSON")
 
 
 @at_real_servers
@@ -316,3 +316,12 @@ async def test_plain_text_stands_for_no_other_type_and_for_no_broken_json(zk, cl
 async def test_a_function_in_place_of_the_class_is_refused_at_once(zk):
     with pytest.raises(TypeError, match="__post_init__"):
         zk.config("/one", lambda text: int(text))
+
+
+async def test_on_change_needs_no_block_and_no_reference(zk):
+    send, told = trio.open_memory_channel(1)
+    await zk.put("/rate", b"5")
+    zk.config("/rate", int, on_change=send.send)
+    assert await told.receive() == 5
+    await zk.put("/rate", b"6")
+    assert await told.receive() == 6

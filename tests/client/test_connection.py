@@ -100,7 +100,7 @@ async def test_a_reply_out_of_turn_is_not_taken_for_that_of_another_request(atta
     connection.post(first := Pending(OpCode.SYNC, SyncRequest("/")))
     await theirs.send_all(encode_reply(2, 7, 0))
     await connection.run()
-    assert "not its turn" in connection.lost
+    assert "out of order" in connection.lost
     assert first.error != 0
 
 
@@ -119,7 +119,7 @@ async def test_requests_are_seen_until_they_are_answered(fake):
         sent, waiting = zk.pending()
         assert sent == client.PendingRequest("get_data", "/", 2.0, True, zk.session)
         assert waiting == client.PendingRequest("exists", "/", 1.0, False, None)
-        assert f"{sent}, {waiting}" == "get_data / (sent 2.0 s ago), exists / (waits 1.0 s)"
+        assert f"{sent}, {waiting}" == "get_data / (sent 2.0 s ago), exists / (unsent for 1.0 s)"
         fake.mute = set()
         fake.cut()
     assert zk.pending() == []
@@ -155,7 +155,9 @@ async def test_a_cancelled_request_is_logged_and_listed_until_its_reply(fake, zk
     with trio.move_on_after(1):
         await zk.get("/a")
     assert seen(zk) == [("get_data", "/a", True)]
-    assert caplog.messages == ["nobody waits for the reply to get_data /a"]
+    assert caplog.messages == [
+        "get_data /a was cancelled after it was sent, so its reply will be ignored"
+    ]
     fake.cut()
     await until_quiet()
     assert zk.pending() == []
@@ -302,14 +304,14 @@ async def test_an_event_that_comes_with_the_handshake_is_not_lost(autojump_clock
 async def test_a_handshake_without_a_timeout_gives_no_session():
     connection, theirs = dialled()
     await theirs.send_all(encode_frame(jute.encode(ConnectResponse(0, 0, 0, bytes(16)))))
-    with pytest.raises(ConnectionBroken, match="gives no session"):
+    with pytest.raises(ConnectionBroken, match="refused to open a session"):
         await attach(connection, None, ClientConfig("one:1"), trio.current_time)
 
 
 async def test_a_server_with_a_quorum_is_not_used_as_a_read_only_one():
     connection, theirs = dialled()
     await theirs.send_all(greeting())
-    with pytest.raises(ConnectionBroken, match="not read-only"):
+    with pytest.raises(ConnectionBroken, match="did not offer a read-only"):
         await attach_read_only(connection, ClientConfig("one:1"), trio.current_time)
 
 
@@ -321,7 +323,9 @@ async def test_a_write_that_meets_a_moved_session_runs_on_the_next_connection(fa
 
 
 @pytest.mark.parametrize("replies", [1, 10], ids=["a long reply", "many replies"])
-@pytest.mark.parametrize(("prove", "why"), [("ping", "fallen silent"), ("sync", "from its leader")])
+@pytest.mark.parametrize(
+    ("prove", "why"), [("ping", "stopped answering"), ("sync", "from its leader")]
+)
 async def test_replies_ahead_of_a_proof_extend_the_wait_while_they_keep_arriving(
     attached, replies, prove, why
 ):
@@ -368,7 +372,7 @@ async def test_a_dead_connection_is_given_up_whatever_the_timeout(attached, size
     connection.post(Pending(OpCode.SET_DATA, SetDataRequest("/a", bytes(size), -1)))
     await connection.run()
     assert least < trio.current_time() - began < most
-    assert "fallen silent" in connection.lost
+    assert "stopped answering" in connection.lost
 
 
 async def test_a_slow_request_is_waited_for_while_pings_are_answered(fake):
@@ -437,7 +441,7 @@ async def test_a_large_request_gets_time_to_travel_before_its_server_counts_as_s
             await zk.set("/", bytes(320 * 1024))  # 10 s at the slowest rate
         assert connection.lost is None
         await trio.sleep(8)
-        assert connection.lost == "the server has fallen silent"
+        assert connection.lost == "the server stopped answering"
 
 
 async def test_a_login_refuses_a_server_that_does_not_know_the_password():
@@ -448,7 +452,7 @@ async def test_a_login_refuses_a_server_that_does_not_know_the_password():
             sent.append(request.token)
             return Reply(1, 0, 0, jute.encode(SaslReply(tokens.pop(0))))
 
-    with pytest.raises(client.AuthFailed, match="does not know the password"):
+    with pytest.raises(client.AuthFailed, match="could not prove that it knows"):
         await log_in(GuessingServer(), b"ann:with:colons")
     assert b'username="ann",' in sent[-1]
 
@@ -522,7 +526,7 @@ async def test_a_refused_ping_proves_nothing(fake, zk):
 async def test_a_client_logs_in_at_any_server(fake, alone):
     fake.alone = alone
     fake.refuse_next(OpCode.SASL, client.AuthFailed.code)
-    with pytest.raises(client.AuthFailed, match="refuses the login"):
+    with pytest.raises(client.AuthFailed, match="refused this client's login"):
         await fake.connect(read_only=True, auth=[("sasl", "ann:guess")]).__aenter__()
 
 
@@ -546,7 +550,7 @@ async def test_a_login_refuses_a_challenge_of_another_mechanism():
         async def ask_first(self, opcode, request):
             return Reply(1, 0, 0, jute.encode(SaslReply(b"")))
 
-    with pytest.raises(client.AuthFailed, match="takes no passwords"):
+    with pytest.raises(client.AuthFailed, match="does not support password logins"):
         await log_in(KerberosServer(), b"ann:secret")
 
 

@@ -102,7 +102,7 @@ def test_a_number_that_no_float_holds_is_refused(data):
 
 def test_a_decimal_is_not_rounded_in_silence():
     assert client.JSON.decode(b"19.99", Decimal) == Decimal("19.99")
-    with pytest.raises(client.BadData, match="quote it"):
+    with pytest.raises(client.BadData, match="put it in quotes"):
         client.JSON.decode(b"1234567890.1234567891", Decimal)
 
 
@@ -110,7 +110,7 @@ def test_a_secret_of_pydantic_is_not_written_as_stars():
     class Login(pydantic.BaseModel):
         password: pydantic.SecretStr
 
-    with pytest.raises(client.BadData, match="would be read as"):
+    with pytest.raises(client.BadData, match="readers would get"):
         readable(client.JSON, Login(password="hunter2"), Login)
 
 
@@ -126,7 +126,7 @@ async def test_an_undecodable_object_is_not_written_and_put_repairs_bad_data(fak
     service = zk.typed("/svc/web", Service)
     await service.put(Service("a", 40))
     for write in (service.put, service.create, lambda new: service.update(lambda old: new)):
-        with pytest.raises(client.BadData, match="a whole number is needed"):
+        with pytest.raises(client.BadData, match="expected a whole number"):
             await write(Service("a", 20.0))
     assert fake.tree["/svc/web"].stat.version == 0
     fake.tree.put("/svc/web", b'{"host": "a", "port": 20.0}')
@@ -200,5 +200,5 @@ def test_a_programs_own_hook_by_predicate_comes_before_ours(kind):
 
 def test_a_literal_takes_its_choices_and_no_equal_value_of_another_type():
     assert client.JSON.decode(b"1", Literal["a", 1]) == 1
-    with pytest.raises(client.BadData, match="'a' or 1 is needed, not True"):
+    with pytest.raises(client.BadData, match="expected 'a' or 1, not True"):
         client.JSON.decode(b"true", Literal["a", 1])

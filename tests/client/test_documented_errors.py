@@ -123,7 +123,7 @@ async def make_places(ann, root):
         world.create(f"{root}/closed", b"1", [mine])
 
 
-@pytest.mark.filterwarnings("ignore:nobody has called read")
+@pytest.mark.filterwarnings("ignore:a snapshot was dropped")
 async def test_each_error_that_a_call_raises_is_documented(autojump_clock):
     examiner = Examiner()
     async with (

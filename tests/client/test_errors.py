@@ -118,7 +118,7 @@ async def test_an_error_caused_by_a_missing_chroot_says_so(fake, zk, use, is_tol
         with pytest.raises(client.NoNode) as caught:
             await use(below)
         notes = " ".join(getattr(caught.value, "__notes__", ()))
-        assert ("the chroot /prod/billing is not there" in notes) is is_told
+        assert ("the chroot /prod/billing does not exist" in notes) is is_told
         await below.create("/rate", b"5", makepath=True)
     assert await zk.exists("/prod/billing/rate")
 

@@ -93,7 +93,7 @@ async def test_events_come_in_order_once_the_watch_is_set(fake, zk):
         fake.tree.delete("/a/b")
         fake.tree.delete("/a")
         kinds = [(await anext(events)).kind for _ in range(5)]
-        with pytest.raises(ValueError, match="other mode"):
+        with pytest.raises(ValueError, match="another value of `recursive`"):
             zk.events("/a", recursive=True)
     zk.events("/a", recursive=True).stop()
     assert kinds == [CREATED, SET, CHILDREN, CHILDREN, DELETED]

@@ -102,7 +102,7 @@ async def test_instruments_see_holds(fake, zk, recorder, counting):
     [(_, token, seconds)] = recorder.about("lock_held")
     assert first == ("/l", token, pytest.approx(3, abs=0.1))
     assert seconds == pytest.approx(2, abs=0.1)
-    assert recorder.about("lock_lost") == [("/l", second[1], "its znode was deleted")]
+    assert recorder.about("lock_lost") == [("/l", second[1], "the holder's znode was deleted")]
     counts = counting.counts()
     assert (counts.lock_waits.count, counts.lock_holds.count, counts.lock_losses) == (2, 1, 1)
 
@@ -135,14 +135,14 @@ async def test_the_logging_instrument_logs_every_event(fake, caplog):
     logger.lock_lost("/x", 7, "gone")
     logger.watch(EventType.NODE_DELETED, "/b")
     assert [record.message for record in caplog.records if record.name == "app"] == [
-        "connected",
-        "#1 CREATE2 /a",
-        "#1 done after 0.0 ms",
-        "closed",
-        "/x is held (token 7) after 0.500 s",
-        "/x is given back (token 7) after 2.000 s",
-        "/x is lost (token 7): gone",
-        "NODE_DELETED /b",
+        "the client's state is now: connected",
+        "request #1 begins: CREATE2 /a",
+        "request #1 succeeded after 0.0 ms",
+        "the client's state is now: closed",
+        "acquired /x (token 7) after waiting 0.500 s",
+        "released /x (token 7) after holding it for 2.000 s",
+        "lost /x (token 7): gone",
+        "watch event NODE_DELETED for /b",
     ]
 
 

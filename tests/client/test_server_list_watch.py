@@ -14,7 +14,7 @@ async def test_a_client_that_may_not_read_the_members_warns_and_goes_on(fake, ca
     fake.refuse_next(OpCode.GET_DATA, client.NoAuth.code)
     async with fake.connect(follow_members=True) as zk:
         await until_quiet()
-        assert "the members of the ensemble cannot be followed" in caplog.text
+        assert "cannot read the ensemble's members" in caplog.text
         assert await zk.create("/a") == "/a"
 
 

@@ -182,7 +182,7 @@ class Rest:
     prove: Prove
     lost_at: float | None = None
 
-    def lose(self, reason):
+    def _lose(self, reason):
         self.lost_at = self.lost_at or trio.current_time()
 
 
@@ -230,7 +230,7 @@ async def test_a_hold_is_lost_at_once_if_its_session_has_just_ended():
 
 async def test_a_lock_of_a_later_session_is_lost_in_time_too(fake, zk):
     for _ in range(2):
-        with pytest.raises(client.LockLost, match="no server proved in time"):
+        with pytest.raises(client.LockLost, match="no server confirmed in time"):
             async with zk.lock("/x"):
                 leave(fake, 2 * zk.session.timeout)
                 await trio.sleep(zk.session.timeout)

@@ -74,7 +74,9 @@ async def test_a_server_whose_certificate_lacks_its_name_is_refused(fake, author
     same authority can stand in for the servers."""
     open_stream = served(fake, authority.files("servers", "elsewhere.example", client_auth="none"))
     assert await is_refused(fake, open_stream, tls)
-    warnings = [each.message for each in caplog.records if "no server for" not in each.message]
+    warnings = [
+        each.message for each in caplog.records if "no server has accepted" not in each.message
+    ]
     assert len(warnings) == 3  # once for each server, however often it is tried
     assert "its certificate is refused: Hostname mismatch" in warnings[0]
     assert not await is_refused(fake, open_stream, Tls(ca=tls.ca, check_hostname=False))

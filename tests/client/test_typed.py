@@ -110,15 +110,15 @@ async def test_a_bad_state_says_all_that_is_wrong_and_keeps_the_last_good_one(fa
 @pytest.mark.parametrize(
     ("data", "problem"),
     [
-        (b'{"host": "a", "host": "b"}', "twice: host"),
-        (b'{"host": "a", "port": NaN}', "NaN is no number"),
+        (b'{"host": "a", "host": "b"}', "duplicate keys: host"),
+        (b'{"host": "a", "port": NaN}', "JSON does not allow NaN"),
         (b"[" * 100_000, "not JSON"),
         (b'"\xff"', "not JSON"),
         (b"", "not JSON"),
         (b"{", "not JSON"),
-        (b"null", "an object is needed"),
-        (b'{"host": 5}', r"a text is needed, not a whole number @ \$\.host"),
-        (b'{"host": "a", "port": "5"}', r"a whole number is needed, not a text @ \$\.port"),
+        (b"null", "expected an object"),
+        (b'{"host": 5}', r"expected a string, not a whole number @ \$\.host"),
+        (b'{"host": "a", "port": "5"}', r"expected a whole number, not a string @ \$\.port"),
     ],
 )
 def test_a_value_of_the_wrong_type_is_never_coerced(data, problem):
@@ -144,11 +144,11 @@ class WorkerSettings:
 @pytest.mark.parametrize(
     ("data", "problems"),
     [
-        (b'{"hosts": "abc"}', ["a list is needed, not a text @ $.hosts"]),
-        (b'{"hosts": {"a": 1}}', ["a list is needed, not an object @ $.hosts"]),
-        (b'{"groups": "abc"}', ["a list is needed, not a text @ $.groups"]),
-        (b'{"limits": ["ab"]}', ["an object is needed, not a list @ $.limits"]),
-        (b'{"mode": "quick"}', ["'fast' or 'safe' is needed, not 'quick' @ $.mode"]),
+        (b'{"hosts": "abc"}', ["expected a list, not a string @ $.hosts"]),
+        (b'{"hosts": {"a": 1}}', ["expected a list, not an object @ $.hosts"]),
+        (b'{"groups": "abc"}', ["expected a list, not a string @ $.groups"]),
+        (b'{"limits": ["ab"]}', ["expected an object, not a list @ $.limits"]),
+        (b'{"mode": "quick"}', ["expected 'fast' or 'safe', not 'quick' @ $.mode"]),
         (
             b'{"name": "A", "workers": 0}',
             [
@@ -173,11 +173,11 @@ def test_an_object_may_be_of_lists_of_optional_parts_and_of_itself():
 def test_an_object_without_a_json_form_is_not_written():
     with pytest.raises(ValueError, match="JSON"):
         client.JSON.encode(float("nan"), float)
-    with pytest.raises(ValueError, match="an object of Service is needed, not None"):
+    with pytest.raises(ValueError, match="must be an instance of Service, not None"):
         client.JSON.encode(None, Service)  # as of a change that returns nothing
     with pytest.raises(TypeError) as caught:
         client.JSON.encode(object(), object)
-    assert "see strict_converter" in caught.value.__notes__[0]
+    assert "strict_converter()" in caught.value.__notes__[0]
 
 
 async def test_another_format_and_further_types_have_functions_of_their_own(fake, zk):
@@ -202,15 +202,15 @@ async def test_another_format_and_further_types_have_functions_of_their_own(fake
     assert fake.tree[PATH].data.startswith(b'}"j2')
     fake.tree.put(PATH, b"{")
     async with zk.config(PATH, Job, codec=backwards) as states:
-        assert (await anext(states)).problems[0].startswith("not backwards JSON")
-    assert (await anext(job.watch())).problems[0].startswith("not backwards JSON")
+        assert (await anext(states)).problems[0].startswith("the data are not backwards JSON")
+    assert (await anext(job.watch())).problems[0].startswith("the data are not backwards JSON")
 
 
 def test_a_converter_stays_strict_when_it_gets_another_hook():
     converter = client.strict_converter()
     assert converter.structure(["a"], list[str]) == ["a"]
     converter.register_structure_hook(complex, lambda text, _: complex(text))
-    with pytest.raises(ValueError, match="is needed, not"):
+    with pytest.raises(ValueError, match="expected a list, not"):
         converter.structure("ab", list[str])
 
 

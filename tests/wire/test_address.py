@@ -38,7 +38,7 @@ def test_a_port_may_be_left_out_where_one_is_known(text):
     [
         (2888, 'write "host:port"'),
         ("", "host"),
-        (":2888", "it names no host"),
+        (":2888", "the host is missing"),
         ("10.0.0.1.:2888", "'10.0.0.1.' is not an IPv4 address"),
         ("10.0.0:2888", "'10.0.0' is not an IPv4 address"),
         ("10.0.0.256:2888", "'10.0.0.256' is not an IPv4 address"),
@@ -49,7 +49,7 @@ def test_a_port_may_be_left_out_where_one_is_known(text):
         ("zk\u20131:2888", "'\u2013' is not allowed"),
         ("http://10.0.0.1:2888", 'without "http://"'),
         ("10.0.0.1,10.0.0.2:2888", "',' is not allowed"),
-        ("10.0.0.1:2888:3888", "with one port"),
+        ("10.0.0.1:2888:3888", "with only one colon"),
         ("::1", "an IPv6 address needs brackets"),
         ("[::1:2888", 'address]:port"'),
         ("[::1]2888", 'address]:port"'),
@@ -58,9 +58,9 @@ def test_a_port_may_be_left_out_where_one_is_known(text):
         ("host:65536", "'65536' is not a port"),
         ("host:-1", "'-1' is not a port"),
         ("host:" + "9" * 5000, r"9\.\.\.' is not a port"),
-        ("a..b:2888", "1 to 63 letters"),
-        ("a" * 64 + ":2888", "1 to 63 letters"),
-        ("a." * 130 + "a:2888", "at most 253 letters"),
+        ("a..b:2888", "1 to 63 characters"),
+        ("a" * 64 + ":2888", "1 to 63 characters"),
+        ("a." * 130 + "a:2888", "at most 253 characters"),
     ],
 )
 def test_a_malformed_address_is_refused_in_a_line_that_names_it(text, cause):

@@ -246,7 +246,7 @@ def test_each_end_may_send_only_what_its_state_table_allows(state, step):
         CALLS[step](end)
         assert end.state is TRANSITIONS[state, step]
     else:
-        with pytest.raises(connection.StateError, match=f"{step.name} while {state.name}"):
+        with pytest.raises(connection.StateError, match=f"{step.name} is not .* {state.name}"):
             CALLS[step](end)
         assert end.state is state
 

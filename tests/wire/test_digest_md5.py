@@ -20,5 +20,5 @@ def test_the_proof_covers_an_authzid_if_the_client_sends_one(directive, in_a1):
 
 @pytest.mark.parametrize("challenge", [b'realm="other",nonce="n"', b'realm="zk-sasl-md5",nonce=""'])
 def test_a_client_answers_only_a_challenge_with_our_realm_and_a_nonce(challenge):
-    with pytest.raises(ValueError, match="a challenge of another kind"):
+    with pytest.raises(ValueError, match="challenge lacks the nonce"):
         answer("bob", "secret", challenge, b"c")

@@ -24,7 +24,7 @@ def test_frames_are_the_same_wherever_the_stream_is_cut(bodies, cuts):
 @pytest.mark.parametrize("length", [-1, -(2**31), FRAME_BYTES_MAX + 1, 2**31 - 1])
 @pytest.mark.parametrize("before", [b"", b"\0\0\0\1a"], ids=["first", "second"])
 def test_an_impossible_length_is_an_error_as_soon_as_it_is_there(length, before):
-    with pytest.raises(FrameError, match=f"a frame of {length} bytes"):
+    with pytest.raises(FrameError, match=f"a frame has {length} bytes"):
         FrameBuffer().feed(before + struct.pack(">i", length))
 
 
@@ -32,7 +32,7 @@ def test_the_longest_and_the_shortest_frame_pass_and_one_byte_more_or_less_does_
     assert len(FrameBuffer().feed(encode_frame(bytes(FRAME_BYTES_MAX)))[0]) == FRAME_BYTES_MAX
     assert FrameBuffer(limit=9, least=8).feed(encode_frame(bytes(8)) + encode_frame(bytes(9)))
     for length in (7, 10):
-        with pytest.raises(FrameError, match="it must be of 8 to 9"):
+        with pytest.raises(FrameError, match="but must have 8 to 9"):
             FrameBuffer(limit=9, least=8).feed(encode_frame(bytes(length)))
 
 

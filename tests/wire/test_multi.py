@@ -26,9 +26,9 @@ def test_the_closing_header_ends_a_multi_whatever_its_other_fields():
 
 
 def test_reads_and_writes_do_not_mix():
-    with pytest.raises(ValueError, match="reads and writes"):
+    with pytest.raises(ValueError, match="only reads or only writes"):
         MultiRequest((CHECK, READ))
-    with pytest.raises(jute.DecodeError, match="reads and writes"):
+    with pytest.raises(jute.DecodeError, match="only reads or only writes"):
         jute.decode(MultiRequest, multi.encode_multi((CHECK, READ)))
 
 

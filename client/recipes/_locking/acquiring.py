@@ -159,7 +159,10 @@ class Queue(Acquirer):
         return listing.blockers(own, None if self.base is None else self.base.name)
 
     def _would_block(self) -> WouldBlock:
-        return WouldBlock(f"{self.calls.user_path(self.parent)} is held by somebody else")
+        return WouldBlock(
+            f"{self.calls.user_path(self.parent)} is held by another client: try later, or pass a"
+            " longer timeout"
+        )
 
     async def _join(self, place: QueuePlace, layout: Layout) -> Listing:
         """Create the znodes of a place; return a listing with all contenders ahead of them."""
@@ -236,8 +239,9 @@ class Queue(Acquirer):
         calls, path, others = self.calls, self.parent, listing.others
         if not listing.has_order:
             raise ValueError(
-                f"ZooKeeper has no more numbers for {calls.user_path(path)}, so nobody knows who is"
-                " next there: take another path, or delete this one while nobody uses it"
+                f"ZooKeeper's sequence numbers for {calls.user_path(path)} have overflowed, so its"
+                " contenders cannot be ordered: use another path, or delete this one while nobody"
+                " uses it"
             )
         if others and self.purpose:
             if await rivals.semaphore_at(calls, path, others, place.session):

@@ -95,7 +95,12 @@ class Sweep:
             raise
         except ZooKeeperError as error:
             path = self._calls.user_path(self._place.parent)
-            _log.warning("%s: znodes of Go stay: %r", path, error)
+            _log.warning(
+                "cannot delete the znodes that go-zookeeper's clients have abandoned below %s:"
+                " %r. They may block the lock until their sessions end",
+                path,
+                error,
+            )
             return True
         listing.leave_out(set(gone))
         return len(gone) < AT_ONCE
@@ -134,8 +139,9 @@ class Sweep:
         await self._commit(multi.check(self._path(head)), write, *deletes)
         if found is None:
             _log.warning(
-                '%s: go-zookeeper\'s Lock fails beside the layout "coord", and this znode keeps it'
-                ' out. To take turns with it, use the layout "zk" and delete the znode',
+                "created %s to keep go-zookeeper's clients out of this lock, because their Lock"
+                ' fails beside the layout "coord". To share the lock with them, pass layout="zk"'
+                " and delete that znode",
                 self._calls.user_path(path),
             )
         return strays

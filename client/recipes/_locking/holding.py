@@ -125,7 +125,7 @@ class BaseHold(Curated):
     _former, _slips = "lose", OF_A_HOLD
 
     path: str
-    """The path that was asked for."""
+    """The path, as the caller gave it."""
     token: int
     """The fencing token: greater than that of every earlier holder that it excludes."""
     _source: Acquirer = attrs.field(kw_only=True, repr=False)
@@ -168,7 +168,7 @@ class BaseHold(Curated):
 
     @property
     def lost(self) -> str | None:
-        """Why it is no longer held, which may be that its block has ended; None while it is held.
+        """Why the hold has ended, by a loss or with its block; None while it is held.
 
         After a loss the block raises LockLost.
         """
@@ -206,9 +206,12 @@ class BaseHold(Curated):
         if self._reason is not None:
             lost = self._error(self._reason)
             if error is not None:
-                lost.add_note(f"meanwhile the body raised {error!r}")
+                lost.add_note(f"the code in the block also raised {error!r}")
             elif not self._scope.cancelled_caught:
-                lost.add_note("the body ran to its end all the same")
+                lost.add_note(
+                    "the code in the block ran to its end, so its last steps may have overlapped"
+                    " with the next holder's"
+                )
             raise lost from error
         if error is not None:
             raise error

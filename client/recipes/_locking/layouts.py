@@ -41,7 +41,7 @@ from typing import Literal, NamedTuple, TypeVar
 from coord.client.znodes import new_marker
 
 LayoutName = Literal["coord", "kazoo", "curator", "zk"]
-"""Which library's names the contenders use. "coord" is seen by all, the others by their own.
+"""How contenders name their znodes, and so with which libraries they contend: see `Client.lock`.
 
     async with zk.lock("/locks/nightly", layout="curator") as held:
         await work(held.token)
@@ -357,5 +357,7 @@ AnyLayout = TypeVar("AnyLayout", Layout, SemaphoreLayout)
 def layout_of(table: Mapping[LayoutName, AnyLayout], name: LayoutName, what: str) -> AnyLayout:
     """Return a layout; raise ValueError if that library has no such recipe."""
     if name not in table:
-        raise ValueError(f"layout {name!r} has no {what}; these have: {', '.join(sorted(table))}")
+        raise ValueError(
+            f"layout must be one of {', '.join(sorted(table))} for this {what}, not {name!r}"
+        )
     return table[name]

@@ -193,7 +193,9 @@ class Janitor:
         finally:
             for where in (each.path or each.parent for each in lasting if not each.done.is_set()):
                 _log.warning(
-                    "%s stays behind: the client closed before a server could delete it", where
+                    "the znode %s stays behind, because the client closed before it could delete"
+                    " it: delete it with `coord rm` if it blocks other clients",
+                    where,
                 )
 
     async def inherit(self, session: Session, seconds: float) -> None:
@@ -223,7 +225,12 @@ class Janitor:
                 except (SessionExpired, ClientClosed, Unimplemented):
                     pass  # ZooKeeper before 3.6 cannot list a session's znodes
                 except ZooKeeperError as error:
-                    _log.warning("the holds of an earlier client stay behind: %r", error)
+                    _log.warning(
+                        "cannot release the locks that an earlier client left in this resumed"
+                        " session: %r. They stay held until the session ends or you delete their"
+                        " znodes",
+                        error,
+                    )
                 calls.loop.own(session)
                 return
 
@@ -252,7 +259,12 @@ class Janitor:
                 if isinstance(error, AuthFailed) and place.is_owned:
                     return  # the client has ended, and the znode goes with its session
                 where = place.path or f"{place.parent}/{place.marker}"
-                _log.warning("%s stays behind: %r", where, error)
+                _log.warning(
+                    "the znode %s stays behind, because the servers refused to delete it: %r."
+                    " Delete it with `coord rm` if it blocks other clients",
+                    where,
+                    error,
+                )
             return
 
 

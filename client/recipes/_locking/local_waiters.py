@@ -29,15 +29,17 @@ _log = LibraryLog("recipes.lines")
 def _warn_of_wait(path: str, holder: Asker, waiter: Asker) -> None:
     if holder.who is waiter.who:
         _log.warning(
-            "%s waits for %s behind a block that it has left open itself: it goes on only if"
-            " another thread or task leaves that block. Locks are not reentrant",
+            "possible deadlock: %s waits for %s, which it holds itself in a block that it has"
+            " left open. Locks are not reentrant: leave that block first, or from another thread"
+            " or task",
             waiter.describe(),
             path,
         )
     else:
         _log.warning(
-            "%s waits for %s behind %s: if the holder waits for it in turn, neither"
-            " goes on. Pass on what the block gives instead of taking it again",
+            "possible deadlock: %s waits for %s, which is held by %s. If the holder waits for"
+            " this waiter, neither goes on: pass the hold to the waiter instead of acquiring it"
+            " again",
             waiter.describe(),
             path,
             holder.describe(),
@@ -158,7 +160,10 @@ class Lines:
         asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
         line = self._lines[path] = self._lines.get(path) or _Line()
         if wait and any(asker.stops(each.asker) for each in line.by_asker.get(asker.key, ())):
-            raise RuntimeError(f"this task holds {path} and would wait for itself")
+            raise RuntimeError(
+                f"this thread or task already holds {path} and would wait for itself. Locks are"
+                " not reentrant: use the hold that it has"
+            )
         if wait and line.turns and line.watching is None:
             line.watching = trio.CancelScope()
             trio.lowlevel.spawn_system_task(line.watch, path, line.watching)
@@ -172,7 +177,10 @@ class Lines:
                     with trio.move_on_at(until):
                         await admitted.wait()
                 if not turn.is_through:
-                    raise WouldBlock(f"a task of this client holds or waits for {path}")  # noqa: TRY301
+                    raise WouldBlock(  # noqa: TRY301
+                        f"another thread or task of this client holds or waits for {path}: try"
+                        " later, or pass a longer timeout"
+                    )
             except BaseException:
                 turn.leave()
                 raise

@@ -61,7 +61,10 @@ class Listing:
         if own.kind == "write":
             return ahead
         if any(each.kind != "read" for each in ahead):
-            raise WouldDeadlock("a writer or another upgrade waits for this reader to leave")
+            raise WouldDeadlock(
+                "upgrade() would deadlock, because a writer or another upgrade already waits for"
+                " this reader: leave the read lock, then take zk.write_lock()"
+            )
         return [each for each in ahead if each.name != base]
 
     def behind(self, own: Contender) -> Iterator[Contender]:

@@ -63,13 +63,16 @@ class PinnedCalls(Calls):
         elif opcode in WRITES:
             operations = (MultiOperation(opcode, request),)
         else:
-            raise ValueError(f"{opcode.name.lower()} is a request that can carry no guard")
+            raise ValueError(
+                f"held.client cannot send {opcode.name.lower()}, because the servers cannot make"
+                " that request depend on the lock: call held.check(), then send it with zk"
+            )
         checks = self.guard.checks
         guarded = MultiRequest((*checks, *operations))
         reply: MultiReply = await self._pin(super().write, OpCode.MULTI, guarded, None)
         verdicts, results = reply.results[: len(checks)], reply.results[len(checks) :]
         if any(_has_failed(each) for each in verdicts):
-            raise self.lost("its znode has gone, so nothing was written")
+            raise self.lost("the holder's znode is gone, so nothing was written")
         if isinstance(request, MultiRequest):
             return MultiReply(results)
         answer = await self._answer(opcode, request, results[0])
@@ -81,7 +84,10 @@ class PinnedCalls(Calls):
         session: Session | None = None,  # noqa: ARG002
     ) -> None:
         """Refuse a batch: it is no transaction, so it cannot carry a guard."""
-        raise ValueError("a batch can carry no guard: use a transaction")
+        raise ValueError(
+            "held.client cannot send a batch, because the servers cannot make a batch depend on"
+            " the lock: use held.transaction()"
+        )
 
     async def _try_ancestors(self, path: str, acl: tuple[Acl, ...]) -> None:
         """Do nothing: a pipeline carries no guard, so `ensure` creates one level at a time."""

@@ -27,8 +27,8 @@ _TERM = re.compile("term-[0-9a-f]{32}")
 def refusal(calls: Calls, path: str, rival: str, wanted: str) -> ValueError:
     """Return the error for a recipe whose path is in use by another kind."""
     return ValueError(
-        f"{calls.user_path(path)} is in use as {rival}, which would not exclude {wanted}:"
-        " give each of them a path of its own"
+        f"{calls.user_path(path)} is in use as {rival}, so it cannot also be {wanted}: the two"
+        " would not exclude each other. Give each its own path"
     )
 
 

@@ -71,7 +71,7 @@ def test_replicas_on_one_host_have_their_own_ports_data_and_units(arguments, por
         ("a:2181 a:2888", "the peer port of replica 1 and the client port of replica 2"),
         ("a:60000", "set --admin-port"),
         ("a:80", "must be 1024 to 65535"),
-        ("a:2888:3888", "with one port"),
+        ("a:2888:3888", "with only one colon"),
         ("10.0.1", "not an IPv4 address"),
         ("../a", "not allowed in a host name"),
         ("a b c --quorums=nonsense", "quorums = "),

@@ -93,7 +93,7 @@ async def test_a_damaged_or_foreign_file_is_ignored(fake, kept, started, file, d
         file.write_bytes(damage)
     async with cut_off(fake), started("/app" if isinstance(damage, bytes) else "/b") as config:
         assert await says_nothing(config)
-    assert "is ignored" in caplog.text
+    assert "ignoring the cache file" in caplog.text
 
 
 async def test_a_file_that_cannot_be_written_is_only_logged(zk, started, file, caplog):
@@ -101,4 +101,4 @@ async def test_a_file_that_cannot_be_written_is_only_logged(zk, started, file, c
     await zk.put("/app", b'{"rate": 1}')
     async with started() as config:
         assert await config.ready() == Limits(1)
-    assert "cannot keep" in caplog.text
+    assert "cannot write" in caplog.text

@@ -26,7 +26,7 @@ async def test_a_transaction_or_batch_that_is_never_sent_warns(zk, name, ask):
     getattr(zk, name)()  # of nothing, nothing is missed
     collected = getattr(zk, name)()
     getattr(collected, ask)("/a")
-    with pytest.warns(RuntimeWarning, match=f"this {name}") as told:
+    with pytest.warns(RuntimeWarning, match=f"a {name} was dropped") as told:
         del collected
     assert told[0].filename == __file__
 

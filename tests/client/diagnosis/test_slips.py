@@ -48,6 +48,7 @@ WITH_AWAIT = {
     'with zk.lock("/l"): pass': "write `async with`",
     "with zk.transaction(): pass": "write `async with`",
     'with zk.config("/a", int): pass': "write `async with`",
+    'for _ in zk.watch("/a"): pass': "write `async for`",
 }
 IN_THREADS = {
     'async with zk.lock("/l"): pass': "write `with`",
@@ -107,11 +108,12 @@ def test_a_slip_in_the_first_line_names_the_right_way(line, way):
 
 
 @pytest.mark.filterwarnings("ignore:a context manager")
-def test_frameworks_still_see_which_with_a_block_needs():
+def test_a_program_can_still_ask_which_with_a_block_needs():
     for block in (client.connect(), client.asyncio.connect()):
         assert isinstance(block, AbstractAsyncContextManager)
         assert not isinstance(block, AbstractContextManager)
         assert not hasattr(block, "__enter__")
+        assert not inspect.isawaitable(block)
     block = client.blocking.connect()
     assert isinstance(block, AbstractContextManager)
     assert not isinstance(block, AbstractAsyncContextManager)

@@ -64,7 +64,7 @@ async def test_a_later_loss_does_not_blame_the_line_of_an_earlier_standstill():
 
 async def test_blocking_code_is_named_when_it_costs_a_hold(autojump_clock, zk, caplog, monkeypatch):
     monkeypatch.setattr(standstill, "PATIENCE_SECONDS", 0.1)
-    with pytest.raises(client.LockLost, match=r"Trio was blocked at .*compute_until"):
+    with pytest.raises(client.LockLost, match=r"blocked Trio's event loop at .*compute_until"):
         async with zk.lock("/x") as held:
             compute_until(lambda: caplog.records)
             autojump_clock.jump(20)

@@ -13,7 +13,7 @@ from coord import client
 from coord.client import testing
 from coord.client._diagnosis import standstill
 from coord.client._flavours import bridge
-from tests.client.waiting import compute_until, without_aliases
+from tests.client.waiting import compute_until, without_twins
 
 
 def in_asyncio(test):
@@ -68,7 +68,7 @@ async def test_a_cancelled_task_leaves_nothing_behind(servers, zk):
     async with servers.connect() as other, other.lock("/lock"):
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(zk.lock("/lock").__aenter__(), 0.05)
-        assert len(without_aliases(await zk.get_children("/lock"))) == 1
+        assert len(without_twins(await zk.get_children("/lock"))) == 1
 
 
 @in_asyncio
@@ -207,7 +207,7 @@ async def test_a_health_check_runs_in_the_loop(servers, zk):
 def test_a_client_of_the_wrong_flavour_and_a_block_that_is_not_entered_raise_errors():
     with pytest.raises(RuntimeError, match="for Trio, which is not running"):
         asyncio.run(client.connect("one").__aenter__())
-    with pytest.raises(RuntimeError, match="for asyncio, which does not run here"):
+    with pytest.raises(RuntimeError, match="needs a running asyncio event loop"):
         trio.run(client.asyncio.connect("one").__aenter__)
     with pytest.warns(RuntimeWarning, match="so it did nothing: write `with`"):
         client.blocking.connect("one")

@@ -144,9 +144,9 @@ def test_kazoo_takes_no_znode_of_our_queue_for_an_entry(zk, kazoo):
 def test_a_queue_with_entries_of_kazoo_is_refused_and_they_stay(zk, kazoo, kind):
     theirs = getattr(kazoo, kind)("/q")
     theirs.put(b"theirs")
-    with pytest.raises(ValueError, match="kazoo has entries in the queue /q"):
+    with pytest.raises(ValueError, match="the queue /q has entries of kazoo"):
         zk.queue("/q").put(b"ours")
-    with pytest.raises(ValueError, match="kazoo has entries"), zk.queue("/q").claim():
+    with pytest.raises(ValueError, match="has entries of kazoo"), zk.queue("/q").claim():
         raise AssertionError
     assert theirs.get() == b"theirs"
 
@@ -165,7 +165,7 @@ def test_a_double_barrier_at_which_kazoo_waits_is_refused(zk, kazoo):
         for names in zk.watch_children("/b"):
             if names:
                 break
-        with pytest.raises(ValueError, match="kazoo has a double barrier at /b"):
+        with pytest.raises(ValueError, match="kazoo clients use a double barrier at /b"):
             zk.double_barrier("/b", 2).__enter__()
         kazoo.DoubleBarrier("/b", 2).enter()
         waiting.result()

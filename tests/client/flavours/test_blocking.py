@@ -19,7 +19,7 @@ from coord.client._diagnosis import standstill
 from coord.client._flavours import bridge
 from coord.client.threads import ThreadScope
 from tests.client.flavours import usage
-from tests.client.waiting import compute_until, until_contended, without_aliases
+from tests.client.waiting import compute_until, until_contended, without_twins
 
 
 @pytest.fixture(scope="module")
@@ -129,7 +129,7 @@ def test_a_lost_lock_is_not_released_while_its_body_still_runs(servers, zk):
             held.lose("somebody says so")
             coming = threads.submit(come_too)
             wait([coming])
-    assert caught.value.__notes__ == ["the body ran to its end all the same"]
+    assert ["ran to its end" in note for note in caught.value.__notes__] == [True]
     assert isinstance(coming.exception(), TimeoutError)
 
 
@@ -198,7 +198,7 @@ def test_an_interrupt_leaves_nothing_behind(servers, zk):
         threads.submit(interrupt_who_waits)
         with pytest.raises(KeyboardInterrupt), zk.lock("/lock"):
             pass
-        assert len(without_aliases(other.get_children("/lock"))) == 1
+        assert len(without_twins(other.get_children("/lock"))) == 1
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # a finalizer's

@@ -77,7 +77,7 @@ def test_a_read_that_is_cancelled_after_its_reply_keeps_its_outcome(zk):
 
 def test_a_read_from_the_clients_thread_does_not_wait_for_itself(zk):
     errand = ReadErrand(zk._thread, pytest.fail, id, ThreadAsker(None), answer=None, post=int)
-    with pytest.raises(RuntimeError, match="runs in the clients' thread"):
+    with pytest.raises(RuntimeError, match="made in the client's background thread"):
         zk._thread.ask(errand.start)
 
 
@@ -87,7 +87,7 @@ def test_a_read_that_cannot_be_encoded_raises_in_its_caller(zk):
 
 
 def test_a_call_from_the_clients_thread_does_not_wait_for_itself(zk):
-    with pytest.raises(RuntimeError, match="runs in the clients' thread"):
+    with pytest.raises(RuntimeError, match="made in the client's background thread"):
         zk._thread.ask(zk.sync)
 
 

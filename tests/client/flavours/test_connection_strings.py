@@ -83,16 +83,20 @@ READ = {
 }
 
 REFUSED = {
-    "unknown key": ["a:1/app?sessionTimeout=6000", "a:1/app?ssl=true"],
-    'written "?name=value"': ["a:1/app?tls", "a:1/what?ever"],
-    'separated by "&"': [
+    "no such setting": ["a:1/app?sessionTimeout=6000", "a:1/app?ssl=true"],
+    "of the form name=value": ["a:1/app?tls", "a:1/what?ever"],
+    'separate settings with "&"': [
         "a:1?auth=digest:ann:secret;tls=true",
         "a:1/app?timeout=6s?tls=true",
         "a:1?timeout=6&amp;tls=1",
     ],
-    "is no time": ["a:1?timeout=6s/app", "a:1/app?timeout=6s#x", "a:1/x?timeout=6s,b:2/x"],
-    "only there": ["a:1/app?hosts=b:2/other"],
-    'settings follow a "?"': [
+    "is not a duration": [
+        "a:1?timeout=6s/app",
+        "a:1/app?timeout=6s#x",
+        "a:1/x?timeout=6s,b:2/x",
+    ],
+    "write the servers before it": ["a:1/app?hosts=b:2/other"],
+    'put a "?" before the settings': [
         "a:1/app&timeout=6s",
         "a:1/app/session_timeout=6s",
         "a:1/app:auth=digest:ann:secret",
@@ -100,21 +104,21 @@ REFUSED = {
         "zk://a:1/app%3Ftimeout=6s",
         "a:1/app\uff1ftimeout=6s",
     ],
-    "begins settings or a comment": ["a:1/app#prod", "zk://a:1/app#prod", "a:1/app&x=1"],
-    "nobody filled in": ["a:1/${APP}", "a:1/app/$ENV", "a:1/$(APP)", "a:1/{{app}}", "a:1/%APP%"],
-    "left over from quoting": ["a:1/app\\n", "a:1/app\\x", "a:1/app\u201d"],
-    "only looks like a separator": ["a:1/app\uff0fx"],
-    "is no path for a chroot": [
+    "start of settings or of a comment": ["a:1/app#prod", "zk://a:1/app#prod", "a:1/app&x=1"],
+    "was not expanded": ["a:1/${APP}", "a:1/app/$ENV", "a:1/$(APP)", "a:1/{{app}}", "a:1/%APP%"],
+    "leftover of quoting": ["a:1/app\\n", "a:1/app\\x", "a:1/app\u201d"],
+    "looks like a separator": ["a:1/app\uff0fx"],
+    "is not a valid path": [
         *(f"a:1/app{unseen}" for unseen in "\u200b\u00ad\u3164\ufe0f\x1b\udcff"),
         *("a:1/x/../app", "a:1/./app", "zk://a:1/%2E%2E/app", "zk://a:1/app%0A", "zk://a:1/%FF"),
     ],
     "different chroots": ["a:1/app,b:2", "a:1/app,b:2/other"],
-    '"%20" for a blank': ["a:1/my app", "a:1/a,b"],
-    "would make a server of the chroot": ["a:1/ app"],
-    "has its port in the chroot": ["a/app:2181", "zk//a:2181/app", "zk:/a:2181/app"],
-    "without": ["a:1,kafka://b:2/app", "a:1,zks://b:2/app"],
-    "is neither": ["kafka://a:1/app", "https://a:1/app", "zk+tls://a:1", "jdbc:zk://a:1"],
-    "given as `auth`": ["ann:secret@a:1/app", "zk://ann:secret@a:1/app"],
+    "For a space or a comma": ["a:1/my app", "a:1/a,b"],
+    "the chroot would be read as a server": ["a:1/ app"],
+    "has its port after the chroot": ["a/app:2181", "zk//a:2181/app", "zk:/a:2181/app"],
+    "is not supported here": ["a:1,kafka://b:2/app", "a:1,zks://b:2/app"],
+    "scheme: must be": ["kafka://a:1/app", "https://a:1/app", "zk+tls://a:1", "jdbc:zk://a:1"],
+    "pass the login as `auth`": ["ann:secret@a:1/app", "zk://ann:secret@a:1/app"],
     "is not an address": ["a:1/app;timeout=6s", "a:1/app # prod", "COORD_HOSTS=a:1", "a:1\\app"],
 }
 REFUSALS = [(text, cause) for cause, texts in REFUSED.items() for text in texts]
@@ -151,7 +155,7 @@ def test_all_flavours_and_commands_parse_a_connection_string_alike(text, meant):
     assert [read(text) for read in READERS] == [meant] * len(READERS)
     assert ClientConfig.of(for_any_client(text)) == meant, "the command of `coord lock`"
     if "?" in text or meant.tls:
-        with pytest.raises(ClientConfigError, match=r"settings behind|a setting of its own"):
+        with pytest.raises(ClientConfigError, match=r"settings after|with the setting `tls`"):
             ClientConfig(text)  # as the key `hosts` of a file, beside which the settings stand
     else:
         assert ClientConfig(text) == meant
@@ -180,7 +184,7 @@ def test_tls_in_the_string_goes_over_the_environment():
 @pytest.mark.parametrize("command", COMMANDS, ids=lambda command: command[0])
 def test_each_command_refuses_before_it_connects(command):
     cut = command.index("--") if "--" in command else len(command)
-    for text, cause in (("/app#prod", "a comment"), ("/app?tls_cafile=x", "unknown key")):
+    for text, cause in (("/app#prod", "a comment"), ("/app?tls_cafile=x", "no such setting")):
         done = run_coord(*command[:cut], "--hosts", f"127.0.0.1:1{text}", *command[cut:])
         assert done.returncode != 0
         assert cause in done.stderr

@@ -105,7 +105,7 @@ async def test_the_limit_of_a_wait_ends_when_the_body_begins(servers, hold):
             await zk.queue(f"{path}-jobs").put(b"")
         async with hold(other, "/taken"):
             began = trio.current_time()
-            with pytest.raises(trio.WouldBlock, match=r"^20 s have passed"):
+            with pytest.raises(trio.WouldBlock, match=r"^timed out after 20 s"):
                 async with hold(zk, "/own", wait=2), hold(zk, "/taken", wait=20):
                     pass
             assert trio.current_time() - began == pytest.approx(20, abs=0.1)

@@ -27,7 +27,7 @@ def zk(servers):
 
 def test_a_proxy_shows_its_object_but_not_its_private_names_and_stays_in_its_process(zk):
     assert (repr(zk), hasattr(zk, "_calls")) == (repr(zk._target), False)
-    with pytest.raises(TypeError, match="a Client stays in its process"):
+    with pytest.raises(TypeError, match="a Client cannot be pickled"):
         pickle.dumps(zk)
 
 

@@ -142,8 +142,8 @@ def test_a_thread_of_a_pool_that_waits_for_its_parent_is_named(zk, pool, named, 
     with zk.lock("/lock"):
         assert pool.submit(is_waited_for, zk, 60).result()
     (line,) = named()
-    assert line.startswith("the thread pool_0 (at ")
-    assert "waits for /lock behind the thread MainThread (at " in line
+    assert line.startswith("possible deadlock: the thread pool_0 (at ")
+    assert "waits for /lock, which is held by the thread MainThread (at " in line
     assert "pool.submit(is_waited_for" in line
 
 
@@ -152,8 +152,8 @@ def test_a_thread_that_waits_for_a_block_it_left_open_is_named(zk, pool, named, 
         stack.enter_context(zk.lock("/lock"))
         assert is_waited_for(zk, 60)
     (line,) = named()
-    assert line.startswith("the thread MainThread (at ")
-    assert "waits for /lock behind a block that it has left open itself" in line
+    assert line.startswith("possible deadlock: the thread MainThread (at ")
+    assert "waits for /lock, which it holds itself in a block" in line
 
 
 def test_requests_that_take_turns_in_a_pool_are_not_named(zk, pool, named):
@@ -211,8 +211,8 @@ def test_a_child_task_that_waits_for_its_parent_is_named(named):
 
     parent()
     (line,) = named()
-    assert line.startswith("the task child")
-    assert "waits for /lock behind the task parent (at " in line
+    assert line.startswith("possible deadlock: the task child")
+    assert "waits for /lock, which is held by the task parent (at " in line
 
 
 def test_a_lock_in_a_fixture_brings_no_advice_until_it_is_lost(servers, caplog):
@@ -236,7 +236,7 @@ def test_a_lock_in_a_fixture_brings_no_advice_until_it_is_lost(servers, caplog):
         runner.run(asyncio.wait_for(lose(), 60))
         with pytest.raises(client.LockLost):
             runner.run(step())
-    assert "/lock is lost, and nothing is cancelled" in caplog.messages[0]
+    assert "/lock is no longer held, but the client cannot cancel" in caplog.messages[0]
 
 
 def test_blocks_last_from_one_loop_to_the_next_while_the_program_has_them(servers, zk, monkeypatch):
@@ -259,7 +259,7 @@ def test_blocks_last_from_one_loop_to_the_next_while_the_program_has_them(server
     assert asyncio.run(ours.create("/later")) == "/later"
     asyncio.run(stack.aclose())
     assert not is_waited_for(zk, 60)
-    with pytest.raises(client.ClientClosed, match=r"several loops use client\.asyncio\.shared"):
+    with pytest.raises(client.ClientClosed, match=r"several loops, call client\.asyncio\.shared"):
         asyncio.run(ours.get("/later"))
 
 

@@ -47,7 +47,7 @@ def test_a_thread_that_waits_for_the_connect_of_another_keeps_its_time_limit():
 def test_a_shared_client_passes_options_on_and_is_not_closed_while_it_has_a_hold(servers):
     zk = shared.SharedClient(client.ClientConfig("one:1"))
     zk._connect = partial(servers._target.connect, session_timeout=40)
-    with pytest.raises(ValueError, match="attempts must be 1 at least"):
+    with pytest.raises(ValueError, match="attempts must be at least 1"):
         zk.queue("/jobs", attempts=0).put(b"")
     with zk.lock("/lock") as held:
         zk.close()

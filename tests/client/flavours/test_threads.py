@@ -99,4 +99,4 @@ def test_a_request_stops_only_the_holds_of_its_own_thread_and_identity():
     here, other = threading.current_thread(), threading.Thread()
     holders = [ThreadAsker(here), ThreadAsker(other), ThreadAsker(here, identity=object())]
     assert [ThreadAsker(here).stops(each) for each in holders] == [True, False, False]
-    assert ThreadAsker(None).describe() == "a block that was left open"
+    assert ThreadAsker(None).describe() == "a `with` block that was left open"

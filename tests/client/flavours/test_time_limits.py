@@ -27,10 +27,13 @@ def test_a_thread_is_told_which_lock_it_waited_for():
         servers.connect() as other,
         other.lock("/a"),
     ):
-        late = pytest.raises(TimeoutError, match="took too long: waited for its turn at /a")
+        late = pytest.raises(TimeoutError, match="has passed: waited for its turn to acquire /a")
         with late, client.blocking.fail_after(0.2), zk.lock("/a"):
             pass
-        with pytest.raises(trio.WouldBlock, match="its turn at /a"), zk.lock("/a", wait=0.2):
+        with (
+            pytest.raises(trio.WouldBlock, match="its turn to acquire /a"),
+            zk.lock("/a", wait=0.2),
+        ):
             pass
         with zk.lock("/b", wait=20) as held:
             held.check()
@@ -76,8 +79,8 @@ async def test_a_task_is_told_which_lock_it_waited_for(servers, zk):
         with pytest.raises(TimeoutError) as by_wait_for:
             await asyncio.wait_for(enter(zk.lock("/a")), 0.2)
         for caught in (by_timeout, by_wait_for):
-            assert "\nwaited for its turn at /a\n" in told(caught.value)
-        with pytest.raises(trio.WouldBlock, match="its turn at /a"):
+            assert "\nwaited for its turn to acquire /a\n" in told(caught.value)
+        with pytest.raises(trio.WouldBlock, match="its turn to acquire /a"):
             await enter(zk.lock("/a", wait=0.2))
 
 

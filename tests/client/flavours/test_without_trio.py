@@ -1,6 +1,7 @@
 """A program with threads or asyncio needs no name of Trio."""
 
 import asyncio
+import queue
 
 import pytest
 import trio
@@ -61,3 +62,11 @@ def test_asyncio_can_await_a_fault_of_the_test_kit():
             return dropped.is_set()
 
     assert asyncio.run(main())
+
+
+def test_a_thread_hears_of_a_setting_without_a_block(kit):
+    (_, zk), told = kit, queue.SimpleQueue()
+    zk.config("/rate", int, on_change=told.put)
+    for rate in (5, 6):
+        zk.put("/rate", b"%d" % rate)
+        assert told.get(timeout=60) == rate

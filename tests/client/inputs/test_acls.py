@@ -123,8 +123,8 @@ def test_the_default_acl_is_read_from_a_call_the_environment_a_url_and_toml(tmp_
 @pytest.mark.parametrize(
     ("written", "advice"),
     [
-        ([], "names nobody"),
-        ("digest:ann:secret", "scheme:id:cdrwa"),
+        ([], "the ACL is empty"),
+        ("digest:ann:secret", "scheme:id:permissions"),
         ([(31, "auth")], "list of client.Acl"),
         ("digest:ann:ab cd=:r", "%2B"),
     ],

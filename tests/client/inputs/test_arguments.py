@@ -33,7 +33,7 @@ async def test_wait_is_a_time_limit_where_it_is_a_number(fake, zk, name):
     hold, rival = HOLDS[name], {"read_lock": "write_lock", "claim": "lock"}.get(name, name)
     async with fake.connect() as other, HOLDS[rival](other):
         began = trio.current_time()
-        with pytest.raises(trio.WouldBlock, match=r"3 s have passed: waited for .*/a"):
+        with pytest.raises(trio.WouldBlock, match=r"timed out after 3 s: waited for .*/a"):
             await enter(hold(zk, wait=3))
         assert trio.current_time() - began == pytest.approx(3, abs=0.5)
         with pytest.raises(ValueError, match="wait must be True, False or seconds, not '3s'"):
@@ -47,15 +47,15 @@ async def test_wait_is_a_time_limit_where_it_is_a_number(fake, zk, name):
 async def test_wait_keeps_the_meaning_of_what_stands_for_true_and_false(fake, zk):
     async with fake.connect() as other, other.read_lock("/a"):
         for wait in (0, -1, None, ""):
-            with pytest.raises(trio.WouldBlock, match="held by somebody else"):
+            with pytest.raises(trio.WouldBlock, match="held by another client"):
                 await enter(zk.lock("/a", wait=wait))
         for wait in (1, "yes"):
             with pytest.raises(trio.TooSlowError), trio.fail_after(3):
                 await enter(zk.lock("/a", wait=wait))
-        with pytest.raises(trio.WouldBlock, match=r"2\.5 s have passed"), trio.fail_after(5):
+        with pytest.raises(trio.WouldBlock, match=r"timed out after 2\.5 s"), trio.fail_after(5):
             await enter(zk.lock("/a", wait=Decimal("2.5")))
         async with zk.read_lock("/a") as reading:
-            with pytest.raises(trio.WouldBlock, match=r"0\.5 s have passed"):
+            with pytest.raises(trio.WouldBlock, match=r"timed out after 0\.5 s"):
                 await enter(reading.upgrade(wait=0.5))
 
 
@@ -86,7 +86,7 @@ async def test_a_number_or_a_text_that_is_no_flag_is_refused(zk, odd):
 @at_real_servers
 async def test_a_refused_path_says_which_character_and_why(fake, zk):
     names = {"🚀": "U+1F680 ROCKET), which is beyond U+FFFF", "a\n": "U+000A), which is a control"}
-    for name, why in {**names, "\uf8ff": "private use", "..": "the name '..'"}.items():
+    for name, why in {**names, "\uf8ff": "private-use", "..": "the name '..'"}.items():
         transaction = zk.transaction()
         transaction.create(f"/{name}")
         for call in (
@@ -131,14 +131,14 @@ async def test_a_flag_takes_true_in_any_case(zk):
 @pytest.mark.parametrize(
     ("call", "message"),
     [
-        (lambda zk: zk.set_limit("/a", -1), "admits -1"),
-        (lambda zk: zk.semaphore("/a", 0), "admits 0"),
-        (lambda zk: zk.keep("/a", seconds=0), "not for 0"),
-        (lambda zk: zk.keep("/a", seconds=inf), "not for inf"),
+        (lambda zk: zk.set_limit("/a", -1), "limit must be at least 0, not -1"),
+        (lambda zk: zk.semaphore("/a", 0), "limit must be at least 1, not 0"),
+        (lambda zk: zk.keep("/a", seconds=0), "above 0, not 0"),
+        (lambda zk: zk.keep("/a", seconds=inf), "above 0, not inf"),
         (lambda zk: zk.put_many(5), "znodes must map paths to data"),
         (lambda zk: zk.put_many([("/a", b"1", 0)]), "znodes must map paths to data"),
-        (lambda zk: zk.add_auth("sasl", "ann:secret"), r"give it to connect\(\)"),
-        (lambda _: client.ClientConfig("a", tls="yes"), "tls: 'yes' is neither true nor false"),
+        (lambda zk: zk.add_auth("sasl", "ann:secret"), r"to connect\(\)"),
+        (lambda _: client.ClientConfig("a", tls="yes"), "tls: must be true, false or .* not 'yes'"),
     ],
 )
 async def test_an_invalid_argument_is_named_and_nothing_is_written(fake, zk, call, message):
@@ -160,9 +160,9 @@ async def test_the_invalid_argument_of_a_transaction_is_named(zk):
 )
 async def test_a_path_that_is_not_canonical_is_refused(zk, path, meant):
     """kazoo takes these for the path named, Java's client refuses them: nobody makes two znodes."""
-    with pytest.raises(ValueError, match=f"no path: write '{meant}'"):
+    with pytest.raises(ValueError, match=f": write '{meant}'"):
         await zk.get(path)
-    with pytest.raises(ValueError, match=f"no path: write '{meant}'"):
+    with pytest.raises(ValueError, match=f": write '{meant}'"):
         zk.lock(path)
 
 
@@ -184,41 +184,44 @@ async def in_batch(zk):
         (lambda zk: zk.set("/a", {"a": 1}), "data must be bytes, not dict: .*zk.typed"),
         (in_batch, "data must be bytes"),
         (lambda zk: zk.lock("/a", "host 7").__aenter__(), "data must be bytes"),
-        (lambda zk: zk.get(b"/a"), "path must be a text"),
+        (lambda zk: zk.get(b"/a"), "path must be a string"),
         (lambda zk: zk.delete("/a", "3"), "version must be a whole number"),
         (lambda zk: zk.create("/a", acl="all"), "acl must be a list of client.Acl"),
         (lambda zk: zk.create("/a", acl=client.OPEN_ACL[0]), "acl must be a list of client.Acl"),
         (lambda zk: zk.create("/a", ttl="60"), "ttl must be a number"),
         (lambda zk: zk.create("/a", ttl=datetime.timedelta(1)), "ttl must be a number"),
         (lambda zk: zk.create("/a", ephemeral=True, ttl=1.0), "ephemeral"),
-        (lambda zk: zk.create("/a", container=True, sequence=True), "number"),
+        (lambda zk: zk.create("/a", container=True, sequence=True), "cannot be combined"),
         (lambda zk: zk.put_many(["/a"]), "znodes must map paths to data"),
-        (lambda zk: zk.value("/b").update(lambda _data: None), "change must return bytes"),
+        (lambda zk: zk.value("/b").update(lambda _data: None), "must return the new bytes"),
         (lambda zk: zk.fence("/b").admit("5"), "token must be a whole number"),
         (lambda zk: zk.semaphore("/a", 2.5).__aenter__(), "limit must be a whole number"),
-        (lambda zk: zk.member("/a", name=5).__aenter__(), "5 is no name for a member"),
+        (
+            lambda zk: zk.member("/a", name=5).__aenter__(),
+            "name must be a string without slashes, not 5",
+        ),
         (lambda zk: zk.discover("/a", "fast").__aenter__(), "strategy must be one of round_robin"),
         (lambda zk: zk.lease("/a", "60").__aenter__(), "seconds must be a number"),
         (lambda zk: zk.counter("/a").add("1"), "amount must be a whole number, not '1'"),
         (lambda zk: zk.counter("/a").set(1.5), "number must be a whole number, not 1.5"),
-        (lambda zk: zk.counter("/a").add(1, guard="/a"), r"must be what held.guard\(\) returns"),
-        (lambda zk: zk.transaction().add("/a"), r"must be what held.guard\(\) returns"),
-        (lambda zk: zk.typed("/a", int).create("5"), "an object of int is needed, not '5'"),
+        (lambda zk: zk.counter("/a").add(1, guard="/a"), r"must be the result of held.guard\(\)"),
+        (lambda zk: zk.transaction().add("/a"), r"must be the result of held.guard\(\)"),
+        (lambda zk: zk.typed("/a", int).create("5"), "must be an instance of int, not '5'"),
         (lambda zk: zk.run_leader("/a", "called"), "work must be a function"),
         (lambda zk: zk.member("/a", check="called").__aenter__(), "check must be a function"),
         (lambda zk: client.connect("a", session="0x1").__aenter__(), r"zk.export_session\(\)"),
         (lambda zk: zk.lock("/a", prove="yes").__aenter__(), 'prove must be "sync" or "ping"'),
-        (lambda zk: zk.lock_all("/a").__aenter__(), r"paths must be a list: \['/a'\]"),
-        (bound_permissions, "guard"),  # no transaction can hold it
-        (lambda zk: zk.lock_all(["/a", "/b", "/a"]), "twice"),
-        (lambda zk: zk.member("/a", name="b/c"), "no name"),
-        (lambda zk: zk.lease("/a", 0), "some seconds"),
-        (lambda zk: zk.queue("/a", attempts=0), "attempts must be 1 at least"),
-        (lambda zk: zk.queue("/a", bucket_entries=0), "bucket_entries must be 1 at least"),
+        (lambda zk: zk.lock_all("/a").__aenter__(), r"not one string: write \['/a'\]"),
+        (bound_permissions, "cannot send set_acl"),  # no transaction can hold it
+        (lambda zk: zk.lock_all(["/a", "/b", "/a"]), "only once"),
+        (lambda zk: zk.member("/a", name="b/c"), "without slashes"),
+        (lambda zk: zk.lease("/a", 0), "above 0"),
+        (lambda zk: zk.queue("/a", attempts=0), "attempts must be at least 1"),
+        (lambda zk: zk.queue("/a", bucket_entries=0), "bucket_entries must be at least 1"),
         (lambda zk: zk.read_lock("/a", layout="zk"), "coord, curator, kazoo"),
-        (lambda zk: zk.semaphore("/a", 0), "admits 0"),
+        (lambda zk: zk.semaphore("/a", 0), "limit must be at least 1, not 0"),
         (lambda zk: zk.semaphore("/a", layout="curator"), "must be given"),
-        (lambda zk: zk.semaphore("/a", 1, layout="zk"), "no semaphore"),
+        (lambda zk: zk.semaphore("/a", 1, layout="zk"), "for this semaphore, not"),
         (lambda zk: zk.semaphore("/", 1), "root"),
         (lambda zk: zk.lease("/", 1), "root"),
         *((lambda zk, use=use: getattr(zk, use)("/"), "root") for use in OF_NO_ROOT),

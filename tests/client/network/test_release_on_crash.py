@@ -19,7 +19,7 @@ from tests.support.systems.stubs import LIKE
 
 TIMEOUT = 30
 SOON = 0.3
-FALLS_BACK = "release_on_crash falls back to the session timeout: "
+FALLS_BACK = "release_on_crash falls back to the session timeout"
 on_linux = pytest.mark.skipif(
     sys.platform != "linux" or LIKE in os.environ, reason="only Linux tells the TCP state"
 )
@@ -43,7 +43,7 @@ async def seconds_until_gone(servers, *replicas, path="/me"):
 
 
 def warnings(caplog):
-    return [line.removeprefix(FALLS_BACK) for line in caplog.messages if FALLS_BACK in line]
+    return [line.partition(": ")[2] for line in caplog.messages if FALLS_BACK in line]
 
 
 def test_the_option_is_off_unless_a_call_a_file_the_environment_or_a_url_asks(tmp_path):
@@ -222,7 +222,7 @@ async def test_behind_a_proxy_the_client_says_once_that_it_falls_back(servers, m
         await zk.sync()
         servers.crash(zk)
     assert await seconds_until_gone(servers) >= TIMEOUT
-    assert warnings(caplog) == ["a proxy or NAT stands between this client and its server"]
+    assert warnings(caplog) == ["there is a proxy or NAT between this client and its server"]
 
 
 async def test_a_replica_that_cannot_see_an_orderly_close_says_so(servers, monkeypatch, caplog):
@@ -231,7 +231,7 @@ async def test_a_replica_that_cannot_see_an_orderly_close_says_so(servers, monke
         servers.crash(zk)
     assert await seconds_until_gone(servers) >= TIMEOUT
     [line] = warnings(caplog)
-    assert "the server's system cannot tell" in line
+    assert "the server does not run on Linux" in line
 
 
 async def test_a_stream_that_is_no_socket_makes_no_offer(fake, caplog):

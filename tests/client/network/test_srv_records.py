@@ -120,14 +120,16 @@ def test_status_asks_the_servers_of_a_service(names):
     names.records = ["0 0 0 ."]
     done = CliRunner().invoke(status, ["--hosts", NAME])
     assert done.exit_code == 1
-    assert f"{NAME}: the DNS says" in done.stderr
+    assert f"{NAME}: the name's SRV record says" in done.stderr
 
 
 async def test_a_service_name_without_servers_raises_an_error_with_the_cause(
     fake, names, monkeypatch
 ):
     names.records = ["0 0 0 ."]
-    with pytest.raises(client.Away, match=f"{NAME}: the DNS says that there is no such service"):
+    with pytest.raises(
+        client.Away, match=f"{NAME}: the name's SRV record says that the service is not"
+    ):
         await fake.connect(NAME, connect_timeout=3).__aenter__()
     monkeypatch.setitem(
         sys.modules, "coord.client._network.srv_records", None

@@ -281,6 +281,6 @@ async def test_a_member_that_leaves_late_does_not_empty_the_next_round(fake, zk)
 
 @pytest.mark.parametrize("count", [0, 1001])
 async def test_a_round_has_1_to_1000_members(zk, count):
-    with pytest.raises(ValueError, match=f"1 to 1000 members, not {count}"):
+    with pytest.raises(ValueError, match=f"from 1 to 1000, not {count}"):
         zk.double_barrier("/b", count)
     assert await is_waited_for(zk.double_barrier("/b", 1000))

@@ -110,7 +110,7 @@ async def test_an_instance_is_in_the_list_while_its_check_passes(fake, zk, caplo
                     names.append([each.name for each in service.instances])
                     assert me.is_registered is bool(names[-1])
     assert names == [[], ["mine"]] * 3
-    assert caplog.text.count("fails its check") == 3  # once for each reason
+    assert caplog.text.count("fails its health check") == 3  # once for each reason
 
 
 def test_a_health_check_that_returns_an_awaitable_is_awaited():

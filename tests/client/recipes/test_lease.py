@@ -156,7 +156,7 @@ async def test_a_holder_without_servers_is_cancelled_before_another_can_have_it(
 
 async def test_no_body_begins_when_its_term_is_over_by_then(timed, zk):
     timed.drop_reply(OpCode.MULTI, lambda: leave(timed, TERM))
-    with pytest.raises(client.LockLost, match="not answered in time"):
+    with pytest.raises(client.LockLost, match=r"in time|too late"):
         async with zk.lease("/l", TERM):
             raise AssertionError
     assert terms(timed) == []
@@ -174,13 +174,15 @@ async def test_a_renewal_that_comes_in_between_wins(timed, zk):
 
 
 async def test_a_term_that_was_taken_over_is_lost_and_its_guard_fails(timed, zk):
-    with pytest.raises(client.LockLost, match="gone"):
+    with pytest.raises(client.LockLost, match="deleted or taken over"):
         async with zk.lease("/l", TERM) as lease:
             timed.tree.delete(lease.guard().path)
             with pytest.raises(client.NoNode):
                 await zk.counter("/c").add(guard=lease.guard())
             await trio.sleep_forever()
-    with pytest.raises(client.LockLost, match="gone"):  # by kazoo, which goes by its own clock
+    with pytest.raises(
+        client.LockLost, match="deleted or taken over"
+    ):  # by kazoo, which goes by its own clock
         async with zk.lease("/l", TERM):
             timed.tree.delete("/l/lease_holder")
             timed.tree.put("/l/lease_holder", b'{"version": 1, "holder": "theirs", "end": ""}')
@@ -297,7 +299,7 @@ async def test_a_renewal_during_the_wait_counts_as_new_whatever_the_servers_cloc
 
 
 async def test_a_holder_notices_a_suspension_within_a_second(fake, sleeper, suspensions):
-    with trio.fail_after(4), pytest.raises(client.LockLost, match="not answered in time"):
+    with trio.fail_after(4), pytest.raises(client.LockLost, match=r"in time|too late"):
         async with sleeper.lease("/x", 60):
             await trio.sleep(0.5)
             leave(fake, 5)

@@ -126,7 +126,7 @@ async def test_a_loss_is_not_passed_over_when_the_body_ends_by_itself(fake, zk):
     with pytest.raises(client.LockLost, match="gone") as caught:
         async with zk.lock("/x") as held:
             fake.tree.delete(held.guard().path)
-    assert caught.value.__notes__ == ["the body ran to its end all the same"]
+    assert ["ran to its end" in note for note in caught.value.__notes__] == [True]
 
 
 async def test_an_error_of_the_body_comes_out_and_is_kept_when_the_lock_is_lost_too(fake, zk):
@@ -253,7 +253,7 @@ async def test_a_lock_is_refused_once_sequence_numbers_have_overflowed(
         async with zk.lock("/x", layout=layout):
             pass
     else:
-        with pytest.raises(ValueError, match="no more numbers for /x,"):
+        with pytest.raises(ValueError, match="numbers for /x have overflowed"):
             await zk.lock("/x", layout=layout).__aenter__()
     assert fake.tree.names("/x") == before
 

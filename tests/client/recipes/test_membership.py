@@ -214,7 +214,9 @@ async def test_each_spell_of_failed_checks_is_logged_once(caplog):
 
     health = HealthCheck(check, 1)
     assert [await health.passes("/me") for _ in range(5)] == [False, False, True, False, False]
-    assert caplog.messages == ["/me fails its check: it returned False"] * 2
+    assert [each.rpartition(": ")[2] for each in caplog.messages] == [
+        "the check returned False"
+    ] * 2
 
 
 async def test_a_member_whose_znode_goes_as_its_check_fails_is_not_registered(fake, zk):

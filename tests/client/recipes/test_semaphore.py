@@ -27,7 +27,11 @@ async def test_a_semaphore_refuses_the_path_of_curators(zk, other):
 @pytest.mark.parametrize(
     ("waiter", "error", "why"),
     [
-        (f"/s/door/{0:032x}-{0:016x}-", trio.WouldBlock, "kept the door of /s busy for 1 s"),
+        (
+            f"/s/door/{0:032x}-{0:016x}-",
+            trio.WouldBlock,
+            "semaphore /s for a free permit within 1 s",
+        ),
         ("/s-__lock__/a__lock__", ValueError, 'pass layout="kazoo"'),
     ],
     ids=["ours", "kazoo"],

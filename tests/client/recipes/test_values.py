@@ -35,7 +35,7 @@ async def test_a_counter_counts(zk):
     await counter.set(3)
     assert await counter.get() == 3
     await zk.set("/stats/served", b"many")
-    with pytest.raises(ValueError, match="/stats/served holds no number"):
+    with pytest.raises(ValueError, match="/stats/served is not a counter"):
         await counter.add()
     assert (await zk.get("/stats/served")).data == b"many"
 

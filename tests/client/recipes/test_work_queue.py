@@ -215,7 +215,7 @@ async def test_an_entry_goes_together_with_the_effect_of_its_work(fake, zk, queu
 
 async def test_a_claim_that_is_lost_amid_its_finish_says_that_the_entry_may_be_gone(fake, queue):
     await queue.put(b"1")
-    with pytest.raises(client.LockLost, match="may have been finished"):
+    with pytest.raises(client.LockLost, match="may or may not have been finished"):
         async with queue.claim() as claim, claim.finish():
             fake.drop_reply(OpCode.MULTI, then=lambda: leave(fake))
 

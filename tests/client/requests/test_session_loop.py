@@ -228,9 +228,10 @@ async def test_closing_waits_for_queued_requests(fake):
     [
         (
             False,
-            "2 without an outcome, first: create2 /a (sent 0.5 s ago), create2 /b (waits 0.5 s)",
+            "2 requests had no reply; the first are: create2 /a (sent 0.5 s ago), create2 /b"
+            " (unsent for 0.5 s)",
         ),
-        (True, "1 without an outcome, first: create2 /b (waits 0.5 s)"),
+        (True, "1 requests had no reply; the first are: create2 /b (unsent for 0.5 s)"),
     ],
 )
 async def test_closing_ends_in_time_and_logs_what_it_leaves(fake, caplog, is_away, left):
@@ -256,8 +257,8 @@ async def test_closing_ends_in_time_and_logs_what_it_leaves(fake, caplog, is_awa
                 leave(fake)
     assert trio.current_time() <= 0.5
     assert {client.ClientClosed, client.OutcomeUnknown} == set(failed)
-    assert [each for each in caplog.messages if each.startswith("closed")] == [
-        f"closed with {left}"
+    assert [each for each in caplog.messages if each.startswith("the client closed while")] == [
+        f"the client closed while {left}"
     ]
 
 

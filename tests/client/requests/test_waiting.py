@@ -12,7 +12,7 @@ from tests.client.waiting import enter, told
 async def test_a_timedelta_as_the_limit_of_a_wait_keeps_its_fraction(zk, other):
     async with other.lock("/x"):
         for seconds in (1.5, 1):  # one second is a limit, although 1 equals True
-            with pytest.raises(trio.WouldBlock, match=f"{seconds} s have passed"):
+            with pytest.raises(trio.WouldBlock, match=f"timed out after {seconds} s"):
                 async with zk.lock("/x", wait=timedelta(seconds=seconds)):
                     pass
 
@@ -28,12 +28,12 @@ async def find(zk):
 
 
 WAITS = {
-    "its turn at /held": lambda zk: enter(zk.lock("/held")),
+    "its turn to acquire /held": lambda zk: enter(zk.lock("/held")),
     "an entry of the queue /a": lambda zk: enter(zk.queue("/a").claim()),
     "the opening of the barrier /held": lambda zk: zk.barrier("/held").wait(),
     "the others to enter the barrier /a": lambda zk: enter(zk.double_barrier("/a", 2)),
-    "news of /a": lambda zk: second(zk.watch("/a")),
-    "news of /held": lambda zk: second(zk.observe("/held")),
+    "a change of /a": lambda zk: second(zk.watch("/a")),
+    "a change of /held": lambda zk: second(zk.observe("/held")),
     "an instance of /a": find,
 }
 
@@ -61,7 +61,7 @@ async def test_a_time_limit_says_that_no_server_answered(fake):
         for what, call in {
             "a server to answer get_data /a": zk.get("/a"),
             "a server to answer create /a": zk.create("/a"),
-            "its turn at /a": enter(zk.lock("/a")),
+            "its turn to acquire /a": enter(zk.lock("/a")),
             "a session": enter(fake.connect(open_stream=unless_down)),
         }.items():
             with pytest.raises(trio.TooSlowError) as caught, trio.fail_after(1):

@@ -175,16 +175,16 @@ async def test_one_replica_is_an_ensemble_and_so_are_quorums_of_other_shapes(aut
 
 async def test_impossible_arguments_are_refused(servers):
     for verb in (servers.pause, servers.stop, servers.partition):
-        with pytest.raises(ValueError, match="none of this ensemble"):
+        with pytest.raises(ValueError, match=r"must be one of|does not exist"):
             verb(4)
     servers.stop(1)
-    with pytest.raises(ValueError, match="does not run"):
+    with pytest.raises(ValueError, match="is not running"):
         servers.stop(1)
     with pytest.warns(RuntimeWarning, match="was never entered"):
         servers.connect()
     async with servers.connect(2, 3) as zk:
         pass
-    with pytest.raises(ValueError, match="has closed"):
+    with pytest.raises(ValueError, match="it is closed"):
         servers.partition(zk)
     with pytest.raises(ValueError, match="1 to 255"):
         await testing.ensemble(replicas=0).__aenter__()
@@ -256,5 +256,5 @@ async def test_requests_are_counted_in_a_counter_that_the_test_has_assigned(serv
 
 
 async def test_a_replica_that_runs_cannot_be_started(servers):
-    with pytest.raises(ValueError, match="replica 1 runs already"):
+    with pytest.raises(ValueError, match="replica 1 is already running"):
         servers.start(1)

@@ -12,7 +12,7 @@ import trio
 
 from coord.cli.run.hold import Holding
 from coord.client import connect
-from tests.client.waiting import without_aliases
+from tests.client.waiting import without_twins
 from tests.ensemble.held import lose, verify
 from tests.support.servers import CoordEnsemble
 
@@ -83,7 +83,7 @@ async def test_a_signal_while_waiting_ends_it_and_leaves_nothing_in_the_queue(co
     ):
         nursery.start_soon(wait_for_the_lock)
         async for names in queue:
-            waits = len(without_aliases(names or ())) == 2
+            waits = len(without_twins(names or ())) == 2
             if waits and not was_told:  # a second signal might find no handler, and end pytest
                 was_told = True
                 os.kill(os.getpid(), signal.SIGTERM)
@@ -96,7 +96,7 @@ def test_a_znode_that_somebody_deletes_ends_the_command_with_69(coord, base, cap
     # By the command itself: before it runs, a znode that has gone is only made anew.
     delete = f'{sys.executable} -m coord shell -- delete "$COORD_LOCK_ZNODE"'
     assert status_of(coord.hosts, f"{base}/lock", f"{delete}; exec sleep 600") == 69
-    assert "was lost: its znode was deleted" in capfd.readouterr().err
+    assert "was lost: the holder's znode was deleted" in capfd.readouterr().err
 
 
 def test_a_missing_command_or_an_impossible_lock_is_refused(coord, base, capfd):

@@ -31,7 +31,9 @@ print(len(sessions), asyncio.run(runs.get()))
 """
 GREEN = """
 import os, sys
-patch = {"gevent": "import gevent.monkey as m; m.patch_all()", "eventlet": "import eventlet as m; m.monkey_patch()"}
+patch = {"gevent": (
+"import gevent.monkey as m; m.patch_all()"
+), "eventlet": "import eventlet as m; m.monkey_patch()"}
 if sys.argv[2] == "first":
     exec(patch[sys.argv[1]])
 from coord import client
@@ -44,7 +46,7 @@ try:
         pass
 except RuntimeError as error:
     print(error)
-"""  # noqa: E501
+"""
 
 
 def test_loops_share_one_session_and_a_fork_has_its_own(coord):
@@ -70,5 +72,5 @@ def test_a_shared_client_blocks_no_loop_while_it_connects_and_tries_anew_after_a
 @pytest.mark.parametrize("name", ["gevent", "eventlet"])
 def test_green_threads_are_refused_with_what_to_do(coord, name, when):
     said = run_python("-W", "ignore", "-c", GREEN, name, when, COORD_HOSTS=coord.hosts)
-    assert f"{name} has patched the process: use workers with threads" in said
+    assert f"{name} has monkey-patched this process: use workers with threads" in said
     assert "Traceback" not in said

@@ -127,7 +127,7 @@ def test_during_an_upgrade_a_new_replica_releases_and_an_old_one_falls_back(rele
                 holder.kill()
                 assert stays(zk, holder)
                 [line] = holder.said(FALLS_BACK)
-                assert "an older release of coord" in line
+                assert "an older coord" in line
 
 
 def test_no_fault_frees_the_lock_of_a_living_holder():

@@ -23,8 +23,8 @@ def test_a_request_over_the_limit_is_logged_with_its_size_and_client(served, lin
         client = served.attached()
         served.clients.received(client.connection, pack(">i", 2_097_203) + b"part of it")
         assert client.is_cut
-    limits = f"it must be of 8 to {FRAME_BYTES_MAX}"
-    assert lines == [f"refused the client at {ADDRESS}: a request of 2097203 bytes: {limits}"]
+    limits = f"but must have 8 to {FRAME_BYTES_MAX}"
+    assert lines == [f"refused the client at {ADDRESS}: a request has 2097203 bytes, {limits}"]
     assert served.clients.refusal_log.count == 1000
 
 
@@ -39,9 +39,9 @@ def test_a_malformed_request_is_logged_and_its_client_stays(client, lines):
 @pytest.mark.parametrize(
     ("sent", "said"),
     [
-        (b"GET / HTTP/1.1\r\n\r\n", "it speaks HTTP"),
-        (bytes.fromhex("16030100f8010000"), "it speaks TLS"),
-        (b"\x7fELF\x01\x02\x03\x04\x05", r"it begins with b'\x7fELF\x01\x02\x03\x04'"),
+        (b"GET / HTTP/1.1\r\n\r\n", "the client speaks HTTP"),
+        (bytes.fromhex("16030100f8010000"), "the client speaks TLS"),
+        (b"\x7fELF\x01\x02\x03\x04\x05", r"the first bytes, b'\x7fELF\x01\x02\x03\x04'"),
     ],
 )
 def test_a_connection_of_another_protocol_is_logged_with_that_protocol(served, lines, sent, said):

@@ -289,7 +289,7 @@ async def test_the_stray_of_a_failed_try_is_deleted_when_our_holder_leaves(
     async with getattr(zk, hold)("/x"):
         late = await GoLock(other, marker).join()
     assert fake.tree.names("/x") == [SHIELD]
-    assert 'use the layout "zk"' in caplog.text
+    assert 'pass layout="zk"' in caplog.text
     assert not await late.wait()
 
 

@@ -99,7 +99,7 @@ async def test_a_body_that_goes_on_after_a_loss_is_named(zk, take, caplog, besid
     with pytest.raises(client.LockLost):
         async with take(zk) as held:
             await trio.to_thread.run_sync(work)
-    assert f"of {held.path} is lost" in caplog.text
+    assert f"{held.path} is no longer held" in caplog.text
     assert "await trio.to_thread.run_sync(work)" in caplog.text
 
 
@@ -294,14 +294,14 @@ async def test_a_member_that_has_left_refuses_updates(fake, zk):
 async def test_a_body_that_ends_right_after_a_suspension_is_told_of_the_loss(
     sleeper, suspensions, take
 ):
-    with pytest.raises(client.LockLost, match="too old"):
+    with pytest.raises(client.LockLost, match=r"confirmed in time|too old"):
         async with take(sleeper):
             suspensions.append(100)
 
 
 @holds
 async def test_the_error_of_a_body_does_not_hide_the_loss(sleeper, suspensions, take):
-    with pytest.raises(client.LockLost, match="too old") as lost:
+    with pytest.raises(client.LockLost, match=r"confirmed in time|too old") as lost:
         async with take(sleeper):
             suspensions.append(100)
             raise ZeroDivisionError
@@ -375,7 +375,7 @@ async def test_a_lost_message_does_not_make_a_free_recipe_look_taken(fake, zk, h
 
 
 async def test_a_release_that_finds_the_session_expired_reports_the_loss(fake, zk):
-    with pytest.raises(client.LockLost, match="had gone before it was released"):
+    with pytest.raises(client.LockLost, match="was already gone at the release"):
         async with zk.lock("/x"):
             await until_quiet()
             fake.expire(zk.session.id, quietly=True)
@@ -447,6 +447,6 @@ async def test_a_hold_that_comes_just_after_its_time_limit_begins_no_body(autoju
         async def __aexit__(self, *exception):
             pass
 
-    with pytest.raises(trio.WouldBlock, match="2 s have passed"):
+    with pytest.raises(trio.WouldBlock, match="timed out after 2 s"):
         async with with_wait_limit(2, lambda wait: LateHold()):
             pytest.fail("the body has begun")

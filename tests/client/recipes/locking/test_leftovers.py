@@ -64,7 +64,7 @@ async def test_holds_that_an_heir_may_not_delete_are_logged_and_block_no_new_hol
     fake.refuse_next(OpCode.GET_EPHEMERALS, client.NoAuth.code)
     async with fake.connect(session=exported) as heir:
         assert not await is_waited_for(heir.lock("/x"))
-    assert "the holds of an earlier client stay behind: NoAuth" in caplog.text
+    assert "left in this resumed session: NoAuth" in caplog.text
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,8 @@ async def test_a_child_that_waits_for_its_parent_is_named_once(zk, caplog, outer
     async with getattr(zk, outer)("/x"), trio.open_nursery() as nursery:
         nursery.start_soon(is_waited_for, getattr(zk, inner)("/x"), 10, name="child")
     (line,) = caplog.messages
-    assert line.startswith("the task child")
-    assert "waits for /x behind the task" in line
+    assert line.startswith("possible deadlock: the task child")
+    assert "waits for /x, which is held by the task" in line
 
 
 async def test_tasks_that_take_turns_and_readers_beside_their_parent_are_not_named(zk, caplog):

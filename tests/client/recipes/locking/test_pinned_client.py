@@ -17,7 +17,7 @@ __all__ = ["zk"]
 
 async def test_the_bound_client_takes_no_batch_and_removes_watches_without_a_guard(fake, zk):
     async with zk.lock("/x") as held:
-        with pytest.raises(ValueError, match="a batch can carry no guard"):
+        with pytest.raises(ValueError, match="cannot send a batch"):
             async with held.client.batch() as batch:
                 batch.create("/a")
         assert await zk.exists("/a") is None

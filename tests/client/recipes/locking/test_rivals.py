@@ -48,9 +48,9 @@ async def test_no_later_recipe_enters_beside_a_holder(zk, other, first):
 @pytest.mark.parametrize(
     ("first", "later", "told"),
     [
-        ("lease", "lock", "/x is in use as a lease, which would not exclude a lock"),
+        ("lease", "lock", "/x is in use as a lease, so it cannot also be a lock"),
         ("semaphore", "lead", "/x is in use as a semaphore"),
-        ("semaphore", "lease", "/x is in use as a semaphore, which would not exclude a lease"),
+        ("semaphore", "lease", "/x is in use as a semaphore, so it cannot also be a lease"),
         ("lock", "semaphore", "/x is in use as a lock or an election"),
         ("lease", "semaphore", "/x is in use as a lease"),
     ],
