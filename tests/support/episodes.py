@@ -242,7 +242,8 @@ class EpisodeCheck:
         if now.text == "None":  # in another episode it may hold any kind
             starts = tuple(f"{prefix}<" for prefix in prefixes[1:])
             self._matched |= {name for name in self._exempt if name.startswith(starts)}
-        if _difference(now, before):
+        items = (pair for at, *pair in _counterparts(now, before) if at[0] == "[")
+        if _difference(now, before) or any(itertools.starmap(_difference, items)):
             for name in fitting & self._exempt:
                 self._described[name].add(step[1:])
         return fitting & self._exempt
