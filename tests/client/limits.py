@@ -1,9 +1,17 @@
-"""A small class of settings, for the tests of configurations."""
+"""What the tests of configurations share: a small class of settings, and a release's state."""
 
 import attrs
+
+from coord.client.releases import watch_releases
 
 
 @attrs.frozen
 class Limits:
     rate: int = attrs.field(validator=attrs.validators.gt(0))
     burst: int = 1
+
+
+async def state_of(zk, path="/app"):
+    await zk.sync()
+    async with watch_releases(zk, path) as releases:
+        return await anext(releases)

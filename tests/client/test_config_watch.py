@@ -15,9 +15,9 @@ from coord import client
 from coord.client._configuration.readers import read_reports
 from coord.client.config_watch import RETRY_SECONDS
 from coord.wire.numbers import OpCode
-from tests.client.configuration.test_readers import ANN, MINE, state_of
+from tests.client.configuration.test_readers import ANN, MINE
 from tests.client.conftest import at_real_servers
-from tests.client.limits import Limits
+from tests.client.limits import Limits, state_of
 from tests.client.waiting import says_nothing, until_quiet
 
 ID = UUID(int=7)

@@ -8,7 +8,7 @@ from coord.state.store import Table
 from coord.state.tree import DataTree
 from coord.wire.errors import SessionExpired
 from tests.operations.server import SETTINGS
-from tests.operations.test_slices import LIMITS, QUOTA, STATS, SlicingShell
+from tests.operations.slicing import LIMITS, QUOTA, STATS, SlicingShell
 from tests.state.trees import check
 from tests.support.episodes import twice
 

@@ -7,16 +7,11 @@ import attrs
 import pytest
 
 from coord import jute
-from coord.consensus.configuration import Configuration
 from coord.operations import batch
-from coord.operations.machine import StateMachine
 from coord.operations.multi import CHANGED_BYTES_MAX
-from coord.operations.refounding import ZXIDS_APART, refound
 from coord.operations.sessions import (
     AttachRequest,
-    CountedRequest,
     Internal,
-    SweepRequest,
     UpgradeRequest,
 )
 from coord.operations.slices import BUDGET, FEW_NAMES, SLICE_NAMES, SLICE_PATHS, Budget
@@ -26,100 +21,12 @@ from coord.state.remains import PARENTS_MAX
 from coord.state.store import Listing, Table
 from coord.state.tree import COUNTED_DEPTH, DataTree, recompute_digest
 from coord.wire.errors import SessionExpired
-from coord.wire.multi import MultiOperation, MultiRequest
-from coord.wire.numbers import OpCode
 from tests.operations.server import SETTINGS, TIME_MS, RecordingAudience, StrictStore, configuration
-from tests.operations.shell import MachineShell, read
+from tests.operations.shell import read
+from tests.operations.slicing import LIMITS, QUOTA, SMALL, STATS, SlicingShell, owning
 from tests.state.trees import check
 
-SMALL = Budget(session=10, entry=4, counted=10)
 OLDER = attrs.evolve(SETTINGS, format_level=BOUNDED_ENTRIES_LEVEL - 1)
-QUOTA = "/zookeeper/quota/a"
-LIMITS, STATS = f"{QUOTA}/zookeeper_limits", f"{QUOTA}/zookeeper_stats"
-
-
-class TalliedStore(StrictStore):
-    """Counts the nodes and rows that are read and written."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.calls: Counter[str] = Counter()
-        for name in ("get", "put", "delete", "row", "put_row", "delete_row"):
-            setattr(self, name, self._tallied(name, getattr(self, name)))
-
-    def _tallied(self, name, method):
-        def tallied(*arguments):
-            self.calls[name] += 1
-            return method(*arguments)
-
-        return tallied
-
-    def rows(self, *arguments):
-        for row in super().rows(*arguments):
-            self.calls["rows"] += 1
-            yield row
-
-
-class SlicingShell(MachineShell):
-    """One whose entries hold many operations, and that sweeps and counts as a leader when told."""
-
-    def __init__(self, budget: Budget = SMALL, settings=SETTINGS) -> None:
-        super().__init__(settings)
-        self.budget, self.store, self.connections = budget, TalliedStore(), {}
-        self.server.n = 0
-        self.restart()
-        self.machine.configure(configuration(settings), TIME_MS)
-        self.connection(1)
-
-    def restart(self) -> None:
-        self.machine = self.server.machine = StateMachine(self.store, budget=self.budget)
-
-    def operation(self, command: str) -> bytes:
-        number, colon, rest = command.partition(": ")
-        parts = [part.split() for part in (rest if colon else command).split(" + ")]
-        made = [read(verb, words)[:2] for verb, *words in parts]
-        multi = OpCode.MULTI, MultiRequest(tuple(MultiOperation(*each) for each in made))
-        opcode, request = made[0] if len(made) == 1 else multi
-        return self.connection(int(number) if colon else 1).operation(opcode, jute.encode(request))
-
-    def entry(self, commands) -> int:
-        """Apply them as one entry; return its work."""
-        operations = [self.operation(command) for command in commands]
-        bundle = batch.encode_bundle(1, 1, self.server.n + 1, operations)
-        self.server.n += len(operations)
-        self.server.audience = RecordingAudience()
-        self.store.calls.clear()
-        self.machine.apply(batch.encode_entry(TIME_MS, [bundle]), self.server.audience)
-        return self.store.calls.total()
-
-    def sweep(self, session_id: int) -> list[str]:
-        """Return what one SWEEP has deleted."""
-        self.server.internal(Internal.SWEEP, SweepRequest(session_id))
-        return self.deleted()
-
-    def deleted(self) -> list[str]:
-        return [each[2] for each in self.server.audience.heard if each[:2] == ("changed", 2)]
-
-    def count(self, counting=None) -> None:
-        for fields in counting or self.machine.counting():
-            if fields is not None:
-                self.server.internal(Internal.COUNTED, CountedRequest(*fields))
-
-    def descendants(self, path: str) -> int:
-        opcode, request, _ = read("count", [path])
-        body = self.connection(1).ask_bytes(opcode, jute.encode(request))
-        while not isinstance(body, bytes):
-            try:
-                next(body)
-            except StopIteration as done:
-                body = b"".join(done.value)
-        return int.from_bytes(body)
-
-
-def owning(count: int, *arguments) -> SlicingShell:
-    shell = SlicingShell(*arguments)
-    shell.entry(["create /a", *(f"create:1 /a/{n}" for n in range(count))])
-    return shell
 
 
 # The end of a session.
@@ -309,18 +216,6 @@ def test_a_container_with_data_from_before_level_10_is_kept_and_not_proposed_aga
     shell.machine.configure(configuration(), TIME_MS)
     shell.restart()
     assert [shell.run(each) for each in ("reap", "reap", "get /c")] == ["/c", "", "x"]
-    check(DataTree(shell.store))
-
-
-def test_a_restore_finishes_pending_sweeps_and_counts():
-    shell = owning(25)
-    shell.entry(f"create /a/p{n}" for n in range(25))
-    shell.run(f"create {QUOTA}; create {LIMITS}; create {STATS}; close")
-    refound(shell.store, Configuration.decode(configuration()), TIME_MS)
-    shell.restart()
-    assert shell.run(f"get {STATS}") == "count=26,bytes=26"
-    assert not shell.machine.ending
-    assert shell.machine.counting() is None
     check(DataTree(shell.store))
 
 
@@ -531,14 +426,6 @@ def test_no_upgrade_revives_a_session_that_is_still_ending():
         shell.server.internal(Internal.UPGRADE, UpgradeRequest(1, 4000))
 
 
-def test_origins_count_from_1_again_after_a_restore():
-    shell = owning(3)
-    refound(shell.store, Configuration.decode(configuration()), TIME_MS)
-    shell.restart()
-    shell.server.n = 0
-    assert shell.run("2: create /b") == "/b"
-
-
 def test_a_restart_does_not_count_deep_descendants_again():
     kept, restarted = SlicingShell(), SlicingShell()
     restarted.restart()
@@ -591,8 +478,3 @@ def test_counting_is_given_up_when_the_quota_is_made_anew():
     assert next(counting) is None
     shell.run(f"delete {STATS}; create {STATS}")
     assert next(counting) is not None
-
-
-def test_each_restore_makes_the_zxid_jump():
-    store, founding = owning(0).store, Configuration.decode(configuration())
-    assert [refound(store, founding, TIME_MS) // ZXIDS_APART for _ in range(2)] == [1, 2]

@@ -11,6 +11,7 @@ are under way at once it finds the first few.
 import random
 import shutil
 import sys
+from contextlib import contextmanager
 from itertools import combinations
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -211,3 +212,16 @@ if __name__ == "__main__":
     write_ahead.FILE_BYTES = AHEAD_BYTES
     with TemporaryDirectory(dir="/dev/shm") as folder:  # thousands of starts wait for no disk
         print("before the write, after it:", play(Path(folder), *map(int, sys.argv[1:])))
+
+
+@contextmanager
+def lagging_mark(log, folder):
+    """The writes in this block do not reach the flush mark on disk; the log is closed after it."""
+    mark = (folder / "log" / FLUSHED).read_bytes()
+    yield
+    log.close()
+    (folder / "log" / FLUSHED).write_bytes(mark)
+
+
+def ending_with(*entries, promised=1):
+    return persist(*entries, hard=HardState(promised, 1, 0, 0, position_after(entries[-1])))

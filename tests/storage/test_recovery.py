@@ -12,7 +12,15 @@ from coord.storage.errors import DamagedEntry, DamagedLog, StorageFailed
 from coord.storage.lmdb_environment import Environment
 from coord.storage.lmdb_pages import NUMBER_AT, meta_pages
 from coord.storage.log_file import FLUSHED, LARGE_BYTES, FlushMark
-from tests.storage.power_cuts import AHEAD_BYTES, PAGE, found_after, play, writes
+from tests.storage.power_cuts import (
+    AHEAD_BYTES,
+    PAGE,
+    ending_with,
+    found_after,
+    lagging_mark,
+    play,
+    writes,
+)
 from tests.storage.samples import flip_bit, history, persist
 
 
@@ -155,32 +163,12 @@ def test_a_flush_that_fails_at_a_start_takes_back_nothing_acknowledged(
     assert open_log().last_index == 2
 
 
-@contextmanager
-def lagging_mark(log, folder):
-    """The writes in this block do not reach the flush mark on disk; the log is closed after it."""
-    mark = (folder / "log" / FLUSHED).read_bytes()
-    yield
-    log.close()
-    (folder / "log" / FLUSHED).write_bytes(mark)
-
-
-def ending_with(*entries, promised=1):
-    return persist(*entries, hard=HardState(promised, 1, 0, 0, position_after(entries[-1])))
-
-
 def test_a_large_record_is_torn_until_the_mark_covers_it(open_log, tmp_path):
     log, entries = open_log(), history(3)
     log.write([ending_with(*entries[:2])])
     with lagging_mark(log, tmp_path):
         log.write([ending_with(entries[2])], 1, bytes(2 * LARGE_BYTES))
     assert open_log().last_index == 2
-
-
-def test_a_last_entry_that_is_not_the_one_in_the_hard_state_is_torn(open_log, tmp_path):
-    log, [entry], [other] = open_log(), history(1), history(1, epoch=2)
-    with lagging_mark(log, tmp_path):
-        log.write([persist(entry, hard=ending_with(other).hard)])
-    assert open_log().hard == HardState()
 
 
 def test_old_damage_does_not_excuse_a_transaction_that_lacks_more(open_log, tmp_path):
@@ -192,13 +180,6 @@ def test_old_damage_does_not_excuse_a_transaction_that_lacks_more(open_log, tmp_
         log.write([persist(truncate_after=2), ending_with(*others, promised=2)])
     flip_bit(tmp_path / "log", b"entries", (3).to_bytes(8, "big"), 20)
     assert open_log().hard.promised == 1
-
-
-def test_a_damaged_mark_costs_nothing(open_log, tmp_path):
-    log = open_log()
-    log.write([ending_with(*history(2))])
-    (tmp_path / "log" / FLUSHED).write_bytes(b"rotten bytes")
-    assert open_log().last_index == 2
 
 
 def test_the_log_of_an_interrupted_first_start_is_created_anew(open_log, tmp_path):
@@ -223,33 +204,5 @@ def test_a_file_that_lacks_a_flushed_transaction_is_damaged(open_log, tmp_path):
     log.write([ending_with(*history(1))])
     log.close()
     file.write_bytes(before)
-    with pytest.raises(DamagedLog, match=r"transaction \d+ is lost"):
-        open_log()
-
-
-@pytest.mark.parametrize("page", [0, 1])
-@pytest.mark.parametrize("bit", [0, 1, 2, 3, 4, 40])
-def test_a_flipped_bit_in_a_transactions_number_never_loses_it(open_log, tmp_path, page, bit):
-    log, file = open_log(), tmp_path / "log" / "data.mdb"
-    log.write([ending_with(*history(1))])
-    log.close()
-    data = bytearray(file.read_bytes())
-    data[page * PAGE + NUMBER_AT + bit // 8] ^= 1 << bit % 8
-    file.write_bytes(data)
-    try:
-        assert open_log().last_index == 1
-    except DamagedLog:
-        assert bit == 0, "only a number of the wrong parity cannot be corrected"
-
-
-def test_a_flushed_transaction_with_a_raised_number_and_damage_is_not_torn(open_log, tmp_path):
-    log, file = open_log(), tmp_path / "log" / "data.mdb"
-    log.write([ending_with(*history(1))])
-    log.close()
-    data = bytearray(file.read_bytes())
-    newest = meta_pages(data)[1]
-    data[(newest.number & 1) * PAGE + NUMBER_AT + 1] ^= 1
-    data[newest.main.root * PAGE] ^= 1
-    file.write_bytes(data)
     with pytest.raises(DamagedLog, match=r"transaction \d+ is lost"):
         open_log()

@@ -80,7 +80,7 @@ def test_get_gives_a_pipe_exactly_the_bytes(kit, path, data):
         (rm, "-rf /gone --json", ['{"deleted": null}']),
     ],
 )
-def test_what_a_command_prints(kit, command, line, printed):
+def test_each_command_prints_the_expected_output(kit, command, line, printed):
     assert kit.run(command, line.split()) == (0, printed)
 
 

@@ -5,20 +5,13 @@ import trio
 
 from coord import client
 from coord.client._configuration.readers import ReaderReport, read_reports, reporting, watch_reports
-from coord.client.releases import Release, files_of, release_of, watch_releases
-from coord.client.znodes import new_marker
+from coord.client.releases import Release, release_of
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
-from tests.client.waiting import says_nothing
+from tests.client.limits import state_of
 
 ANN = [("digest", "ann:secret")]
 MINE = [client.Acl(client.Permission.ALL, client.Id("auth", ""))]
-
-
-async def state_of(zk, path="/app"):
-    await zk.sync()
-    async with watch_releases(zk, path) as releases:
-        return await anext(releases)
 
 
 async def reported(zk, is_so):
@@ -26,28 +19,6 @@ async def reported(zk, is_so):
         if is_so(reports):
             return reports
     raise AssertionError("the iteration has ended")
-
-
-async def test_a_deleted_file_makes_another_release_and_a_revert_the_earlier_one(zk):
-    await zk.put_many({"/app/a": b"1", "/app/b": b"2"})
-    first = release_of(await state_of(zk))
-    await zk.delete("/app/b")
-    second = release_of(await state_of(zk))
-    await zk.create("/app/b", b"2")
-    third = release_of(await state_of(zk))
-    assert first.digest == third.digest != second.digest
-    assert first.zxid < second.zxid < third.zxid
-
-
-async def test_marks_ephemeral_znodes_and_reports_belong_to_no_release(zk):
-    await zk.put("/app/db", b"1")
-    async with watch_releases(zk, "/app") as releases, reporting(zk, "/app/db", "web"):
-        await anext(releases)
-        await zk.create("/app/alive", ephemeral=True)
-        await zk.create(f"/app/db/op-{new_marker()}", b"1")  # as older clients leave them
-        await zk.value("/app/db").set(b"1")
-        assert await says_nothing(releases)
-        assert list(files_of(await state_of(zk))) == ["/", "/db"]
 
 
 @at_real_servers

@@ -80,7 +80,7 @@ async def test_without_coord_hosts_it_connects_to_coord_dev(guessed, monkeypatch
 
 
 @pytest.mark.parametrize("answers", [[ZOOKEEPER], [PRODUCTION], [DEV, ZOOKEEPER]])
-async def test_it_refuses_another_server_at_those_addresses(guessed, answers):
+async def test_a_client_refuses_another_server_at_the_addresses_of_dev(guessed, answers):
     *_, port = await guessed(*answers)
     with pytest.raises(client.Away, match=f"the server at 127.0.0.1:{port} is not `coord dev`"):
         async with client.connect(wait=False):

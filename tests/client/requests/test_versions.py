@@ -47,7 +47,7 @@ async def under_a_lock(zk):
         under_a_lock,
     ],
 )
-async def test_it_names_the_expected_and_the_present_version(servers, zk, write):
+async def test_bad_version_names_the_expected_and_the_present_version(servers, zk, write):
     with pytest.raises(client.BadVersion, match=PRESENT):
         await write(zk)
 
@@ -64,7 +64,7 @@ async def test_an_update_since_an_old_read_names_the_present_version(servers, zk
         await number.update(6, found)
 
 
-async def test_it_says_when_the_transaction_itself_changes_the_version(servers, zk):
+async def test_bad_version_says_when_the_transaction_itself_changes_the_version(servers, zk):
     both = zk.transaction()
     both.set_data("/a", b"", 2)
     both.set_data("/a", b"", 2)
@@ -72,7 +72,7 @@ async def test_it_says_when_the_transaction_itself_changes_the_version(servers, 
         await both.commit()
 
 
-async def test_it_says_when_the_present_version_cannot_be_read(servers, zk):
+async def test_bad_version_says_when_the_present_version_cannot_be_read(servers, zk):
     servers.drop_next_request(zk, OpCode.EXISTS)
     with pytest.raises(client.BadVersion, match="version 7; the present version could not be read"):
         await zk.set("/a", b"", 7)
