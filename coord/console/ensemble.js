@@ -116,7 +116,7 @@ function figures(told) {
   const rows = [
     ["Znodes", count(told.znodes)], ["Paths and data", bytes(told.bytes)], ["Sessions", count(told.sessions)],
     ["Ephemeral znodes", count(told.ephemerals)], ["Watches", count(watches)],
-    ["Epoch", count(told.epoch.number)], ["Committed entries", count(told.committed)],
+    ["Epoch", count(told.epoch.round)], ["Committed entries", count(told.committed)],
   ];
   return el("dl", {}, rows.map(([name, value]) => [el("dt", {}, name), el("dd", {}, value)]));
 }

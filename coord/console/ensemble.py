@@ -72,7 +72,7 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
     expected[replica.id] = newest
     return {
         "leader": leader,
-        "epoch": {"number": epoch >> 16, "owner": owner_of(epoch)},
+        "epoch": {"round": epoch >> 16, "owner": owner_of(epoch)},
         "committed": newest,
         "missing": status.missing,
         "is_well": diagnosis.exit_status == WELL,

@@ -147,7 +147,7 @@ class RunRecording:
             "role": role,
             "promised": disk.hard.promised if node is None else node.epoch,
             "is_cut": is_cut,
-            "is_counted": self.is_counted(number),
+            "has_vote": self.is_counted(number),
             "log": [(entry.index, entry_name(entry), state(entry)) for entry in log[-TAIL:]],
         }
         if now != (before := self.shown.get(number)):
@@ -166,8 +166,8 @@ class RunRecording:
         disks = f", on disk at {named(holders)}" if (holders := self.holders(entry)) else ""
         self.narrate(f"Entry {entry.index} ({entry_name(entry)}) is committed{disks}.")
         for number, state in self.shown.items():
-            if state["is_counted"] != self.is_counted(number):
-                self._show(state | {"is_counted": self.is_counted(number)})
+            if state["has_vote"] != self.is_counted(number):
+                self._show(state | {"has_vote": self.is_counted(number)})
                 if self.is_counted(number):
                     self.narrate(f"Replica {number} has its vote again.")
 

@@ -254,7 +254,7 @@ function acts({ id, role: now, is_cut: isCut }) {
 }
 
 function needs(replicas) {
-  const ready = new Set(replicas.filter((each) => each.role !== "down" && each.is_counted && !each.is_cut).map((each) => each.id));
+  const ready = new Set(replicas.filter((each) => each.role !== "down" && each.has_vote && !each.is_cut).map((each) => each.id));
   const names = { write: "A write", election: "An election", fast: "A fast write" };
   const isFounded = replicas.some((each) => each.log.some(([, , state]) => state === "committed"));
   return el("div", { class: "needs" }, el("h2", {}, "Quorums ", el("code", {}, film.scenario.quorums)),

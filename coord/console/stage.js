@@ -9,7 +9,7 @@ const HIGH = 17; // the height of a label
 
 export function role(replica) {
   if (replica.role === "down") return "down";
-  return replica.is_counted ? replica.role : "no vote";
+  return replica.has_vote ? replica.role : "no vote";
 }
 
 // The class that gives a write its colour.

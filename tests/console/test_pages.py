@@ -125,3 +125,22 @@ def test_a_search_does_not_enter_what_is_closed_or_deleted_meanwhile(monkeypatch
     client.send(OpCode.DELETE, DeleteRequest("/t/b", -1))
     ensemble.run(20)
     assert json.loads(ended(steps).body)["found"] == ["/t/a", "/t/a/x", "/t/b", "/t/closed"]
+
+
+def test_the_keys_that_a_page_of_an_earlier_release_reads_are_there(three):
+    """A browser keeps its scripts while its replica is upgraded."""
+    visitor = Visitor(console(three, three.leader))
+    ensemble, locks, sessions = map(visitor.told, ("ensemble", "locks", "sessions"))
+    (queue,) = locks["queues"]
+    _at, simulated = visitor.told("simulator", until=10)["changes"][0]
+    for told, keys in (
+        (ensemble, "leader committed is_well findings warnings sessions ephemerals znodes bytes"),
+        (ensemble["epoch"], "round owner"),
+        (ensemble["members"][0], "id role mode serves lag is_voter is_heard counts without"),
+        (locks, "more is_cut_off unlisted"),
+        (queue, "path what limit is_complete holders count"),
+        (queue["contenders"][0], "name path holds reads library session client age_ms says"),
+        (sessions["sessions"][0], "id timeout_ms replica client requests count ephemerals"),
+        (simulated, "id role has_vote is_cut promised log"),
+    ):
+        assert set(keys.split()) - told.keys() == set()

@@ -23,7 +23,7 @@ def test_a_write_outlasts_the_loss_of_the_leader(loss, back):
     film = film_of(voters=3, do=f"400write{old % 3 + 1}_402{loss}{old}_1200{back}{old}", until=2000)
     assert set(roles(screen(film, 1199), "leader")) - {old}
     end = screen(film, 2000)
-    assert (end[old]["role"], end[old]["is_counted"]) == ("follower", True)
+    assert (end[old]["role"], end[old]["has_vote"]) == ("follower", True)
     assert [names(each).count("A") for each in end.values()] == [1, 1, 1]
     assert said(film).count(f"Replica {old % 3 + 1} tells its client that A is committed.") == 1
 

@@ -62,7 +62,7 @@ def test_two_writes_split_the_votes_and_the_leader_orders_them():
 def test_a_new_disk_votes_only_after_it_has_caught_up_and_was_readmitted():
     stops = stops_of("new-disk")
     [victim] = stops[0][0]["focus"]
-    seen = [(each[victim]["is_counted"], len(names(each[victim]))) for _stop, each in stops]
+    seen = [(each[victim]["has_vote"], len(names(each[victim]))) for _stop, each in stops]
     assert seen == [(True, 3), (False, 0), (False, 3), (False, 3), (True, 5), (True, 7)]
     assert stops[3][0]["at"] - stops[1][0]["at"] >= READMIT_MS
     assert len(having(stops[-1][1], "C", "committed")) == 2
