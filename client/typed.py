@@ -13,7 +13,7 @@
    *pin*, an ephemeral child, and then compares the znode's czxid. Its write demands the pin, which
    cannot outlive that znode.
 4. An update is applied once, even if its reply is lost: a mark below the znode shows the outcome
-   (see `recipes.once`).
+   (see `exactly_once`).
 5. One client's updates of one znode take turns.
 
 An ephemeral znode can have no child. So there the outcome may be unknown, and the update misses a

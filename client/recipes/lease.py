@@ -8,7 +8,7 @@ The lease's znode holds the name of the current term, or nothing. Its children:
     term-MARKER   a term, with a random id. Its mtime is the last renewal. Its data is the duration
                   in seconds, a line break, and the holder's own data
     clock         written to read the servers' time from its mtime
-    lease_holder  shows the term to kazoo: see `lease_holder`
+    lease_holder  shows the term to kazoo: see `kazoo_lease`
 
 1. A term is over when its last renewal is older than its duration. An arriving contender takes that
    age from the servers' clock: it compares the term's mtime with that of a fresh write. After that

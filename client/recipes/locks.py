@@ -1,8 +1,8 @@
 """Locks, as the body of `async with zk.lock(...)` sees them.
 
 A *hold* is a client's possession of a lock or the like. `Held` is the base class of all holds that
-end with their session. The module `queue` decides which client gets a lock, and `holding` runs the
-body and cancels it when the hold is lost.
+end with their session. The module `acquiring` decides which client gets a lock, and `holding` runs
+the body and cancels it when the hold is lost.
 """
 
 from collections.abc import AsyncIterator, Sequence

@@ -5,7 +5,7 @@ kazoo's Counter can use the same `PATH`.
 
 1. A change is conditional on the version that it read.
 2. The same multi creates a child `PATH/op-once-MARKER` with a random name. If the reply is lost,
-   that child shows whether the change was applied: see `once`.
+   that child shows whether the change was applied: see `exactly_once`.
 3. One client's changes to one value take turns, so that they do not conflict.
 
 Limits: a change that meets a conflict is retried, so its cost grows with the number of clients that

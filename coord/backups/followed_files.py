@@ -1,6 +1,6 @@
 """Lists the files of a followed backup, and finds those that are missing or damaged.
 
-    NUMBER.backup               a backup, as `backups` describes it
+    NUMBER.backup               a backup, as `backup_file` describes it
     NUMBER.log                  a line of text, `coord log 1`, then entries of the log:
                                 length u32 | CRC-32 u32 | the entry, as `coord.consensus.log` has it
     NUMBER.backup.of-E-at-I     a receipt: that backup is of the ensemble E, after its entry I

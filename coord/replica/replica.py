@@ -15,8 +15,8 @@ Rules:
    `divergence`.
 5. A round that has taken `busy_ms` leaves the remaining committed entries to the next round, so
    that clients and peers are served in between. A round also stops applying while too many watch
-   events wait (`fan_out`). Meanwhile the replica is behind: it proposes nothing and its driver
-   writes nothing to the log, so it takes on no more than it can apply.
+   events wait (`watch_fan_out`). Meanwhile the replica is behind: it proposes nothing and its
+   driver writes nothing to the log, so it takes on no more than it can apply.
 """
 
 from collections import deque

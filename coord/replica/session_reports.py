@@ -3,7 +3,7 @@
 Every replica, the leader included, *reports* the sessions that it has heard, a checksum of its
 state (the *digest*) and whether its disk is nearly full. The leader answers with an *echo*, which
 renews the replica's *lease* to answer pings (`leases`). The leader also expires overdue sessions
-(`expiry`), and deletes (*reaps*) containers and TTL nodes.
+(`session_expiry`), and deletes (*reaps*) containers and TTL nodes.
 """
 
 from collections.abc import Callable

@@ -14,7 +14,7 @@ Rules
 3. Values leave LMDB as copies; nothing points into its memory map after a call.
 4. Memory does not grow with the tree. The cache limits itself. The caller limits the memtables: it
    freezes at one size, and holds writes back at a larger one.
-5. No page is used before it is checked (`pages`).
+5. No page is used before it is checked (`lmdb_pages`).
 """
 
 from collections.abc import Generator, Iterator

@@ -59,7 +59,7 @@ class Place:
     token: int = 0
     """The zxid at which the place was taken: greater than that of every earlier place."""
     turn: Turn | None = None
-    """Keeps this client's other tasks away from the same lock until the release; see `lines`."""
+    """Keeps this client's other tasks from the same lock until the release (`local_waiters`)."""
     presence: Presence = attrs.field(factory=Presence, init=False)
     """Knows whether somebody else has deleted it, once it is watched."""
     is_unwanted: bool = attrs.field(default=False, init=False)

@@ -6,11 +6,11 @@
    is as listed: a holder need not watch its own znodes, and no stray of Go's has come.
 3. Each new child raises the parent's sequence number. If a reader's number follows directly on
    those of the client's previous contender, nobody has joined in between, and it needs no listing.
-4. The client's last contender to leave sees to it that strays are deleted (see `strays`). It leaves
-   them to its *heir*, the next contender behind it that sweeps, if it knows one. The release checks
-   that the heir still exists. Otherwise, if the queue may have changed, it swaps its znode for a
-   *sentry* and lists the queue. The sentry blocks no contender of ours, and makes Go fail until
-   the sweep is done. Either way the lock passes with the first round trip.
+4. The client's last contender to leave sees to it that strays are deleted (see `go_strays`). It
+   leaves them to its *heir*, the next contender behind it that sweeps, if it knows one. The release
+   checks that the heir still exists. Otherwise, if the queue may have changed, it swaps its znode
+   for a *sentry* and lists the queue. The sentry blocks no contender of ours, and makes Go fail
+   until the sweep is done. Either way the lock passes with the first round trip.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,7 @@
 """The base of `coord lock`, `elect` and `watch`, which stay connected and run a child command.
 
 While a child runs, signals are forwarded to it. At any other time they end this process. The
-exception is a SIGHUP from logrotate rather than from a closed terminal (see `hangups`).
+exception is a SIGHUP from logrotate rather than from a closed terminal (see `sighup`).
 """
 
 import abc

@@ -1,4 +1,4 @@
-"""Reads and writes the snapshots that `replica.transfers` sends between replicas."""
+"""Reads and writes the snapshots that `snapshot_transfers` sends between replicas."""
 
 from collections.abc import Callable
 from typing import Any, Protocol

@@ -351,7 +351,7 @@ class Admission:
         if (session := state.session(session_id)) is not None:
             return session.attachment == BARRED and session_id not in state.ending
         if session_id in state.ending:
-            return False  # it still has znodes, so nobody may hear of its end: see `endings`
+            return False  # it still has znodes, so nobody may hear of its end (`session_endings`)
         if session_id in LOCAL_IDS:
             return session_id not in self.local
         # The client has had a reply and is not ahead of this state. So its session began in this

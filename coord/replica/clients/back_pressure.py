@@ -79,7 +79,7 @@ class BackPressure:
         self.waiting: dict[Connection, None] = {}
         """The connections that are parked or paused, least recently served first."""
         self.await_sweep: set[Connection] = set()
-        """Those among them whose next request waits for the end of a session: see `endings`."""
+        """Those among them whose next request waits for a session's end (`session_endings`)."""
         self.portion = OUTBOX_PAUSE_BYTES
         """With more than this unsent, a connection's next requests are parked."""
         self._pending_bytes_max = PENDING_BYTES_MAX

@@ -113,7 +113,7 @@ class Connection(Outbox):
         self.is_local = self.is_read_only = self.accepts_read_only = False
         """Local: only this replica knows the session. For read-only service see `admission`."""
         self.releases_on_crash = False
-        """Whether an orderly close by the client ends the session: see `crashes`."""
+        """Whether an orderly close by the client ends the session: see `release_on_crash`."""
         self.head = b""
         """The bytes that begin each of its writes in the log: session, attachment, identities."""
         self.lease_lost_ms = -1
@@ -169,7 +169,7 @@ class Connection(Outbox):
         if self.ending:
             return []
         if self.session_id and now_ms - self.heard_ms >= self.timeout_ms:
-            self.abort()  # its session may be about to expire (rule 5 of `clients`)
+            self.abort()  # its session may be about to expire (rule 5 of `requests`)
             return []
         self.heard_ms = now_ms
         events = cast("list[ServerEvent]", self.protocol.receive(data))  # compiles to faster code

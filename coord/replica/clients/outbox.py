@@ -96,7 +96,7 @@ class WatchEvent:
 
 
 class EventFeed:
-    """Events for many connections, which fetch them later: see `fan_out`."""
+    """Events for many connections, which fetch them later: see `watch_fan_out`."""
 
     def __init__(self) -> None:
         self.events: list[WatchEvent] = []

@@ -1,12 +1,12 @@
 """Ends the session of a dead process at once, if its client has asked for `release_on_crash`.
 
 The kernel of a dead process closes its connections in order (FIN). A client that makes the offer of
-`coord.wire.crash` promises that nothing else closes this connection so (`client.lifeline`). Rules:
+`coord.wire.crash` promises that nothing else closes this connection so (`client._network`). Rules:
 
 1. The replica accepts an offer only if it sees the same ends of the connection as the client. A
    proxy closes in order too, while its client lives.
 2. Only the kernel's report of an orderly close counts. A reset, an empty read, the end of TLS and
-   silence prove nothing, and leave the session to its timeout (`expiry`).
+   silence prove nothing, and leave the session to its timeout (`session_expiry`).
 3. The replica waits `GRACE_MS` for the client to come back, then proposes an expiry.
 4. That expiry names the attachment of the closed connection. If the session has been resumed
    anywhere, the expiry does nothing, however late it comes and however far this replica lags.

@@ -1,7 +1,7 @@
 """Tells clients what the applied writes did: sends their watch events, and their replies.
 
-The rule numbers are those of `clients`. A connection's queue holds its unanswered requests in their
-order. A reply leaves when it is first there, and `Clients` then answers the reads behind it.
+The rule numbers are those of `requests`. A connection's queue holds its unanswered requests in
+their order. A reply leaves when it is first there, and `Clients` then answers the reads behind it.
 """
 
 from collections import deque
@@ -74,7 +74,7 @@ class Replies(Audience):
             connection.abort()
 
     def swept(self, session_id: int) -> None:
-        """Go on with what has waited for a session's last ephemeral znode: see `endings`."""
+        """Go on with what has waited for a session's last ephemeral znode (`session_endings`)."""
         clients = self._clients
         clients.back_pressure.swept()
         for request, error in clients.endings.swept(session_id):

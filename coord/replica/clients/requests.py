@@ -12,12 +12,12 @@ Rules (the code refers to their numbers):
    are queued behind it. Only then is the next operation applied.
 3. Connecting is a logged write (ATTACH), and the connection's requests wait until this replica has
    applied it. So a client never sees an older state than it saw at another replica.
-4. Every queue is bounded: see `connections`, `back_pressure` and `memory`.
+4. Every queue is bounded: see `connections`, `back_pressure` and `memory_budget`.
 5. A client that was silent for its whole timeout is cut off, not answered: its session may be about
    to expire, and a reply would claim that it lives. The session survives if the client resumes it
    before the expiry is applied, because an expiry names the *attachment*, the number of the
    session's connection, and resuming raises that number.
-6. No client sees a part of an ended session's ephemeral znodes: see `endings`.
+6. No client sees a part of an ended session's ephemeral znodes: see `session_endings`.
 """
 
 from collections.abc import Callable
@@ -397,7 +397,7 @@ class Clients:
             self._read(connection, read_i32_be(read, 0), read_i32_be(read, OPCODE_AT), read, zxid)
 
     def _holds_back(self, connection: Connection, read: bytes) -> bool:
-        """Park a queued read for the end of a session, or cut its client off: see `endings`."""
+        """Park a queued read for a session's end, or cut its client off (`session_endings`)."""
         touches = self.endings.touches(read, self.machine)
         if not touches and not self.endings.is_watching(connection, self.machine):
             return False

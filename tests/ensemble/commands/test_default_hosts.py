@@ -17,7 +17,7 @@ COORD = f"""#!{sys.executable}
 from pathlib import Path
 from coord.cli import main, connecting
 from coord.cli.ensemble import own_host
-own_host.USUAL_FILE, servers.CONNECTED_WITHIN_S = Path("usual.toml"), 0.2
+own_host.USUAL_FILE, connecting.CONNECTED_WITHIN_S = Path("usual.toml"), 0.2
 main.main(prog_name="coord")
 """
 

@@ -30,7 +30,7 @@ import os, sys, threading
 from coord import client
 from coord.client._process import exit_and_fork
 
-ending.FAREWELL_SECONDS = 30
+exit_and_fork.FAREWELL_SECONDS = 30
 zk = client.blocking.shared(os.environ["COORD_HOSTS"], close_timeout=30)
 has_begun = threading.Event()
 

@@ -17,7 +17,8 @@ def start(work):
 TOLD = """
 from coord import client
 from coord.client._process import exit_and_fork
-ending.GRACE_SECONDS = ending.FAREWELL_SECONDS = ending.PAUSE_SECONDS = 30
+exit_and_fork.GRACE_SECONDS = exit_and_fork.FAREWELL_SECONDS = 30
+exit_and_fork.PAUSE_SECONDS = 30
 zk = client.blocking.shared(HOSTS)
 
 def work(held):
@@ -76,7 +77,7 @@ def after_the_library():
 
 from coord import client
 from coord.client._process import exit_and_fork
-ending.FAREWELL_SECONDS = 30
+exit_and_fork.FAREWELL_SECONDS = 30
 
 def hold():
     with client.blocking.connect(client.ClientConfig.from_env()) as zk, zk.lock(PATH) as held:
@@ -100,7 +101,7 @@ def hold():
         time.sleep(60)
 
 def wait():
-    ending.GRACE_SECONDS = 30  # in this fork alone
+    exit_and_fork.GRACE_SECONDS = 30  # in this fork alone
     with client.blocking.connect(HOSTS) as zk:
         zk.create(f"{PATH}-waits", ephemeral=True)
         has_begun.set()
