@@ -16,7 +16,7 @@ OF_SOME = {
     "replica/clients": "admission back_pressure requests",
     "replica/peers": "links",
     "replica/writes": "forwarding group_commit",
-    "storage": "checkpoint checksum lmdb_pages log stores tree",
+    "storage": "checkpoint checksum lmdb_pages log tree tree_against_dict_store",
     "driver/disk": "checkpointer",
 }
 TESTS_OF_COMPILED = (
