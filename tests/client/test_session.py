@@ -220,7 +220,7 @@ def test_a_session_keeps_the_first_reason_for_its_end():
 
 async def test_a_hold_is_lost_at_once_if_its_session_has_just_ended():
     class ListedLosses(list):
-        lose = list.append
+        _lose = list.append
 
     session, hold = another_session(), ListedLosses()
     session.end("expired")

@@ -21,7 +21,7 @@ def test_joining_by_the_option_alone_logs_a_warning(caplog, tmp_path):
 
 
 async def test_a_malformed_join_string_stops_the_start_with_the_reason(tmp_path):
-    with pytest.raises(StartError, match="join: tls_cafile: unknown key"):
+    with pytest.raises(StartError, match="join: tls_cafile: there is no such setting"):
         await joined(config(tmp_path, join="127.0.0.1:1?tls_cafile=ca.pem"))
 
 
