@@ -3,6 +3,7 @@
 import io
 import subprocess
 import tarfile
+from collections.abc import Callable
 from pathlib import Path
 
 from coord.operations.slices import BUDGET
@@ -52,7 +53,8 @@ class OldEnsemble(CoordEnsemble):
     Their quorums are majorities, and fast ones, which the first release names and does not use.
     """
 
-    def __init__(self, folder: Path, release: Path) -> None:
+    def __init__(self, folder: Path, release: Path, *, has_console: bool = False) -> None:
+        self.has_console = has_console
         self._upgraded: set[int] = set()
         super().__init__(folder, tick_ms=PATIENT_MS, quorums="simple L=2 R=2 F=3")
         for process in self.processes.values():
@@ -67,7 +69,10 @@ class OldEnsemble(CoordEnsemble):
         self.restart(replica)
 
     def settings(self, replica: int) -> dict[str, object]:
-        return NEW_SETTINGS if replica in self._upgraded else {}
+        admin = {"admin_address": f"127.0.0.1:{self.spare_ports[replica]}"}
+        return (admin if self.has_console else {}) | (
+            NEW_SETTINGS if replica in self._upgraded else {}
+        )
 
 
 def _has_newest_rules(ensemble: CoordEnsemble, replica: int) -> bool:
@@ -128,9 +133,17 @@ def _descendants(probe: Probe, path: str) -> int:
     return probe.call(frames.GET_ALL_CHILDREN_NUMBER, frames.text(path)).reader().int32()
 
 
-def upgraded(release: Path, folder: Path) -> int:
-    """Upgrade all replicas while clients write and watch; how many writes were acknowledged."""
-    with OldEnsemble(folder, release) as ensemble, Storm(ensemble) as storm:
+def upgraded(
+    release: Path, folder: Path, use_console: Callable[[OldEnsemble], None] | None = None
+) -> int:
+    """Upgrade all replicas while clients write and watch; how many writes were acknowledged.
+
+    use_console: is called before the first step, and after each one.
+    """
+    old = OldEnsemble(folder, release, has_console=use_console is not None)
+    use_console = use_console or (lambda _ensemble: None)
+    with old as ensemble, Storm(ensemble) as storm:
+        use_console(ensemble)
         _limit(ensemble)
         # The leader last: each of the others then follows one of another release for a while.
         leader = ensemble.leader()
@@ -140,6 +153,7 @@ def upgraded(release: Path, folder: Path) -> int:
             _end_a_large_session(ensemble, replica)
             ensemble.upgrade(replica)
             storm.progress()
+            use_console(ensemble)
             said = coord_here("status", "--hosts", ensemble.hosts).stdout
             assert ("releases differ: " in said) == (are_named and replica != leader), said
         for client in storm.clients:

@@ -6,17 +6,40 @@ import pytest
 
 from tests.ensemble.upgrade import MANY, RELEASES, OldEnsemble, has, unpack, upgraded
 from tests.support import frames as f
+from tests.support.browser import CHROMIUM, chromium
 from tests.support.commands import coord_here, run
 from tests.support.probe import Probe
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", RELEASES[:-1])
 def test_an_ensemble_of_an_earlier_release_is_upgraded_under_load(tmp_path, release):
     if not has(release):
         pytest.skip(f"this clone has no history: {release} is not in it")
     assert upgraded(unpack(release, tmp_path / "release"), tmp_path) > 0
+
+
+@pytest.mark.parametrize("release", RELEASES[-1:])
+@pytest.mark.skipif(CHROMIUM is None, reason="chromium is not installed")
+def test_the_last_release_is_upgraded_under_load_with_its_console_open(tmp_path, release):
+    if not has(release):
+        pytest.skip(f"this clone has no history: {release} is not in it")
+    made = []
+
+    def use_console(ensemble: OldEnsemble) -> None:
+        """The tab is loaded once, so the release's scripts go on to read upgraded replicas."""
+        if not made:
+            tab.open(f"http://127.0.0.1:{ensemble.spare_ports[1]}/console")
+        with Probe(ensemble.address(2)) as probe:
+            made.append(probe.create(f"/step-{len(made)}", b""))
+        for view, text in ("tree", made[-1][1:]), ("locks", ""), ("sessions", ""), ("ensemble", ""):
+            tab.run(f"location.hash = '{view}'")
+            assert "undefined" not in tab.shows(f".view.{view}", text)
+
+    with chromium(tmp_path / "profile") as tab:
+        assert upgraded(unpack(release, tmp_path / "release"), tmp_path, use_console) > 0
+        assert [each for each in tab.errors if "net::ERR_" not in str(each)] == []
 
 
 def test_a_folder_and_a_backup_of_a1749474_in_the_middle_of_a_sweep_open_whole(tmp_path):
