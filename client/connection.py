@@ -601,7 +601,9 @@ class SessionConnection:
         if reply.error == SessionExpired.code:
             if self.session is not None and pending.opcode != OpCode.CLOSE_SESSION:
                 self.session.end("the server says that the session has expired")
-            raise ConnectionBroken("the session has expired")
+            raise ConnectionBroken(
+                "the server says that the session has expired, so the client drops the connection"
+            )
         raise ConnectionBroken("the session has moved to another connection")
 
     async def _ping(self) -> None:

@@ -120,7 +120,7 @@ def _duration(value: str | float) -> timedelta:
 
 def _duration_text(value: timedelta) -> str:
     if not isinstance(value, timedelta):
-        raise ValueError(f"expected a timedelta, not {value!r:.40}")  # noqa: TRY004
+        raise ValueError(f"the duration must be a timedelta, not {value!r:.40}")  # noqa: TRY004
     whole = abs(value)
     parts = [(whole.days, "d"), (whole.seconds // 3600, "h"), (whole.seconds // 60 % 60, "m")]
     parts.append((whole.seconds % 60, "s"))
@@ -297,7 +297,7 @@ def _validate(raw: Any, cls: Any) -> Any:
     for each, fault in zip(found, faults, strict=True):
         if place := ".".join(map(str, fault["loc"])):
             each.add_note(cattrs.AttributeValidationNote(f"field {place}", place, Any))
-    raise cattrs.ClassValidationError(f"While structuring {cls.__name__}", found, cls)
+    raise cattrs.ClassValidationError(f"the data does not fit the model {cls.__name__}", found, cls)
 
 
 def _mend_duration(raw: Any, fault: Mapping[str, Any]) -> bool:

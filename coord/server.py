@@ -367,8 +367,10 @@ async def _serve(
         fault = _explained(_first(group), config.data_dir)
         needs_others = isinstance(_first(group), DamagedTree | StateDiffersError)
         if needs_others and not config.has_other_voters:
-            way = "No other voter can send the znodes: move the data folder away, and restore a"
-            raise StopError(f"{fault}. {way} backup with `coord restore`") from None
+            raise StopError(
+                f"{fault}. No other voter can send the znodes: move the data folder away, and"
+                " restore a backup with `coord restore`"
+            ) from None
     except* (StorageError, ForeignEnsembleError, OutdatedFolderError, NewerReleaseError) as group:
         raise StopError(_explained(_first(group), config.data_dir)) from None
     return fault

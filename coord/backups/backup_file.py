@@ -164,10 +164,13 @@ class BackupReader(ChunkReader):
             term = int.from_bytes(stored[:4])
             self._sum += term
             if key == _STATE_ROW and term_of(Table.META, STATE_KEY, stored[4:-4]) != term:
-                raise BackupError("its record with the tree's counters is damaged")
+                raise BackupError("the backup's record with the tree's counters is damaged")
         found, told = shown_digest(self._sum), self.summary.digest
         if self.is_complete and found != told:
-            raise BackupError(f"its records have the digest {found}, but its header says {told}")
+            raise BackupError(
+                f"the backup is damaged: its records have the digest {found}, but its header says"
+                f" {told}"
+            )
         return nodes, rows
 
 
@@ -192,14 +195,14 @@ def read(file: BinaryIO) -> Iterator[tuple[BackupReader, Records, Records]]:
         except BackupError:
             raise
         except StorageError as error:
-            raise BackupError(f"it is damaged: {error}") from error
+            raise BackupError(f"the backup's data is damaged: {error}") from error
         yield reading, nodes, rows
         if reading.is_complete:
             if file.read(1):
                 raise BackupError("the file has further bytes after the end of the backup")
             return
     expected = reading.summary.records
-    raise BackupError(f"it is cut short after {reading.records} of {expected} records")
+    raise BackupError(f"the backup is cut short after {reading.records} of {expected} records")
 
 
 def shown_digest(digest: int) -> str:
@@ -240,6 +243,6 @@ def _summary_in(line: bytes) -> BackupSummary:
     checksum, _, text = rest.removesuffix(b"\n").partition(b" ")
     is_right = number == b"%d" % FORMAT and checksum == b"%08x" % crc32(text)
     if not is_right or not line.endswith(b"\n"):
-        raise BackupError("its first line, the header, is damaged")
+        raise BackupError("the backup's first line, the header, is damaged")
     told = json.loads(text)
     return BackupSummary(**{each.name: told[each.name] for each in attrs.fields(BackupSummary)})

@@ -104,7 +104,9 @@ def epoch_ms(text: str) -> int:
     try:
         time = datetime.fromisoformat(text.removesuffix(" UTC"))  # as `shown_time` prints it
     except ValueError:
-        raise ValueError(f"{text} is not a time: write 2026-12-20T10:30") from None
+        raise ValueError(
+            f"{text} is not a time: write a date and time such as 2026-12-20T10:30"
+        ) from None
     if time.tzinfo is None:
         time = time.replace(tzinfo=UTC)
     if time > datetime.now(UTC):

@@ -298,7 +298,7 @@ def _tables(value: object) -> list[dict[str, Any]]:
     if isinstance(value, list) and all(isinstance(each, dict) for each in value):
         return value
     raise ValueError(
-        "must be one table for each replica, each beginning with the line [[replicas]]"
+        "the value must be one table for each replica, each beginning with the line [[replicas]]"
     )
 
 
@@ -363,7 +363,7 @@ def _value(field: "attrs.Attribute[Any]", value: object, faults: list[str]) -> o
 
 def _table_of_texts(value: object, where: str, faults: list[str]) -> dict[str, str]:
     if not isinstance(value, dict):
-        raise ValueError('must be a table, such as {name = "text"}')  # noqa: TRY004
+        raise ValueError('the value must be a table, such as {name = "text"}')  # noqa: TRY004
     for key, each in value.items():
         if not isinstance(each, str):
             faults.append(f"{where}.[{key}]: must be a string in quotes, not {each!r}")
@@ -390,7 +390,11 @@ def _translated(found: ZooCfg) -> Config:
         raise ConfigError([f"read as a zoo.cfg of ZooKeeper: {each}" for each in found.faults])
     if found.unused:
         ignored = ", ".join(sorted(found.unused))
-        LOG.warning("read as a file of ZooKeeper; coord does not use these keys: %s", ignored)
+        LOG.warning(
+            "the configuration file is read as a zoo.cfg of ZooKeeper; coord does not use these"
+            " keys: %s",
+            ignored,
+        )
     if found.ignored_flags:
         LOG.warning(
             "ignored settings of ZooKeeper among Java's flags: %s. Write those that you need into"

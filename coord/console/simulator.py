@@ -105,7 +105,9 @@ def _play(
             continue
         while not cue():
             if run.now_ms >= RUN_MS_MAX:
-                raise TimeoutError(f"the story has not ended within {RUN_MS_MAX} simulated ms")
+                raise TimeoutError(
+                    f"the simulated scenario has not ended within {RUN_MS_MAX} simulated ms"
+                )
             yield from run.advance()
     while run.now_ms < until_ms:
         yield from run.advance()

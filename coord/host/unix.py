@@ -15,7 +15,7 @@ if sys.platform == "win32":
     IS_HERE = False
 
     def __getattr__(name: str) -> Any:
-        raise AttributeError(f"Windows has no {name}")
+        raise AttributeError(f"Windows has no {name}: this part of coord needs Linux, macOS or BSD")
 
 else:
     try:

@@ -228,7 +228,8 @@ class StateMachine:
             for count, _ in enumerate(layout.parts(frame, BODY_AT)):
                 if count == LONG_MULTI_PARTS_MAX:
                     raise BadArguments(
-                        f"a multi of over {LONG_WRITE_BYTES} bytes may have {count} parts at most"
+                        f"a multi of over {LONG_WRITE_BYTES} bytes may have {count} parts at"
+                        " most: split it into smaller ones"
                     )
 
     def answer(self, caller: Caller, opcode: int, frame: bytes) -> bytes | Slices:

@@ -170,7 +170,10 @@ def _settings(encoded: bytes, key: str, value: str) -> bytes:
             raise WrongChangeError(f"digest_algorithm: {error}") from None
         changed = settings.with_digest_algorithms(algorithms)
     elif value and not hash_size(value):
-        raise WrongChangeError("super_digest is not user:hash, with the hash in base64")
+        raise WrongChangeError(
+            "the value of super_digest is not user:hash, with the hash in base64: give it in"
+            " that form, or set the password with --super-password"
+        )
     else:
         algorithms = guessed([hash_size(value)]) or DEFAULT_ALGORITHMS
         changed = attrs.evolve(settings, super_digest=value or None)

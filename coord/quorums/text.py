@@ -45,7 +45,7 @@ class Counting(QuorumSystem):
         voters = tuple(sorted(set(members)))
         count = len(voters)
         if not count:
-            raise QuorumError("a quorum system needs at least one voter")
+            raise QuorumError("a quorum system needs at least one voter, but none is given")
         for name, size in (("L", election), ("R", replication), ("F", fast)):
             if size is not None and not 1 <= size <= count:
                 raise QuorumError(
@@ -320,7 +320,7 @@ def parse(text: str, members: Iterable[int]) -> QuorumSystem:
     """Read a quorum system over these voters; raise QuorumError if it is wrong or unsafe."""
     voters = tuple(sorted(set(members)))
     if not voters:
-        raise QuorumError("a quorum system needs at least one voter")
+        raise QuorumError("a quorum system needs at least one voter, but none is given")
     tokens = Tokens(text)
     if tokens.next in SIDES:
         return read_explicit(tokens, voters)

@@ -111,13 +111,15 @@ def end_of_acl(data: bytes, at: int) -> int:
     """Return where a client's vector<ACL> ends; raises InvalidAcl if it is too long."""
     # Check the count first: decoding a megabyte of entries would block the replica.
     if int.from_bytes(data[at : at + 4], signed=True) > ACL_ENTRIES_MAX:
-        raise InvalidAcl(f"an ACL may have at most {ACL_ENTRIES_MAX} entries")
+        raise InvalidAcl(f"an ACL may have at most {ACL_ENTRIES_MAX} entries: use fewer")
     try:
         end = jute.decode(AclList, data, at)[1]
     except jute.DecodeError as error:
         raise MarshallingError(str(error)) from error
     if end - at > ACL_BYTES_MAX:
-        raise InvalidAcl(f"an ACL may have at most {ACL_BYTES_MAX} bytes")
+        raise InvalidAcl(
+            f"an ACL may have at most {ACL_BYTES_MAX} bytes: use fewer or shorter entries"
+        )
     return end
 
 
@@ -145,7 +147,7 @@ def fixed_acl(acl: bytes, identities: tuple[Id, ...], *, knows_sasl: bool = True
                 " id"
             )
         if len(fixed) > ACL_ENTRIES_MAX:
-            raise InvalidAcl(f"an ACL may have at most {ACL_ENTRIES_MAX} entries")
+            raise InvalidAcl(f"an ACL may have at most {ACL_ENTRIES_MAX} entries: use fewer")
     encoded = jute.encode(AclList(tuple(fixed)))
     if not fixed or len(encoded) > ACL_BYTES_MAX:
         raise InvalidAcl(
@@ -243,7 +245,7 @@ def authenticate(
         return identities  # already known from the socket; ZooKeeper does nothing either
     if scheme != "digest" or credential is None:
         shown = (scheme or "")[:SCHEME_SHOWN_MAX]
-        raise AuthFailed(f"it sent the auth scheme {shown!r}; send 'digest' and a password")
+        raise AuthFailed(f"the client sent the auth scheme {shown!r}; send 'digest' and a password")
     known = [Id("digest", digest_id(credential, each)) for each in algorithms if each in ALGORITHMS]
     is_super = any(algorithms_of(credential, each) for each in super_digests if each)
     return gathered(identities, *([SUPER] if is_super else []), *known)

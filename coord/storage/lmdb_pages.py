@@ -93,7 +93,7 @@ def meta_pages(data: mmap.mmap) -> tuple[MetaPage, MetaPage]:
     states = [first, _meta_page(data, 1, first.free.page_bytes)]
     older, newest = sorted(states, key=lambda state: state.number)
     if newest.number and states[newest.number & 1] is not newest:
-        raise Broken("the file's two LMDB meta pages are swapped")
+        raise Broken("the file's header is damaged: its two LMDB meta pages are swapped")
     return older, newest
 
 
@@ -111,7 +111,7 @@ def _meta_page(data: mmap.mmap, place: int, page_bytes: int) -> MetaPage:
     is_plain = (magic, version, number, kind, address) == (MAGIC, VERSION, place, META_PAGE, 0)
     is_sized = size >= 4096 and not size & (size - 1) and size == (page_bytes or size)
     if not is_plain or not is_sized or (free.flags, main.flags) != (INTEGER_KEYS, 0):
-        raise Broken(f"page {place} is not a valid LMDB meta page")
+        raise Broken(f"the file's header is damaged: page {place} is not a valid LMDB meta page")
     return MetaPage(free, main, last_page, transaction)
 
 
@@ -168,7 +168,9 @@ class PageChecker:
         found: dict[bytes, BTree] = {}
         for item in list(self.items(self._state.main)):
             if item.flags != HOLDS_TREE or item.size != TREE.size:
-                raise Broken("LMDB's list of databases has an item that is not a database")
+                raise Broken(
+                    "LMDB's list of databases is damaged: it has an item that is not a database"
+                )
             if item.key not in databases:
                 raise Broken(f"the file holds the unknown LMDB database {item.key!r}")
             found[item.key] = _tree_at(self._data, item.start)
@@ -177,7 +179,9 @@ class PageChecker:
     def check_value(self, item: Item, *, has_checksum: bool = True) -> None:
         """Check that a value is not a database, and that its checksum is right."""
         if item.flags & HOLDS_TREE:
-            raise Broken("an LMDB database holds another database where a value belongs")
+            raise Broken(
+                "an LMDB database is damaged: it holds another database where a value belongs"
+            )
         value = self._data[item.start : item.start + item.size] if has_checksum else b""
         if has_checksum and verified(item.key, value) is None:
             raise Broken(f"the record {item.key!r} has a wrong checksum")
@@ -201,7 +205,9 @@ class PageChecker:
         unused = len(self._taken) - sum(self._taken)
         beyond = sum(number >= len(self._taken) for number in freed)
         if unused or len(self._taken) + beyond != self._state.last_page + 1:
-            raise Broken("an LMDB page is neither in use nor listed as free")
+            raise Broken(
+                "LMDB's page lists are damaged: a page is neither in use nor listed as free"
+            )
 
     def items(self, tree: BTree) -> Iterator[Item]:
         """Yield the items of a B-tree, then check its counts."""
@@ -209,23 +215,28 @@ class PageChecker:
         count = 0
         if tree.root == NO_ROOT:
             if tree.depth or tree.items:
-                raise Broken("an LMDB database has no root page, but claims to have items")
+                raise Broken(
+                    "an LMDB database is damaged: it has no root page, but claims to have items"
+                )
         else:
             if not 0 < tree.depth <= _DEPTH_MAX:
-                raise Broken(f"an LMDB database claims the impossible depth {tree.depth}")
+                raise Broken(
+                    f"an LMDB database is damaged: it claims the impossible depth {tree.depth}"
+                )
             previous = b""
             order = tree.flags & INTEGER_KEYS
             for item in self._below(tree.root, tree.depth, b"", None, order):
                 key = item.key[::-1] if order else item.key
                 if count and key <= previous:
-                    raise Broken("the keys of an LMDB database are out of order")
+                    raise Broken("an LMDB database is damaged: its keys are out of order")
                 previous = key
                 count += 1
                 yield item
         found = (self._branches - branches, self._leaves - leaves, self._overflow - overflow, count)
         if found != (tree.branches, tree.leaves, tree.overflow, tree.items):
             raise Broken(
-                "an LMDB database has other numbers of pages and items than its header says"
+                "an LMDB database is damaged: it has other numbers of pages and items than its"
+                " header says"
             )
 
     def _below(
@@ -252,7 +263,7 @@ class PageChecker:
         for place, key in enumerate(keys):
             upper = keys[place + 1] if place + 1 < len(keys) else high
             if upper is not None and upper <= key:
-                raise Broken("the keys of an LMDB branch page are out of order")
+                raise Broken("an LMDB branch page is damaged: its keys are out of order")
         return keys, [low | flags << 32 for _start, low, flags, _key in nodes]
 
     def leaf(
@@ -263,13 +274,15 @@ class PageChecker:
         for start, size, flags, key in self._nodes(number, LEAF):
             order = key[::-1] if integers else key
             if order < low or (high is not None and order >= high):
-                raise Broken("a key is stored in the wrong LMDB page")
+                raise Broken(
+                    f"LMDB page {number} is damaged: it holds a key that belongs in another page"
+                )
             yield self._item(start, key, flags, size)
 
     def _item(self, start: int, key: bytes, flags: int, size: int) -> Item:
         at = start + NODE_BYTES + len(key)
         if flags & ~(OVERFLOWS | HOLDS_TREE):
-            raise Broken(f"an LMDB item has the unknown flags {flags:#x}")
+            raise Broken(f"an LMDB item is damaged: it has the unknown flags {flags:#x}")
         if flags & OVERFLOWS:
             run = int(PAGE.unpack_from(self._data, at)[0])
             self._take_run(run, (HEAD_BYTES - 1 + size) // self._page_bytes + 1)
@@ -284,12 +297,14 @@ class PageChecker:
         """
         start = first * self._page_bytes
         if start + needed * self._page_bytes > len(self._data):
-            raise Broken("a large value reaches beyond the end of the file")
+            raise Broken(
+                "an LMDB item is damaged: its large value reaches beyond the end of the file"
+            )
         number, _unused, kind, _lower, _upper = HEAD.unpack_from(self._data, start)
         count = int(RUN.unpack_from(self._data, start + 12)[0])
         is_inside = start + count * self._page_bytes <= len(self._data)
         if (number, kind) != (first, OVERFLOW) or count < needed or not is_inside:
-            raise Broken(f"LMDB page {first} has a wrong header")
+            raise Broken(f"LMDB page {first} is damaged: it has a wrong header")
         for number in range(first, first + count):
             self._take(number)
         self._overflow += count
@@ -300,44 +315,55 @@ class PageChecker:
         start = number * page_bytes
         page = self._data[start : start + page_bytes]
         if len(page) < page_bytes:
-            raise Broken(f"LMDB page {number} lies beyond the end of the file")
+            raise Broken(
+                f"the file is cut short or damaged: LMDB page {number} lies beyond the end of the"
+                " file"
+            )
         lower = _unsigned(page, 12)
         upper = _unsigned(page, 14)
         count = (lower - HEAD_BYTES) >> 1
         is_such = read_i64_le(page, 0) == number and _unsigned(page, 10) == wanted
         if not is_such or lower & 1 or count < 1:
-            raise Broken(f"LMDB page {number} has a wrong header")
+            raise Broken(f"LMDB page {number} is damaged: it has a wrong header")
         if not lower <= upper <= page_bytes:
             raise Broken(
-                f"the header of LMDB page {number} gives impossible bounds for its free space"
+                f"LMDB page {number} is damaged: its header gives impossible bounds for its free"
+                " space"
             )
         found: list[tuple[int, int, int, bytes]] = []
         filled = 0
         for pointer in range(HEAD_BYTES, lower, 2):
             place = _unsigned(page, pointer)
             if not upper <= place <= page_bytes - NODE_BYTES:
-                raise Broken(f"an item of LMDB page {number} begins outside that page's data")
+                raise Broken(
+                    f"LMDB page {number} is damaged: an item begins outside that page's data"
+                )
             head: int = read_i64_le(page, place)
             low, flags, key_bytes = head & 0xFFFFFFFF, head >> 32 & 0xFFFF, head >> 48 & 0xFFFF
             size = NODE_BYTES + key_bytes
             if wanted == LEAF:
                 size += PAGE.size if flags & OVERFLOWS else low
             if place + size > page_bytes:
-                raise Broken(f"an item of LMDB page {number} reaches beyond the end of that page")
+                raise Broken(
+                    f"LMDB page {number} is damaged: an item reaches beyond the end of that page"
+                )
             filled += size + (size & 1)
             key_at = place + NODE_BYTES
             found.append((start + place, low, flags, page[key_at : key_at + key_bytes]))
         if filled != page_bytes - upper:
             raise Broken(
-                f"the items of LMDB page {number} do not take the space that its header says"
+                f"LMDB page {number} is damaged: its items do not take the space that its header"
+                " says"
             )
         return found
 
     def _take(self, number: int) -> None:
         if number >= len(self._taken):
-            raise Broken(f"LMDB page {number} is referenced, but is beyond the last page")
+            raise Broken(
+                f"LMDB's index is damaged: page {number} is referenced, but is beyond the last page"
+            )
         if self._taken[number]:
-            raise Broken(f"LMDB page {number} is referenced twice")
+            raise Broken(f"LMDB's index is damaged: page {number} is referenced twice")
         self._taken[number] = 1
 
 

@@ -82,7 +82,8 @@ def _append(transaction: Transaction, database: Database, entries: Iterable[LogE
         value = records.packed_entry(entry)
         if not transaction.put(key, with_checksum(key, value), append=True, db=database):
             raise DamagedLog(
-                f"the log is damaged: it holds entries after its last entry, {entry.index - 1}"
+                f"the log is damaged: it holds entries after entry {entry.index - 1}, which"
+                " should be its last"
             )
 
 

@@ -137,7 +137,8 @@ class LogFile:
             hard = self._records(state).get(b"hard")
             if hard is not None and records.transaction_of(hard) != state.number:
                 raise Broken(
-                    f"LMDB transaction {state.number} points to the pages of another transaction"
+                    f"the log file is damaged: LMDB transaction {state.number} points to the"
+                    " pages of another transaction"
                 )
             PageChecker(self._data, state).check(_DATABASES)
             if hard is None:
@@ -169,7 +170,10 @@ class LogFile:
                 intact, chain = index, entry.chain
         reach = records.unpacked_hard(values.get(b"hard")).reach
         if 0 < reach.index < index:
-            raise Broken(f"the log holds entries after its last entry, {reach.index}")
+            raise Broken(
+                f"the log file is damaged: it holds entries after entry {reach.index}, which it"
+                " records as its last"
+            )
         if reach.index == intact > base.index and reach.chain != chain:
             intact -= 1
         return intact, max(index, reach.index)

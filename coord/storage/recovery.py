@@ -178,7 +178,8 @@ def _choose_frames(path: Path, frames: dict[int, Frame], marked: int) -> tuple[l
         return prefix, 0  # whatever follows is torn, and was never acknowledged
     if max(frames, default=-1) + 1 < flushed:
         raise DamagedLog(
-            f"{path / AHEAD} is damaged or gone: some of the newest writes are missing"
+            f"the write-ahead file {path / AHEAD} is damaged or gone: some of the newest writes"
+            " are missing from this replica's disk"
         )
     # Frames only append, and each has the full hard state: the damage costs nothing but entries.
     damaged = sum(sequence not in frames for sequence in range(flushed))

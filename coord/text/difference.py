@@ -75,11 +75,11 @@ def _summary(data: bytes) -> str:
 def _document(text: str) -> Any:
     def unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         if len(found := dict(pairs)) < len(pairs):
-            raise ValueError("a key comes twice")
+            raise ValueError("the JSON object has a duplicate key, so it is compared as text")
         return found
 
     if not text.lstrip().startswith(("{", "[")):
-        raise ValueError("no object or list")
+        raise ValueError("the data is not a JSON object or list, so it is compared as text")
     numbers: Any = dict.fromkeys(("parse_int", "parse_float", "parse_constant"), JsonNumber)
     return json.loads(text, object_pairs_hook=unique, **numbers)
 

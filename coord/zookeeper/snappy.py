@@ -19,12 +19,16 @@ _BLOCK_MAX: Final = 64 << 20
 def blocks_in(file: BinaryIO) -> Iterator[bytes]:
     """Yield the expanded blocks. Raises ValueError."""
     if not file.read(_HEAD_SIZE).startswith(MAGIC):
-        raise ValueError("the file does not begin with Snappy's header")
+        raise ValueError(
+            "the compressed ZooKeeper snapshot is damaged: it does not begin with Snappy's header"
+        )
     while head := file.read(4):
         length = int.from_bytes(head)
         block = file.read(min(length, _BLOCK_MAX))
         if len(head) < 4 or len(block) < length:
-            raise ValueError("the last Snappy block of the file is cut short")
+            raise ValueError(
+                "the compressed ZooKeeper snapshot is damaged: its last Snappy block is cut short"
+            )
         yield _expanded(block)
 
 
@@ -46,7 +50,8 @@ def _expanded(block: bytes) -> bytes:
         at += size + 1
     if len(made) != length:
         raise ValueError(
-            f"a Snappy block expands to {len(made)} bytes, but its header says {length}"
+            f"the compressed ZooKeeper snapshot is damaged: a Snappy block expands to {len(made)}"
+            f" bytes, but its header says {length}"
         )
     return bytes(made)
 
@@ -61,7 +66,10 @@ def _copy(made: bytearray, block: bytes, tag: int, at: int) -> int:
         distance = int.from_bytes(block[at:end], "little")
     start = len(made) - distance
     if not distance or start < 0:
-        raise ValueError("a Snappy block is damaged: it refers to data before its start")
+        raise ValueError(
+            "the compressed ZooKeeper snapshot is damaged: a Snappy block refers to data before"
+            " its start"
+        )
     repeated = made[start : start + size]
     if distance < size:  # the reference overlaps its own output
         repeated = (repeated * (size // distance + 1))[:size]
@@ -75,4 +83,7 @@ def _varint(block: bytes) -> tuple[int, int]:
         number |= (byte & 0x7F) << 7 * at
         if byte < 0x80:
             return number, at + 1
-    raise ValueError("a Snappy block is damaged: it does not begin with a valid length")
+    raise ValueError(
+        "the compressed ZooKeeper snapshot is damaged: a Snappy block does not begin with a"
+        " valid length"
+    )

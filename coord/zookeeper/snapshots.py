@@ -102,7 +102,10 @@ def read_snapshot(tree: ZnodeTree, path: Path, zxid: int, advance: Advance) -> N
             blocks = _blocks_in(file, path.suffix)
             stream = _SnapshotStream(blocks)
             if stream.take(len(MAGIC)) != MAGIC:
-                raise DamagedFile(f"{path} is not a ZooKeeper snapshot")
+                raise DamagedFile(
+                    f"{path} is not a ZooKeeper snapshot: it does not begin with a snapshot's"
+                    " header"
+                )
             _read_beginning(tree, stream)
             _read_znodes(tree, stream, lambda: advance(file.tell(), status.st_size))
             is_right = stream.checksum == stream.number(8)

@@ -83,7 +83,7 @@ def test_a_fault_is_named_with_its_key(tmp_path, good, bad, expected):
 )
 def test_a_wrong_form_of_replicas_is_refused_with_the_right_one(tmp_path, members):
     (fault,) = faults_of(tmp_path, f"id = 1\ndata_dir = 'd'\n{members}")
-    assert fault.startswith("replicas: must be one table for each replica")
+    assert fault.startswith("replicas: the value must be one table for each replica")
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_a_wrong_form_of_replicas_is_refused_with_the_right_one(tmp_path, member
         ('metrics_address = "127.0.0.1:2888"', "127.0.0.1:2888 is also the address of another"),
         ('metrics_address = "a:1"\nadmin_address = "a:1"', "a:1 is also the address of another"),
         ('four_letter_words = ["*", "ruok", "rock"]', "'rock' is unknown"),
-        ('sasl_users = "bob"', "sasl_users: must be a table"),
+        ('sasl_users = "bob"', "sasl_users: the value must be a table"),
         (
             'sasl_users = {bob = 1, eve = "x"}',
             "sasl_users.[bob]: must be a string in quotes, not 1",

@@ -146,7 +146,7 @@ def test_an_entry_never_overwrites_one_that_the_log_did_not_know_of(open_log):
     log = open_log()
     log.write([persist(*ENTRIES)])
     log._state.last_index = 2
-    with pytest.raises(DamagedLog, match="holds entries after its last entry, 2"):
+    with pytest.raises(DamagedLog, match="holds entries after entry 2, which should be"):
         log.stage([persist(ENTRIES[2])])
 
 

@@ -53,8 +53,9 @@ def _warn_of(replay: Replay, moment: WantedState) -> None:
     last_ms = replay.summary.taken_ms
     if replay.is_at_end and moment.zxid is None and (moment.time_ms or 0) > last_ms:
         warn(
-            f"the last write in the folder was made at {shown_time(last_ms)}, before the time of"
-            " --at. If `--follow` had stopped by then, later writes are not restored"
+            f"the followed backup ends with a write at {shown_time(last_ms)}, before the time given"
+            " with --at. If `coord backup --follow` had stopped by then, later writes are not"
+            " restored: check that it was still running"
         )
 
 

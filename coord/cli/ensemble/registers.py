@@ -51,7 +51,10 @@ def read_scene(path: Path) -> tuple[tuple[Registers, ...], QuorumTable, frozense
         )
     states = [_row(name, number, text) for number, (name, text) in enumerate(rows.items())]
     if len({len(row) for row in states}) > 1 or len(states) > SETS_MAX:
-        raise UsageError(f"registers: each row needs one word per server; at most {SETS_MAX} rows")
+        raise UsageError(
+            f"the table [registers] may have at most {SETS_MAX} rows, and each row needs one word"
+            " per server"
+        )
     quorums, owned = _quorum_table(starts, len(states[0])), raw.get("owned", [])
     if not isinstance(owned, list):
         raise UsageError(f'owned must be a list, such as ["R1", "R2"], not {owned!r}')
@@ -75,7 +78,10 @@ def _quorum_table(starts: Mapping[str, object], servers: int) -> QuorumTable:
             tokens = Tokens(str(text))
             expression = read_expression(tokens)
             if tokens.next:
-                raise UsageError(f"quorums: {name}: unexpected {tokens.found()}")
+                raise UsageError(
+                    f"quorums: {name}: unexpected {tokens.found()} after the end of the quorum"
+                    " expression; remove it"
+                )
             quorums = tuple(sorted(minimal_quorums(expression)))
         except QuorumError as error:
             raise UsageError(f"quorums: {name}: {error}") from None
@@ -89,7 +95,7 @@ def _quorum_table(starts: Mapping[str, object], servers: int) -> QuorumTable:
             )
         found.append((_number(name), quorums))
     if not found or min(found)[0] != 0:
-        raise UsageError("quorums: the table must begin with R0")
+        raise UsageError('the table [quorums] must begin with R0: add a line R0 = "..."')
     return QuorumTable(tuple(sorted(found)))
 
 

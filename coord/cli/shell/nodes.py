@@ -63,7 +63,9 @@ def _checked(data: bytes, given: Arguments) -> bytes:
         try:
             from_json(data)
         except (ValueError, RecursionError) as error:
-            raise UsageError(f"the data is not JSON: {error}") from None
+            raise UsageError(
+                f"the data is not JSON: {error}. Correct it, or leave out -json"
+            ) from None
     return data
 
 

@@ -141,7 +141,7 @@ class Access:
             if is_away and not was_away:
                 warn(f"the lines above may be outdated: {no_answer(self.hosts)}")
             elif was_away and not is_away:
-                warn("a server answers again")
+                warn("a server answers again, so the output is up to date from here on")
             was_away = is_away
 
     def _fail(self, error: Exception) -> NoReturn:

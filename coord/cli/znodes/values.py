@@ -83,7 +83,10 @@ def _data(value: str | None, file: BinaryIO | None) -> bytes:
             "VALUE is missing, and standard input has no data. To store an empty value, write ''"
         )
     if len(data) > VALUE_BYTES_MAX:
-        raise click.UsageError("the value is too large: a znode holds less than 1 MiB")
+        raise click.UsageError(
+            "the value is too large: a znode holds less than 1 MiB. Store a smaller value, or"
+            " split it among several znodes"
+        )
     return data
 
 

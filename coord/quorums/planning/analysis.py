@@ -88,7 +88,8 @@ def analyse(system: QuorumSystem, assumptions: Assumptions) -> Analysis:
     delays = assumptions.delays
     if delays is not None and delays.count != len(system.members):
         raise ValueError(
-            f"delays of {delays.count} replicas do not fit {len(system.members)} voters"
+            f"the delays of {delays.count} replicas do not fit {len(system.members)} voters: give"
+            " the table one row and one column for each voter"
         )
     classes = Classes(system)
     elects = classes.sufficient(system.elects)

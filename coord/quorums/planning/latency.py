@@ -23,9 +23,15 @@ from coord.quorums.system import QuorumSystem
 
 def _is_square(_instance: object, _attribute: object, rows: tuple[tuple[float, ...], ...]) -> None:
     if not rows or any(len(row) != len(rows) for row in rows):
-        raise ValueError(f"{len(rows)} rows of delays must be as long as there are rows")
+        raise ValueError(
+            "the table of delays must be square, with a row and a column for each replica, but"
+            f" its rows have the lengths {[len(row) for row in rows]}"
+        )
     if any(not 0 <= delay < inf for row in rows for delay in row):
-        raise ValueError("delays must be numbers of ms, 0 or more")
+        raise ValueError(
+            "the table of delays has a negative or non-finite value: delays must be numbers of"
+            " ms, 0 or more"
+        )
 
 
 @attrs.frozen

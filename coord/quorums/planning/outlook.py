@@ -52,7 +52,9 @@ def look_ahead(system: QuorumSystem, down: Iterable[int]) -> Outlook:
     """Say what works while these replicas are down; raise ValueError if one is not a voter."""
     gone = set(down)
     if strangers := gone - set(system.members):
-        raise ValueError(f"replica {min(strangers)} is not among the voters")
+        raise ValueError(
+            f"replica {min(strangers)} is not among the voters: name only voters as down"
+        )
     up = set(system.members) - gone
     now = _ability(system, up)
     following = [_following(system, up, replica, now) for replica in sorted(up)]

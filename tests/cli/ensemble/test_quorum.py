@@ -161,7 +161,7 @@ def test_a_matrix_may_come_from_a_spreadsheet(tmp_path, content):
 @pytest.mark.parametrize(
     ("content", "complaint"),
     [
-        ("1 2\n", "as long as"),
+        ("1 2\n", "must be square"),
         ("a b\nc d\n", "line 1: a delay must be a number of ms, not 'a'"),
         ("0,5;0,2\n0,2;0,5\n", "line 1: a delay must be a number of ms, not '0,5'"),
         ("-1", "0 or"),

@@ -86,5 +86,5 @@ def test_a_follower_that_counts_commits_waits_for_the_slower_of_the_two_disks():
 
 @pytest.mark.parametrize("rows", [(), ((0.0, 1.0),), ((0.0, 1.0), (1.0,))])
 def test_delays_are_a_square_of_at_least_one_row(rows):
-    with pytest.raises(ValueError, match="rows of delays must be as long as there are rows"):
+    with pytest.raises(ValueError, match="the table of delays must be square"):
         Delays(rows)
