@@ -32,12 +32,21 @@ class Former:
 class Curating(type):
     """Applies the tables of a class."""
 
+    def __new__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any]) -> "Curating":
+        """Put the slips into a base class.
+
+        From Python 3.14 on, annotations are evaluated late and see the class's own members. A slip
+        such as `Barrier` would stand in for the class of that name.
+        """
+        if slips := members.get("_slips"):
+            guesses = {each: Guess(each, way) for each, way in slips.items()}
+            bases = (type("Slips", (), {"__slots__": (), **guesses}), *bases)
+        return super().__new__(cls, name, bases, members)
+
     def __init__(cls, name: str, bases: tuple[type, ...], members: dict[str, Any]) -> None:
         super().__init__(name, bases, members)
         for each in members.get("_former", "").split():
             setattr(cls, each, Former(each))
-        for each, way in members.get("_slips", {}).items():
-            setattr(cls, each, Guess(each, way))
         explain_protocols(cls)
 
     def __dir__(cls) -> Iterable[str]:

@@ -7,5 +7,5 @@ from coord.text.duration import seconds_of
 
 @pytest.mark.parametrize("text", ["", " ", "s", "1s and"])
 def test_a_duration_without_a_number_or_with_extra_words_is_refused(text):
-    with pytest.raises(ValueError, match="is no time"):
+    with pytest.raises(ValueError, match="is not a duration"):
         seconds_of(text)

@@ -3,6 +3,7 @@
 import ast
 import asyncio  # noqa: TID251
 import inspect
+import warnings
 from collections.abc import AsyncIterable, Iterable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 
@@ -107,18 +108,15 @@ def test_a_slip_in_the_first_line_names_the_right_way(line, way):
     assert way in asyncio.run(told(line))
 
 
-@pytest.mark.filterwarnings("ignore:a context manager")
 def test_a_program_can_still_ask_which_with_a_block_needs():
-    for block in (client.connect(), client.asyncio.connect()):
-        assert isinstance(block, AbstractAsyncContextManager)
-        assert not isinstance(block, AbstractContextManager)
-        assert not hasattr(block, "__enter__")
-        assert not inspect.isawaitable(block)
-    block = client.blocking.connect()
-    assert isinstance(block, AbstractContextManager)
-    assert not isinstance(block, AbstractAsyncContextManager)
-    assert not hasattr(block, "__aenter__")
-    del block
+    def answers(block):
+        kinds = AbstractAsyncContextManager, AbstractContextManager
+        said = [isinstance(block, kind) for kind in kinds]
+        return [*said, hasattr(block, "__aenter__"), hasattr(block, "__enter__")]
+
+    with warnings.catch_warnings(action="ignore"):  # the blocks are never entered
+        found = [answers(each.connect()) for each in (client, client.asyncio, client.blocking)]
+    assert found == [2 * [True, False], 2 * [True, False], 2 * [False, True]]
 
 
 @pytest.mark.parametrize(

@@ -260,7 +260,7 @@ def test_a_client_is_cut_when_many_of_its_lists_grew_long_between_its_own_writes
     assert client.is_cut
     assert store.open_listings == []
     served.clients.closed(client.connection)
-    assert "long replies" in served.warnings[0]
+    assert "very large replies" in served.warnings[0]
 
 
 def test_a_bounded_number_of_lists_are_built_at_once_and_all_are_answered(served, store):
