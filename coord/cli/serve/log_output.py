@@ -59,11 +59,13 @@ def logging_to_stderr(level: str, form: str) -> Iterator[None]:
     handler = StandardError()
     handler.setFormatter(JsonLine() if form == "json" else TextLine())
     root = logging.getLogger()
+    level_before = root.level
     root.addHandler(handler)
     root.setLevel(level.upper())
     try:
         yield
     finally:
+        root.setLevel(level_before)
         root.removeHandler(handler)
         handler.close()
 

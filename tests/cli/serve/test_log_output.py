@@ -138,6 +138,7 @@ def test_a_traceback_reaches_a_standard_error_without_a_descriptor(capsys, caplo
         [handler] = logging.getLogger().handlers[-1:]
     handler._thread.join()
     assert handler not in logging.getLogger().handlers
+    assert logging.getLogger().level == logging.WARNING
     assert json.loads(capsys.readouterr().err)["traceback"] == "KeyError: 'gone'"
 
 
