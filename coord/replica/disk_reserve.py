@@ -42,7 +42,7 @@ SHORT_ENSEMBLE: Final = (
     "the disks of too many replicas are nearly full: no replication quorum has room, so clients'"
     " writes are refused, except deletes. Free disk space, or delete znodes"
 )
-ROOMY_ENSEMBLE: Final = "enough replicas have disk space again: clients' writes are accepted"
+ROOMY_ENSEMBLE: Final = "a replication quorum has room again: clients' writes are accepted"
 
 
 @frozen

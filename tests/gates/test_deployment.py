@@ -87,7 +87,7 @@ def test_prometheus_understands_what_the_board_asks_for(tmp_path):
 @needs("promtool")
 @pytest.mark.parametrize("name", ["alerts.yaml", "alerts_of_days.yaml"])
 def test_alerts_fire_exactly_when_they_should(name, tmp_path):
-    text, path = (ROOT / "tests" / name).read_text(), tmp_path / "alerts.yaml"
+    text, path = (ROOT / "tests" / "gates" / name).read_text(), tmp_path / "alerts.yaml"
     path.write_text(text.replace("RULES", str(DEPLOYMENT / "alerts.yaml")))
     assert "SUCCESS" in said("promtool", "test", "rules", path)
 

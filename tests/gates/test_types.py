@@ -81,6 +81,8 @@ def everything_public(flavour):
         if bases := list(stub.lineage(found)):
             fields = {name for base in bases for name, *_ in stub.attributes(base.node.body)}
             shown = sorted(name for name in members[cls] | fields if name[:1].isalpha())
+            if flavour == "blocking":  # a cancel scope of Trio is of no use to a thread
+                shown = [name for name in shown if name != "scope"]
             generic = "[int]" * bool(getattr(getattr(client, cls, None), "__parameters__", ()))
             lines += [
                 f"def use_{cls}(it: client.{flavour}.{cls}{generic}) -> None:",

@@ -255,7 +255,7 @@ def test_a_nearly_full_disk_is_logged_with_its_figures(quiet, look, disk, lastin
 
 
 def test_disks_that_leave_no_quorum_are_an_error_everywhere(quiet):
-    again = (INFO, "enough replicas have disk space again: clients' writes are accepted")
+    again = (INFO, "a replication quorum has room again: clients' writes are accepted")
     for free_mib, told in ((0, (ERROR, SHORT_ENSEMBLE)), (5000, again)):
         for number in (2, 3):
             quiet[number].clients.disk_reserve.measured(Space(100_000 * MIB, free_mib * MIB, 0, 0))

@@ -132,7 +132,7 @@ with logging_to_stderr("info", "text"):
 
 
 def test_a_traceback_reaches_a_standard_error_without_a_descriptor(capsys, caplog):
-    caplog.set_level("INFO")  # so that the level is restored afterwards
+    caplog.set_level("WARNING")
     with logging_to_stderr("info", "json"):
         LOG.info("ended", exc_info=KeyError("gone"))
         [handler] = logging.getLogger().handlers[-1:]

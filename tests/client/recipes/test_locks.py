@@ -343,3 +343,18 @@ async def test_lock_all_as_a_decorator_holds_its_locks_at_each_call(zk):
         return len((await zk.describe_lock("/b")).holders)
 
     assert [await holders(), await holders()] == [1, 1]
+
+
+@at_real_servers
+async def test_every_write_of_the_bound_client_carries_the_guard(fake, zk):
+    async with zk.lock("/x") as held:
+        before = fake.requests.copy()
+        assert await held.client.create("/a/b", b"1", makepath=True) == "/a/b"
+        stat = await held.client.set("/a/b", b"2")
+        assert (await held.client.get("/a/b")) == (b"2", stat)
+        path, stat = await held.client.create("/a/n-", sequence=True, include_data=True)
+        assert (path, stat.ephemeral_owner) == ("/a/n-0000000001", 0)
+        await held.client.delete("/a", recursive=True)
+        sent = fake.requests - before
+    assert sent[OpCode.MULTI] >= 6
+    assert not sent[OpCode.SET_DATA] + sent[OpCode.CREATE2] + sent[OpCode.DELETE]

@@ -142,7 +142,7 @@ def test_a_release_arrives_a_bad_one_is_refused_and_a_reader_starts_alone(tmp_pa
 
         bad = shop.release("many", *WAIT)
         assert (bad.returncode, shop.states()) == (3, all_are("refuses")), bad
-        assert "a whole number is needed" in bad.stdout
+        assert "expected a whole number" in bad.stdout
         assert "[ALERT]" in bad.stdout
         assert ([asked(each) for each in readers], shop.served()) == (["20 False"] * 2, 20)
 

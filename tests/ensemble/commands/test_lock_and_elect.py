@@ -103,7 +103,7 @@ def test_a_missing_command_or_an_impossible_lock_is_refused(coord, base, capfd):
     for path, command, status, words in [
         (f"{base}/l", "no-such-program", 127, "No such file"),
         (f"{base}/l", os.devnull, 126, "Permission denied"),
-        ("relative", "true", 2, "no path"),
+        ("relative", "true", 2, "does not begin with a slash"),
     ]:
         with pytest.raises(SystemExit) as ended:
             holding(coord.hosts, path, command).main()

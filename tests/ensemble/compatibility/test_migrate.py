@@ -65,7 +65,7 @@ def test_clients_keep_their_sessions_and_all_that_they_hold(tmp_path, monkeypatc
         assert ours.get("/zookeeper/config").data == b""  # or Curator would go where that leads
         stranger.set_acls("/app", [EVERYBODY])
         # Lines of progress name the same fault, and do not say that the attempt is over.
-        assert "cannot be copied, such as /long: a request of" in ask("switched", signal.SIGUSR1)
+        assert "cannot be copied, such as /long: the request" in ask("switched", signal.SIGUSR1)
         stranger.delete("/long")
         assert "owns /locks/stranger, and is not connected" in ask("switched", signal.SIGUSR1)
         stranger.delete("/locks/stranger")

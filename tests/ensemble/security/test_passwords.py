@@ -146,7 +146,8 @@ def test_a_migration_finds_the_algorithm_and_names_clients_that_bypass_it(
         bob.create("/parent/child", makepath=True)
         with kazoo(f"127.0.0.1:{port}"), writing(bob, "/bob"):
             refusal = ask("switched", signal.SIGUSR1)
-            assert refusal.endswith(f"it changed /bob; writing {him}")
+            assert "it changed /bob. " in refusal
+            assert refusal.endswith(f"writing {him}")
         assert "switched in" in ask("switched", signal.SIGUSR1)
         assert ask("still work with ZooKeeper").endswith(him)
         bob.create("/late")

@@ -9,7 +9,6 @@ import trio.testing
 from coord import client
 from coord.wire.numbers import OpCode
 from coord.wire.requests import RemoveWatchesRequest
-from tests.client.conftest import at_real_servers
 from tests.client.recipes.holds import KINDS, held_once, zk
 
 __all__ = ["zk"]
@@ -23,21 +22,6 @@ async def test_the_bound_client_takes_no_batch_and_removes_watches_without_a_gua
         assert await zk.exists("/a") is None
         with pytest.raises(client.NoWatcher):
             await held.client._calls.write(OpCode.REMOVE_WATCHES, RemoveWatchesRequest("/a", 3))
-
-
-@at_real_servers
-async def test_every_write_of_the_bound_client_carries_the_guard(fake, zk):
-    async with zk.lock("/x") as held:
-        before = fake.requests.copy()
-        assert await held.client.create("/a/b", b"1", makepath=True) == "/a/b"
-        stat = await held.client.set("/a/b", b"2")
-        assert (await held.client.get("/a/b")) == (b"2", stat)
-        path, stat = await held.client.create("/a/n-", sequence=True, include_data=True)
-        assert (path, stat.ephemeral_owner) == ("/a/n-0000000001", 0)
-        await held.client.delete("/a", recursive=True)
-        sent = fake.requests - before
-    assert sent[OpCode.MULTI] >= 6
-    assert not sent[OpCode.SET_DATA] + sent[OpCode.CREATE2] + sent[OpCode.DELETE]
 
 
 async def late(bound):
