@@ -62,8 +62,8 @@ class QueuePlace(Place):
 
     view: "QueueView" = attrs.field(kw_only=True)
     kind: Kind = attrs.field(kw_only=True)
-    is_alone: bool = attrs.field(kw_only=True)
-    """Whether the client was deleting no znode when this place joined."""
+    was_janitor_idle: bool = attrs.field(kw_only=True)
+    """Whether the client was deleting no znode when this place joined: no change is its own."""
     _has_looked: bool = attrs.field(default=False, init=False)
 
     @property
@@ -74,7 +74,7 @@ class QueuePlace(Place):
     @property
     def has_seen_change(self) -> bool:
         """Whether another client has changed the queue since the latest listing."""
-        return self.is_alone and self.view.has_changed
+        return self.was_janitor_idle and self.view.has_changed
 
     def is_in(self, listing: Listing) -> bool:
         """Whether a listing has its znode and all its twins."""
@@ -395,7 +395,7 @@ class Queues:
             ended = partial(self._views.pop, key)
             view = self._views[key] = QueueView(self, session, parent, sweeps=sweeps, ended=ended)
         place = QueuePlace(
-            session, parent, marker, view=view, kind=kind, is_alone=self.janitor.is_idle
+            session, parent, marker, view=view, kind=kind, was_janitor_idle=self.janitor.is_idle
         )
         view.places[place] = None
         return place
