@@ -90,7 +90,10 @@ def encode(record: object) -> bytes:
     try:
         return encoder(record)
     except (struct.error, TypeError, AttributeError, UnicodeEncodeError) as error:
-        raise EncodeError(f"cannot encode {type(record).__name__}: {error}") from error
+        raise EncodeError(
+            f"cannot encode {type(record).__name__}, because a field has a value of the wrong type"
+            f" or out of range ({error}): correct that value"
+        ) from error
 
 
 def decode(cls: type[T], data: bytes, offset: int = 0) -> tuple[T, int]:
@@ -99,7 +102,10 @@ def decode(cls: type[T], data: bytes, offset: int = 0) -> tuple[T, int]:
     try:
         return decoder(data, offset)
     except (struct.error, ValueError) as error:
-        raise DecodeError(f"cannot decode {cls.__name__}: {error}") from error
+        raise DecodeError(
+            f"cannot decode {cls.__name__}: {error}. The bytes are damaged or in another format:"
+            " check the program or file that they come from"
+        ) from error
 
 
 def compile_codec(cls: type) -> None:
@@ -114,7 +120,8 @@ def decode_all(cls: type[T], data: bytes) -> T:
     if end != len(data):
         raise DecodeError(
             f"cannot decode {cls.__name__}: {len(data) - end} bytes are left over after its last"
-            " field"
+            " field. The bytes are damaged or in another format: check the program or file that"
+            " they come from"
         )
     return record
 
@@ -136,7 +143,8 @@ def _field(name: str, annotation: object) -> Field:
     encodings = [m for m in getattr(annotation, "__metadata__", ()) if isinstance(m, Encoding)]
     if not encodings:
         raise TypeError(
-            f"field {name}: {annotation!r} says nothing about its encoding; use one of jute's types"
+            f"the annotation {annotation!r} of the field {name} says nothing about its encoding:"
+            " annotate the field with a type of coord.jute, such as Int or Text"
         )
     (encoding,) = encodings
     if encoding in (Encoding.VECTOR, Encoding.ITEMS):
@@ -294,7 +302,8 @@ class _DecoderSource(_Source):
         least = _size_min(item)
         if least == 0:
             raise TypeError(
-                f"{item.name} must take at least one byte, or nothing bounds the length of the list"
+                f"{item.name} must take at least one byte, or nothing bounds the length of the"
+                " list: give the items' class a field that is never left out"
             )
         self.add(
             f"if {count} > (_size - _at) // {least}:",
