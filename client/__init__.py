@@ -16,7 +16,7 @@ Each layer imports only the layers before it: `session` (how long the session is
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from coord.client._diagnosis import slips
+from coord.client._diagnosis import usage_errors
 from coord.client._inputs.acls import OPEN_ACL
 from coord.client.cache import Cache
 from coord.client.changes import Changed, ChangeSet, ChangeStream, StartTooOld
@@ -239,7 +239,7 @@ else:
             return import_module(f"coord.client.{name}")
         raise AttributeError(
             f"module {__name__!r} has no attribute {name!r}. A program begins with"
-            f" `{slips.IN_PLAIN_PYTHON}`, or with asyncio `{slips.IN_ASYNCIO}`"
+            f" `{usage_errors.IN_PLAIN_PYTHON}`, or with asyncio `{usage_errors.IN_ASYNCIO}`"
         )
 
     def __dir__() -> list[str]:

@@ -11,7 +11,7 @@ import attrs
 import trio
 
 from coord.client._diagnosis.scopes import is_made_of, scope
-from coord.client._diagnosis.slips import OF_A_CLIENT, made_directly
+from coord.client._diagnosis.usage_errors import OF_A_CLIENT, made_directly
 from coord.client._inputs.arguments import (
     refuse_fraction,
     refuse_no_function,

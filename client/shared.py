@@ -14,7 +14,7 @@ import trio
 from outcome import Value
 
 from coord.client import Away, Client, ClientConfig, connect
-from coord.client._diagnosis.slips import refuse_block
+from coord.client._diagnosis.usage_errors import refuse_block
 from coord.client._flavours.bridge import TrioThread, trio_thread
 from coord.client._flavours.proxies import Flavour
 from coord.client._network.dev_addresses import config_of

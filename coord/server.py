@@ -29,8 +29,8 @@ from coord.config.sasl import logins
 from coord.consensus.configuration import CHANCE_BITS, ensemble_number
 from coord.consensus.settings import NodeSettings
 from coord.driver import lifecycle, resources
+from coord.driver.bug_containment import Complaints
 from coord.driver.chores import Chore, Chores
-from coord.driver.containment import Complaints
 from coord.driver.disk.checkpointer import Checkpointer
 from coord.driver.disk.folder_chores import AddressFile, LostDisks, OpenFiles
 from coord.driver.disk.live_backups import LiveBackups

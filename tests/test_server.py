@@ -330,7 +330,9 @@ async def test_the_console_asks_the_others_where_sessions_are_connected(built, m
     async def ask_for_clients(neighbours):
         neighbours.answers.unlisted = [9]
 
-    monkeypatch.setattr("coord.driver.admin.neighbours.Neighbours.ask_for_clients", ask_for_clients)
+    monkeypatch.setattr(
+        "coord.driver.admin.peer_queries.Neighbours.ask_for_clients", ask_for_clients
+    )
     monkeypatch.setattr("coord.driver.admin.console_site.listen", lambda *_: [])
     file = attrs.evolve(built.config, admin_address=Address("127.0.0.1", 1))
     listeners = SimpleNamespace(client_context=None)

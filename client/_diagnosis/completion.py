@@ -13,7 +13,7 @@ A class that derives from `Curated` may have three tables:
 from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar
 
-from coord.client._diagnosis.slips import Guess, explain_protocols
+from coord.client._diagnosis.usage_errors import Guess, explain_protocols
 
 
 class Former:

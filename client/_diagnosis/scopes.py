@@ -16,7 +16,12 @@ from weakref import ref
 import trio
 
 from coord.client._diagnosis.completion import Curated
-from coord.client._diagnosis.slips import IN_ASYNCIO, IN_PLAIN_PYTHON, IN_TRIO, explain_protocols
+from coord.client._diagnosis.usage_errors import (
+    IN_ASYNCIO,
+    IN_PLAIN_PYTHON,
+    IN_TRIO,
+    explain_protocols,
+)
 
 Parameters = ParamSpec("Parameters")
 Value = TypeVar("Value")

@@ -25,7 +25,7 @@ import trio
 
 from coord.client import Answer, Batch, Cache, Client, ConfigWatch, Held
 from coord.client._diagnosis.completion import Curated, Former, unlisted
-from coord.client._diagnosis.slips import Guess, is_refusal, made_directly
+from coord.client._diagnosis.usage_errors import Guess, is_refusal, made_directly
 from coord.client._flavours.bridge import HOME, Errand, ReadErrand, TrioThread, Visit
 from coord.client._flavours.cache_view import VIEWED, WAITS, CacheView
 from coord.client._process.worker_threads import run_blocking

@@ -19,7 +19,7 @@ from coord.quorums.text import ignored_size
 from coord.replica.clients.local_sessions import MODES
 from coord.replica.clients.origin import REQUEST_BYTES_MAX
 from coord.state.passwords import Algorithms, algorithms_in, hash_size
-from coord.state.recent import CHANGES_BYTES_MAX
+from coord.state.recent_changes import CHANGES_BYTES_MAX
 from coord.text.duration import seconds_of
 from coord.text.location import located
 from coord.text.textfile import read_text, toml_of

@@ -1,4 +1,4 @@
-"""The messages that replicas exchange about the log. Those of every write are in `steady`.
+"""The messages between replicas about the log. Those of every write are in `propose_and_ack`.
 
 Any message may be lost, repeated, late or out of order. That is safe because a message stays true
 within the epoch that it names: one process owns the epoch, and never changes its entries.
@@ -24,9 +24,9 @@ import attrs
 
 from coord import jute
 from coord.consensus.log import LogEntry
-from coord.consensus.steady import Ack as Ack
-from coord.consensus.steady import LogPrefix as LogPrefix
-from coord.consensus.steady import Propose as Propose
+from coord.consensus.propose_and_ack import Ack as Ack
+from coord.consensus.propose_and_ack import LogPrefix as LogPrefix
+from coord.consensus.propose_and_ack import Propose as Propose
 from coord.frozen import record
 
 

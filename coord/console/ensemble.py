@@ -36,7 +36,7 @@ QUORUMS_COUNTED: Final = 1000
 
 @attrs.define
 class OtherReplicas:
-    """What the other replicas answered last; `coord.driver.admin.neighbours` fills it."""
+    """What the other replicas answered last; `coord.driver.admin.peer_queries` fills it."""
 
     rows: Mapping[int, Row] = attrs.field(factory=dict)
     """By replica id: its figures, or the `fault` that kept it from answering."""

@@ -4,9 +4,9 @@ from collections.abc import Generator, Mapping
 from typing import Any, Final
 
 from coord.console.answers import NotShownError, Steps, in_hex
-from coord.console.census import KINDS, Census, QueueReader
 from coord.console.contenders import QueuedZnode, QueueHolder, RecipeQueue, limit_of
 from coord.console.leases import KAZOOS, running_term
+from coord.console.lock_counts import KINDS, Census, QueueReader
 from coord.console.scans import LONG_PATH_BYTES, NAMES_AT_ONCE
 from coord.console.sessions import Whereabouts, whereabouts
 from coord.console.tree import VisibleTree, text_of

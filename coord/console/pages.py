@@ -11,10 +11,10 @@ from typing import Any, Final, TypeVar, cast
 from urllib.parse import parse_qsl
 
 from coord.console.answers import NotShownError, Steps
-from coord.console.census import Census, QueueReader, census
-from coord.console.departures import HoldDates
 from coord.console.editing import EditingRules
 from coord.console.ensemble import OtherReplicas, ensemble
+from coord.console.held_since import HoldDates
+from coord.console.lock_counts import Census, QueueReader, census
 from coord.console.locks import LockView
 from coord.console.readers import Reports, find_reports, readers
 from coord.console.scans import ReusedScan

@@ -6,8 +6,8 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from coord.console.answers import in_hex
-from coord.console.census import QueueReader
 from coord.console.contenders import contender, is_kazoos_permit, is_twin, semaphore_of
+from coord.console.lock_counts import QueueReader
 from coord.console.scans import scan
 from coord.console.tree import text_of
 from coord.state.paths import ROOT, child_of

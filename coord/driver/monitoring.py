@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.config import Config
-from coord.driver.containment import FAILED_ANSWER, Containment
+from coord.driver.bug_containment import FAILED_ANSWER, Containment
 from coord.driver.disk.folder_chores import OpenFiles
 from coord.driver.disk.live_backups import LiveBackups
 from coord.driver.replica_loop import clock_ms

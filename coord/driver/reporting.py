@@ -11,8 +11,8 @@ from coord.config import Config, credentials
 from coord.config.credentials import CredentialError, CredentialFiles
 from coord.config.drift import drift
 from coord.consensus.configuration import Configuration
+from coord.driver.bug_containment import OWN_FAULTS, Complaints, described
 from coord.driver.chores import IDLE_TIMES
-from coord.driver.containment import OWN_FAULTS, Complaints, described
 from coord.driver.service_manager import ServiceManager
 from coord.host.pem import stamps
 from coord.replica.replica import Replica

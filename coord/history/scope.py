@@ -18,8 +18,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from coord.operations.layout import Fields
 from coord.operations.quotas import LIMITS
+from coord.operations.request_fields import Fields
 from coord.operations.sessions import Internal
 from coord.state.genesis import QUOTA_PATH
 from coord.state.paths import ROOT, child_of

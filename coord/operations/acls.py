@@ -4,8 +4,8 @@ from typing import Final
 
 from coord import jute
 from coord.operations.context import Caller, ReadView
-from coord.operations.layout import BODY_AT, RequestLayout, decoded
 from coord.operations.queries import readable
+from coord.operations.request_fields import BODY_AT, RequestLayout, decoded
 from coord.state import record as znode
 from coord.state.permissions import (
     SASL,

@@ -7,11 +7,11 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from coord.frozen import define, frozen
-from coord.operations.layout import Fields
+from coord.operations.request_fields import Fields
 from coord.operations.slices import Budget, Slices
 from coord.state.genesis import Settings
 from coord.state.permissions import SUPER, identities_of, permits
-from coord.state.recent import CHANGES_BYTES_MAX, RecentChanges
+from coord.state.recent_changes import CHANGES_BYTES_MAX, RecentChanges
 from coord.state.record import OPEN_ACL
 from coord.state.sessions import SessionTable
 from coord.state.store import Store

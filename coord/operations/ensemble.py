@@ -6,9 +6,9 @@ from typing import Final
 from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
 from coord.operations.context import Caller, ReadView
-from coord.operations.layout import BODY_AT, RequestLayout, decoded
 from coord.operations.queries import readable
 from coord.operations.reconfiguration import is_readable, usual_election_port
+from coord.operations.request_fields import BODY_AT, RequestLayout, decoded
 from coord.state.genesis import CONFIG_PATH, ELECTION_PORTS_LEVEL, Settings, configuration_version
 from coord.state.permissions import SUPER, masked_acl, permits
 from coord.wire.errors import BadArguments, BadVersion, NoAuth, NoNode, Unimplemented

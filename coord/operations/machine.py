@@ -25,13 +25,13 @@ from coord.consensus.configuration import Configuration
 from coord.operations import batch, quotas
 from coord.operations.context import NO_ACCESS, Audience, Caller, Context, ReadView, ReplicaAccess
 from coord.operations.ensemble import configuration_text
-from coord.operations.layout import BODY_AT, MultiLayout, PairLayout, RequestLayout
 from coord.operations.nodes import DEFERRABLE
 from coord.operations.queries import foresee, next_slice
+from coord.operations.request_fields import BODY_AT, MultiLayout, PairLayout, RequestLayout
 from coord.operations.sessions import finish_touched
 from coord.operations.slices import BUDGET, Budget, Slices
 from coord.operations.table import ANSWERS, APPLIES, LAYOUTS, NEED_NO_SESSION
-from coord.state import genesis, reaping
+from coord.state import genesis, ttl_and_containers
 from coord.state.genesis import (
     LEADERS_TIME_LEVEL,
     LOCAL_SESSIONS_LEVEL,
@@ -41,11 +41,11 @@ from coord.state.genesis import (
     Settings,
 )
 from coord.state.permissions import READ_ACL
-from coord.state.recent import RecentChanges
-from coord.state.remains import Remains
+from coord.state.recent_changes import RecentChanges
 from coord.state.sessions import SessionRecord, SessionTable, path_in
 from coord.state.store import Store, Table
 from coord.state.tree import DataTree
+from coord.state.undeleted_ephemerals import Remains
 from coord.state.watches import WatchTable
 from coord.wire.errors import (
     BadArguments,
@@ -356,9 +356,11 @@ class StateMachine:
         self,
         latest_ms: int,
         limit: int,
-        age_of: reaping.AgeOf | None = None,
+        age_of: ttl_and_containers.AgeOf | None = None,
         *,
         emptied: bool = True,
     ) -> list[tuple[bytes, int, int]]:
         """Return (path, mzxid, pzxid) of at most `limit` containers and TTL nodes to delete."""
-        return reaping.reapable(self._view.store, latest_ms, limit, age_of, emptied=emptied)
+        return ttl_and_containers.reapable(
+            self._view.store, latest_ms, limit, age_of, emptied=emptied
+        )

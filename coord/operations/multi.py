@@ -9,8 +9,8 @@ from struct import Struct
 from typing import Final
 
 from coord.operations.context import Apply, Change, Context
-from coord.operations.layout import Fields
 from coord.operations.nodes import DEFERRABLE
+from coord.operations.request_fields import Fields
 from coord.state.genesis import BOUNDED_ENTRIES_LEVEL
 from coord.wire.errors import MarshallingError, RuntimeInconsistency, ZooKeeperError
 from coord.wire.numbers import OpCode

@@ -12,9 +12,9 @@ from itertools import chain
 from typing import Final
 
 from coord.operations.context import Caller, ReadView, require
-from coord.operations.layout import BODY_AT, Fields, MultiLayout, RequestLayout
 from coord.operations.multi import PART_ERROR, PART_HEADER, PARTS_END
 from coord.operations.queries import in_one_slice, next_slice, packed_texts
+from coord.operations.request_fields import BODY_AT, Fields, MultiLayout, RequestLayout
 from coord.operations.slices import (
     FEW_NAMES,
     REPLY_BYTES_MAX,

@@ -11,12 +11,11 @@ from typing import Final
 
 from coord.operations import quotas
 from coord.operations.context import Context
-from coord.operations.layout import Fields
+from coord.operations.request_fields import Fields
 from coord.state import record as znode
 from coord.state.genesis import LEADERS_TIME_LEVEL, QUOTA_PATH, SASL_ACLS_LEVEL, SPECIAL_PATHS
 from coord.state.paths import ROOT, is_name, is_path, last_slash, parent_of
 from coord.state.permissions import fixed_acl, identities_of
-from coord.state.reaping import is_reapable
 from coord.state.record import (
     ACL_LENGTH_AT,
     KIND_AT,
@@ -27,6 +26,7 @@ from coord.state.record import (
     NodeKind,
     new_head,
 )
+from coord.state.ttl_and_containers import is_reapable
 from coord.wire.errors import (
     BadArguments,
     BadVersion,

@@ -15,7 +15,7 @@ from typing import Final
 
 from coord.operations import quotas
 from coord.operations.context import Context
-from coord.operations.layout import Fields
+from coord.operations.request_fields import Fields
 from coord.state import record as znode
 from coord.state.paths import is_path, parent_of
 from coord.state.permissions import SUPER, identities_of

@@ -10,7 +10,7 @@ from typing import Final
 from librt.strings import BytesWriter, read_i32_be, write_i32_be
 
 from coord.operations.context import Caller, ReadView, require
-from coord.operations.layout import BODY_AT, PairLayout, RequestLayout
+from coord.operations.request_fields import BODY_AT, PairLayout, RequestLayout
 from coord.operations.slices import (
     FEW_NAMES,
     REPLY_BYTES_MAX,

@@ -29,7 +29,7 @@ from functools import lru_cache
 from typing import Final
 
 from coord.operations.context import Context
-from coord.operations.layout import Fields
+from coord.operations.request_fields import Fields
 from coord.operations.slices import descend, tally, work_of
 from coord.state import record as znode
 from coord.state.genesis import BOUNDED_ENTRIES_LEVEL, QUOTA_PATH, QUOTAS_LEVEL

@@ -21,7 +21,7 @@ from coord.operations.sessions import end, sweep
 from coord.operations.slices import UNBOUNDED
 from coord.state import genesis
 from coord.state.genesis import Settings
-from coord.state.recent import RecentChanges
+from coord.state.recent_changes import RecentChanges
 from coord.state.sessions import SessionTable
 from coord.state.store import Store, Table
 from coord.state.tree import DataTree

@@ -27,17 +27,17 @@ from coord import jute
 from coord.frozen import frozen
 from coord.jute import Bytes, Int, Long
 from coord.operations.context import Context
-from coord.operations.layout import Fields
+from coord.operations.ephemeral_conflicts import write_touches
 from coord.operations.nodes import remove
+from coord.operations.request_fields import Fields
 from coord.operations.slices import UNBOUNDED, work_of
-from coord.operations.touching import write_touches
 from coord.state.genesis import (
     ATOMIC_SESSION_END_LEVEL,
     BOUNDED_ENTRIES_LEVEL,
     LOCAL_SESSIONS_LEVEL,
 )
-from coord.state.remains import Remains
 from coord.state.sessions import BARRED, LOCAL_IDS, PASSWORD_SIZE, password_of, path_in
+from coord.state.undeleted_ephemerals import Remains
 from coord.wire.errors import SessionExpired
 
 

@@ -16,12 +16,12 @@ from coord.operations import (
     placing,
     queries,
     quotas,
-    recent,
+    recent_changes,
     sessions,
     watching,
 )
 from coord.operations.context import Answer, Apply
-from coord.operations.layout import BODY_AT, MultiLayout, RequestLayout
+from coord.operations.request_fields import BODY_AT, MultiLayout, RequestLayout
 from coord.operations.sessions import Internal
 from coord.wire.numbers import CreateFlag, OpCode, Permission
 from coord.wire.opcodes import EXCHANGES
@@ -100,7 +100,7 @@ READS: Final = (
     Read(OpCode.ADD_WATCH, NOTHING, watching.add_watch),
     Read(OpCode.CHECK_WATCHES, NOTHING, watching.check_watches),
     Read(OpCode.REMOVE_WATCHES, NOTHING, watching.remove_watches),
-    Read(OpCode.CHANGES, READ, recent.changes),
+    Read(OpCode.CHANGES, READ, recent_changes.changes),
     Read(OpCode.SYNC, NOTHING, ensemble.sync),
     Read(OpCode.PING, NOTHING, ensemble.ping),
     Read(OpCode.RECONFIG, WRITE, ensemble.reconfig),

@@ -7,7 +7,7 @@ from typing import Final
 from coord import jute
 from coord.frozen import frozen
 from coord.operations.context import Caller, ReadView
-from coord.operations.layout import BODY_AT, PairLayout
+from coord.operations.request_fields import BODY_AT, PairLayout
 from coord.operations.slices import SLICE_PATHS, Slices
 from coord.state import record as znode
 from coord.state.paths import ROOT

@@ -27,8 +27,8 @@ from coord.frozen import frozen
 from coord.host import unix
 from coord.publishing.edits import PublishError
 from coord.publishing.fetching import files_for
+from coord.publishing.release_folder import StraysError, SwitchedFolder
 from coord.publishing.subtree import UNREADABLE, LiveSubtree, subtree_of
-from coord.publishing.switching import StraysError, SwitchedFolder
 
 RETRY_S: Final = 10.0, 300.0
 """The first and the longest pause before a refused release is tried again."""

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from coord import jute
 from coord.operations.context import Caller
-from coord.operations.layout import BODY_AT
+from coord.operations.request_fields import BODY_AT
 from coord.state.permissions import claimed_users, user_name
 from coord.wire.errors import ERRORS
 from coord.wire.multi import MultiReply, MultiRequest

@@ -12,7 +12,7 @@ from coord.operations.context import Backups, Login
 from coord.operations.slices import BUDGET, Budget, Slices
 from coord.replica.audit import Audit
 from coord.replica.messages import MemberAddresses
-from coord.state.recent import CHANGES_BYTES_MAX
+from coord.state.recent_changes import CHANGES_BYTES_MAX
 from coord.state.store import Store
 from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.records import Id

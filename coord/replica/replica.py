@@ -27,8 +27,8 @@ from coord.consensus.configuration import Configuration
 from coord.consensus.effects import NOTHING, Effects, InstalledSnapshot, Persist
 from coord.consensus.log import EntryKind, LogEntry, LogPosition, position_after
 from coord.consensus.node import Node
+from coord.consensus.propose_and_ack import decode_steady
 from coord.consensus.settings import NodeSettings, Recovered
-from coord.consensus.steady import decode_steady
 from coord.operations.context import ReplicaAccess
 from coord.operations.machine import StateMachine
 from coord.replica.clients.leases import NEVER, ReadBarriers, ReplicaLease

@@ -14,9 +14,9 @@ from typing import Final
 
 from coord.frozen import frozen
 from coord.state import rows
-from coord.state.remains import Remains
 from coord.state.store import Listing, Table
 from coord.state.tree import DataTree
+from coord.state.undeleted_ephemerals import Remains
 from coord.wire.errors import SessionExpired
 
 PASSWORD_SIZE: Final = 16

@@ -9,7 +9,7 @@ from coord import client
 from coord.client import Acl, EventType, Id, Permission, testing
 from coord.operations import queries
 from coord.state.permissions import digest_id
-from coord.state.recent import RecentChanges
+from coord.state.recent_changes import RecentChanges
 from coord.wire.numbers import OpCode
 from tests.client.conftest import SESSION_SECONDS
 

@@ -16,10 +16,10 @@ from coord.operations.sessions import (
 )
 from coord.operations.slices import BUDGET, FEW_NAMES, SLICE_NAMES, SLICE_PATHS, Budget
 from coord.state.genesis import ATOMIC_SESSION_END_LEVEL, BOUNDED_ENTRIES_LEVEL, ROWS_BY_NAME_LEVEL
-from coord.state.reaping import ROWS_MAX
-from coord.state.remains import PARENTS_MAX
 from coord.state.store import Listing, Table
 from coord.state.tree import COUNTED_DEPTH, DataTree, recompute_digest
+from coord.state.ttl_and_containers import ROWS_MAX
+from coord.state.undeleted_ephemerals import PARENTS_MAX
 from coord.wire.errors import SessionExpired
 from tests.operations.server import SETTINGS, TIME_MS, RecordingAudience, StrictStore, configuration
 from tests.operations.shell import read

@@ -25,8 +25,8 @@ import trio
 
 from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.scopes import scope
-from coord.client._diagnosis.slips import OF_A_HOLD
 from coord.client._diagnosis.standstill import watch_end
+from coord.client._diagnosis.usage_errors import OF_A_HOLD
 from coord.client._requests.calls import Calls
 from coord.client.errors import (
     BLOCK_ENDED,

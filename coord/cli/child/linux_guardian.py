@@ -5,7 +5,7 @@ So it finds all descendants even after `coord lock` was killed. The rules of
 more lines:
 
     start HEX      start the command; HEX is its marshalled words and environment
-    session HEX    the session of `coord lock`, as `farewell.close_session` takes it
+    session HEX    the session of `coord lock`, as `session_closing.close_session` takes it
     spare          the command has ended by itself: `end` is only for its group
 
 On a second pipe it reports `started PID` or `failed ERRNO`, then `stopped SIGNAL` for each stop of
@@ -60,7 +60,7 @@ class Parent(Guardian):
         """Guard the command, and return the exit status."""
         status = self.watch(self._take)
         if self._is_abandoned and self._is_empty and self._session:
-            from coord.cli.child.farewell import close_session
+            from coord.cli.child.session_closing import close_session
 
             close_session(*marshal.loads(self._session))
         return status

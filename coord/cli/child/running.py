@@ -19,7 +19,7 @@ from coord.cli.child.guardian import BLOCKED
 from coord.cli.child.start_failures import refuse_missing
 from coord.cli.connecting import client_config, connected, no_answer
 from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, end_after_failed_output, explained, warn
-from coord.cli.refusals import refusal_text
+from coord.cli.server_errors import refusal_text
 from coord.cli.sighup import Hangups
 from coord.client import Client, ClientConfig, ZooKeeperError
 from coord.client.config import for_any_client

@@ -23,9 +23,9 @@ from coord.client.config import is_service
 from coord.driver.net import sockets
 from coord.driver.resources import take_descriptors
 from coord.host import unix
-from coord.migration.bypass import Bypassers
 from coord.migration.copy import Copy
-from coord.migration.hashing import hash_alike, probed_algorithms
+from coord.migration.digest_algorithm import hash_alike, probed_algorithms
+from coord.migration.direct_clients import Bypassers
 from coord.migration.relay import ClientRelay
 from coord.migration.switch import Bypassed, NotYet, Switch, race
 from coord.state.passwords import Algorithms

@@ -13,7 +13,7 @@ import attrs
 import trio
 
 from coord.cli.child import guardian
-from coord.cli.child.guarding import GuardianProcess, start_guardian
+from coord.cli.child.guardian_pipes import GuardianProcess, start_guardian
 from coord.cli.child.running import Child, Running
 from coord.cli.child.start_failures import start_failure
 from coord.cli.connecting import say_if_guessed
@@ -23,7 +23,7 @@ from coord.client._requests.waiting import TRY_SECONDS
 from coord.frozen import define
 
 if TYPE_CHECKING:
-    from coord.cli.child.farewell import Farewell
+    from coord.cli.child.session_closing import Farewell
     from coord.cli.znodes.holders import Party
 
 GRACE_SHARE: Final = 0.1

@@ -25,7 +25,7 @@ import trio
 
 import coord
 from coord.cli.child.guardian import KILL
-from coord.cli.child.guarding import GuardianProcess, start_guardian
+from coord.cli.child.guardian_pipes import GuardianProcess, start_guardian
 from coord.cli.child.running import Child, reap_as_init, taken_signals
 from coord.cli.child.start_failures import start_failure
 from coord.cli.connecting import monitor

@@ -109,7 +109,7 @@ def _replace_zookeeper(image: ZooImage) -> NoReturn:
     """Write the replica's zoo.cfg, take over ZooKeeper's data, and serve."""
     # imported here, because a health check runs every few seconds
     from coord.cli.data.data_errors import data_errors
-    from coord.cli.serve.takeover import take_over
+    from coord.cli.serve.zoo_takeover import take_over
     from coord.config import ConfigError, load
     from coord.storage.lmdb_environment import sync_folder, whole_file
 

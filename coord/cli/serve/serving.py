@@ -11,7 +11,7 @@ import trio
 from coord.cli.connecting import shown
 from coord.cli.version import outdated
 from coord.config import Config, ConfigError, load
-from coord.driver.containment import described
+from coord.driver.bug_containment import described
 from coord.server import StartError, StopError, run
 
 LOG = logging.getLogger("coord.cli.serving")

@@ -51,7 +51,6 @@ from coord.publishing.applying import (
     with_acls,
     with_parents,
 )
-from coord.publishing.arrival import ReaderRow, await_readers, read_readers
 from coord.publishing.edits import (
     ChangedMeanwhile,
     PublishError,
@@ -63,8 +62,9 @@ from coord.publishing.edits import (
 from coord.publishing.fetching import FetchPlan, carry_out, plan_fetch
 from coord.publishing.folder import LocalZnode, ignored, read_folder, uncommitted
 from coord.publishing.following import FolderFollower
+from coord.publishing.reader_reports import ReaderRow, await_readers, read_readers
+from coord.publishing.release_folder import SwitchedFolder
 from coord.publishing.subtree import LiveSubtree, read_subtree
-from coord.publishing.switching import SwitchedFolder
 from coord.text.difference import difference, first_few, visible
 
 DIFFERS: Final = 1

@@ -8,8 +8,8 @@ import trio
 from coord.cli.output import shown_time, warn
 from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record
-from coord.cli.znodes.accessing import catch_up
 from coord.cli.znodes.holders import Lock, Party, Survey, is_queued, kazoos_door
+from coord.cli.znodes.put_get import catch_up
 from coord.client import Client, Event, NoAuth
 from coord.client.znodes import parent_of
 from coord.host.clock import time_of_day

@@ -22,8 +22,8 @@ def locks(*, hosts: str, path: str, watch: bool, as_json: bool) -> None:
     answers.
     """
     with lasting_imports():
-        from coord.cli.znodes.accessing import Access
         from coord.cli.znodes.lock_report import LockReport
+        from coord.cli.znodes.put_get import Access
 
     access = Access(hosts, path, as_json=as_json)
     report = LockReport(path, access.output)

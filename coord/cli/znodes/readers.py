@@ -7,7 +7,7 @@ from typing import Final
 
 from coord.cli.output import give_up, shown_time
 from coord.cli.znodes.reviewing import show
-from coord.publishing.arrival import ReaderRow
+from coord.publishing.reader_reports import ReaderRow
 from coord.text.difference import first_few, visible
 
 NOT_TAKEN: Final = 3

@@ -11,7 +11,7 @@ import trio
 from coord.cli.connecting import Result, no_answer, run_connected
 from coord.cli.options import combined, flag
 from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, Ends, explained, give_up, with_reasons
-from coord.cli.refusals import refusal_text
+from coord.cli.server_errors import refusal_text
 from coord.client import Client, ClientConfig, ConnectionLoss, NoAuth, QuotaExceeded, ZooKeeperError
 from coord.publishing.edits import ChangedMeanwhile, PublishError
 from coord.text.difference import visible

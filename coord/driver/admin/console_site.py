@@ -14,7 +14,7 @@ from coord.console.editing import EditingRules
 from coord.console.pages import FILES, ROOT, Console
 from coord.driver.admin.console_edits import ConsoleEdits
 from coord.driver.admin.http_server import Admin, in_turns
-from coord.driver.admin.neighbours import Neighbours
+from coord.driver.admin.peer_queries import Neighbours
 from coord.driver.chores import Chore
 from coord.driver.monitoring import Monitoring
 from coord.driver.net.client_connections import ClientSocket

@@ -16,7 +16,7 @@ import attrs
 import h11
 import trio
 
-from coord.driver.containment import FAILED_ANSWER, Containment
+from coord.driver.bug_containment import FAILED_ANSWER, Containment
 from coord.driver.net.sockets import caller_text
 from coord.status import admin_pages
 from coord.status.admin_pages import AdminRequest, Page

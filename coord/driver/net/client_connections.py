@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from coord.driver.containment import OWN_FAULTS, described
+from coord.driver.bug_containment import OWN_FAULTS, described
 from coord.driver.net.buffers import SEND_BYTES, SHORT_BYTES, receive
 from coord.driver.net.client_output import ClientOutput
 from coord.driver.net.poller import Poller

@@ -17,7 +17,7 @@ import trio
 
 from coord.config import Config
 from coord.config.credentials import contexts
-from coord.driver.containment import OWN_FAULTS, Complaints, described
+from coord.driver.bug_containment import OWN_FAULTS, Complaints, described
 from coord.driver.net.client_connections import ClientSocket
 from coord.driver.net.mesh import Mesh
 from coord.driver.net.poller import Poller

@@ -20,7 +20,7 @@ import trio
 
 from coord.config import Config
 from coord.config.credentials import Contexts, names_host
-from coord.driver.containment import Complaints
+from coord.driver.bug_containment import Complaints
 from coord.driver.net.peer_links import NO_FRAME, PeerSocket
 from coord.driver.net.poller import Poller
 from coord.driver.net.sockets import (

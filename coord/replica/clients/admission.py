@@ -39,8 +39,8 @@ from typing import Final
 from coord import jute
 from coord.operations.batch import encode_operation, encode_request, operation_head, overtaken
 from coord.operations.context import Caller
-from coord.operations.layout import BODY_AT
 from coord.operations.machine import StateMachine
+from coord.operations.request_fields import BODY_AT
 from coord.operations.sessions import Attached, AttachRequest, ExpireRequest, Internal
 from coord.operations.table import LAYOUTS
 from coord.replica.clients.connections import Connection, InFlightRequest, SessionActivity, host_of

@@ -50,7 +50,7 @@ class Replies(Audience):
             self._ring(BELL_PREFIX + path, zxid)
 
     def _ring(self, bell: bytes, zxid: int) -> None:
-        """Tell the readers of changes to ask again, once: see `coord.operations.recent`."""
+        """Tell the readers of changes to ask again, once: see `coord.operations.recent_changes`."""
         for group in self._watches.trigger(NODE_DATA_CHANGED, bell):
             frame = encode_notification(NODE_DATA_CHANGED, group.path, zxid)
             for watcher in group.watchers:

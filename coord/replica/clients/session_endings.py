@@ -1,7 +1,7 @@
 """Makes the end of a session one moment for clients, although its znodes may take several entries.
 
 `coord.operations.sessions` has the rules for the log. The *remains* are the znodes that a *large*
-ended session still has, and `coord.operations.touching` says which requests *touch* them.
+ended session still has, and `operations.ephemeral_conflicts` says which requests *touch* them.
 
 1. The reply to closeSession, and the answer "expired", wait until the session has no znode left.
 2. A request that touches the remains is parked until a sweep has ended, and is then judged again.
@@ -17,10 +17,10 @@ ended session still has, and `coord.operations.touching` says which requests *to
 
 from typing import Final
 
-from coord.operations.layout import BODY_AT
+from coord.operations.ephemeral_conflicts import read_touches, watches_touch, write_touches
 from coord.operations.machine import StateMachine
+from coord.operations.request_fields import BODY_AT
 from coord.operations.table import LAYOUTS
-from coord.operations.touching import read_touches, watches_touch, write_touches
 from coord.replica.clients.connections import Connection, InFlightRequest
 from coord.wire.errors import MarshallingError
 from coord.wire.numbers import OpCode

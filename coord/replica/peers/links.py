@@ -44,7 +44,7 @@ from coord.consensus.messages import (
     Promise,
     Propose,
 )
-from coord.consensus.steady import encode_steady
+from coord.consensus.propose_and_ack import encode_steady
 from coord.replica.messages import VERSION, Hello, LinkRefusal, RefusalGround, encode
 from coord.state.genesis import FORMAT_LEVEL
 

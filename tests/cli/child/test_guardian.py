@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from coord.cli.child.guardian import Guardian, clock
-from coord.cli.child.guarding import GuardianProcess
+from coord.cli.child.guardian_pipes import GuardianProcess
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from coord.cli.child.guarding import start_guardian
+from coord.cli.child.guardian_pipes import start_guardian
 from coord.cli.child.start_failures import refuse_missing, start_failure
 from coord.cli.run.watch import Watching
 

@@ -22,10 +22,10 @@ from coord.client import (
     testing,
 )
 from coord.driver.net.sockets import ListenError
-from coord.migration.bypass import Census
+from coord.migration.direct_clients import Census
 from coord.state.passwords import digest_id
 from tests.cli.in_memory import SUPER
-from tests.migration.test_hashing import with_super_user
+from tests.migration.test_digest_algorithm import with_super_user
 
 __all__ = ["with_super_user"]
 
@@ -96,7 +96,7 @@ class KitMigration:
         monkeypatch.setattr(module, "connected", connected)
         monkeypatch.setattr(module, "probed_algorithms", probed_algorithms)
         monkeypatch.setattr(module, "_say", self.lines.append)
-        monkeypatch.setattr("coord.migration.bypass.take_census", take_census)
+        monkeypatch.setattr("coord.migration.direct_clients.take_census", take_census)
         monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(signals))
 
     async def after(self, seconds, number=None):

@@ -23,7 +23,7 @@ from coord.driver.disk.checkpointer import Checkpointer
 from coord.driver.disk.live_backups import DATA_WITHIN_S, IDLE_S, LiveBackups
 from coord.driver.disk.log_retention import LOG_KEPT_ENTRIES
 from coord.operations import ensemble
-from coord.operations.layout import BODY_AT
+from coord.operations.request_fields import BODY_AT
 from coord.replica.disk_reserve import DiskReserve
 from coord.state.permissions import SUPER
 from coord.storage.errors import DamagedEntry, TransferExpired

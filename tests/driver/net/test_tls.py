@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from coord.config.credentials import CredentialFiles, contexts
-from coord.driver.containment import REMEMBERED_MAX, SAID_AGAIN_S, Complaints
+from coord.driver.bug_containment import REMEMBERED_MAX, SAID_AGAIN_S, Complaints
 from coord.driver.net import tls
 from coord.driver.net.buffers import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
 from coord.driver.net.tls import HANDSHAKE_S, HandshakeError, Handshakes, TlsSocket, speaks_tls

@@ -23,7 +23,7 @@ from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import ClientStream
 from coord.consensus.log import EntryKind, LogEntry
 from coord.consensus.settings import Limits
-from coord.operations import recent
+from coord.operations import recent_changes
 from coord.storage import snapshots
 from tests.proofs.simulation import crashing, programs
 from tests.proofs.simulation.clock import MS
@@ -284,7 +284,7 @@ class LibraryRun(Run):
             # Seconds pass as milliseconds: a new disk numbers its first start by the time of day.
             patch.setattr(time, "time", lambda: 1_700_000_000 + world.timeline.now / MS)
             patch.setattr(snapshots, "CHUNK_BYTES", 600)
-            patch.setattr(recent, "REPLY_BYTES", 1)  # so that replies end within transactions
+            patch.setattr(recent_changes, "REPLY_BYTES", 1)  # replies end within transactions
             patch.setattr(logging.root.manager, "disable", logging.WARNING)
             with Devices.mounted(patch.setattr) as world.devices:
                 try:

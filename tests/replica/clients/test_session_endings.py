@@ -6,10 +6,10 @@ from struct import unpack_from
 import pytest
 
 from coord.operations.batch import encode_entry
+from coord.operations.ephemeral_conflicts import LOOKED_UP, WATCHES_MAX
 from coord.operations.sessions import ExpireRequest, Internal, SweepRequest
 from coord.operations.slices import Budget
-from coord.operations.touching import LOOKED_UP, WATCHES_MAX
-from coord.state.remains import PARENTS_MAX
+from coord.state.undeleted_ephemerals import PARENTS_MAX
 from coord.wire import requests as r
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode

@@ -18,7 +18,7 @@ from coord.consensus.messages import (
     Prepare,
     Promise,
 )
-from coord.driver.containment import Complaints
+from coord.driver.bug_containment import Complaints
 from coord.replica.messages import (
     VERSION,
     Hello,

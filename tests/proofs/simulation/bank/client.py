@@ -18,7 +18,7 @@ from coord.client.recipes.lease import LeaseTerm
 from coord.client.session import Proofs
 from coord.replica.clients import admission
 from coord.replica.clients.requests import Clients
-from coord.state.recent import RecentChanges
+from coord.state.recent_changes import RecentChanges
 from coord.wire.crash import CrashVerdict
 from coord.wire.requests import ALL_OF_ZXID
 

@@ -8,7 +8,7 @@ from coord import jute
 from coord.consensus import messages
 from coord.consensus.log import LogEntry
 from coord.consensus.messages import MESSAGES, Ack, LogPrefix, Propose
-from coord.consensus.steady import decode_steady, encode_steady
+from coord.consensus.propose_and_ack import decode_steady, encode_steady
 from tests.consensus.drawn import built
 
 

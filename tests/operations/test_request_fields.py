@@ -5,7 +5,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from coord import jute
-from coord.operations.layout import PairLayout, RequestLayout
+from coord.operations.request_fields import PairLayout, RequestLayout
 from coord.operations.table import LAYOUTS, WRITES
 from coord.state.permissions import ACL_BYTES_MAX, AclList
 from coord.state.record import OPEN_ACL

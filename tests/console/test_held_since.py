@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.console import contenders, departures
-from coord.console.departures import HoldDates
+from coord.console import contenders, held_since
+from coord.console.held_since import HoldDates
 from coord.operations.machine import StateMachine
 from tests.console.queues import READER, UPGRADE, UUID, WRITER, QueueStage
 from tests.console.visitors import Visitor, console
@@ -17,7 +17,7 @@ def stage():
 
 
 def test_a_hold_counts_from_the_release_whoever_comes_and_goes_behind_it(stage, monkeypatch):
-    monkeypatch.setattr(departures, "DEPARTURES_MAX", 2)
+    monkeypatch.setattr(held_since, "DEPARTURES_MAX", 2)
     first, impatient = stage.join(), stage.join()
     stage.join()
     stage.wait(2)
@@ -60,7 +60,7 @@ def test_readers_hold_since_the_writer_left_and_an_upgrade_since_the_other_reade
 @pytest.mark.parametrize("loss", ["restart", "overrun", "eviction", "long path"])
 def test_a_replica_that_has_missed_the_release_gives_bounds(monkeypatch, loss):
     limit = "PARENT_BYTES_MAX" if loss == "long path" else "PARENTS_MAX"
-    monkeypatch.setattr(departures, limit, 1)
+    monkeypatch.setattr(held_since, limit, 1)
     stage = QueueStage(deletions_kept=2 if loss == "overrun" else 100)
     stage.create("/z")
     first, others = stage.join(), [stage.join(parent="/z") for _ in range(3)]
@@ -133,7 +133,7 @@ def test_a_lease_of_curator_from_before_a_restart_has_bounds(stage):
 
 
 def test_departures_behind_a_holder_do_not_pile_up(stage, monkeypatch):
-    monkeypatch.setattr(departures, "DEPARTURES_MAX", 2)
+    monkeypatch.setattr(held_since, "DEPARTURES_MAX", 2)
     stage.join()
     for _ in range(5):
         stage.leave(stage.join())
@@ -152,7 +152,7 @@ def test_a_new_console_dates_a_hold_exactly_if_the_queue_has_not_changed_since(s
 
 
 def test_the_queue_with_the_oldest_departure_is_forgotten_first(stage, monkeypatch):
-    monkeypatch.setattr(departures, "PARENTS_MAX", 2)
+    monkeypatch.setattr(held_since, "PARENTS_MAX", 2)
     for parent in ("/q", "/r", "/s"):
         stage.create(f"{parent}/other" if parent == "/q" else parent)
         stage.join(parent=parent)
@@ -166,7 +166,7 @@ def test_a_release_that_was_dropped_while_the_queue_was_too_long_has_bounds(stag
     first, _second = stage.join(), stage.join()
     stage.wait(5)
     with monkeypatch.context() as patch:
-        patch.setattr(departures, "DEPARTURES_MAX", 0)
+        patch.setattr(held_since, "DEPARTURES_MAX", 0)
         patch.setattr(contenders, "first_names", lambda *_: ([], False))
         stage.leave(first)
         stage.wait(2)

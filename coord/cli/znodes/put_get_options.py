@@ -1,4 +1,4 @@
-"""The options of `coord put`, `get`, `ls` and `rm`. The module `accessing` does the work."""
+"""The options of `coord put`, `get`, `ls` and `rm`. The module `put_get` does the work."""
 
 import os
 import re
@@ -13,7 +13,7 @@ from coord.cli.output import warn
 from coord.lazy import lasting_imports
 
 if TYPE_CHECKING:
-    from coord.cli.znodes.accessing import Access
+    from coord.cli.znodes.put_get import Access
 
 VALUE_BYTES_MAX: Final = 2**20
 """No request is longer, so no more input is read."""
@@ -59,7 +59,7 @@ class DashedValue(click.Command):
 
 def _access(hosts: str, path: str, *, as_json: bool) -> "Access":
     with lasting_imports():
-        from coord.cli.znodes.accessing import Access
+        from coord.cli.znodes.put_get import Access
 
     return Access(hosts, path, as_json=as_json)
 

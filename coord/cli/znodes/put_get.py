@@ -23,7 +23,7 @@ from coord.cli.output import (
     first_error,
     warn,
 )
-from coord.cli.refusals import refusal_text
+from coord.cli.server_errors import refusal_text
 from coord.cli.shell import walks
 from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record, print_bytes, stat_record

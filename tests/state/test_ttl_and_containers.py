@@ -1,7 +1,7 @@
 """Which containers and TTL nodes may go."""
 
-from coord.state.reaping import ROWS_MAX, is_reapable, reapable
 from coord.state.record import NodeKind
+from coord.state.ttl_and_containers import ROWS_MAX, is_reapable, reapable
 from tests.state.trees import create, delete, founded
 
 

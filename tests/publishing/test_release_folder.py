@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from coord.publishing.edits import PublishError
-from coord.publishing.switching import StraysError, SwitchedFolder
+from coord.publishing.release_folder import StraysError, SwitchedFolder
 from tests.publishing.folders import files_in, write
 
 

@@ -1,4 +1,4 @@
-"""Tells whether a request *touches* the remains of ended sessions (`coord.state.remains`).
+"""Tells whether a request *touches* the remains of ended sessions (`state.undeleted_ephemerals`).
 
 A request touches them if its outcome may differ once they are deleted: it names one of them, or its
 reply lists or counts one, or a quota that counts one may refuse it. For writes, this is part of the
@@ -8,13 +8,13 @@ rules of format level 10: see `coord.operations.sessions`.
 from collections.abc import Iterable
 from typing import Final
 
-from coord.operations.layout import BODY_AT, Fields, RequestLayout, decoded
 from coord.operations.multi_read import MULTI_READ_LAYOUT
 from coord.operations.quotas import USED
+from coord.operations.request_fields import BODY_AT, Fields, RequestLayout, decoded
 from coord.operations.watching import watches_in
 from coord.state.genesis import QUOTA_PATH
 from coord.state.paths import ROOT
-from coord.state.remains import Remains
+from coord.state.undeleted_ephemerals import Remains
 from coord.state.watches import WatchKind
 from coord.wire.errors import MarshallingError
 from coord.wire.numbers import CreateFlag, OpCode

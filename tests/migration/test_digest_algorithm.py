@@ -7,8 +7,8 @@ import trio
 
 from coord.client import testing
 from coord.client._admin_requests import alter
-from coord.migration import hashing
-from coord.migration.hashing import hash_alike, probed_algorithms
+from coord.migration import digest_algorithm
+from coord.migration.digest_algorithm import hash_alike, probed_algorithms
 from coord.state.genesis import Settings
 from coord.state.passwords import DEFAULT_ALGORITHMS, digest_id
 from coord.wire.requests import ReconfigRequest
@@ -47,7 +47,7 @@ async def test_a_trial_changes_no_algorithm(autojump_clock):
     [
         (2, "", "now hashes passwords with SHA3-256, as the old one does"),
         (2, "unknown key", "refuses that algorithm: upgrade every replica"),
-        (hashing.ATTEMPTS, "", "refuses that algorithm: another change"),
+        (digest_algorithm.ATTEMPTS, "", "refuses that algorithm: another change"),
     ],
 )
 async def test_a_busy_ensemble_is_asked_again(monkeypatch, autojump_clock, busy, refusal, said):
@@ -58,18 +58,18 @@ async def test_a_busy_ensemble_is_asked_again(monkeypatch, autojump_clock, busy,
         is_busy = told == "another change"
         return SimpleNamespace(refusal=told, is_busy=is_busy, digest_algorithms=("SHA-1",))
 
-    monkeypatch.setattr(hashing, "alter", alter)
+    monkeypatch.setattr(digest_algorithm, "alter", alter)
     try:
         outcome = await hash_alike(None, ("SHA3-256",), [])
     except ValueError as error:
         outcome = str(error)
     assert said in outcome
-    assert trio.current_time() == pytest.approx(busy * hashing.ASK_AGAIN_S)
+    assert trio.current_time() == pytest.approx(busy * digest_algorithm.ASK_AGAIN_S)
 
 
 async def test_a_probe_finds_the_algorithm_or_says_that_coord_lacks_it(servers, monkeypatch):
-    monkeypatch.setattr(hashing, "connect", lambda _source: servers.connect())
+    monkeypatch.setattr(digest_algorithm, "connect", lambda _source: servers.connect())
     assert await probed_algorithms(None) == DEFAULT_ALGORITHMS
-    monkeypatch.setattr(hashing, "algorithms_of", lambda _credential, _hash: ())
+    monkeypatch.setattr(digest_algorithm, "algorithms_of", lambda _credential, _hash: ())
     with pytest.raises(ValueError, match="an algorithm that coord lacks"):
         await probed_algorithms(None)

@@ -6,8 +6,14 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair
 
-from coord.migration import bypass
-from coord.migration.bypass import ASKED_EVERY_S, Bypassers, Census, connections_in, take_census
+from coord.migration import direct_clients
+from coord.migration.direct_clients import (
+    ASKED_EVERY_S,
+    Bypassers,
+    Census,
+    connections_in,
+    take_census,
+)
 from coord.migration.relay import ClientRelay
 from tests.support.processes import reserve_ports
 
@@ -45,8 +51,8 @@ async def test_each_change_of_the_census_is_reported_once(monkeypatch, autojump_
     refusal, said = "cons is not executed because it is not in the whitelist.\n", []
     only_own, replaced = CONS.splitlines(keepends=True)[3], CONS.replace("0x1a", "0x2a")
     answers = ["\n", "\n", refusal, refusal, "\n", CONS, CONS, replaced, only_own]
-    monkeypatch.setattr(bypass.dns, "look_up", look_up)
-    monkeypatch.setattr(bypass, "_cons", cons)
+    monkeypatch.setattr(direct_clients.dns, "look_up", look_up)
+    monkeypatch.setattr(direct_clients, "_cons", cons)
     own = SimpleNamespace(session=SimpleNamespace(id=0x1D))
     with trio.move_on_after((len(answers) - 0.5) * ASKED_EVERY_S):
         await Bypassers([("127.0.0.1", 1)], own, ClientRelay([], []), said.append).keep_telling()
@@ -79,9 +85,9 @@ async def test_a_census_outlasts_an_unknown_name_and_a_list_that_trickles_and_ne
         nursery.start_soon(trickle, server)
         return ours
 
-    monkeypatch.setattr(bypass.dns, "look_up", look_up)
-    monkeypatch.setattr(bypass, "open_any", open_any)
-    with trio.fail_after(bypass.ANSWERED_S + 1):
+    monkeypatch.setattr(direct_clients.dns, "look_up", look_up)
+    monkeypatch.setattr(direct_clients, "open_any", open_any)
+    with trio.fail_after(direct_clients.ANSWERED_S + 1):
         found = await take_census([("127.0.0.1", 1), ("unknown", 1)])
     assert (len(found.connections), found.silent) == (4, ("unknown:1",))
 

@@ -18,7 +18,7 @@ from coord.console.contenders import (
     may_be_semaphore,
     semaphore_of,
 )
-from coord.console.departures import HoldDates
+from coord.console.held_since import HoldDates
 from coord.console.leases import running_term
 from coord.console.scans import NAMES_AT_ONCE, scan
 from coord.state.paths import ROOT

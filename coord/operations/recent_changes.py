@@ -16,12 +16,12 @@ from typing import Final
 
 from coord import jute
 from coord.operations.context import Caller, ReadView, require
-from coord.operations.layout import decoded
+from coord.operations.request_fields import decoded
 from coord.operations.slices import SLICE_PATHS, work_of
 from coord.state import record as znode
 from coord.state.paths import child_of, is_path
 from coord.state.permissions import may_read
-from coord.state.recent import Place, changes_in
+from coord.state.recent_changes import Place, changes_in
 from coord.state.watches import WatchKind
 from coord.wire.errors import BadArguments
 from coord.wire.numbers import EventType

@@ -6,8 +6,8 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from coord.cli.znodes.accessing import Access
-from coord.cli.znodes.values import get, ls, put, rm
+from coord.cli.znodes.put_get import Access
+from coord.cli.znodes.put_get_options import get, ls, put, rm
 from coord.client import Acl, Id, Permission
 from tests.cli.in_memory import KitCommands
 
@@ -29,7 +29,7 @@ def kit(monkeypatch):
         return {path: found[path].data for path in found if path.startswith(("/app", "/new"))}
 
     kit = KitCommands(monkeypatch)
-    monkeypatch.setattr("coord.cli.znodes.accessing.run_connected", kit._run_connected)
+    monkeypatch.setattr("coord.cli.znodes.put_get.run_connected", kit._run_connected)
     kit.preparations, kit.inspect = [prepare], tree
     return kit
 
@@ -147,7 +147,7 @@ def test_a_write_that_gives_up_says_that_its_outcome_is_unknown(kit, capsys, mon
         await trio.lowlevel.checkpoint()
 
     kit.inspect = None
-    monkeypatch.setattr("coord.cli.znodes.accessing.say_if_guessed", stop)
+    monkeypatch.setattr("coord.cli.znodes.put_get.say_if_guessed", stop)
     with pytest.raises(SystemExit, match="69"):
         Access("a:1", "/app", as_json=False).put(b"1", None)
     assert "/app may or may not have changed" in capsys.readouterr().err

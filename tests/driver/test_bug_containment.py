@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.driver.containment import REMEMBERED_MAX, Complaints, Containment
+from coord.driver.bug_containment import REMEMBERED_MAX, Complaints, Containment
 from coord.storage.errors import DamagedTree
 
 

@@ -19,7 +19,7 @@ if sys.platform != "win32" and (TYPE_CHECKING or unix.IS_HERE):
     from coord.cli.child.unix_groups import GuardiansChild
 
 if TYPE_CHECKING:
-    from coord.cli.child.farewell import Farewell
+    from coord.cli.child.session_closing import Farewell
 
 _LOSSES: Final = {0: None, 1: "no server confirmed in time that it is still held"}
 """Maps the guardian's exit status to the reason why the hold counts as lost."""
