@@ -337,6 +337,8 @@ class SessionConnection:
                 ": its data may be older than what this client has seen. If the ensemble was"
                 " replaced or restored, restart this program"
             )
+        else:
+            ended += ": check that it has a quorum, and whether it needs TLS"
         offer = b"" if self.lifeline is None else OFFER + self.lifeline.ends
         response = await self._exchange_first(self._wire.connect_frame(request, offer), ended)
         assert isinstance(response, ConnectResponse)
@@ -352,10 +354,16 @@ class SessionConnection:
     async def ask_first(self, opcode: OpCode, request: object) -> Reply:
         """Send a request of the handshake and return its reply, before `run` starts the reader."""
         self._xid += 1
-        ended = "the server closed the connection before it answered the first request"
+        ended = (
+            "the server closed the connection before it answered the first request: if this"
+            " repeats, see the server's log"
+        )
         frame = self._wire.encode_request(self._xid, opcode, request)
         reply = await self._exchange_first(frame, ended)
-        assert isinstance(reply, Reply), "only a reply can arrive before the first watch is set"
+        assert isinstance(reply, Reply), (
+            "the server sent a watch event before any watch was set: report this as a bug of the"
+            " server"
+        )
         return reply
 
     async def _exchange_first(self, frame: bytes, ended: str) -> object:
@@ -537,7 +545,7 @@ class SessionConnection:
         while True:
             data = await self._receive()
             if not data:
-                raise ConnectionBroken("the server closed the connection")
+                raise ConnectionBroken("the server closed the connection, so the client reconnects")
             self.heard_at = trio.current_time()
             items = self._wire.receive(bytes(data))
             self._is_amid_reply = not items
@@ -555,7 +563,9 @@ class SessionConnection:
             except BlockingIOError:
                 pass
             except OSError as error:
-                raise ConnectionBroken(f"the connection to the server broke: {error}") from None
+                raise ConnectionBroken(
+                    f"the connection to the server broke, so the client reconnects: {error}"
+                ) from None
         return await stream.receive_some(RECEIVE_BYTES)
 
     def _take(self, item: Reply | Notification | ConnectResponse) -> None:
@@ -569,7 +579,8 @@ class SessionConnection:
             queue = self._pings if xid == Xid.PING else self._auths
         if not queue or (queue is self._pending and xid != self._oldest_xid()):
             raise ConnectionBroken(
-                f"the server broke the protocol: it sent a reply out of order (xid {xid})"
+                f"the server broke the protocol: it sent a reply out of order (xid {xid}). The"
+                " client reconnects; if this repeats, check any proxy between the two"
             )
         pending = queue.popleft()
         if error in _REFUSALS:
@@ -602,9 +613,13 @@ class SessionConnection:
             if self.session is not None and pending.opcode != OpCode.CLOSE_SESSION:
                 self.session.end("the server says that the session has expired")
             raise ConnectionBroken(
-                "the server says that the session has expired, so the client drops the connection"
+                "the server says that the session has expired, so the client reconnects with a new"
+                " session: acquire locks and create ephemeral znodes again"
             )
-        raise ConnectionBroken("the session has moved to another connection")
+        raise ConnectionBroken(
+            "the session has moved to another connection, so the client reconnects: if this"
+            " repeats, check that no second process has resumed this session"
+        )
 
     async def _ping(self) -> None:
         """Ask for proofs that the session lives, and drop a server that gives none.
@@ -625,14 +640,17 @@ class SessionConnection:
                 return
             silent_for = trio.current_time() - self.heard_at
             if silent_for > timeout * 2 / 3 - almost or self._is_overdue(timeout / 3 - almost):
-                raise ConnectionBroken("the server stopped answering")
+                raise ConnectionBroken(
+                    "the server stopped answering, so the client reconnects by itself"
+                )
             if self.session.syncing or any(hold.prove == "sync" for hold in self.session.holds):
                 if asked is not None and not asked.is_settled:
                     is_repeated = self._clock() - asked.sent_at < timeout / 6 - almost
                     if is_repeated or self._is_behind_replies(asked, timeout / 6):
                         continue
                     raise ConnectionBroken(
-                        "the server did not answer a sync, so it may be cut off from its leader"
+                        "the server did not answer a sync, so it may be cut off from its leader:"
+                        " the client reconnects by itself"
                     )
                 if self._clock() - self.session.proofs.ordered >= timeout / 6 - almost:
                     asked = Pending(OpCode.SYNC, SyncRequest("/"))
@@ -668,7 +686,9 @@ class SessionConnection:
             # If the whole process was paused, the reply may be unread: let the reader run first.
             await trio.sleep(UNANSWERED_SECONDS / 25)
             if self.heard_at == heard_at:
-                raise ConnectionBroken("the server stopped answering")
+                raise ConnectionBroken(
+                    "the server stopped answering, so the client reconnects by itself"
+                )
 
     def _unanswered_for(self) -> float:
         firsts = [queue[0] for queue in (self._pending, self._pings, self._auths) if queue]
@@ -710,7 +730,9 @@ async def attach(
     gives = response.timeout_ms > 0
     if session is None:
         if not gives:
-            raise ConnectionBroken("the server refused to open a session")
+            raise ConnectionBroken(
+                "the server refused to open a session: if this repeats, see the server's log"
+            )
         return _session(response, sent_at)
     if gives and response.session_id != session.id and await _owns_anything(connection):
         # The new id owns ephemeral znodes, so it is our session, renumbered by `coord migrate`.
@@ -739,7 +761,10 @@ async def attach_read_only(
     sent_at = clock()
     response = await connection.greet(None, config, read_only=True)
     if response.timeout_ms <= 0 or not response.read_only:
-        raise ConnectionBroken("the server did not offer a read-only session")
+        raise ConnectionBroken(
+            "the server did not offer a read-only session, so the client goes on looking for a"
+            " server by itself"
+        )
     return _session(response, sent_at)
 
 

@@ -393,7 +393,10 @@ def _wait(
     try:
         while isinstance(outcome := _next(answers), Visit):
             if _pause_at_exit(give_up):
-                raise ClientClosed(f"the client is closed, because {ENDS}")  # noqa: TRY301
+                raise ClientClosed(  # noqa: TRY301
+                    f"the client is closed, because {ENDS}: finish your calls before the program"
+                    " exits"
+                )
             outcome.run()
     except Empty:
         give_up()
@@ -405,7 +408,9 @@ def _wait(
         refuse(end())
         raise
     if _pause_at_exit(give_up) and is_block:
-        raise ClientClosed(f"the client is closed, because {ENDS}")
+        raise ClientClosed(
+            f"the client is closed, because {ENDS}: finish your calls before the program exits"
+        )
     if is_abandoned(outcome):
         _demand_bodies()
     return outcome.unwrap()

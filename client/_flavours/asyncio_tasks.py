@@ -126,7 +126,10 @@ async def _wait(
     try:
         while isinstance(outcome := await answers.get(), Visit):
             if await _pause_at_exit(give_up):
-                raise ClientClosed(f"the client is closed, because {ENDS}")
+                raise ClientClosed(
+                    f"the client is closed, because {ENDS}: finish your calls before the program"
+                    " exits"
+                )
             await outcome.run()
     except asyncio.CancelledError as cancelled:
         give_up()
@@ -134,7 +137,9 @@ async def _wait(
         _note_wait(cancelled, end)
         raise
     if await _pause_at_exit(give_up) and is_block:
-        raise ClientClosed(f"the client is closed, because {ENDS}")
+        raise ClientClosed(
+            f"the client is closed, because {ENDS}: finish your calls before the program exits"
+        )
     error = getattr(outcome, "error", None)
     if isinstance(error, Abandoned):  # a body around the call has to end
         raise asyncio.CancelledError

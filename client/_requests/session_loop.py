@@ -195,7 +195,10 @@ class SessionLoop:
     def too_old(self) -> str:
         """Return the reason to give for a hold that has no recent proof."""
         if self.is_forked:
-            return "this process is a fork, and the hold belongs to its parent"
+            return (
+                "this process is a fork, and the hold belongs to its parent: acquire it again with"
+                " a client of this process"
+            )
         return self.watchdog.lookout.explain(UNCONFIRMED)
 
     async def add_auth(self, scheme: str, credential: bytes) -> None:
@@ -402,14 +405,17 @@ class SessionLoop:
                 raise copy(self._failure)  # a copy, so that each caller gets its own traceback
             if session is not None and session.ended is not None:
                 self._on_room()  # this task sends nothing, so wake another in its place
-                raise SessionChanged(session.ended)
+                raise SessionChanged(
+                    f"the request was not sent, because its session has ended ({session.ended}):"
+                    " acquire the lock again, then repeat the request"
+                )
             connection = self._live
             if connection and connection.room > 0 and session in (None, connection.session):
                 return connection
             if connection is None and not waits and self._was_connected:
                 raise Away(
                     "the request was not sent, because there is no connection and when_away is"
-                    f" 'fail': {self.servers.why}"
+                    f" 'fail'; retry when the client has reconnected: {self.servers.why}"
                 )
             waiting = waiting or Waiting(trio.current_time(), requests, session)
             self._waiting[waiting] = None
@@ -548,7 +554,8 @@ class SessionLoop:
         if left := self.pending():
             first = ", ".join(str(each) for each in left[:LOGGED])
             _log.debug(
-                "the client closed while %d requests had no reply; the first are: %s",
+                "the client closed while %d requests had no reply; the first are: %s. Wait for"
+                " results before you close it",
                 len(left),
                 first,
             )
@@ -719,7 +726,9 @@ class SessionLoop:
 
     def _detach(self, connection: SessionConnection) -> None:
         if self._refusal is None:
-            _log.info("connection lost, and the client reconnects: %s", connection.lost)
+            _log.info(
+                "connection lost, which needs no action unless it repeats: %s", connection.lost
+            )
         if connection.session is not None:
             connection.session.detached.set()
         if connection is self._connection:

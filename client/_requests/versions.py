@@ -61,7 +61,10 @@ def _reason(request: Any, read: Pending) -> str:
     what = "ACL version" if isinstance(request, SetAclRequest) else "version"
     expected = request.config_id if isinstance(request, ReconfigRequest) else request.version
     if read.error == NoNode.code:
-        return f"expected {what} {expected}, but the znode had another one, and is deleted by now"
+        return (
+            f"expected {what} {expected}, but the znode had another one, and is deleted by now:"
+            " create it again if you need it"
+        )
     if read.error != 0:
         return f"expected {what} {expected}; the present {what} could not be read: {_RETRY}"
     if isinstance(request, ReconfigRequest):  # the last line is "version=", in hexadecimal

@@ -441,7 +441,7 @@ async def test_a_large_request_gets_time_to_travel_before_its_server_counts_as_s
             await zk.set("/", bytes(320 * 1024))  # 10 s at the slowest rate
         assert connection.lost is None
         await trio.sleep(8)
-        assert connection.lost == "the server stopped answering"
+        assert connection.lost == "the server stopped answering, so the client reconnects by itself"
 
 
 async def test_a_login_refuses_a_server_that_does_not_know_the_password():

@@ -210,7 +210,7 @@ class BaseHold(Curated):
             elif not self._scope.cancelled_caught:
                 lost.add_note(
                     "the code in the block ran to its end, so its last steps may have overlapped"
-                    " with the next holder's"
+                    " with the next holder's: check their effects"
                 )
             raise lost from error
         if error is not None:

@@ -72,7 +72,10 @@ class PinnedCalls(Calls):
         reply: MultiReply = await self._pin(super().write, OpCode.MULTI, guarded, None)
         verdicts, results = reply.results[: len(checks)], reply.results[len(checks) :]
         if any(_has_failed(each) for each in verdicts):
-            raise self.lost("the holder's znode is gone, so nothing was written")
+            raise self.lost(
+                "the holder's znode is gone, so nothing was written: acquire the lock again to"
+                " write"
+            )
         if isinstance(request, MultiRequest):
             return MultiReply(results)
         answer = await self._answer(opcode, request, results[0])

@@ -258,7 +258,7 @@ async def test_closing_ends_in_time_and_logs_what_it_leaves(fake, caplog, is_awa
     assert trio.current_time() <= 0.5
     assert {client.ClientClosed, client.OutcomeUnknown} == set(failed)
     assert [each for each in caplog.messages if each.startswith("the client closed while")] == [
-        f"the client closed while {left}"
+        f"the client closed while {left}. Wait for results before you close it"
     ]
 
 
