@@ -16,10 +16,11 @@ from typing import Final, NamedTuple
 import attrs
 
 from coord.console.scans import NAMES_AT_ONCE
+from coord.console.semaphores import ENDINGS, LIMIT_BYTES, guesses, limit_in
 from coord.console.tree import first_names
 from coord.operations.queries import next_slice
 from coord.state import record as znode
-from coord.state.paths import ROOT, child_of
+from coord.state.paths import child_of
 from coord.state.store import Store
 
 _OURS: Final = rb"[0-9a-f]{32}-[0-9a-f]{16}"
@@ -39,8 +40,10 @@ _READS: Final = frozenset({b"-read-", b"__rlock__", b"__READ__"})
 _UPGRADES: Final = frozenset({b"-upgrade-", b"-up__lock__", b"up-__WRIT__"})
 _SHARED: Final = re.compile(rb"(__WRIT__|__READ__|__rlock__|up__lock__|-read-|-upgrade-)\d+$")
 _ALIAS: Final = re.compile(rb"%b.*(lock__|lock-|latch-|__WRIT__|__READ__)\d{10,19}" % _OURS)
-_OF_SEMAPHORES: Final = (b"-__lock__", b"/door", b"/permits", b"/locks", b"/leases")
-CURATORS_DOOR: Final = b"/locks"
+_OF_SEMAPHORES: Final = tuple(each.encode() for both in ENDINGS.values() for each in both if each)
+CURATORS_DOOR: Final = ENDINGS["curator"][0].encode()
+_TELLING_NAMES: Final = 10
+"""This many children of a znode are enough to confirm a semaphore."""
 HEAD_NAMES: Final = 2000
 """Of a queue with more children, only this many with the lowest numbers are parsed in one step."""
 
@@ -133,28 +136,24 @@ def may_be_semaphore(parent: bytes) -> bool:
 
 
 def semaphore_of(store: Store, parent: bytes) -> tuple[bytes, bytes, bytes] | None:
-    """If `parent` belongs to a semaphore, return its path, its door and the parent of its permits.
+    """If `parent` belongs to a semaphore, return its path, its door and its permits' parent."""
 
-    The door is the lock in which clients wait for a permit.
-    """
-    if parent.endswith(b"-__lock__"):
-        return (path := parent.removesuffix(b"-__lock__")), parent, path
-    if store.get(parent + b"-__lock__") is not None:
-        return parent, parent + b"-__lock__", parent
-    path, _, name = parent.rpartition(b"/")
-    if name in (b"door", b"permits") and limit_of(store.get(path or ROOT)) is not None:
-        return path or ROOT, path + b"/door", path + b"/permits"
-    if name in (b"locks", b"leases"):
-        permits = map(contender, first_names(store, path + b"/leases", 1)[0])
-        if any(each and each.tag == b"lease-" for each in permits):
-            return path or ROOT, path + CURATORS_DOOR, path + b"/leases"
+    def children(path: str) -> list[str] | None:
+        if store.get(path.encode()) is None:
+            return None
+        return [
+            name.decode() for name in first_names(store, path.encode(), count=_TELLING_NAMES)[0]
+        ]
+
+    for guess in guesses(parent.decode()):
+        if guess.is_there(children, limit_of(store.get(guess.path.encode()))):
+            return guess.path.encode(), guess.door.encode(), guess.permits.encode()
     return None
 
 
 def limit_of(record: bytes | None) -> int | None:
     """Return the limit that a semaphore's znode stores."""
-    data = b"" if record is None else znode.data_of(record, 18).strip()
-    return int(data) if data.isdigit() else None
+    return None if record is None else limit_in(znode.data_of(record, LIMIT_BYTES))
 
 
 def head_of(store: Store, parent: bytes) -> Generator[None, None, QueueHead | None]:
@@ -262,7 +261,7 @@ def _semaphore(
     else:
         holders = [QueueHolder(each) for each in _sorted(names)]
     if door.endswith(CURATORS_DOOR):
-        holders = _granted(store, permits, holders, waiters[:1], departures)
+        holders = _granted(store, door, permits, holders, waiters[:1], departures)
     unlisted = (
         0 if has_permits else _child_count(store, permits) - len(names),
         0 if has_waiters else _child_count(store, door) - len(in_door),
@@ -278,6 +277,7 @@ def _child_count(store: Store, path: bytes) -> int:
 
 def _granted(
     store: Store,
+    door: bytes,
     leases: bytes,
     holders: Sequence[QueueHolder],
     in_door: Sequence[QueuedZnode],
@@ -288,7 +288,6 @@ def _granted(
     A client takes the door lock, creates its lease, waits for room, and then releases the door. So
     the newest lease is not held yet if its creator is still in the door.
     """
-    door = leases.removesuffix(b"/leases") + CURATORS_DOOR
     # At each place: the departure with the lowest number from there on.
     lowest = [*[*accumulate(reversed(departures), min)][::-1], None]
     granted = []

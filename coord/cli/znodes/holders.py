@@ -5,30 +5,26 @@ are sent in batches. Each queue is listed at one moment, but two queues may be o
 """
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final, NamedTuple
 
 from coord.cli.output import shown_time
 from coord.client import Answer, Batch, Client, NoAuth, NoNode, Znode
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.layouts import (
-    BARE_KAZOO,
-    SEMAPHORES,
     Contender,
-    LayoutName,
-    SemaphoreLayout,
     is_doubtful,
     is_of_a_hold,
     sort_names,
 )
 from coord.client.recipes._locking.order import holder_count
+from coord.console.semaphores import ENDINGS, PERMITS, SemaphorePlace, guesses, limit_in
 from coord.text.difference import visible
 
 AT_ONCE: Final = 500
 SHOWN_MAX: Final = 60
 """A line shows this many characters of a contender's data."""
 _TERM: Final = re.compile("term-[0-9a-f]{32}")
-_CURATORS_PERMIT: Final = re.compile(r"_c_.*-lease-\d{10,}")
 _LATCH: Final = re.compile(r"latch-\d{10,}$")
 
 
@@ -81,13 +77,13 @@ class Lock(NamedTuple):
 
 def is_queued(name: str) -> bool:
     """Whether a znode of this name may stand for a holder or a waiter."""
-    forms = (_TERM, _CURATORS_PERMIT, BARE_KAZOO)
+    forms = (_TERM, *PERMITS.values())
     return bool(sort_names([name])[0]) or any(each.fullmatch(name) for each in forms)
 
 
 def kazoos_door(path: str) -> str:
     """Return where the waiters of kazoo's semaphore are: beside its path, and not below."""
-    return SEMAPHORES["kazoo"].door.format(path=path)
+    return path + ENDINGS["kazoo"][0]
 
 
 def _child(parent: str, name: str) -> str:
@@ -117,13 +113,13 @@ class Survey:
         """Return the locks that have contenders or permits directly below these paths."""
         await self._fetch(Batch.get_children, parents, self._names)
         semaphores = await self._semaphores(parents)
-        taken = {path for root, layout in semaphores for path in _folders(root, layout)}
+        taken = {path for each in semaphores for path in (each.door, each.permits)}
         queues = {path: self._queue(path) for path in {*parents, *taken}}
         wanted = [_child(path, each.name) for path, queue in queues.items() for each in queue]
         wanted += [path for parent in parents for path in self._named(parent, _TERM)]
-        wanted += [path for each in semaphores for path in self._permits(*each)]
+        wanted += [path for each in semaphores for path in self._permits(each)]
         await self._fetch(Batch.get, wanted, self._znodes)
-        locks = [self._semaphore(root, layout) for root, layout in semaphores]
+        locks = [*map(self._semaphore, semaphores)]
         locks += [self._lock(path, queues[path]) for path in parents if path not in taken]
         return sorted(
             (each for each in locks if each.holders or each.waiting), key=lambda e: e.path
@@ -184,58 +180,37 @@ class Survey:
             kind = "read/write lock"
         return Lock(path, kind, parties[:count], parties[count:], parents)
 
-    async def _semaphores(self, parents: Iterable[str]) -> list[tuple[str, SemaphoreLayout]]:
+    async def _semaphores(self, parents: Iterable[str]) -> list[SemaphorePlace]:
         """Return the semaphores whose doors or permits are at these paths."""
-        guesses = {(root, name): None for each in parents for root, name in self._guesses(each)}
-        layouts = [(root, SEMAPHORES[name]) for root, name in guesses]
-        folders = [path for each in layouts for path in (each[0], *_folders(*each))]
+        places = {
+            place: None
+            for parent in parents
+            for place in guesses(parent)
+            if place.path != parent or self._permits(place)  # spares a plain lock two more reads
+        }
+        folders = [path for each in places for path in (each.path, each.door, each.permits)]
         await self._fetch(Batch.get_children, folders, self._names)
-        await self._fetch(Batch.get, [root for root, _ in layouts], self._znodes)
-        return [each for each in layouts if self._is_semaphore(*each)]
+        await self._fetch(Batch.get, [each.path for each in places], self._znodes)
+        return [each for each in places if each.is_there(self._names.get, self._limit(each.path))]
 
-    def _guesses(self, parent: str) -> Iterator[tuple[str, LayoutName]]:
-        for name, layout in SEMAPHORES.items():
-            for ending in _folders("", layout):
-                fits = parent.endswith(ending) if ending else self._named(parent, BARE_KAZOO)
-                if fits and (root := parent.removesuffix(ending)):
-                    yield root, name
+    def _limit(self, path: str) -> int | None:
+        return limit_in(self._znodes[path].data) if path in self._znodes else None
 
-    def _is_semaphore(self, root: str, layout: SemaphoreLayout) -> bool:
-        if layout.library == "kazoo":
-            return kazoos_door(root) in self._names
-        if layout.twin is None:
-            return bool(self._permits(root, layout))
-        twin = layout.twin.format(name="")
-        has_twin = any(name.endswith(twin) for name in self._names.get(root, ()))
-        return has_twin or self._limit(root) is not None
+    def _permits(self, place: SemaphorePlace) -> list[str]:
+        return self._named(place.permits, PERMITS[place.library])
 
-    def _limit(self, root: str) -> int | None:
-        data = self._znodes[root].data.strip() if root in self._znodes else b""
-        return int(data) if data.isdigit() and len(data) < 20 else None
-
-    def _permits(self, root: str, layout: SemaphoreLayout) -> list[str]:
-        parent = layout.permits.format(path=root)
-        if layout.library == "coord":
-            return [_child(parent, each.name) for each in self._queue(parent)]
-        return self._named(parent, BARE_KAZOO if layout.library == "kazoo" else _CURATORS_PERMIT)
-
-    def _semaphore(self, root: str, layout: SemaphoreLayout) -> Lock:
-        door, permits = _folders(root, layout)
-        holders = sorted(self._parties(self._permits(root, layout)), key=lambda e: e.token or 0)
-        waiting = self._parties(_child(door, each.name) for each in self._queue(door))
-        if layout.library == "curator" and holders and waiting:
+    def _semaphore(self, place: SemaphorePlace) -> Lock:
+        holders = sorted(self._parties(self._permits(place)), key=lambda each: each.token or 0)
+        waiting = self._parties(_child(place.door, each.name) for each in self._queue(place.door))
+        if place.library == "curator" and holders and waiting:
             # Curator's client creates its permit in the door, and stays there until there is room.
             newest, head = holders[-1].znode, waiting[0].znode
             is_heads = newest and head and newest.stat.ephemeral_owner == head.stat.ephemeral_owner
             if is_heads and (holders[-1].token or 0) > (waiting[0].token or 0):
                 holders.pop()
-        limit = self._limit(root) if layout.stores_limit else None
-        parents = frozenset({door, permits})
-        return Lock(root, "semaphore", holders, _without_tokens(waiting), parents, limit)
-
-
-def _folders(root: str, layout: SemaphoreLayout) -> tuple[str, str]:
-    return layout.door.format(path=root), layout.permits.format(path=root)
+        limit = None if place.library == "curator" else self._limit(place.path)
+        parents = frozenset({place.door, place.permits})
+        return Lock(place.path, "semaphore", holders, _without_tokens(waiting), parents, limit)
 
 
 def _without_tokens(parties: list[Party]) -> list[Party]:
