@@ -19,7 +19,6 @@ from coord.cli.child.start_failures import start_failure
 from coord.cli.connecting import say_if_guessed
 from coord.cli.output import NOT_YET, UNAVAILABLE, warn
 from coord.client import Client, ClientConfig, Held, LayoutName, LockLost, ZooKeeperError
-from coord.client._requests.waiting import TRY_SECONDS
 from coord.frozen import define
 
 if TYPE_CHECKING:
@@ -81,7 +80,7 @@ class Holding(Running):
         take, timeout_s = zk.lock if self.what == "lock" else zk.lead, zk.session.timeout
         limit_s = self.timeout if self.wait and not self.skip else 0
         await say_if_guessed()
-        waiting, began = trio.CancelScope(), trio.current_time()
+        waiting = trio.CancelScope()
         if limit_s != 0:
             zk._nursery.start_soon(self._tell_of_wait, zk, waiting)  # noqa: SLF001
         try:
@@ -93,9 +92,10 @@ class Holding(Running):
                     waiting.cancel()
                     own_guardian.entrust(_farewell(zk))  # the first session may have expired
                     await self._run(held, own_guardian, zk.session.timeout)
-        except trio.WouldBlock:
+        except trio.WouldBlock as late:
             waiting.cancel()
-            if self.skip and trio.current_time() - began < TRY_SECONDS:  # else nobody has answered
+            # TimedOut replaces the lock's refusal. Without a refusal, no server has answered.
+            if self.skip and isinstance(late.__context__, trio.WouldBlock):
                 self._status = 0
             else:
                 why = await self._holder(zk)
