@@ -114,9 +114,13 @@ def start_coord(*arguments: str, setup: str = "", **environment: str) -> Backgro
     )
 
 
-def dev_port(replicas: int = 3) -> int:
-    """A port for `coord dev --port`: it and its neighbours are reserved, with all that follow."""
-    offsets = (0, PEER_OFFSET, CONSOLE_OFFSET)
+def dev_port(replicas: int = 3, ensembles: int = 1) -> int:
+    """A port for `coord dev --port`: it and its neighbours are reserved, with all that follow.
+
+    ensembles: each further one begins at the console's port of the one before.
+    """
+    starts = range(0, ensembles * CONSOLE_OFFSET, CONSOLE_OFFSET)
+    offsets = {start + each for start in starts for each in (0, PEER_OFFSET, CONSOLE_OFFSET)}
     for first in range(PORTS.start, PORTS.stop - max(offsets) - replicas, replicas):
         ports = range(first, first + replicas)
         if all(is_reserved(port + offset) for port in ports for offset in offsets):

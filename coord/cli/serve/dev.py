@@ -31,6 +31,7 @@ from coord.cli.child.start_failures import start_failure
 from coord.cli.connecting import monitor
 from coord.cli.options import BEFORE_COMMAND, PATH, command_argument, flag, option
 from coord.cli.output import WRONG, give_up
+from coord.cli.serve.dev_console import POLL_S, claim, relay, spare_address
 from coord.cli.serve.dev_hints import uses, with_port
 from coord.cli.serve.log_output import log_options
 from coord.cli.sighup import Hangups
@@ -48,6 +49,8 @@ ENDS_WITHIN_S = 5.0
 PEER_PORT_OFFSET = 2888 - 2181
 """ZooKeeper's usual distance between client port and peer port."""
 CONSOLE_PORT_OFFSET = 1000
+YIELDS_WITHIN_S = 2.0
+"""Another `coord dev` gets this long to move its console away from a port."""
 PORT_MAX = 64000
 PORTS_TRIED = 200
 """The search for a free --port gives up after this many candidates."""
@@ -85,11 +88,10 @@ def dev(
     """
     first = _checked(options["host"], options["port"], quorums, replicas)
     clients, peers, consoles = _free_addresses(first, replicas, has_consoles=options["console"])
-    no_console = ""
+    no_console, place = "", Address(first.host, first.port + CONSOLE_PORT_OFFSET)
     if first.is_loopback and not command and not consoles:
-        place = Address(first.host, first.port + CONSOLE_PORT_OFFSET)
         if _is_free(place):
-            consoles = [place]
+            consoles = [spare_address(first.host)]
         else:
             no_console = f"No console: port {place.port} is in use. Another --port moves it."
     rules = _rules(quorums, options["super_password"], ttl=options["ttl"])
@@ -108,7 +110,10 @@ def dev(
                 ensemble.start(_log_options(options), environment)
                 if command:
                     sys.exit(trio.run(_run_beside, command, ensemble))
-                print(_greeting(ensemble, no_console, is_asked=options["console"]), flush=True)
+                if consoles and not options["console"]:
+                    place = relay(place, consoles[0])
+                console = no_console or (f"Console: http://{place}/console" if consoles else "")
+                print(_greeting(ensemble, console, is_asked=options["console"]), flush=True)
                 ensemble.wait()
         except _EndedError as ended:
             sys.exit(128 + ended.args[0] if command else 0)
@@ -155,7 +160,10 @@ def _free_addresses(first: Address, replicas: int, *, has_consoles: bool) -> lis
     host = first.host
     clients, peers, consoles = _addresses(host, first.port, replicas)
     needed = [clients, peers, consoles if has_consoles else []]
-    if busy := next(filterfalse(_is_free, chain(*needed)), None):
+    claims = click.get_current_context().with_resource(ExitStack())
+    for place in chain(*needed):
+        claim(place, claims)
+    if busy := next(filterfalse(_becomes_free, chain(*needed)), None):
         above = range(first.port + 10, PORT_MAX + 1, 10)
         for port in islice(chain(above, range(2181, first.port, 10)), PORTS_TRIED):
             if all(map(_is_free, chain(*_addresses(host, port, replicas)))):
@@ -165,6 +173,16 @@ def _free_addresses(first: Address, replicas: int, *, has_consoles: bool) -> lis
             way = " with --port"
         _refuse(f"port {busy.port} on {host} is in use; choose other ports{way}")
     return needed
+
+
+def _becomes_free(place: Address) -> bool:
+    """Whether a claimed port is free. If another `coord dev` may have its console there, wait."""
+    deadline, owners = time.monotonic() + YIELDS_WITHIN_S, place.port - CONSOLE_PORT_OFFSET
+    while not _is_free(place):
+        if time.monotonic() > deadline or owners < 1 or not _accepts(place.host, owners):
+            return False
+        time.sleep(POLL_S)
+    return True
 
 
 def _is_free(place: Address) -> bool:
@@ -335,7 +353,7 @@ def _prepare_replica(own_guardian: GuardianProcess | None) -> None:
         _prctl(_PR_SET_PDEATHSIG, KILL)
 
 
-def _greeting(ensemble: _Ensemble, no_console: str, *, is_asked: bool) -> str:
+def _greeting(ensemble: _Ensemble, console: str, *, is_asked: bool) -> str:
     """Scripts wait for the first or the last line, and read the hosts and the pids."""
     pids = ", ".join(f"replica {n}: pid {each.pid}" for n, each in ensemble.processes.items())
     lines = [
@@ -345,8 +363,7 @@ def _greeting(ensemble: _Ensemble, no_console: str, *, is_asked: bool) -> str:
         *(f"  {line}" for line in uses(ensemble.clients)),
         "Any ZooKeeper client can use these addresses. Ctrl-C ends the ensemble.",
     ]
-    places = ensemble.consoles
-    if console := f"Console: http://{places[0]}/console" if places else no_console:
+    if console:
         lines.insert(1 if is_asked else 2, console)  # the pids stay in the line that scripts know
     return "\n".join(lines)
 

@@ -71,6 +71,21 @@ def test_a_busy_console_port_ends_dev_only_if_the_console_was_asked_for():
             assert "INFO replica 1: started" in "".join(lines)
 
 
+def test_the_console_gives_its_port_to_a_second_dev_and_moves():
+    port = dev_port(1, ensembles=2)
+    with start_coord("dev", "--replicas=1", f"--port={port}") as first:
+        lines = iter(first.stdout or ())
+        assert any("Ctrl-C" in line for line in lines)
+        assert ask(port, "/console")[0] == 200
+        with dev(port + CONSOLE_OFFSET), kazoo(f"127.0.0.1:{port + CONSOLE_OFFSET}") as zk:
+            assert zk.exists("/")
+            moved = re.search(r"has moved to http://127.0.0.1:(\d+)/", next(lines))
+            assert moved
+            assert ask(int(moved[1]) - CONSOLE_OFFSET, "/console")[0] == 200
+        first.terminate()
+        assert first.wait(PATIENCE_S) == 0
+
+
 def test_with_a_command_there_is_no_console_and_no_log(tmp_path):
     options = ("--replicas=1", f"--port={dev_port(1)}", f"--data={tmp_path}")
     done = run_coord("dev", *options, "--", "cat", str(tmp_path / "replica-1.toml"))
