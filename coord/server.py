@@ -285,7 +285,11 @@ class Server:
         """Record the fault on disk, so that the next start repairs it even after a crash."""
         self._end_writes()
         if isinstance(fault, OvertakenError):
-            self.warn(f"{fault}; it begins anew with a later one")
+            self.warn(
+                f"{fault}; it begins anew with a later one. This replica takes that higher start"
+                " number by itself; if the line recurs, stop the other process that runs with its"
+                " id"
+            )
             self._storage.log.outrun(fault.newest + STARTS_SKIPPED)
         elif self.config.has_other_voters:
             self._storage.distrust_tree(str(fault))
@@ -323,8 +327,9 @@ async def run(config: Config, join: Join | None = None) -> None:
                 return
             gc.unfreeze()  # let the collector free the old replica
     raise StopError(
-        f"{fault}. {RELOADS_MAX} repairs have not helped: check the disk and the memory, then start"
-        " this replica with an empty data folder while the others serve"
+        f"{fault}. {RELOADS_MAX} repairs have not helped, so the disk or the memory is probably"
+        " faulty: replace it, then start this replica with an empty data folder while the others"
+        " serve"
     )
 
 
@@ -404,8 +409,9 @@ def _go_on_alone(config: Config) -> None:
     if kept is not None:
         _warn(
             config.id,
-            "all other voters have lost their data, and the file names none: this replica founds"
-            f" a new ensemble from its own data; the old data are kept in {kept}",
+            "all other voters have lost their data, and the file names none: this replica is alone"
+            " in its configuration file, and founds a new ensemble from its own data; the old data"
+            f" are kept in {kept}. To have more replicas again, add them with `coord member add`",
         )
 
 

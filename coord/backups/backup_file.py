@@ -150,7 +150,9 @@ class BackupReader(ChunkReader):
     @property
     def summary(self) -> BackupSummary:
         """The summary; known after the first piece."""
-        assert self._summary is not None, "a backup's first piece must be read before its summary"
+        assert self._summary is not None, (
+            "a bug in coord: a backup's first piece must be read before its summary"
+        )
         return self._summary
 
     def take(self, chunk: bytes) -> tuple[Records, Records]:
@@ -164,12 +166,14 @@ class BackupReader(ChunkReader):
             term = int.from_bytes(stored[:4])
             self._sum += term
             if key == _STATE_ROW and term_of(Table.META, STATE_KEY, stored[4:-4]) != term:
-                raise BackupError("the backup's record with the tree's counters is damaged")
+                raise BackupError(
+                    "the backup's record with the tree's counters is damaged. Use another backup"
+                )
         found, told = shown_digest(self._sum), self.summary.digest
         if self.is_complete and found != told:
             raise BackupError(
                 f"the backup is damaged: its records have the digest {found}, but its header says"
-                f" {told}"
+                f" {told}. Use another backup"
             )
         return nodes, rows
 
@@ -195,14 +199,20 @@ def read(file: BinaryIO) -> Iterator[tuple[BackupReader, Records, Records]]:
         except BackupError:
             raise
         except StorageError as error:
-            raise BackupError(f"the backup's data is damaged: {error}") from error
+            raise BackupError(str(error)) from error
         yield reading, nodes, rows
         if reading.is_complete:
             if file.read(1):
-                raise BackupError("the file has further bytes after the end of the backup")
+                raise BackupError(
+                    "the file has further bytes after the end of the backup. Copy the file again,"
+                    " or use another backup"
+                )
             return
     expected = reading.summary.records
-    raise BackupError(f"the backup is cut short after {reading.records} of {expected} records")
+    raise BackupError(
+        f"the backup is cut short after {reading.records} of {expected} records. Copy the file"
+        " again, or use another backup"
+    )
 
 
 def shown_digest(digest: int) -> str:
@@ -212,7 +222,7 @@ def shown_digest(digest: int) -> str:
 
 def _without_key(stored: bytes) -> bytes:
     value = verified(_SETTINGS_ROW, stored)
-    assert value is not None, "a founded tree must have a record with its settings"
+    assert value is not None, "a bug in coord: a founded tree must have a record with its settings"
     return with_checksum(_SETTINGS_ROW, value[:4] + _keyless(value[4:]))
 
 
@@ -233,16 +243,19 @@ def without_key(entry: LogEntry) -> LogEntry:
 
 def _summary_in(line: bytes) -> BackupSummary:
     if not line.startswith(_MAGIC):
-        raise BackupError("the file does not begin as a backup of coord does")
+        raise BackupError(
+            "the file does not begin as a backup of coord does. Name a file that `coord backup` has"
+            " written, and decompress it first if it is compressed"
+        )
     number, _, rest = line.removeprefix(_MAGIC).partition(b" ")
     if number.isdigit() and int(number) > FORMAT:
         raise BackupError(
-            f"it has format {int(number)}, from a newer coord; this coord reads formats up to"
-            f" {FORMAT}, so upgrade it"
+            f"the backup has format {int(number)}, from a newer coord; this coord reads formats up"
+            f" to {FORMAT}, so upgrade coord"
         )
     checksum, _, text = rest.removesuffix(b"\n").partition(b" ")
     is_right = number == b"%d" % FORMAT and checksum == b"%08x" % crc32(text)
     if not is_right or not line.endswith(b"\n"):
-        raise BackupError("the backup's first line, the header, is damaged")
+        raise BackupError("the backup's first line, the header, is damaged. Use another backup")
     told = json.loads(text)
     return BackupSummary(**{each.name: told[each.name] for each in attrs.fields(BackupSummary)})

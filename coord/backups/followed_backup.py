@@ -225,12 +225,13 @@ class FollowedWriter:
         newest = self.newest
         if newest is None or (ensemble and shown_number(ensemble) != newest.summary.ensemble):
             raise GapError(
-                "the folder holds no backup of this ensemble; a new backup must come before its log"
+                "the folder holds no backup of this ensemble; coord takes a new backup before it"
+                " appends log entries"
             )
         if not self.is_in_place():
             raise GapError(
-                "the backup's log file was removed or truncated while it was written; a new backup"
-                " is needed"
+                "the backup's log file was removed or truncated while it was written; coord takes a"
+                " new backup by itself"
             )
         if not entries:
             return
@@ -239,8 +240,8 @@ class FollowedWriter:
             entry = jute.decode_all(LogEntry, data)
             if not _is_next(position, entry):
                 raise GapError(
-                    f"entry {entry.index} does not follow the last entry in the folder; a new"
-                    " backup is needed"
+                    f"entry {entry.index} does not follow the last entry in the folder; coord takes"
+                    " a new backup by itself"
                 )
             position = position_after(entry)
             parts.append(framed(data))
@@ -273,7 +274,7 @@ class FollowedWriter:
     def go_on_after_newest(self) -> None:
         """Continue after the newest backup, because entries before it are missing."""
         assert self.newest is not None, (
-            "the followed backup must hold a backup before its log can continue"
+            "a bug in coord: the followed backup must hold a backup before its log can continue"
         )
         self.go_on_at(self.newest.position)
 

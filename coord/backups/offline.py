@@ -84,7 +84,9 @@ def stopped_backup(path: Path, tell: Callable[[str], None]) -> Iterator[Backup]:
 
 def _backup_of(tree: TreeStore) -> Iterator[Backup]:
     backup = Backup.begin(tree, time.time_ns() // 1_000_000)
-    assert backup is not None, "a tree that is scrubbed and has a checkpoint must allow a backup"
+    assert backup is not None, (
+        "a bug in coord: a tree that is verified and has a checkpoint must allow a backup"
+    )
     yield backup
     backup.close()
 

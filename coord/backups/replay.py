@@ -88,8 +88,8 @@ class Replay:
                     f"{folder} holds no backup: name the folder of `coord backup --follow`"
                 )
             raise FollowedBackupError(
-                f"{folder} has no state that is so old: `coord backup check {folder}` lists the"
-                " times that can be restored"
+                f"{folder} has no state that is so old as the one that --at or --zxid names: `coord"
+                f" backup check {folder}` lists the times that can be restored"
             )
         self._backup = self._first_of(older)
         self.path = files.path(self._backup.number, "backup")

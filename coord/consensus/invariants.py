@@ -12,4 +12,6 @@ class BrokenInvariant(Exception):  # noqa: N818 - named for what happened
 def require(condition: bool, rule: str) -> None:  # noqa: FBT001 - the condition is the argument
     """Raise BrokenInvariant with the rule's text unless the condition holds."""
     if not condition:
-        raise BrokenInvariant(rule)
+        raise BrokenInvariant(
+            f"{rule}. This invariant is broken: a bug in coord, unless the disk or memory is faulty"
+        )

@@ -74,8 +74,8 @@ class LogEntry:
         at += _ENTRY_BYTES
         if not 0 <= size <= len(data) - at:
             raise ValueError(
-                f"the size of an entry's payload must be from 0 to the {len(data) - at} bytes that"
-                f" are left, not {size}"
+                "the log entries are damaged or cut off, and are refused: the size of an entry's"
+                f" payload must be from 0 to the {len(data) - at} bytes that are left, not {size}"
             )
         return LogEntry(index, epoch, kind, chain, data[at : at + size]), at + size
 

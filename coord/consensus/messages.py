@@ -328,11 +328,14 @@ def decode(data: bytes) -> Message:
     """Read a message that fills `data`; raise jute.DecodeError for anything else."""
     cls = MESSAGES.get(data[0]) if data else None
     if cls is None:
-        raise jute.DecodeError(f"a consensus message has the unknown type {data[:1]!r}")
+        raise jute.DecodeError(
+            f"a consensus message has the unknown type {data[:1]!r}; check that its sender runs a"
+            " compatible release"
+        )
     message, end = jute.decode(cls, data, 1)
     if end != len(data):
         raise jute.DecodeError(
             f"cannot decode {cls.__name__}: {len(data) - end} bytes are left over after its last"
-            " field"
+            " field; check that the replica that sent this message runs a compatible release"
         )
     return message

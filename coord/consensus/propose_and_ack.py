@@ -101,7 +101,10 @@ class Propose(_Tagged):
         """Read one; return it and where it ends."""
         epoch, initial, index, chain, commit_index, count = _unpack_propose(data, at)
         if count < 0:
-            raise ValueError(f"the number of entries must be at least 0, not {count}")
+            raise ValueError(
+                "the leader has sent a malformed Propose message, which is refused: its number of"
+                f" entries must be at least 0, not {count}"
+            )
         at += _PROPOSE_BYTES
         entries = []
         for _ in range(count):

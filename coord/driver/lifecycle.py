@@ -147,7 +147,13 @@ async def hand_over(
             )
         )
     elif not found:
-        tell(Line(Level.WARNING, "no successor took over; leaving without a leader"))
+        tell(
+            Line(
+                Level.WARNING,
+                "no successor took over; leaving without a leader. This replica was the leader and"
+                " stops now; the others elect a new leader by themselves, if enough of them run",
+            )
+        )
 
 
 async def _until_signal(

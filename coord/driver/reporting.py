@@ -74,7 +74,15 @@ class FileComparison:
     @property
     def warning(self) -> str:
         """The remaining differences; "" if there are none."""
-        return f"{DIFFERS}: {'; '.join(self._differences)}" if self._differences else ""
+        return (
+            (
+                f"{DIFFERS}: {'; '.join(self._differences)}. The ensemble's values apply: correct"
+                " the file, or change the ensemble with `coord member`, `coord quorum` or `coord"
+                " settings`"
+            )
+            if self._differences
+            else ""
+        )
 
     def compare(self) -> Iterator[Line]:
         """Compare the two when that is due, and yield a warning the first time."""

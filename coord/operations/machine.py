@@ -222,7 +222,8 @@ class StateMachine:
     def _check_long(self, layout: RequestLayout, frame: bytes) -> None:
         if self.settings.format_level < LONG_WRITES_LEVEL:
             raise BadArguments(
-                f"a write may have {LONG_WRITE_BYTES} bytes at most until all members are upgraded"
+                f"a write may have {LONG_WRITE_BYTES} bytes at most until all members are upgraded:"
+                " write less at once, or upgrade coord on every replica"
             )
         if isinstance(layout, MultiLayout):
             for count, _ in enumerate(layout.parts(frame, BODY_AT)):

@@ -190,7 +190,10 @@ def _fixed(context: Context, acl: bytes) -> bytes:
 def _refusal(flags: int, context: Context) -> ZooKeeperError:
     if flags in _TTL and not context.settings.ttl_nodes:
         return Unimplemented()
-    return BadArguments(f"the flags {flags} are not a create mode that this request allows")
+    return BadArguments(
+        f"the flags {flags} are not a create mode that this request allows: use 0 to 3 with create,"
+        " 4 with createContainer, and 5 or 6 with createTTL"
+    )
 
 
 def _ttl(context: Context, ttl_ms: int) -> int:

@@ -66,13 +66,17 @@ def next_configuration(
     if not is_whole:
         for number in _numbers(request.leaving or ""):
             if kept.pop(number, None) is None and not forgives:
-                raise WrongChangeError(f"replica {number} is not a member, so it cannot be removed")
+                raise WrongChangeError(
+                    f"replica {number} is not a member, so it cannot be removed: check the id with"
+                    " `coord status`"
+                )
     changed = attrs.evolve(now.alone, members=tuple(kept.values()))
     for line in _wanted_lines(request):
         changed = _with_line(changed, line, now, disks)
     if len(changed.members) > MEMBERS_MAX:
         raise WrongChangeError(
-            f"an ensemble may have at most {MEMBERS_MAX} members, not {len(changed.members)}"
+            f"an ensemble may have at most {MEMBERS_MAX} members, not {len(changed.members)}:"
+            " remove one before you add another"
         )
     if reason := fault(changed):
         raise WrongChangeError(reason)
@@ -149,7 +153,10 @@ def moved(now: Configuration, places: Mapping[int, tuple[str, str]]) -> Configur
 def fault(configuration: Configuration) -> str:
     """Say what is wrong with a configuration; "" when nothing is."""
     if not configuration.voters():
-        return "no voter is left: an ensemble needs at least one"
+        return (
+            "no voter is left after this change: an ensemble needs at least one, so keep or add a"
+            " voter"
+        )
     try:
         parse(configuration.quorums, configuration.voters())
     except QuorumError as error:
@@ -167,7 +174,7 @@ def _settings(encoded: bytes, key: str, value: str) -> bytes:
         try:
             algorithms = algorithms_in(value)
         except ValueError as error:
-            raise WrongChangeError(f"digest_algorithm: {error}") from None
+            raise WrongChangeError(f"digest_algorithm: {error}; correct that value") from None
         changed = settings.with_digest_algorithms(algorithms)
     elif value and not hash_size(value):
         raise WrongChangeError(

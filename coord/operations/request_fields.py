@@ -104,7 +104,8 @@ class PairLayout(RequestLayout):
                 number: int = data[end] if self._number_bytes == _BOOL else read_i32_be(data, end)
                 return data[start:end], number
         raise MarshallingError(
-            "the request ends within its path, or before the number that follows the path"
+            "the request is cut off: it ends within its path, or before the number that follows the"
+            " path; check the client library that sent it"
         )
 
 
@@ -147,13 +148,19 @@ class MultiLayout(RequestLayout):
     def _part(self, data: bytes, at: int) -> RequestLayout | None:
         """Read a header, and return the layout of its part; None at the end."""
         if at + _MULTI_HEADER_BYTES > len(data):
-            raise MarshallingError("the multi request ends before its closing header")
+            raise MarshallingError(
+                "the multi request ends before its closing header; check the client library that"
+                " sent it"
+            )
         if data[at + _INT]:
             return None
         opcode: int = read_i32_be(data, at)
         part = self._parts.get(opcode)
         if part is None:
-            raise MarshallingError(f"a multi cannot contain an operation with op code {opcode}")
+            raise MarshallingError(
+                f"a multi cannot contain an operation with op code {opcode}; send that operation as"
+                " a request of its own"
+            )
         return part
 
 
@@ -170,10 +177,14 @@ def _end(form: int, data: bytes, at: int) -> int:
             if length > 0:
                 end += length
             elif length < -1 or (length < 0 and form == _NEVER_NULL):
-                raise MarshallingError(f"a field of the request has the invalid length {length}")
+                raise MarshallingError(
+                    f"a field of the request has the invalid length {length}; check the client"
+                    " library that sent it"
+                )
     if end > len(data):
         raise MarshallingError(
-            f"a field needs {end - at} bytes, but the request has only {len(data) - at} left"
+            f"the request is cut off: a field needs {end - at} bytes, but the request has only"
+            f" {len(data) - at} left; check the client library that sent it"
         )
     return end
 

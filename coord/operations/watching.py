@@ -131,7 +131,10 @@ def _paths_in(frame: bytes, lists: tuple[_List, ...]) -> Iterator[tuple[_List, b
 
 def _number_at(frame: bytes, at: int, size: int) -> int:
     if at + size > len(frame):
-        raise MarshallingError("the setWatches request ends within a list of paths")
+        raise MarshallingError(
+            "the setWatches request ends within a list of paths; check the client library that sent"
+            " it"
+        )
     return int.from_bytes(frame[at : at + size], signed=True)
 
 

@@ -97,7 +97,9 @@ class Volume:
     def sentence(self) -> str:
         """Return a log line that says whether the volume is short."""
         space = self.space
-        assert space is not None, "the free space must be measured before it is described"
+        assert space is not None, (
+            "a bug in coord: the free space must be measured before it is described"
+        )
         free = (
             f"{space.free_bytes // MIB} MiB are free on its volume"
             f" and {space.reusable_bytes // MIB} MiB in {self._file}"

@@ -235,7 +235,10 @@ encode = consensus_messages.encode
 def decode(frame: bytes) -> Any:
     """Read a message; raises PeerMessageError."""
     if not frame:
-        raise PeerMessageError("a peer sent an empty frame instead of a message")
+        raise PeerMessageError(
+            "a peer sent an empty frame instead of a message; check that it runs a compatible"
+            " release"
+        )
     try:
         if frame[0] < 128:
             return consensus_messages.decode(frame)

@@ -340,7 +340,7 @@ class Replica:
         else:
             raise PeerMessageError(
                 f"a peer sent a {type(message).__name__} message, which is not allowed after the"
-                " greeting"
+                " greeting; check that it runs a compatible release"
             )
 
     def stored(self, number: int) -> None:
@@ -395,7 +395,7 @@ class Replica:
 
     def _apply(self, entry: LogEntry) -> None:
         assert entry.index == self.applied.index + 1, (
-            "log entries must be applied in order, each once"
+            "a bug in coord: log entries must be applied in order, each once"
         )
         machine, origin = self.machine, self.origin
         if entry.kind == _OPERATIONS:

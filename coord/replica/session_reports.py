@@ -159,8 +159,9 @@ class SessionTracker:
         self._unechoed = {each: first_ms for each, first_ms in listed if first_ms > echo.sent_ms}
         if echo.differs_at:
             raise StateDiffersError(
-                f"the state of replica {self._origin.replica} differs from the leader's "
-                f"after entry {echo.differs_at}"
+                f"the state of replica {self._origin.replica} differs from the leader's after entry"
+                f" {echo.differs_at}, so its znodes are discarded (check its memory and disk; if"
+                " they are sound, report a bug in coord)"
             )
 
     def has_lease(self, now_ms: int) -> bool:
@@ -237,8 +238,9 @@ class SessionTracker:
         in_contact.discard(self._origin.replica)
         if index := divergence.judge(in_contact, now_ms):
             raise StateDiffersError(
-                f"the state of replica {self._origin.replica}, the leader, differs from "
-                f"those of most others after entry {index}"
+                f"the state of replica {self._origin.replica}, the leader, differs from those of"
+                f" most others after entry {index}, so its znodes are discarded (check its memory"
+                " and disk; if they are sound, report a bug in coord)"
             )
 
     def _is_ensemble_short(self, leadership: Leadership, since_ms: int) -> bool:

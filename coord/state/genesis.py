@@ -170,7 +170,7 @@ def place_configuration(tree: DataTree) -> None:
 def put_configuration(tree: DataTree, text: bytes) -> None:
     """Write the contents of /zookeeper/config; its version stays -1, as in ZooKeeper."""
     old = tree.store.get(CONFIG_PATH)
-    assert old is not None, "a founded tree must have its settings stored"
+    assert old is not None, "a bug in coord: a founded tree must have its settings stored"
     stat = attrs.evolve(stat_of(old), mzxid=tree.zxid, mtime=tree.time_ms, data_length=len(text))
     head, data = new_head(NodeKind.PERSISTENT, 0, acl_of(old)), len(text).to_bytes(4) + text
     new = sealed(CONFIG_PATH, head + data + jute.encode(stat))

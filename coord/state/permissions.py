@@ -137,14 +137,18 @@ def fixed_acl(acl: bytes, identities: tuple[Id, ...], *, knows_sasl: bool = True
         if each.id.scheme == "auth":
             known = [who for who in identities if who.scheme in schemes - {"ip"}]
             if not known:
-                raise InvalidAcl("an ACL with the scheme 'auth' needs a client that has logged in")
+                raise InvalidAcl(
+                    "an ACL with the scheme 'auth' needs a client that has logged in: log in first,"
+                    " or name the users in the ACL"
+                )
             fixed += [Acl(each.perms, who) for who in known]
         elif each.id.scheme in schemes and _is_valid(each.id):
             fixed.append(each)
         else:
             raise InvalidAcl(
                 f"the ACL entry {each.id.scheme}:{each.id.id} has an unknown scheme or a malformed"
-                " id"
+                " id: write it as world:anyone, digest:USER:HASH, ip:ADDRESS, sasl:USER or"
+                " x509:SUBJECT"
             )
         if len(fixed) > ACL_ENTRIES_MAX:
             raise InvalidAcl(f"an ACL may have at most {ACL_ENTRIES_MAX} entries: use fewer")

@@ -367,10 +367,12 @@ class DataTree:
     def begin(self) -> UndoLog:
         """Record all changes until `commit` or `roll_back`."""
         assert not self.deferred, (
-            "a multi must begin without deferred changes: its rollback would lose them"
+            "a bug in coord: a multi must begin without deferred changes: its rollback would lose"
+            " them"
         )
         assert not self.usage, (
-            "a multi must begin without unsaved quota usage: its rollback would lose that"
+            "a bug in coord: a multi must begin without unsaved quota usage: its rollback would"
+            " lose that"
         )
         self._enter_grandchildren()
         counts = (self.node_count, self.ephemeral_count, self.data_bytes, self.sum)

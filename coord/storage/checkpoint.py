@@ -308,7 +308,8 @@ class CheckpointWriter:
         key = _PIECE.pack(number)
         if not self._open.put(key, with_checksum(key, piece), append=True, db=self._file.journal):
             raise DamagedTree(
-                "the tree is damaged: its journal was not empty when a checkpoint began"
+                "the tree is damaged: its journal was not empty when a checkpoint began; check the"
+                " disk"
             )
 
     def _merge(self) -> Iterator[bool]:
@@ -351,7 +352,8 @@ class CheckpointWriter:
     @property
     def _open(self) -> Transaction:
         assert self._transaction is not None, (
-            "a checkpoint needs an open transaction: fill() must come before commit()"
+            "a bug in coord: a checkpoint needs an open transaction: fill() must come before"
+            " commit()"
         )
         return self._transaction
 
@@ -384,7 +386,7 @@ def read_journal(file: TreeFile, transaction: Transaction) -> Memtable | None:
         stored = transaction.get(key, db=file.journal)
         piece = None if stored is None else verified(key, stored)
         if piece is None:
-            raise DamagedTree(f"piece {number} of the tree's journal is damaged")
+            raise DamagedTree(f"piece {number} of the tree's journal is damaged; check the disk")
         pieces.append(piece)
     data = b"".join(pieces)
     memtable = Memtable()

@@ -205,7 +205,8 @@ def _usable(path: Path) -> Iterator[None]:
         who = f" for user {unix.geteuid()}, who should own all of it" if is_denied else ""
         place = "" if error.filename in (None, str(path)) else f" ({error.filename})"
         raise DataFolderError(
-            f"The data folder {path} cannot be used: {error.strerror}{who}{place}."
+            f"The data folder {path} cannot be used: {error.strerror}{who}{place}. Check the path,"
+            " its permissions and the disk."
         ) from error
 
 

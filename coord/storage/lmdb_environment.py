@@ -231,7 +231,7 @@ def reading(part: str, damage: type[Damaged]) -> Iterator[None]:
     try:
         yield
     except lmdb.Error as error:
-        raise damage(f"the {part} is damaged: {error}") from error
+        raise damage(f"the {part} is damaged on disk: {error}; check the disk") from error
 
 
 def volume_bytes(path: Path) -> tuple[int, int]:
@@ -299,7 +299,8 @@ class Environment:
         file, length = self.path / DATA, self.pages_used * self.page_bytes
         if length > length_max:
             raise self._damage(
-                f"{file} is damaged: its header claims an impossible size of {length} bytes"
+                f"{file} is damaged: its header claims an impossible size of {length} bytes; check"
+                " the disk"
             )
         try:
             if file.stat().st_size < length:
@@ -346,7 +347,7 @@ class Environment:
     def failure(self, error: lmdb.Error) -> StorageError:
         """Translate LMDB's error during a write into damage or StorageFailed."""
         if isinstance(error, _DAMAGE):
-            return self._damage(f"{self.path} is damaged: {error}")
+            return self._damage(f"{self.path} is damaged: {error}; check the disk")
         return failure(error, self.path)
 
     def flush(self) -> None:

@@ -93,14 +93,18 @@ def meta_pages(data: mmap.mmap) -> tuple[MetaPage, MetaPage]:
     states = [first, _meta_page(data, 1, first.free.page_bytes)]
     older, newest = sorted(states, key=lambda state: state.number)
     if newest.number and states[newest.number & 1] is not newest:
-        raise Broken("the file's header is damaged: its two LMDB meta pages are swapped")
+        raise Broken(
+            "the file's header is damaged: its two LMDB meta pages are swapped; check the disk"
+        )
     return older, newest
 
 
 def _meta_page(data: mmap.mmap, place: int, page_bytes: int) -> MetaPage:
     start = place * page_bytes
     if start + 4096 > len(data):
-        raise Broken("the file is cut off within its LMDB meta pages")
+        raise Broken(
+            "the file is damaged: it is cut off within its LMDB meta pages; check the disk"
+        )
     number, _unused, kind, _lower, _upper = HEAD.unpack_from(data, start)
     at = start + HEAD_BYTES
     magic, version, address, _map_bytes = META.unpack_from(data, at)
@@ -111,7 +115,10 @@ def _meta_page(data: mmap.mmap, place: int, page_bytes: int) -> MetaPage:
     is_plain = (magic, version, number, kind, address) == (MAGIC, VERSION, place, META_PAGE, 0)
     is_sized = size >= 4096 and not size & (size - 1) and size == (page_bytes or size)
     if not is_plain or not is_sized or (free.flags, main.flags) != (INTEGER_KEYS, 0):
-        raise Broken(f"the file's header is damaged: page {place} is not a valid LMDB meta page")
+        raise Broken(
+            f"the file's header is damaged: page {place} is not a valid LMDB meta page; check the"
+            " disk"
+        )
     return MetaPage(free, main, last_page, transaction)
 
 
@@ -142,7 +149,8 @@ class PageChecker:
         # LMDB maps all pages when it opens a file. Only free pages may lie beyond the file's end.
         if state.last_page > len(data) // self._page_bytes + len(data) // PAGE.size:
             raise Broken(
-                f"the LMDB meta page claims {state.last_page} pages, too many for the file's size"
+                f"the file's header is damaged: the LMDB meta page claims {state.last_page} pages,"
+                " too many for the file's size; check the disk"
             )
         self._taken = bytearray(min(state.last_page, len(data) // self._page_bytes + 1) + 1)
         self._branches = self._leaves = self._overflow = 0
@@ -169,10 +177,14 @@ class PageChecker:
         for item in list(self.items(self._state.main)):
             if item.flags != HOLDS_TREE or item.size != TREE.size:
                 raise Broken(
-                    "LMDB's list of databases is damaged: it has an item that is not a database"
+                    "LMDB's list of databases is damaged: it has an item that is not a database;"
+                    " check the disk"
                 )
             if item.key not in databases:
-                raise Broken(f"the file holds the unknown LMDB database {item.key!r}")
+                raise Broken(
+                    f"the file holds the unknown LMDB database {item.key!r}, so it is damaged or"
+                    " not coord's; check the disk"
+                )
             found[item.key] = _tree_at(self._data, item.start)
         return found
 
@@ -180,11 +192,15 @@ class PageChecker:
         """Check that a value is not a database, and that its checksum is right."""
         if item.flags & HOLDS_TREE:
             raise Broken(
-                "an LMDB database is damaged: it holds another database where a value belongs"
+                "an LMDB database is damaged: it holds another database where a value belongs;"
+                " check the disk"
             )
         value = self._data[item.start : item.start + item.size] if has_checksum else b""
         if has_checksum and verified(item.key, value) is None:
-            raise Broken(f"the record {item.key!r} has a wrong checksum")
+            raise Broken(
+                f"the stored record {item.key!r} is damaged: it has a wrong checksum; check the"
+                " disk"
+            )
 
     def _check_free(self) -> None:
         """Check that all pages that are not in use are free, once each (property 5)."""
@@ -192,13 +208,14 @@ class PageChecker:
         for item in self.items(self._state.free):
             count = PAGE.unpack_from(self._data, item.start)[0] if item.size >= PAGE.size else -1
             if not 0 <= count < item.size // PAGE.size:
-                raise Broken("LMDB's list of free pages is damaged")
+                raise Broken("LMDB's list of free pages is damaged; check the disk")
             first = item.start + PAGE.size
             freed += memoryview(self._data[first : first + count * PAGE.size]).cast("Q")
         for number in freed:
             if number > self._state.last_page:
                 raise Broken(
-                    f"LMDB's list of free pages names page {number}, which is beyond the last page"
+                    f"LMDB's list of free pages is damaged: it names page {number}, which is beyond"
+                    " the last page; check the disk"
                 )
             if number < len(self._taken):
                 self._take(number)
@@ -206,7 +223,8 @@ class PageChecker:
         beyond = sum(number >= len(self._taken) for number in freed)
         if unused or len(self._taken) + beyond != self._state.last_page + 1:
             raise Broken(
-                "LMDB's page lists are damaged: a page is neither in use nor listed as free"
+                "LMDB's page lists are damaged: a page is neither in use nor listed as free; check"
+                " the disk"
             )
 
     def items(self, tree: BTree) -> Iterator[Item]:
@@ -216,19 +234,23 @@ class PageChecker:
         if tree.root == NO_ROOT:
             if tree.depth or tree.items:
                 raise Broken(
-                    "an LMDB database is damaged: it has no root page, but claims to have items"
+                    "an LMDB database is damaged: it has no root page, but claims to have items;"
+                    " check the disk"
                 )
         else:
             if not 0 < tree.depth <= _DEPTH_MAX:
                 raise Broken(
-                    f"an LMDB database is damaged: it claims the impossible depth {tree.depth}"
+                    f"an LMDB database is damaged: it claims the impossible depth {tree.depth};"
+                    " check the disk"
                 )
             previous = b""
             order = tree.flags & INTEGER_KEYS
             for item in self._below(tree.root, tree.depth, b"", None, order):
                 key = item.key[::-1] if order else item.key
                 if count and key <= previous:
-                    raise Broken("an LMDB database is damaged: its keys are out of order")
+                    raise Broken(
+                        "an LMDB database is damaged: its keys are out of order; check the disk"
+                    )
                 previous = key
                 count += 1
                 yield item
@@ -236,7 +258,7 @@ class PageChecker:
         if found != (tree.branches, tree.leaves, tree.overflow, tree.items):
             raise Broken(
                 "an LMDB database is damaged: it has other numbers of pages and items than its"
-                " header says"
+                " header says; check the disk"
             )
 
     def _below(
@@ -263,7 +285,9 @@ class PageChecker:
         for place, key in enumerate(keys):
             upper = keys[place + 1] if place + 1 < len(keys) else high
             if upper is not None and upper <= key:
-                raise Broken("an LMDB branch page is damaged: its keys are out of order")
+                raise Broken(
+                    "an LMDB branch page is damaged: its keys are out of order; check the disk"
+                )
         return keys, [low | flags << 32 for _start, low, flags, _key in nodes]
 
     def leaf(
@@ -275,14 +299,17 @@ class PageChecker:
             order = key[::-1] if integers else key
             if order < low or (high is not None and order >= high):
                 raise Broken(
-                    f"LMDB page {number} is damaged: it holds a key that belongs in another page"
+                    f"LMDB page {number} is damaged: it holds a key that belongs in another page;"
+                    " check the disk"
                 )
             yield self._item(start, key, flags, size)
 
     def _item(self, start: int, key: bytes, flags: int, size: int) -> Item:
         at = start + NODE_BYTES + len(key)
         if flags & ~(OVERFLOWS | HOLDS_TREE):
-            raise Broken(f"an LMDB item is damaged: it has the unknown flags {flags:#x}")
+            raise Broken(
+                f"an LMDB item is damaged: it has the unknown flags {flags:#x}; check the disk"
+            )
         if flags & OVERFLOWS:
             run = int(PAGE.unpack_from(self._data, at)[0])
             self._take_run(run, (HEAD_BYTES - 1 + size) // self._page_bytes + 1)
@@ -298,13 +325,14 @@ class PageChecker:
         start = first * self._page_bytes
         if start + needed * self._page_bytes > len(self._data):
             raise Broken(
-                "an LMDB item is damaged: its large value reaches beyond the end of the file"
+                "an LMDB item is damaged: its large value reaches beyond the end of the file; check"
+                " the disk"
             )
         number, _unused, kind, _lower, _upper = HEAD.unpack_from(self._data, start)
         count = int(RUN.unpack_from(self._data, start + 12)[0])
         is_inside = start + count * self._page_bytes <= len(self._data)
         if (number, kind) != (first, OVERFLOW) or count < needed or not is_inside:
-            raise Broken(f"LMDB page {first} is damaged: it has a wrong header")
+            raise Broken(f"LMDB page {first} is damaged: it has a wrong header; check the disk")
         for number in range(first, first + count):
             self._take(number)
         self._overflow += count
@@ -317,18 +345,18 @@ class PageChecker:
         if len(page) < page_bytes:
             raise Broken(
                 f"the file is cut short or damaged: LMDB page {number} lies beyond the end of the"
-                " file"
+                " file; check the disk"
             )
         lower = _unsigned(page, 12)
         upper = _unsigned(page, 14)
         count = (lower - HEAD_BYTES) >> 1
         is_such = read_i64_le(page, 0) == number and _unsigned(page, 10) == wanted
         if not is_such or lower & 1 or count < 1:
-            raise Broken(f"LMDB page {number} is damaged: it has a wrong header")
+            raise Broken(f"LMDB page {number} is damaged: it has a wrong header; check the disk")
         if not lower <= upper <= page_bytes:
             raise Broken(
                 f"LMDB page {number} is damaged: its header gives impossible bounds for its free"
-                " space"
+                " space; check the disk"
             )
         found: list[tuple[int, int, int, bytes]] = []
         filled = 0
@@ -336,7 +364,8 @@ class PageChecker:
             place = _unsigned(page, pointer)
             if not upper <= place <= page_bytes - NODE_BYTES:
                 raise Broken(
-                    f"LMDB page {number} is damaged: an item begins outside that page's data"
+                    f"LMDB page {number} is damaged: an item begins outside that page's data; check"
+                    " the disk"
                 )
             head: int = read_i64_le(page, place)
             low, flags, key_bytes = head & 0xFFFFFFFF, head >> 32 & 0xFFFF, head >> 48 & 0xFFFF
@@ -345,7 +374,8 @@ class PageChecker:
                 size += PAGE.size if flags & OVERFLOWS else low
             if place + size > page_bytes:
                 raise Broken(
-                    f"LMDB page {number} is damaged: an item reaches beyond the end of that page"
+                    f"LMDB page {number} is damaged: an item reaches beyond the end of that page;"
+                    " check the disk"
                 )
             filled += size + (size & 1)
             key_at = place + NODE_BYTES
@@ -353,17 +383,20 @@ class PageChecker:
         if filled != page_bytes - upper:
             raise Broken(
                 f"LMDB page {number} is damaged: its items do not take the space that its header"
-                " says"
+                " says; check the disk"
             )
         return found
 
     def _take(self, number: int) -> None:
         if number >= len(self._taken):
             raise Broken(
-                f"LMDB's index is damaged: page {number} is referenced, but is beyond the last page"
+                f"LMDB's index is damaged: page {number} is referenced, but is beyond the last"
+                " page; check the disk"
             )
         if self._taken[number]:
-            raise Broken(f"LMDB's index is damaged: page {number} is referenced twice")
+            raise Broken(
+                f"LMDB's index is damaged: page {number} is referenced twice; check the disk"
+            )
         self._taken[number] = 1
 
 

@@ -82,8 +82,8 @@ def _append(transaction: Transaction, database: Database, entries: Iterable[LogE
         value = records.packed_entry(entry)
         if not transaction.put(key, with_checksum(key, value), append=True, db=database):
             raise DamagedLog(
-                f"the log is damaged: it holds entries after entry {entry.index - 1}, which"
-                " should be its last"
+                f"the log is damaged: it holds entries after entry {entry.index - 1}, which should"
+                " be its last; check the disk"
             )
 
 
@@ -322,7 +322,7 @@ class DurableLog:
         if not self.base.index < first <= last <= self.last_index:
             raise IndexError(
                 f"entries {first}..{last} are not all in the log, which holds"
-                f" {self.base.index + 1}..{self.last_index}"
+                f" {self.base.index + 1}..{self.last_index}: read only entries in that range"
             )
         found: list[LogEntry] = []
         size = 0
@@ -384,7 +384,7 @@ class DurableLog:
             return False
         last += len(entries)
         assert not entries or entries[-1].index == last, (
-            "appended entries must leave no gap in the log"
+            "a bug in coord: appended entries must leave no gap in the log"
         )
         self._ends_ahead.append((hard, last))
         return True
@@ -415,7 +415,9 @@ class DurableLog:
         self._finish_all()
 
     def _hide(self, index: int) -> int:
-        assert self._transaction is None, "the log's entries must be checked before its first write"
+        assert self._transaction is None, (
+            "a bug in coord: the log's entries must be checked before its first write"
+        )
         self._hidden_last = self.last_index
         self._state.last_index = index - 1
         return index
@@ -432,7 +434,7 @@ class DurableLog:
         last = state.last_index
         if persist.truncate_after is not None:
             assert state.base.index <= persist.truncate_after, (
-                "the log must not be truncated below its base"
+                "a bug in coord: the log must not be truncated below its base"
             )
             self._delete(transaction, persist.truncate_after, last)
             last = min(last, persist.truncate_after)
@@ -440,7 +442,8 @@ class DurableLog:
             first, last = last + 1, last + len(persist.entries)
             has_gap = persist.entries[0].index != first or persist.entries[-1].index != last
             assert not has_gap, (
-                f"appended entries must leave no gap in the log, but they begin at {first}"
+                "a bug in coord: appended entries must leave no gap in the log, but they begin at"
+                f" {first}"
             )
             _append(transaction, self._entries, persist.entries)
         state.hard, state.last_index = persist.hard or state.hard, last
@@ -504,7 +507,7 @@ class DurableLog:
         try:
             stored = transaction.get(_index(index), db=self._entries)
         except lmdb.Error as error:
-            raise DamagedLog(f"the log is damaged: {error}") from error
+            raise DamagedLog(f"the log is damaged: {error}; check the disk") from error
         entry = records.unpacked_entry(index, stored)
         if entry is None:
             raise DamagedEntry(index)
@@ -515,7 +518,7 @@ class DurableLog:
             stored = self._reader.get(name, db=self._values)
         value = None if stored is None else verified(name, stored)
         if value is None and stored is not None:
-            raise DamagedLog(f"the record {name.decode()!r} of the log is damaged")
+            raise DamagedLog(f"the record {name.decode()!r} of the log is damaged; check the disk")
         return value
 
     def _number(self, name: bytes) -> int | None:
@@ -540,7 +543,7 @@ class DurableLog:
             count = int(self._reader.stat(self._entries)["entries"])
         if last - base != count:
             raise DamagedLog(
-                f"the log is damaged: it should hold the entries {base + 1} to {last}, but it"
-                f" holds {count} entries"
+                f"the log is damaged: it should hold the entries {base + 1} to {last}, but it holds"
+                f" {count} entries; check the disk"
             )
         return last

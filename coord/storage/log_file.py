@@ -137,14 +137,14 @@ class LogFile:
             hard = self._records(state).get(b"hard")
             if hard is not None and records.transaction_of(hard) != state.number:
                 raise Broken(
-                    f"the log file is damaged: LMDB transaction {state.number} points to the"
-                    " pages of another transaction"
+                    f"the log file is damaged: LMDB transaction {state.number} points to the pages"
+                    " of another transaction; check the disk"
                 )
             PageChecker(self._data, state).check(_DATABASES)
             if hard is None:
                 raise Broken(
-                    f"LMDB transaction {state.number} lacks the record with the replica's epochs"
-                    " (hard state)"
+                    f"the log file is damaged: LMDB transaction {state.number} lacks the record"
+                    " with the replica's epochs (hard state); check the disk"
                 )
 
     def secret(self) -> bytes:
@@ -164,7 +164,10 @@ class LogFile:
         for item in self._items(state, b"entries"):
             index += 1
             if item.key != records.INDEX.pack(index):
-                raise Broken(f"entry {index} is missing from its place in the log")
+                raise Broken(
+                    f"the log file is damaged: entry {index} is missing from its place in the log;"
+                    " check the disk"
+                )
             entry = records.unpacked_entry(index, self._stored(item))
             if entry is not None and intact == index - 1 and follows(chain, entry):
                 intact, chain = index, entry.chain
@@ -172,7 +175,7 @@ class LogFile:
         if 0 < reach.index < index:
             raise Broken(
                 f"the log file is damaged: it holds entries after entry {reach.index}, which it"
-                " records as its last"
+                " records as its last; check the disk"
             )
         if reach.index == intact > base.index and reach.chain != chain:
             intact -= 1

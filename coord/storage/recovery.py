@@ -116,7 +116,10 @@ def _choose_transaction(file: LogFile, flushed: int) -> int:
         file.flush()
         return following.number
     if newest.number < flushed < _ALL_FLUSHED:
-        raise Broken(f"LMDB transaction {flushed} is lost, although it was flushed to disk")
+        raise Broken(
+            f"the log's write in LMDB transaction {flushed} is lost, although it was flushed to"
+            " disk; check that the disk is sound and honours flushes"
+        )
 
     if newest.number <= flushed:
         file.check(newest)
@@ -128,7 +131,10 @@ def _choose_transaction(file: LogFile, flushed: int) -> int:
             file.renumber(lowered.number)  # damage had raised its number
             newest = lowered
         elif older.number < flushed:
-            raise Broken(f"LMDB transaction {flushed} is lost, although it was flushed to disk")
+            raise Broken(
+                f"the log's write in LMDB transaction {flushed} is lost, although it was flushed to"
+                " disk; check that the disk is sound and honours flushes"
+            )
         else:
             file.check(older)
             file.roll_back()
@@ -178,8 +184,8 @@ def _choose_frames(path: Path, frames: dict[int, Frame], marked: int) -> tuple[l
         return prefix, 0  # whatever follows is torn, and was never acknowledged
     if max(frames, default=-1) + 1 < flushed:
         raise DamagedLog(
-            f"the write-ahead file {path / AHEAD} is damaged or gone: some of the newest writes"
-            " are missing from this replica's disk"
+            f"the write-ahead file {path / AHEAD} is damaged or gone: some of the newest writes are"
+            " missing from this replica's disk; check the disk"
         )
     # Frames only append, and each has the full hard state: the damage costs nothing but entries.
     damaged = sum(sequence not in frames for sequence in range(flushed))
@@ -221,7 +227,7 @@ def _named_tree(folder: DataFolder, log: DurableLog, cache_bytes: int) -> TreeSt
     if not path.is_dir():
         raise DamagedTree(
             f"the tree is missing: the log names the folder {log.tree}, which is not in the data"
-            " folder"
+            " folder; check what has removed it"
         )
     return TreeStore.open(path, cache_bytes=cache_bytes)
 
@@ -233,7 +239,8 @@ def _check_fit(log: DurableLog, tree: TreeStore) -> None:
         fault = DamagedTree if point.index < log.base.index else DamagedLog
         raise fault(
             f"the tree does not fit the log: the tree stands at entry {point.index}, but the log"
-            f" begins after entry {log.base.index} and ends with entry {log.last_index}"
+            f" begins after entry {log.base.index} and ends with entry {log.last_index}; check"
+            " whether one of them is an older copy"
         )
     known = log.base
     if point.index > known.index:
@@ -243,7 +250,8 @@ def _check_fit(log: DurableLog, tree: TreeStore) -> None:
             return  # the tree may still be right; step 6 drops the damaged entry
     if known != point:
         raise DamagedLog(
-            f"the tree and the log differ at entry {point.index}, so they do not belong together"
+            f"the tree and the log differ at entry {point.index}, so they do not belong together;"
+            " check whether one of them comes from another data folder"
         )
 
 
@@ -258,7 +266,9 @@ def check_entries(
     point = tree.point
     warnings: list[str] = []
     if log.distrust:
-        warnings.append(f"{log.distrust}; the state is fetched from the leader anew")
+        warnings.append(
+            f"{log.distrust}; the state is fetched from the leader anew, which needs no action"
+        )
         point = log.base
     elif log.base.index < point.index:
         first = log.base.index + 1 if reads_all or log.damaged_frames else point.index
@@ -266,7 +276,7 @@ def check_entries(
             log.forget(point, tree.configuration)
             warnings.append(
                 "an entry of the log is damaged; the tree already holds its changes, so nothing is"
-                f" lost, and the log restarts after entry {point.index}"
+                f" lost, and the log restarts after entry {point.index}. Check the disk"
             )
     damaged = log.find_damage(point)
     # Where the log should end. Fast-path votes are stored after that, but are not part of the log.
@@ -277,9 +287,12 @@ def check_entries(
         if not may_fetch:
             raise DamagedEntry(damaged)
         warnings.append(
-            f"entry {damaged} of the log is damaged; this replica does not stand for election"
-            " until other replicas have sent that entry, or a leader has replaced it"
+            f"entry {damaged} of the log is damaged; this replica does not stand for election until"
+            " other replicas have sent that entry, or a leader has replaced it. That happens by"
+            " itself, but check the disk"
         )
     if log.damaged_frames and not warnings:
-        warnings.append("a write in log/ahead is damaged; it held no entry, so nothing is lost")
+        warnings.append(
+            "a write in log/ahead is damaged; it held no entry, so nothing is lost. Check the disk"
+        )
     return damaged, warnings

@@ -117,12 +117,16 @@ class SnapshotReader:
     def __next__(self) -> bytes:
         environment = self._file.environment
         if environment.is_closed:
-            raise TransferExpired("this replica replaced its tree during the transfer")
+            raise TransferExpired(
+                "this replica replaced its tree during the transfer, so the transfer must start"
+                " again"
+            )
         before_s, self._asked_s = self._asked_s, self._clock()
         if self._asked_s - before_s > IDLE_SECONDS_MAX:
             self.close()
             raise TransferExpired(
-                f"the receiver asked for no more data for {IDLE_SECONDS_MAX:.0f} s"
+                f"the receiver asked for no more data for {IDLE_SECONDS_MAX:.0f} s, so the transfer"
+                " must start again; check whether the receiver hangs"
             )
         if _free_bytes(environment) < self._room_min:
             self.close()
@@ -155,7 +159,9 @@ class SnapshotReader:
         with reading("tree", DamagedTree), self._view.transaction.cursor(db=database) as cursor:
             for key, stored in cursor.iternext():
                 if verified(key, stored) is None:
-                    raise DamagedTree(f"the tree's record with the key {key.hex()} is damaged")
+                    raise DamagedTree(
+                        f"the tree's record with the key {key.hex()} is damaged; check the disk"
+                    )
                 if kind is _Kind.ROWS:
                     stored = self._replaced.get(key, stored)
                 elif self._check_record is not None:
@@ -214,7 +220,8 @@ class ChunkReader:
                 case _Kind.HEAD:
                     if _FORMAT.unpack_from(body)[0] != FORMAT:
                         raise SnapshotError(
-                            "the snapshot has a format that this release of coord cannot read"
+                            "the snapshot has a format that this release of coord cannot read:"
+                            " upgrade coord"
                         )
                     self.checkpoint = Checkpoint.decode(body[_FORMAT.size :])
                 case _Kind.NODES | _Kind.ROWS:
@@ -223,12 +230,13 @@ class ChunkReader:
                 case _Kind.END:
                     if list(_COUNTS.unpack(body)) != self._counts:
                         raise SnapshotError(
-                            "records are missing: the snapshot has other counts than its last"
-                            " chunk says"
+                            "records are missing: the snapshot or backup has other counts than its"
+                            " last chunk says, so it is damaged. Use another copy"
                         )
         except struct_error as error:
             raise SnapshotError(
-                f"chunk {self._next_number} of the snapshot is malformed"
+                f"the snapshot or backup is damaged: chunk {self._next_number} is malformed. Use"
+                " another copy"
             ) from error
         self._kind = kind
         self._next_number += 1
@@ -236,20 +244,25 @@ class ChunkReader:
 
     def _opened(self, chunk: bytes) -> tuple[_Kind, bytes]:
         if len(chunk) < _FRAME.size:
-            raise SnapshotError("a chunk of the snapshot is too short for its header")
+            raise SnapshotError(
+                "the snapshot or backup is damaged: a chunk is too short for its header. Use"
+                " another copy"
+            )
         checksum, number, kind = _FRAME.unpack_from(chunk)
         if checksum != crc32(memoryview(chunk)[_NUMBER_AT:]):
             raise SnapshotError(
-                f"chunk {self._next_number} of the snapshot is damaged: its checksum is wrong"
+                f"the snapshot or backup is damaged: in chunk {self._next_number}, the checksum is"
+                " wrong. Use another copy"
             )
         if number != self._next_number:
             raise SnapshotError(
-                f"chunk {number} of the snapshot came where chunk {self._next_number} was due"
+                f"the snapshot or backup is damaged: chunk {number} came where chunk"
+                f" {self._next_number} was due. Use another copy"
             )
         if kind not in _NEXT_KINDS[self._kind]:
             raise SnapshotError(
-                f"chunk {number} of the snapshot is of a kind that cannot follow the chunk before"
-                " it"
+                f"the snapshot or backup is damaged: chunk {number} is of a kind that cannot follow"
+                " the chunk before it. Use another copy"
             )
         return _Kind(kind), chunk[_FRAME.size :]
 
@@ -286,7 +299,7 @@ class SnapshotWriter(ChunkReader):
     def finish(self, checkpoint: Checkpoint | None = None) -> Checkpoint:
         """Make the tree durable, and close it. A caller that used `put` passes the checkpoint."""
         assert checkpoint is not None or self.is_complete, (
-            "a snapshot must not be finished before its last chunk has come"
+            "a bug in coord: a snapshot must not be finished before its last chunk has come"
         )
         checkpoint = checkpoint or self.checkpoint
         transaction = self._environment.write()
@@ -312,7 +325,8 @@ class SnapshotWriter(ChunkReader):
         if added != len(records):
             transaction.abort()
             raise SnapshotError(
-                f"the snapshot's records from the key {records[0][0].hex()} on are not in order"
+                f"the snapshot or backup is damaged: its records from the key {records[0][0].hex()}"
+                " on are not in order. Use another copy"
             )
         self._environment.commit(transaction)
 
@@ -328,6 +342,9 @@ def _records_in(body: bytes) -> Records:
         stored = body[at : at + value_length]
         at += value_length
         if at > len(body) or verified(key, stored) is None:
-            raise SnapshotError(f"the snapshot's record with the key {key.hex()} is damaged")
+            raise SnapshotError(
+                f"the snapshot or backup is damaged: its record with the key {key.hex()} is cut off"
+                " or has a wrong checksum. Use another copy"
+            )
         records.append((key, stored))
     return records

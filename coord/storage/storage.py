@@ -115,7 +115,9 @@ class Storage:
 
     def discard(self, name: str) -> None:
         """Remove a received tree that is not needed."""
-        assert name != self.log.tree, "the tree that the log names as valid must not be discarded"
+        assert name != self.log.tree, (
+            "a bug in coord: the tree that the log names as valid must not be discarded"
+        )
         self.folder.remove_tree(name)
 
     def install(self) -> None:

@@ -302,13 +302,13 @@ class TreeStore(Store):
         This takes constant time. Run the returned writer to its end, then call `finish`.
         """
         assert self._flush is None, (
-            "a checkpoint must not begin before the previous one has finished"
+            "a bug in coord: a checkpoint must not begin before the previous one has finished"
         )
         assert point.index >= self.point.index, (
-            "a checkpoint must not be older than the previous one"
+            "a bug in coord: a checkpoint must not be older than the previous one"
         )
         assert self.file.scrub is None, (
-            "a checkpoint must not begin before the tree's scrub is done"
+            "a bug in coord: a checkpoint must not begin before the tree's scrub is done"
         )
         self._frozen, self._active = self._active, Memtable()
         self._frozen_records = self._frozen.records
@@ -320,8 +320,12 @@ class TreeStore(Store):
 
     def finish(self, writer: CheckpointWriter) -> None:
         """Finish a written checkpoint: its changes are read from LMDB from now on."""
-        assert writer is self._flush, "only the checkpoint that was begun can be finished"
-        assert writer.is_done, "a checkpoint must be completely written before it is finished"
+        assert writer is self._flush, (
+            "a bug in coord: only the checkpoint that was begun can be finished"
+        )
+        assert writer.is_done, (
+            "a bug in coord: a checkpoint must be completely written before it is finished"
+        )
         self._view.drop()
         self._view = TreeView(self.file)
         self._bounds = NameBounds(self._view.transaction, self.file.nodes)
@@ -370,7 +374,9 @@ class TreeStore(Store):
 
     def _key_paths(self, row: bytes) -> None:
         secret = row[_CHECKSUM_SPACE:]
-        assert self._path_key in (None, secret), "the tree's path key must never change"
+        assert self._path_key in (None, secret), (
+            "a bug in coord: the tree's path key must never change"
+        )
         self._path_key = secret
         self.file.keys = PathKeys(secret)
 
@@ -389,7 +395,7 @@ class TreeStore(Store):
             try:
                 self._bounds.note_miss(parent, self.file.keys)
             except lmdb.Error as error:
-                raise DamagedTree(f"the tree is damaged: {error}") from error
+                raise DamagedTree(f"the tree is damaged: {error}; check the disk") from error
         return record
 
     def _read_row(self, row: bytes) -> bytes | None:
@@ -401,7 +407,7 @@ class TreeStore(Store):
             try:
                 stored = self._view.transaction.get(row, None, self.file.rows)
             except lmdb.Error as error:
-                raise DamagedTree(f"the tree is damaged: {error}") from error
+                raise DamagedTree(f"the tree is damaged: {error}; check the disk") from error
             value = None if stored is None else verified_row(row, stored)
             self._cache.add(row, value)
         return value

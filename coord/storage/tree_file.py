@@ -147,7 +147,9 @@ class TreeFile:
             return None
         value = verified(name, stored)
         if value is None:
-            raise DamagedTree(f"the record {name.decode()!r} of the tree is damaged")
+            raise DamagedTree(
+                f"the record {name.decode()!r} of the tree is damaged; check the disk"
+            )
         return value
 
 
@@ -189,12 +191,14 @@ class TreeView:
         try:
             stored = self.transaction.get(key, None, file.nodes)
         except lmdb.Error as error:
-            raise DamagedTree(f"the tree is damaged: {error}") from error
+            raise DamagedTree(f"the tree is damaged: {error}; check the disk") from error
         if stored is None:
             return None
         value = verified(key, stored)
         if value is None:
-            raise DamagedTree(f"the stored record of the znode {shown(path)} is damaged")
+            raise DamagedTree(
+                f"the stored record of the znode {shown(path)} is damaged; check the disk"
+            )
         return record_in(key, value)
 
     def names(self, path: bytes, changed: dict[bytes, bool]) -> Generator[bytes, None, None]:
@@ -251,7 +255,7 @@ class TreeView:
                         return
                     yield item
         except lmdb.Error as error:
-            raise DamagedTree(f"the tree is damaged: {error}") from error
+            raise DamagedTree(f"the tree is damaged: {error}; check the disk") from error
 
 
 _BYTES_MAX: Final = 1 << 20
@@ -300,7 +304,9 @@ class NameBounds:
 def _verified_child(parent: bytes, key: bytes, stored: bytes) -> bytes:
     value = verified(key, stored)
     if value is None:
-        raise DamagedTree(f"the stored record of a child of the znode {shown(parent)} is damaged")
+        raise DamagedTree(
+            f"the stored record of a child of the znode {shown(parent)} is damaged; check the disk"
+        )
     return value
 
 
@@ -308,7 +314,9 @@ def verified_row(row: bytes, stored: bytes) -> bytes:
     """Return a row's value without its checksum; raises DamagedTree."""
     value = verified(row, stored)
     if value is None:
-        raise DamagedTree(f"a row of the tree's table {Table(row[0]).name} is damaged")
+        raise DamagedTree(
+            f"a row of the tree's table {Table(row[0]).name} is damaged; check the disk"
+        )
     return value
 
 

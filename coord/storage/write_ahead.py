@@ -197,7 +197,8 @@ class WriteAhead:
     def follow(self, number: int) -> None:
         """Begin a new cycle after a flushed transaction that has taken over all frames."""
         assert not self._under_way, (
-            "the write-ahead file must have no write under way when a cycle begins (rule 3)"
+            "a bug in coord: the write-ahead file must have no write under way when a cycle begins"
+            " (rule 3)"
         )
         self.cycle = Cycle(number, self.cycle.secret)
         self.count = self._end = self._staged_entries = 0

@@ -107,12 +107,16 @@ def _port(text: str, written: str) -> int:
 def _host_fault(host: str) -> str:
     """Say what is wrong with a host; "" if it may go to a resolver."""
     if ":" in host:
-        return "" if _is_ipv6(host) else f"{_shown(host)} is not an IPv6 address"
+        return (
+            ""
+            if _is_ipv6(host)
+            else (f'{_shown(host)} is not an IPv6 address: write one as in "[::1]:2181"')
+        )
     if not host:
         return 'the host is missing: write "host:port"'
     for char in host:
         if not _is_host_character(char):
-            return f"{char!r} is not allowed in a host name"
+            return f"{char!r} is not allowed in a host name: remove it"
     if host.strip("0123456789.") == "" and host not in IN_SHORT:
         try:
             ipaddress.IPv4Address(host)

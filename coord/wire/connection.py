@@ -169,7 +169,8 @@ class ServerConnection:
             return self._greeting()
         if len(self._kept) > KEPT_BYTES_MAX:
             raise FrameError(
-                f"the client sent over {KEPT_BYTES_MAX} bytes before its session was attached"
+                f"the client sent over {KEPT_BYTES_MAX} bytes before its session was attached; it"
+                " must wait for the answer to its ConnectRequest before it sends so much"
             )
         return []
 
@@ -201,8 +202,8 @@ class ServerConnection:
             self._state = SERVER_TRANSITIONS[self._state, step]
         except KeyError:
             raise StateError(
-                f"internal error: the step {step.name} is not allowed in the connection's state"
-                f" {self._state.name}"
+                f"internal error in coord, please report it: the step {step.name} is not allowed in"
+                f" the connection's state {self._state.name}"
             ) from None
         if self._state is ServerState.CLOSED:
             self._kept = bytearray()
@@ -363,15 +364,17 @@ class ClientConnection:
             self._state = CLIENT_TRANSITIONS[self._state, step]
         except KeyError:
             raise StateError(
-                f"internal error: the step {step.name} is not allowed in the connection's state"
-                f" {self._state.name}"
+                f"internal error in coord, please report it: the step {step.name} is not allowed in"
+                f" the connection's state {self._state.name}"
             ) from None
 
 
 def _reply_or_notification(frame: bytes) -> Reply | Notification:
     if len(frame) < _REPLY_HEADER_BYTES:
         raise FrameError(
-            f"the server sent a reply of {len(frame)} bytes, which is too short for its header"
+            f"the server sent a reply of {len(frame)} bytes, which is too short for its header; the"
+            " client drops this connection and reconnects. If it recurs, check that the address is"
+            " that of coord or ZooKeeper"
         )
     xid, zxid, error = read_i32_be(frame, 0), read_i64_be(frame, 4), read_i32_be(frame, 12)
     if xid == Xid.NOTIFICATION:

@@ -28,7 +28,10 @@ def directives(token: bytes) -> dict[bytes, bytes]:
     while at < len(token):
         directive = _DIRECTIVE.match(token, at)
         if directive is None:
-            raise ValueError("the SASL token is not a DIGEST-MD5 list of name=value pairs")
+            raise ValueError(
+                "the SASL token is not a DIGEST-MD5 list of name=value pairs: configure both sides"
+                " for the mechanism DIGEST-MD5"
+            )
         name, quoted, plain = directive.groups()
         found[name] = plain if quoted is None else re.sub(rb"\\(.)", rb"\1", quoted)
         at = directive.end()
@@ -43,7 +46,8 @@ def answer(user: str, password: str, challenge: bytes, cnonce: bytes) -> tuple[b
     asked = directives(challenge)
     if asked.get(b"realm") != REALM or not asked.get(b"nonce"):
         raise ValueError(
-            "the server's SASL challenge lacks the nonce or ZooKeeper's DIGEST-MD5 realm"
+            "the server's SASL challenge lacks the nonce or ZooKeeper's DIGEST-MD5 realm, so the"
+            " server does not offer that login: use the scheme 'digest'"
         )
     given = {
         b"username": user.encode(),

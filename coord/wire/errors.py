@@ -222,6 +222,10 @@ def error_for(code: int, *details: object) -> ZooKeeperError:
     cls = ERRORS.get(code)
     if cls is not None:
         return cls(*details)
-    error = ZooKeeperError(f"the server answered with the unknown error code {code}", *details)
+    error = ZooKeeperError(
+        f"the server answered with the unknown error code {code}: look the code up in the server's"
+        " documentation, or upgrade this client",
+        *details,
+    )
     vars(error)["code"] = code
     return error

@@ -79,7 +79,9 @@ class FrameBuffer:
             length: int = read_i32_be(data, at)
             if not least <= length <= limit:
                 raise FrameError(
-                    f"{self._what} has {length} bytes, but must have {least} to {limit}"
+                    f"{self._what} has {length} bytes, but must have {least} to {limit}, so the"
+                    " connection is closed: send less data at once, or check that both sides speak"
+                    " ZooKeeper's protocol"
                 )
             end = start + length
             if end > size:

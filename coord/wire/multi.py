@@ -74,7 +74,10 @@ class MultiRequest:
     @operations.validator
     def _of_one_kind(self, _attribute: object, operations: tuple[MultiOperation, ...]) -> None:
         if len({each.opcode in READS for each in operations}) > 1:
-            raise ValueError("a multi request must contain either only reads or only writes")
+            raise ValueError(
+                "a multi request must contain either only reads or only writes: send them as two"
+                " requests"
+            )
 
     def to_jute(self) -> bytes:
         """Return the bytes of the request."""
@@ -143,14 +146,18 @@ def _decode_parts(
     while True:
         if at + _HEADER.size > len(data):
             raise jute.DecodeError(
-                "the multi request or reply is cut off: its closing header is missing"
+                "the other side has sent a multi request or reply that is cut off, and is refused:"
+                " its closing header is missing"
             )
         number, is_done, _error = _HEADER.unpack_from(data, at)
         at += _HEADER.size
         if is_done:
             return tuple(parts), at
         if number not in classes:
-            raise jute.DecodeError(f"op code {number} is not allowed in a multi request or reply")
+            raise jute.DecodeError(
+                "the other side has sent a malformed multi request or reply, which is refused: op"
+                f" code {number} is not allowed in it"
+            )
         opcode, body = _OPCODES[number], None
         if classes[opcode] is not None:
             body, at = jute.decode(classes[opcode], data, at)

@@ -25,6 +25,8 @@ CHANGED = "the certificates have changed: new connections use the new ones"
 DIFFERS = (
     "the configuration file differs from the ensemble's configuration:"
     ' quorums = "simple L=2 R=1" in the file, "majority" in the ensemble'
+    ". The ensemble's values apply: correct the file, or change the ensemble with `coord member`,"
+    " `coord quorum` or `coord settings`"
 )
 
 

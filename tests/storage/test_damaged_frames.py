@@ -83,7 +83,7 @@ def test_a_damaged_promise_costs_nothing_when_a_later_frame_repeats_it(storage, 
     storage = start()
     assert (storage.log.hard.promised, storage.log.last_index) == (5, 3)
     assert storage.warnings == [
-        "a write in log/ahead is damaged; it held no entry, so nothing is lost"
+        "a write in log/ahead is damaged; it held no entry, so nothing is lost. Check the disk"
     ]
 
 

@@ -90,7 +90,7 @@ def test_entries_that_are_not_in_a_row_are_a_damaged_log(file):
     size = b"\x08\x00"  # of the key, before the key
     renamed = data.replace(size + (10).to_bytes(8, "big"), size + (42).to_bytes(8, "big"))
     file.write_bytes(renamed)
-    with pytest.raises(DamagedLog, match=r"holds 10 entries$"):
+    with pytest.raises(DamagedLog, match="holds 10 entries;"):
         recovery.open_log(file.parent)
 
 

@@ -147,12 +147,7 @@ def check(file: Path, *, as_json: bool, rehearse: bool) -> None:
     Exit status 1: the backup is damaged, or the rehearsal fails.
     """
     ends: Ends = {
-        BackupError: (
-            REFUSED,
-            lambda error: (
-                f"{file} is not an intact backup: {error}. Use another backup, or take a new one"
-            ),
-        ),
+        BackupError: (REFUSED, lambda error: f"{file} is not an intact backup: {error}"),
         (StorageError, NewerReleaseError): (REFUSED, lambda e: f"the rehearsal has failed: {e}"),
         OSError: (REFUSED, lambda e: f"{e.filename or file} cannot be used: {e.strerror}"),
     }

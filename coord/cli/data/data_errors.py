@@ -19,10 +19,7 @@ def data_errors(
     """
     named = place or source
     shared: Ends = {
-        BackupError: (
-            REFUSED,
-            lambda error: f"{source} is not an intact backup: {error}. Use another backup",
-        ),
+        BackupError: (REFUSED, lambda error: f"{source} is not an intact backup: {error}"),
         FollowedBackupError: (WRONG, str),
         DataFolderError: (unusable, str),
         DamagedTree: (REFUSED, lambda error: f"{error}. Use another replica's data, or a backup"),

@@ -57,7 +57,10 @@ REFUSALS: Final[dict[int, tuple[int, str]]] = {
     errors.NotEmpty.code: (409, CHANGED),
     errors.NoNode.code: (
         409,
-        "somebody has deleted {} or its parent meanwhile, so nothing was written",
+        (
+            "somebody has deleted {} or its parent meanwhile, so nothing was written. Reload the"
+            " page"
+        ),
     ),
     errors.NoAuth.code: (
         403,
@@ -65,7 +68,10 @@ REFUSALS: Final[dict[int, tuple[int, str]]] = {
     ),
     errors.NoChildrenForEphemerals.code: (
         400,
-        "{} was not created: an ephemeral znode cannot have children, and its parent is ephemeral",
+        (
+            "{} was not created: an ephemeral znode cannot have children, and its parent is"
+            " ephemeral. Choose a persistent parent"
+        ),
     ),
     errors.QuotaExceeded.code: (
         507,
@@ -140,7 +146,7 @@ class ConsoleSession:
         """Return the reply's body; raises ZooKeeperError, EncodeError, BrokenResourceError."""
         reply = await self._exchange(self._protocol.encode_request(int(xid), int(opcode), request))
         assert isinstance(reply, Reply), (
-            "the console's session sets no watch, so it must get only replies"
+            "a bug in coord: the console's session sets no watch, so it must get only replies"
         )
         if reply.error:
             raise errors.error_for(reply.error)
@@ -295,12 +301,20 @@ class ConsoleEdits:
                     has_begun = True
                     yield session
         except errors.ZooKeeperError as error:
-            other = 400, f"{{}} was not written: the replica refused with {type(error).__name__}"
+            other = (
+                400,
+                (
+                    "{} was not written: the replica refused with the ZooKeeper error"
+                    f" {type(error).__name__}. Check the path and the data"
+                ),
+            )
             status, text = REFUSALS.get(error.code, other)
             raise NotShownError(status, text.format(path)) from None
         except jute.EncodeError:
             raise NotShownError(
-                413, f"the write to {path} is too large: it must be a little under 1 MiB"
+                413,
+                f"the write to {path} is too large: its data must be a little under 1 MiB. Write"
+                " less, or split the data over several znodes",
             ) from None
         except (trio.TooSlowError, trio.BrokenResourceError):
             outcome = "the write may still happen" if has_begun else "nothing was written"
@@ -329,7 +343,9 @@ async def _run(job: dict[str, Any], turn: trio.Lock) -> dict[str, Any]:
     except (OSError, CalledProcessError) as error:
         why = text_of(getattr(error, "stderr", b"")).strip().rpartition("\n")[2] or error
         raise NotShownError(
-            500, f"the subprocess that computes histories and differences has failed: {why}"
+            500,
+            f"the subprocess that computes histories and differences has failed: {why}. Try again;"
+            " if it fails again, check this host's memory, or use `coord history`",
         ) from None
     result: dict[str, Any] = json.loads(done.stdout)
     if "error" in result:

@@ -57,11 +57,22 @@ def history(folder: str, path: str, identities: list[list[str]], zxid: int | Non
     except NoSuchVersion as error:
         return {"status": 404, "error": str(error)}
     except (StorageError, NewerReleaseError, ValueError, OSError) as error:
-        return {"status": 503, "error": f"the backup in console_history cannot be read: {error}"}
+        return {
+            "status": 503,
+            "error": (
+                f"the backup in console_history cannot be read: {error}. Check that folder with"
+                " `coord backup check`"
+            ),
+        }
     changes = [each for each in past.events if isinstance(each, ZnodeChange)]
     last = (changes[-1].after or changes[-1].before) if changes else None
     if not (is_readable(last) and is_readable(wanted)):
-        return {"status": 403, "error": f"the ACL of {path} does not let this user read it"}
+        return {
+            "status": 403,
+            "error": (
+                f"the ACL of {path} does not let this user read it. Sign in as a user who may"
+            ),
+        }
     if wanted is not None:
         return {
             "data": b64encode(wanted.data).decode(),

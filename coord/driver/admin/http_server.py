@@ -166,7 +166,9 @@ class Admin:
                 body += event.data
                 if len(body) > BODY_BYTES_MAX:
                     raise h11.RemoteProtocolError(
-                        f"the request's body is too long: the limit is {BODY_BYTES_MAX} bytes", 413
+                        f"the request's body is too long: the limit is {BODY_BYTES_MAX} bytes, so"
+                        " send less",
+                        413,
                     )
             else:
                 return request if isinstance(event, h11.EndOfMessage) else None, bytes(body)

@@ -135,14 +135,19 @@ class Neighbours:
                     while len(answer) < ANSWER_BYTES_MAX and (piece := await stream.receive_some()):
                         answer += piece
             return bytes(answer)
-        raise ConnectionError(f"no answer within {ANSWER_WITHIN_S:g} s")
+        raise ConnectionError(
+            f"no answer within {ANSWER_WITHIN_S:g} s; check that replica's process and the network"
+        )
 
 
 async def _connected(member: EnsembleMember, context: ssl.SSLContext | None) -> trio.abc.Stream:
     """Connect as a client does. A replica's certificate names the host of its peer address."""
     sock = await connect(Address.parse(member.client_address))
     if sock is None:
-        raise ConnectionError("connection refused, or no route")
+        raise ConnectionError(
+            "connection refused, or no route; check that the replica runs, and that this host can"
+            " reach its client port"
+        )
     stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
     if context is None:
         return stream

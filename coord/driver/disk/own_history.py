@@ -113,7 +113,10 @@ class HistoryKeeper:
                 await self._pause(str(error))
 
     async def _pause(self, reason: str) -> None:
-        self._fault = f"the replica has paused recording its history: {reason}"
+        self._fault = (
+            f"the replica has paused recording its history: {reason}. It resumes by itself once the"
+            " cause is gone"
+        )
         self._complain(self._fault)
         await trio.sleep(PAUSE_S)
 
@@ -237,7 +240,13 @@ class HistoryQueries:
                         query.answer = file
                         await trio.sleep_forever()
                 except (OSError, CalledProcessError) as error:
-                    told = {"error": lack or f"the replica cannot read its history: {error}"}
+                    told = {
+                        "error": lack
+                        or (
+                            f"the replica cannot read its history: {error}. Try again; if it fails"
+                            " again, check the replica's disk and log"
+                        )
+                    }
                     query.answer = io.BytesIO(json.dumps(told).encode())
                     await trio.sleep_forever()
         finally:

@@ -77,7 +77,9 @@ class ClientOutput:
                 return
         elif connection.outbox_bytes > connection.outbox_bytes_max:
             self._clients.refusal_log.cut_off(
-                connection, "it does not read its watch events, so too many have piled up"
+                connection,
+                "it does not read its watch events, so too many have piled up; check whether that"
+                " program hangs",
             )
             self.close()
             return

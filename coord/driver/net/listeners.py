@@ -90,7 +90,8 @@ class Listener:
     def _note(self, error: OSError) -> None:
         if error.errno in SCARCE:
             self._complain(
-                f"connections are refused because of a limit of this host: {error.strerror}"
+                f"connections are refused because of a limit of this host: {error.strerror}. Raise"
+                " that limit (`ulimit -n` or LimitNOFILE for open files), or reduce the connections"
             )
 
     def _turn_away(self) -> None:

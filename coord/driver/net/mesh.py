@@ -56,7 +56,8 @@ REFUSED_PAUSE_S: Final = 1.0
 """The pause after a bad certificate or an unknown name, which nobody fixes at once."""
 MUTE: Final = (
     "the connection is accepted, but no replica answers: the replica is paused or still starting,"
-    " or a proxy in front of it does not reach it"
+    " or a proxy in front of it does not reach it. This replica keeps trying; if it lasts, check"
+    " that replica and any proxy"
 )
 
 
@@ -246,7 +247,10 @@ class Mesh:
     def _allows_plain(self, peer: int) -> bool:
         """Allow the link, but warn: plain links are only meant for the switch to TLS."""
         key = f'tls_peers = "{self._config.tls_peers}"'
-        self._complain(f"the link with replica {peer} is not encrypted, as {key} allows")
+        self._complain(
+            f"the link with replica {peer} is not encrypted, as {key} allows. Once all replicas use"
+            " TLS, remove tls_peers from their files"
+        )
         return True
 
     def _names_replica(self, tls: TlsSocket, peer: int) -> bool:
@@ -256,7 +260,10 @@ class Mesh:
     def _refused(self, link: Link, error: PeerMessageError) -> None:
         address = link.transport.address
         if link.ready:
-            self._warn(f"replica {link.peer} at {address}: {error}")
+            self._warn(
+                f"replica {link.peer} at {address}: {error}. The link to that replica is closed,"
+                " and is opened again by itself"
+            )
         else:  # a stranger may repeat this at will, so log it only once
             self._complain(
                 f"refused a link from {host_of(address)}: it is not a replica. Clients must use"

@@ -33,6 +33,7 @@ ABSENT: Final = frozenset({errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
 HINTS: Final = {
     errno.EINVAL: 'a link-local address needs its interface, as in "[fe80::1%eth0]:2888"',
     errno.EACCES: "this user may not listen at ports below 1024: choose a higher port",
+    errno.EADDRINUSE: "stop the process that listens there, or choose another port",
 }
 """Hints that the system's messages lack."""
 NOT_SENT_BYTES: Final = 128 << 10
@@ -66,12 +67,14 @@ def listen(key: str, address: Address, port: int | None = None) -> list[socket.s
 
     `key` is the address's configuration key. `port` overrides its port; 0 takes any free one.
     """
-    where = f"{key}: cannot listen on {address}"
     port = address.port if port is None else port
     try:
         found = _places(dns.look_up_blocking(address.host), port)
     except (OSError, UnicodeError) as error:
-        fault = f"{where}: the host name cannot be resolved ({_reason(error)})"
+        fault = (
+            f"{key}: cannot listen on {address}: the host name cannot be resolved"
+            f" ({_reason(error)})"
+        )
         raise AbsentError(fault, _advice(key, address)) from None
     listeners: list[socket.socket] = []
     for place in found:
@@ -81,11 +84,14 @@ def listen(key: str, address: Address, port: int | None = None) -> list[socket.s
             if error.errno not in ABSENT:
                 for listener in listeners:
                     listener.close()
-                raise ListenError(f"{where}: {_reason(error)}") from None
+                raise ListenError(f"{key}: cannot listen on {address}: {_reason(error)}") from None
     if not listeners and address.is_wildcard and ":" in address.host:
         return listen(key, Address("0.0.0.0", address.port), port)  # a host without IPv6
     if not listeners:
-        raise AbsentError(f"{where}: this host has no such address", _advice(key, address))
+        raise AbsentError(
+            f"{key}: cannot listen on {address}: this host has no such address",
+            _advice(key, address),
+        )
     return listeners
 
 
@@ -109,7 +115,10 @@ async def await_places(places: Mapping[str, Address], warn: Callable[[str], None
         while fault := await trio.to_thread.run_sync(_absence, key, place, abandon_on_cancel=True):
             if fault.fault not in said:
                 said.add(fault.fault)
-                warn(f"{fault.fault}; waiting for it. {fault.advice}")
+                warn(
+                    f"{fault.fault}; waiting for it. This replica starts by itself once its host"
+                    f" has that address. {fault.advice}"
+                )
             await trio.sleep(LOOK_AGAIN_S)
 
 
@@ -147,7 +156,9 @@ async def _resolve(address: Address) -> list[tuple[int, Any]]:
     try:
         return _places(await dns.look_up(address.host), address.port)
     except (OSError, UnicodeError) as error:
-        raise UnknownNameError(f"the host name cannot be resolved ({_reason(error)})") from None
+        raise UnknownNameError(
+            f"the host name cannot be resolved ({_reason(error)}); check the name and the DNS"
+        ) from None
 
 
 def _places(ips: Iterable[str], port: int) -> list[tuple[int, Any]]:

@@ -222,7 +222,11 @@ async def speaks_tls(sock: socket.socket) -> bool:
             first = int.from_bytes(sock.recv(1, socket.MSG_PEEK))
             ending.pop_all()
             return first in RECORD_TYPES
-    raise HandshakeError("the other side connected, but has begun no TLS handshake")
+    raise HandshakeError(
+        "the other side connected to the peer port, but has begun no TLS handshake and sent nothing"
+        " else, so the connection is closed. If it is a replica, check its log and the network; a"
+        " port scan or health check needs no action"
+    )
 
 
 class Handshakes:
@@ -261,11 +265,15 @@ class Handshakes:
             is_done = True
         except trio.TooSlowError:
             raise MuteError(
-                f"the other side did not finish the TLS handshake within {seconds:.0f} s"
+                f"the other side did not finish the TLS handshake within {seconds:.0f} s, so the"
+                " connection is closed; check that it speaks TLS, and that neither it nor the"
+                " network hangs"
             ) from None
         except ssl.SSLError as error:
             await _say_farewell(tls)
-            raise HandshakeError(reason_of(error)) from None
+            raise HandshakeError(
+                f"{reason_of(error)}. The TLS handshake has failed: check both sides' certificates"
+            ) from None
         except OSError as error:
             raise HandshakeError(error.strerror or str(error)) from None
         finally:

@@ -33,8 +33,8 @@ STEP_MS: Final = 500
 ARRIVAL_MS: Final = 5000
 """A client that takes longer for the whole request has stalled, too."""
 STALLED: Final = (
-    "it has stopped in the middle of sending a large request, and other clients wait for the"
-    " memory that the request holds"
+    "it has stopped in the middle of sending a large request, and other clients wait for the memory"
+    " that the request holds; check that program and its network"
 )
 
 

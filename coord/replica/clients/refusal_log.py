@@ -13,7 +13,10 @@ SAID_AGAIN_MS: Final = 600_000
 """A refusal is logged again when it has not occurred for this long."""
 LINES_MAX: Final = 50
 """At most this many different refusals are logged in that time; a later line counts the rest."""
-NO_LEADER: Final = "clients are sent to other replicas: no leader confirms this one"
+NO_LEADER: Final = (
+    "clients are sent to other replicas: no leader confirms this one, so its data may be stale. It"
+    " serves again once it reaches a leader; if this lasts, run `coord status`"
+)
 
 
 class RefusalLog:

@@ -61,9 +61,15 @@ class Replies(Audience):
     def over_quota(self, path: bytes, what: str, limit: int, *, is_refused: bool) -> None:
         """Log that a path is over its quota, or that a write was refused for it."""
         shown = path.decode(errors="replace")
-        line = f"{shown} is over its quota of {limit} {what}"
+        line = (
+            f"{shown} is over its quota of {limit} {what}. The quota is soft, so writes go on:"
+            " raise it, or delete znodes there"
+        )
         if is_refused:
-            line = f"{shown} has its quota of {limit} {what}: more are refused"
+            line = (
+                f"{shown} has its quota of {limit} {what}: more are refused. Raise the quota, or"
+                " delete znodes there"
+            )
         self._clients.refusal_log.note(line)
 
     def ended(self, session_id: int) -> None:

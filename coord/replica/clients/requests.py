@@ -85,7 +85,10 @@ NO_TOKEN: Final = jute.encode(SaslReply(None))
 READ_CONFIGURATION: Final = bytes(BODY_AT) + jute.encode(
     GetDataRequest(CONFIG_PATH.decode(), watch=False)
 )
-UNAUTHENTICATED: Final = "it has not logged in, and this replica's require_auth demands a login"
+UNAUTHENTICATED: Final = (
+    "it has not logged in, and this replica's require_auth demands a login; give that client"
+    " credentials"
+)
 CHECKS_PER_MS: Final = 20
 """Connections checked for timeouts per ms: with very many of them, not every tick checks."""
 
@@ -354,7 +357,9 @@ class Clients:
 
     def _whole_answer(self, connection: Connection, opcode: int, frame: bytes) -> bytes:
         body = self.machine.answer(connection.caller, opcode, frame)
-        assert isinstance(body, bytes), "this reply must be built in one step, not in slices"
+        assert isinstance(body, bytes), (
+            "a bug in coord: this reply must be built in one step, not in slices"
+        )
         return body
 
     def _log_misuse(
@@ -367,7 +372,7 @@ class Clients:
         if error.code == MARSHALLING_ERROR or (is_over_limit and str(error)):
             reason = str(error)
         elif _is_unknown(opcode, error.code):
-            reason = "coord does not know this op code"
+            reason = "coord does not know this op code; the client must do without that operation"
         else:
             return
         text = f"its request of {len(frame)} bytes with op code {opcode} has failed: {reason}"

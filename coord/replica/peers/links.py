@@ -271,7 +271,8 @@ class Links:
         if link.belongs and self._node.is_untried and not self._node.ensemble:
             self._warn(
                 f"replica {link.peer} has the data of an ensemble, and this folder is empty: this"
-                " replica founds no new ensemble, and waits for a leader of the existing one"
+                " replica founds no new ensemble, and waits for a leader of the existing one."
+                " Nothing is needed, unless data_dir names the wrong folder"
             )
         self._refused_by.discard(link.peer)
         self.refusals.pop(link.peer, None)
@@ -311,11 +312,10 @@ class Links:
         if not self._refused_by.issuperset(self._node.others):
             return
         if refusal.ground == RefusalGround.FOREIGN:
-            why = (
-                f"all other replicas refuse it ({reason}). Check data_dir, or start with an empty"
-                " folder"
+            raise ForeignEnsembleError(
+                "the data folder belongs to another ensemble: all other replicas refuse it"
+                f" ({reason}). Check data_dir, or start with an empty folder"
             )
-            raise ForeignEnsembleError(f"the data folder belongs to another ensemble: {why}")
         if self._node.has_joined:
             raise RemovedError(self._own_id)
 
@@ -356,7 +356,10 @@ class Links:
         if link is None:
             return
         if link.transport.unsent_bytes > OUTBOX_BYTES_MAX:
-            self._warn(f"replica {peer} does not read what it is sent; its link is closed")
+            self._warn(
+                f"replica {peer} does not read what it is sent; its link is closed, and is opened"
+                " again by itself. If this recurs, check that replica and the network"
+            )
             link.transport.close()
             return
         link.unanswered_bytes += len(frame)
@@ -423,7 +426,9 @@ class Links:
             return LinkRefusal(f"{who} {mistake}", ground)
         if 0 not in (ours, theirs) and ours != theirs:
             numbers = f"{shown_number(theirs)}, not to {shown_number(ours)}"
-            reason = f"{who} belongs to ensemble {numbers}"
+            reason = (
+                f"{who} belongs to ensemble {numbers}: check its data_dir and the `peer` addresses"
+            )
             is_replaced = node.serves and has_replaced(ours, theirs)
             return LinkRefusal(reason, RefusalGround.FOREIGN, is_replaced)
         known = self.rollback_detector.known(hello.sender, hello.disk_id)
@@ -432,10 +437,13 @@ class Links:
             if self.rollback_detector.doubt(hello.sender, hello.disk_id, hello.progress):
                 reason = (
                     f"{who} greets with less progress than it has reported before, and may try"
-                    f" again: {lack}"
+                    f" again, which it does by itself: {lack}"
                 )
                 return LinkRefusal(reason, RefusalGround.OTHER)
-            reason = f"{who} comes with an older copy of its data folder: {lack}"
+            reason = (
+                f"{who} comes with an older copy of its data folder, and must not run on that copy:"
+                f" {lack}"
+            )
             return LinkRefusal(reason, RefusalGround.OUTDATED)
         return None
 
@@ -475,7 +483,10 @@ class Links:
                 else "is not a member of this ensemble: add it with `coord member add`, or stop it"
             )
         if not link.transport.vouches_for(hello.sender):
-            return f"shows a certificate that does not name the host of replica {hello.sender}"
+            return (
+                f"shows a certificate that does not name the host of replica {hello.sender}: give"
+                " it a certificate for the host of its `peer` address"
+            )
         if rival := self._rival(link, hello):
             return (
                 f"has another data folder than the replica {hello.sender} that is connected from"

@@ -140,7 +140,9 @@ class Changes:
     @property
     def _newest(self) -> Configuration:
         """The newest configuration in the log, even if it is uncommitted."""
-        assert self._node.configuration is not None, "a leader must have a configuration"
+        assert self._node.configuration is not None, (
+            "a bug in coord: a leader must have a configuration"
+        )
         return self._node.configuration
 
     def _answer(
@@ -207,11 +209,11 @@ class Changes:
         except WrongChangeError as error:
             raise _RefusedError(BadArguments, str(error)) from None
         if away := [m.id for m in changed.members if m.id in levels]:
-            reason = (
+            raise _RefusedError(
+                ReconfigDisabled,
                 f"replica {away[0]} does not answer, and may still run coord 0.1, which cannot"
-                " change an ensemble"
+                " change an ensemble: start it, or remove it",
             )
-            raise _RefusedError(ReconfigDisabled, f"{reason}: start it, or remove it")
         reason = self._node.why_not(changed)
         if not reason and self._own_id not in changed.voters():
             reason = self._why_no_election(changed)  # writes would stop without a successor

@@ -148,7 +148,10 @@ class _Sending:
 
     def read_ahead(self) -> None:
         if not self.is_held:
-            raise TransferBrokenError("the receiver of the snapshot has read nothing for too long")
+            raise TransferBrokenError(
+                "the receiver of the snapshot has read nothing for too long, so this transfer ends;"
+                " a new one begins by itself when that replica answers"
+            )
         self.following = self.export.next_chunk()
 
     def offer(self) -> SnapshotOffer:
@@ -311,7 +314,10 @@ class Transfers:
             # Release the view, but keep the transfer: no new one begins until the peer answers.
             sending.is_held = False
             sending.export.close()
-            self._complain(f"replica {peer} has stalled while it receives a snapshot")
+            self._complain(
+                f"replica {peer} has stalled while it receives a snapshot: check whether its disk"
+                " or its process hangs. The transfer starts again once it answers"
+            )
 
     def _judge_sender(self, receiving: _Receiving) -> None:
         now_ms, limit_ms = self._now_ms, STANDSTILL_MS_MAX

@@ -30,7 +30,8 @@ class ProposalQueue:
         bundle = message.bundle or b""
         if not is_bundle(bundle, peer):
             raise PeerMessageError(
-                "a peer forwarded writes that are malformed, or that are not its own"
+                "a peer forwarded writes that are malformed, or that are not its own; check that it"
+                " runs a compatible release, and has an id of its own"
             )
         if self._leads:
             self.add(bundle)

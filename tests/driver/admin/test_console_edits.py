@@ -293,6 +293,6 @@ async def test_a_create_replaces_nothing_and_heeds_the_parent(editor):
     editor.client.create("/e", flags=1)
     assert (await editor.refusal("create", "/a", b"new")).startswith("409 /a exists already")
     assert (await editor.refusal("create", "/a/b")).startswith("403 ")
-    assert (await editor.refusal("create", "/e/b")).endswith("its parent is ephemeral")
+    assert (await editor.refusal("create", "/e/b")).endswith("Choose a persistent parent")
     assert (await editor.refusal("create", "/deep" * 21)).startswith("413 ")
     assert (znode.data_of(editor.record("/a")), editor.record("/deep")) == (b"old", None)

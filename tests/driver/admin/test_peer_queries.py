@@ -120,7 +120,7 @@ async def test_a_replica_that_does_not_answer_in_time_has_a_fault(nursery, monke
 
     neighbours = await neighbours_of(too_late, nursery)
     await neighbours.ask_for_rows()
-    assert neighbours.answers.rows[2]["fault"] == "no answer within 60 s"
+    assert neighbours.answers.rows[2]["fault"].startswith("no answer within 60 s; check")
 
 
 async def test_the_asking_connection_is_not_counted_as_a_client(nursery):

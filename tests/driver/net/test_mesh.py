@@ -82,7 +82,9 @@ async def test_a_member_that_sends_a_malformed_message_is_named_and_cut_off(tmp_
         assert link.transport.unsent_bytes == 0
         served.poller.flush_all()
         assert served.replica.lost[-1] is link
-        assert served.warnings[-1] == f"replica 1 at {served.config.replicas[0].peer}: junk"
+        assert served.warnings[-1].startswith(
+            f"replica 1 at {served.config.replicas[0].peer}: junk. "
+        )
 
 
 async def test_a_link_that_the_kernel_cannot_watch_is_closed_and_named(tmp_path, monkeypatch):
@@ -292,7 +294,10 @@ async def test_tls_between_replicas_is_turned_on_and_off_one_replica_at_a_time(
         link, is_encrypted = two.replica.links.ready[1], higher in (WANT, NEED)
     assert (link.dialed, isinstance(link.transport._socket, TlsSocket)) == (True, is_encrypted)
     for step, peer, told in (lower, 2, one.warnings), (higher, 1, two.warnings):
-        line = f'the link with replica {peer} is not encrypted, as tls_peers = "{step}" allows'
+        line = (
+            f'the link with replica {peer} is not encrypted, as tls_peers = "{step}" allows. Once'
+            " all replicas use TLS, remove tls_peers from their files"
+        )
         assert told == ([] if is_encrypted or step is PLAIN else [line])
 
 

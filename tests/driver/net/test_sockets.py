@@ -141,7 +141,10 @@ def test_a_port_in_use_is_reported_with_its_key_and_address(stack, port):
     with pytest.raises(sockets.ListenError) as caught:
         sockets.listen("peer_address", Address("127.0.0.1", port))
     where = f"peer_address: cannot listen on 127.0.0.1:{port}"
-    assert str(caught.value) == f"{where}: Address already in use"
+    assert str(caught.value) == (
+        f"{where}: Address already in use (stop the process that listens there, or choose another"
+        " port)"
+    )
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ import pytest
 
 from coord.replica.clients.admission import DISAPPOINTED_MAX, READ_ONLY_AFTER_MS
 from coord.replica.clients.local_sessions import MODES, OFF, UPGRADE
+from coord.replica.clients.refusal_log import NO_LEADER
 from coord.state.sessions import LOCAL_IDS, password_of
 from coord.wire.errors import NotReadOnly
 from coord.wire.opcodes import OpCode
@@ -120,7 +121,7 @@ def test_clients_wait_for_a_leader_until_the_replica_is_read_only(served):
     assert patient.received_frames() == []
     assert len(reader.received_frames()) == 1
     served.pass_time(4000)  # and then those that had a session, with no other line
-    assert served.warnings == ["clients are sent to other replicas: no leader confirms this one"]
+    assert served.warnings == [NO_LEADER]
 
 
 @pytest.mark.parametrize(

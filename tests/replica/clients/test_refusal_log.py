@@ -24,7 +24,11 @@ def test_a_request_over_the_limit_is_logged_with_its_size_and_client(served, lin
         served.clients.received(client.connection, pack(">i", 2_097_203) + b"part of it")
         assert client.is_cut
     limits = f"but must have 8 to {FRAME_BYTES_MAX}"
-    assert lines == [f"refused the client at {ADDRESS}: a request has 2097203 bytes, {limits}"]
+    assert lines == [
+        f"refused the client at {ADDRESS}: a request has 2097203 bytes, {limits}, so the"
+        " connection is closed: send less data at once, or check that both sides speak ZooKeeper's"
+        " protocol"
+    ]
     assert served.clients.refusal_log.count == 1000
 
 
