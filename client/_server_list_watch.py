@@ -36,6 +36,6 @@ async def follow(calls: Calls, servers: ServerList) -> None:
     except (ZooKeeperError, ValueError) as error:
         _log.warning(
             "follow_members cannot read the ensemble's members, so the client keeps the servers"
-            " that it knows: %s",
+            " that it knows. Check that it may read /zookeeper/config: %s",
             error,
         )

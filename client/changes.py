@@ -167,7 +167,8 @@ class ChangeReader(EventListener):
 
     def _request(self, *, watch: bool) -> ChangesRequest:
         assert self._place is not None, (
-            "the first reply must have set the position in the change stream"
+            "the first reply has not set the position in the change stream: report this bug in"
+            " coord"
         )
         return ChangesRequest(self._top, self._is_deep, *self._place, watch)
 

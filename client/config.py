@@ -247,7 +247,8 @@ def _chroot(written: str, *, is_url: bool) -> str:
         if found := re.search(slip, written):
             way = f'begin with "zk://" and write "{_escaped(found[0][0])}" for {found[0][0]!r}'
             raise ValueError(
-                f"{found[0]!r} in the chroot {why}. If the znode really has this name, {way}"
+                f"{found[0]!r} in the chroot {why}: correct the connection string. If the znode"
+                f" really has this name, {way}"
             )
     path = unquote(written) if is_url else written
     names = [name for name in path.split("/") if name]
@@ -291,13 +292,13 @@ OpenStream = Callable[[str, int], Awaitable[trio.abc.Stream]]
 
 def _path(value: str | Path | None) -> Path | None:
     if not isinstance(value, str | Path | None) or value == "":
-        raise ValueError(f"must be the name of a file, not {value!r}")
+        raise ValueError(f"this setting must be the name of a file, not {value!r}")
     return located(value) if isinstance(value, str) else value
 
 
 def _truth(value: bool) -> bool:  # noqa: FBT001
     if not isinstance(value, bool):
-        raise ValueError(f"must be true or false, not {value!r}")  # noqa: TRY004
+        raise ValueError(f"this setting must be true or false, not {value!r}")  # noqa: TRY004
     return value
 
 
@@ -326,7 +327,7 @@ class Tls:
         _raise_faults(self)
         if self.key is not None and self.certificate is None:
             raise ClientConfigError(
-                ["certificate: is missing, but `key` is set: set both, or neither"]
+                ["certificate: this setting is missing, but `key` is set: set both, or neither"]
             )
 
     def context(self) -> ssl.SSLContext:
@@ -388,7 +389,9 @@ def _settings_in(
         if key not in known:
             near = difflib.get_close_matches(key, known, 1)
             hint = f"; did you mean {PREFIX}{near[0].upper()}?" if near else ""
-            unknown.append(f"{name}: there is no such setting{hint}")
+            unknown.append(
+                f"{name}: there is no such setting, so correct or unset this variable{hint}"
+            )
         elif value := _unquoted(text, is_secret=key == "auth"):
             found[key] = value
     return found, sorted(unknown)
@@ -473,7 +476,7 @@ def _hosts(value: str | Hosts) -> Hosts:
         text = ",".join(text)  # as an array of TOML has them
     if not isinstance(text, str):
         what = "is missing" if text is None else f"must be a string, not {text!r:.40}"
-        raise ValueError(f'{what}: write "host:port,host:port/chroot"')  # noqa: TRY004
+        raise ValueError(f'the list of servers {what}: write "host:port,host:port/chroot"')  # noqa: TRY004
     return Hosts.parse(text)
 
 
@@ -485,10 +488,13 @@ def _seconds(value: float | str) -> float:
     seconds = seconds_of(value) if isinstance(value, str) else value
     if not isinstance(seconds, int | float) or isinstance(seconds, bool):
         raise ValueError(  # noqa: TRY004
-            f'must be a number of seconds or a duration such as "10s" or "500ms", not {value!r}'
+            'this setting must be a number of seconds or a duration such as "10s" or "500ms", not'
+            f" {value!r}"
         )
     if not 0 < seconds <= SECONDS_MAX:
-        raise ValueError(f"must be above 0 and at most {SECONDS_MAX:.0f} seconds, not {value}")
+        raise ValueError(
+            f"this setting must be above 0 and at most {SECONDS_MAX:.0f} seconds, not {value}"
+        )
     return float(seconds)
 
 
@@ -531,7 +537,9 @@ def _tls(value: Tls | Mapping[str, Any] | bool | None) -> Tls | None:  # noqa: F
     if isinstance(value, bool):
         return Tls() if value else None
     if not isinstance(value, Mapping):
-        raise ValueError(f"must be true, false or a table of TLS settings, not {value!r}")  # noqa: TRY004
+        raise ValueError(  # noqa: TRY004
+            f"this setting must be true, false or a table of TLS settings, not {value!r}"
+        )
     return structure(Tls, value)
 
 
@@ -545,13 +553,15 @@ def _prove(value: Prove) -> Prove:
 
 def _read_choice(value: Choice, choices: tuple[str, ...]) -> Choice:
     if value not in choices:
-        raise ValueError(f"must be {' or '.join(map(repr, choices))}, not {value!r}")
+        raise ValueError(f"this setting must be {' or '.join(map(repr, choices))}, not {value!r}")
     return value
 
 
 def _count(value: int) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or not 1 <= value <= IN_FLIGHT_MAX:
-        raise ValueError(f"must be a whole number from 1 to {IN_FLIGHT_MAX}, not {value!r}")
+        raise ValueError(
+            f"this setting must be a whole number from 1 to {IN_FLIGHT_MAX}, not {value!r}"
+        )
     return value
 
 
@@ -734,7 +744,9 @@ def _texts_of_url(url: str) -> list[tuple[str, str]]:
     found = _ANY_SCHEME.match(servers)
     has_tls = SCHEMES.get(found[1].lower()) if found else False
     if found and has_tls is None:
-        raise ClientConfigError([f'scheme: must be "zk", or "zks" for TLS, not {found[1]!r}'])
+        raise ClientConfigError(
+            [f'scheme: a connection URL\'s scheme must be "zk", or "zks" for TLS, not {found[1]!r}']
+        )
     if found:
         servers = f"zk://{servers[found.end() :]}"
     if swallowed := re.search(rf"[?;,\s]{_SETTING}", query):
@@ -744,7 +756,7 @@ def _texts_of_url(url: str) -> list[tuple[str, str]]:
     settings = parse_qsl(query, keep_blank_values=True)
     if "hosts" in dict(settings):
         raise ClientConfigError(
-            ['hosts: is not allowed after the "?": write the servers before it']
+            ['hosts: this setting is not allowed after the "?": write the servers before it']
         )
     if query and "=" not in query:
         way = (

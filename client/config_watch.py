@@ -42,8 +42,11 @@ RETRY_SECONDS = 5.0
 """The pause after an error, such as NoAuth."""
 
 _REFUSALS = (NoAuth, AuthFailed, SessionClosedRequireSaslAuth)
-_WAITS = "waiting until a valid configuration is published at %s: %s"
-_KEEPS = "the configuration at %s is refused, and the last valid one stays in use: %s"
+_WAITS = "waiting until a valid configuration is published at %s, so publish one: %s"
+_KEEPS = (
+    "the configuration at %s is refused, and the last valid one stays in use until you publish a"
+    " corrected one: %s"
+)
 _log = LibraryLog("readers")
 
 
@@ -261,7 +264,7 @@ class ConfigReader:
 
     def _decode(self, files: Mapping[str, bytes | None]) -> Any:
         if "/" not in files:
-            raise BadData([f"{self.path} does not exist"])
+            raise BadData([f"the configuration's znode {self.path} does not exist"])
         codec, data = self._codec, files["/"] or b""
         fields = FileFields(files, codec, self.path)
         make = partial(
@@ -301,7 +304,8 @@ class ConfigReader:
                     if self._may_recall:  # the servers may have answered meanwhile
                         _log.warning(
                             "the servers have given no valid configuration for %s, so the program"
-                            " starts from the older copy in %s",
+                            " starts from the older copy in %s. It switches by itself when they"
+                            " give one",
                             self.path,
                             self._file.file,
                         )
@@ -328,7 +332,7 @@ class ConfigReader:
                 except Exception:  # noqa: BLE001  (it is logged)
                     _log.exception(
                         "the on_change function for the configuration at %s has raised an error;"
-                        " it will be called again at the next change",
+                        " correct the function. It will be called again at the next change",
                         self.path,
                     )
             await news.wait()
@@ -411,7 +415,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         why = (
             "call ready() first, which waits for it"
             if refused is None
-            else "; ".join(refused.problems)
+            else f"{'; '.join(refused.problems)}. Publish a valid one"
         )
         raise NotReady(f"there is no valid configuration at {reader.path} yet: {why}")
 

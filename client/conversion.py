@@ -81,7 +81,10 @@ def strict_converter() -> "cattrs.preconf.json.JsonConverter":
         def structure(value: object, cls: type) -> Any:
             if type(value) not in accepted:
                 needed = name or _json_name(kind)
-                raise ValueError(f"expected {needed}, not {_kind_of(value)}")
+                raise ValueError(
+                    f"a value in the data has the wrong type: expected {needed}, not"
+                    f" {_kind_of(value)}"
+                )
             return (cls if isinstance(cls, EnumType) else make or kind)(value)  # as a StrEnum
 
         return structure
@@ -139,7 +142,10 @@ def _decimal(value: object) -> "decimal.Decimal":
             raise ValueError("this number has too many digits to be read exactly: put it in quotes")
         if number.is_finite():
             return number
-    raise ValueError(f"expected a decimal number, not {value!r:.40}")
+    raise ValueError(
+        "a value in the data does not fit its Decimal field: expected a decimal number such as"
+        f' "1.5", not {value!r:.40}'
+    )
 
 
 def _moment(kind: type[date], value: str | date) -> date:
@@ -169,7 +175,10 @@ def _made_of(
         def structure(value: object, cls: Any) -> Any:
             if not isinstance(value, accepted):
                 needed = _json_name(accepted[0])
-                raise ValueError(f"expected {needed}, not {_kind_of(value)}")  # noqa: TRY004
+                raise ValueError(  # noqa: TRY004
+                    f"a value in the data has the wrong type: expected {needed}, not"
+                    f" {_kind_of(value)}"
+                )
             return made(value, cls)
 
         return structure
@@ -239,7 +248,10 @@ def _choose(value: object, cls: Any) -> Any:
     for choice in get_args(cls):
         if type(choice) is type(value) and choice == value:
             return choice
-    raise ValueError(f"expected {' or '.join(map(repr, get_args(cls)))}, not {value!r}")
+    raise ValueError(
+        "a value in the data is none of its field's choices: expected"
+        f" {' or '.join(map(repr, get_args(cls)))}, not {value!r}"
+    )
 
 
 def _record(converter: "cattrs.Converter", cls: Any) -> Structure:
@@ -297,7 +309,12 @@ def _validate(raw: Any, cls: Any) -> Any:
     for each, fault in zip(found, faults, strict=True):
         if place := ".".join(map(str, fault["loc"])):
             each.add_note(cattrs.AttributeValidationNote(f"field {place}", place, Any))
-    raise cattrs.ClassValidationError(f"the data does not fit the model {cls.__name__}", found, cls)
+    raise cattrs.ClassValidationError(
+        f"the data does not fit the model {cls.__name__}: correct the fields that the errors below"
+        " name",
+        found,
+        cls,
+    )
 
 
 def _mend_duration(raw: Any, fault: Mapping[str, Any]) -> bool:
@@ -368,7 +385,10 @@ class Codec:
         try:
             return self.dumps(self.converter.unstructure(value, unstructure_as=cls))
         except AttributeError as error:  # as for a text in a field for an Enum
-            raise ValueError(f"a field of {value!r:.200} has the wrong type: {error}") from error
+            raise ValueError(
+                f"a field of {value!r:.200} has the wrong type, so it cannot be encoded; give each"
+                f" field its declared type: {error}"
+            ) from error
         except TypeError as error:
             error.add_note(
                 "the codec cannot encode this type: use a dataclass or an attrs class, or"
@@ -382,7 +402,9 @@ def parsed(codec: Codec, data: bytes) -> Any:
     try:
         return codec.loads(data)
     except (ValueError, RecursionError) as error:
-        raise BadData([f"the data are not {codec.name}: {error}"]) from error
+        raise BadData(
+            [f"the data are not {codec.name}, so correct them or use another codec: {error}"]
+        ) from error
 
 
 def structured(codec: Codec, raw: Any, cls: type[T], *, ignore_unknown: bool = False) -> T:
@@ -447,9 +469,12 @@ def _is_same(given: Any, back: Any) -> bool:
 
 def _describe(error: BaseException, _cls: type | None) -> str:
     if isinstance(error, KeyError):
-        return f"missing key {error.args[0]!r}"
+        return f"missing key {error.args[0]!r}: add it to the data"
     if isinstance(error, cattrs.ForbiddenExtraKeysError):
-        return f"unknown keys: {', '.join(sorted(error.extra_fields))}"
+        return (
+            f"unknown keys: {', '.join(sorted(error.extra_fields))} (correct or remove them in the"
+            " data)"
+        )
     says = error.args[0] if error.args else ""  # attrs' validators add further arguments
     return says if isinstance(says, str) and says else str(error) or type(error).__name__
 

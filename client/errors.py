@@ -73,7 +73,8 @@ class ReplyLost(ConnectionLoss):
 
     def __init__(self, zxid: int, session: Session | None) -> None:
         super().__init__(
-            "the connection broke before the reply arrived, so the request may or may not have run"
+            "the connection broke before the reply arrived, so the request may or may not have run:"
+            " read the data before you repeat a write"
         )
         self.zxid = zxid
         """If the request ran, its zxid is greater than this one."""
@@ -85,7 +86,8 @@ class MultiFailed(Exception):
 
     def __init__(self, place: int, error: ZooKeeperError) -> None:
         super().__init__(
-            f"operation {place + 1} of a transaction failed, so none was applied: {error!r}"
+            f"operation {place + 1} of a transaction failed, so none was applied; remove the cause"
+            f" and commit again: {error!r}"
         )
         self.place = place
         """The position of the failed write, from 0."""
@@ -151,7 +153,8 @@ class NotAllPut(PicklableError):
         path, first = next(iter(failures.items()))
         reason = f"the first failure is {path}: {type(first).__name__}: {first}"
         super().__init__(
-            f"{len(failures)} of {total} znodes were not written (see error.failures); {reason}"
+            f"{len(failures)} of {total} znodes were not written (see error.failures, and put those"
+            f" again); {reason}"
         )
         self.failures = failures
         """The error of each, by its path."""
@@ -195,7 +198,10 @@ class ClientClosed(Exception):
     """
 
 
-CLOSED = "the client is closed, because the block of connect() has ended"
+CLOSED = (
+    "the client is closed, because the block of connect() has ended: use the client only inside"
+    " that block"
+)
 """The reason given when a client's close ends a request or a hold."""
 
 
@@ -237,7 +243,10 @@ class LockLost(PicklableError):
     """
 
     def __init__(self, path: str, token: int, reason: str) -> None:
-        super().__init__(f"{path} (token {token}) is no longer held: {reason}")
+        super().__init__(
+            f"{path} (token {token}) is no longer held, so the work that needs it must stop:"
+            f" {reason}"
+        )
         self.path = path
         """The lock."""
         self.token = token

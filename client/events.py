@@ -163,7 +163,9 @@ class FilledEvents(Iteration[Event | Resynced]):
     def _show(self, change: Change) -> Event:
         event = Event(change.kind, self._calls.user_path(change.path), change.zxid)
         path, zxid = event.path, event.zxid
-        assert self._shown is not None, "the first Resynced must come before any other event"
+        assert self._shown is not None, (
+            "an event came before the first Resynced: report this bug in coord"
+        )
         known = self._shown.get(path, Known(-1, -1, -1))
         if event.kind == EventType.NODE_DATA_CHANGED:
             self._shown[path] = known._replace(mzxid=zxid)
@@ -192,7 +194,9 @@ class FilledEvents(Iteration[Event | Resynced]):
         feed.changed.clear()
 
     def _follow(self) -> None:
-        assert self._shown is not None, "the first Resynced must come before any other event"
+        assert self._shown is not None, (
+            "an event came before the first Resynced: report this bug in coord"
+        )
         znodes = self._feed.mirror.nodes.znodes
         for below in self._feed.changed:
             if below in znodes:

@@ -158,7 +158,8 @@ class Instruments:
                 getattr(each, method.__name__)(*arguments)
             except Exception:  # noqa: BLE001  (whatever it is, the client goes on)
                 _log.exception(
-                    "the instrument %r has raised an error, so the client will not call it again",
+                    "the instrument %r has raised an error, so the client will not call it again:"
+                    " correct the instrument",
                     each,
                 )
                 self._instruments.remove(each)

@@ -98,7 +98,8 @@ def read_stat(body: bytes) -> Stat:
         return Stat._make(_unpack_stat(body))
     except struct.error as error:
         raise DecodeError(
-            f"the server sent a Stat of {len(body)} bytes instead of {_STAT_BYTES}"
+            f"the server sent a Stat of {len(body)} bytes instead of {_STAT_BYTES}: check that it"
+            " is a ZooKeeper or coord server, and report this bug if it is"
         ) from error
 
 
@@ -109,7 +110,10 @@ def read_znode(body: bytes) -> Znode:
         (length,) = _unpack_length(body)
         if length == end - 4 or (length, end) == (-1, 4):  # -1: null
             return Znode(body[4:end], Stat._make(_unpack_stat(body, end)))
-    raise DecodeError(f"the server's reply of {len(body)} bytes is not a znode's data and Stat")
+    raise DecodeError(
+        f"the server's reply of {len(body)} bytes is not a znode's data and Stat: check that it is"
+        " a ZooKeeper or coord server, and report this bug if it is"
+    )
 
 
 def stat_ending(body: bytes) -> Stat:

@@ -64,8 +64,9 @@ class CacheFile:
             new.replace(self.file)
         except OSError as error:
             _log.warning(
-                "cannot write the configuration's cache file: %s. Until that is fixed, this"
-                " program cannot start with the latest configuration while the servers are down",
+                "cannot write the configuration's cache file: %s. Check its folder's permissions"
+                " and free space. Until then, this program cannot start with the latest"
+                " configuration while the servers are down",
                 error,
             )
             with suppress(OSError):

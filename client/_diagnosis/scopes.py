@@ -139,7 +139,7 @@ def resting_on(failure: Callable[[], Exception | None]) -> Iterator[None]:
         yield
     except Exception as error:
         if (cause := failure()) not in (None, error):
-            error.add_note(f"the block had to end: {cause!r}")
+            error.add_note(f"a background task of the block failed too: {cause!r}")
         raise
     if (cause := failure()) is not None:
         raise cause

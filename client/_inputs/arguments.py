@@ -82,7 +82,9 @@ def refuse_odd_request(request: Any) -> None:
         refuse_odd_data(getattr(part, "data", None))
         path = getattr(part, "path", "")
         if isinstance(path, str) and re.search("[\ud800-\udfff]", path):
-            raise ValueError(f"{path!r}: {fault_of_path(path)}")
+            raise ValueError(
+                f"the path {path!r} is invalid and must be changed: {fault_of_path(path)}"
+            )
         version, acl = getattr(part, "version", 0), getattr(part, "acl", None) or ()
         if not isinstance(version, int):
             raise ValueError(  # noqa: TRY004

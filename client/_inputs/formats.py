@@ -14,7 +14,9 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(found) != len(pairs):
         names = [name for name, _ in pairs]
         twice = sorted({name for name in names if names.count(name) > 1})
-        raise ValueError(f"an object has duplicate keys: {', '.join(twice)}")
+        raise ValueError(
+            f"a JSON object has duplicate keys: {', '.join(twice)}. Write each key once"
+        )
     return found
 
 
@@ -24,7 +26,10 @@ def _constant(name: str) -> None:
 
 def _finite(text: str) -> float:
     if math.isinf(number := float(text)) and "inf" not in text:  # TOML has that word
-        raise ValueError(f"the number {text[:40]} is too large for a float")
+        raise ValueError(
+            f"the number {text[:40]} is too large for a float: write a smaller one, or put it in"
+            " quotes for a Decimal field"
+        )
     return number
 
 

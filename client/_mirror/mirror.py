@@ -332,7 +332,8 @@ class Mirror:
         else:
             if self._cut is not None:
                 assert not self._open, (
-                    "rule 4: a cut that was not spoiled must be complete after a pass"
+                    "the mirror of a subtree still lacks znodes after a pass that no change"
+                    " disturbed (rule 4): report this bug in coord"
                 )
                 self._publish(self._cut)
             omissible = self._omissible if self.starved >= PATIENCE else set()

@@ -150,6 +150,7 @@ class Lifelines:
             self._has_warned = True
             _log.warning(
                 "release_on_crash falls back to the session timeout, so after a crash this"
-                " client's locks stay held until its session expires: %s",
+                " client's locks stay held until its session expires. Accept that delay, or remove"
+                " the cause: %s",
                 reason,
             )

@@ -106,8 +106,8 @@ class Instance:
             )
         if unknown := raw.keys() - set(_KEYS):
             raise ValueError(
-                f"an instance's data have unknown keys: {', '.join(sorted(unknown))}. The known"
-                f" keys are {', '.join(_KEYS)}"
+                f"an instance's data have unknown keys: {', '.join(sorted(unknown))}. Use only the"
+                f" keys {', '.join(_KEYS)}"
             )
         try:
             return cls(**raw, name=name)

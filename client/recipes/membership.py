@@ -78,7 +78,7 @@ class HealthCheck:
         if reason != self._told:
             _log.warning(
                 "the member %s fails its health check, and stays out of its group until the check"
-                " passes: %s",
+                " passes; then it rejoins by itself: %s",
                 what,
                 reason,
             )

@@ -286,7 +286,7 @@ class Claims(Acquirer):
         where = self.calls.user_path(path)
         _log.warning(
             "a queue's entry was claimed %d times and never finished, so it has moved to the dead"
-            " entries, which queue.dead() lists: %s",
+            " entries, which queue.dead() lists. Find out why the workers fail on it: %s",
             attempts,
             where,
         )

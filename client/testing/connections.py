@@ -180,7 +180,9 @@ class Dialer:
         process = self._running.get(port)
         if process is None:
             raise ConnectionRefusedError(
-                errno.ECONNREFUSED, f"replica {port} of the test kit is not running"
+                errno.ECONNREFUSED,
+                f"replica {port} of the test kit is not running: call the ensemble's start() for"
+                " it",
             )
         self._dialed += 1
         address = f"127.0.0.1:{self._number}-{self._dialed}"

@@ -197,12 +197,9 @@ class Ensemble:
     def _running(self, replica: int) -> MemoryProcess:
         process = self._world.running.get(replica)
         if process is None:
-            what = (
-                "is not running: start it first"
-                if replica in self._world.disks
-                else f"does not exist: the ids are {self.replicas}"
-            )
-            raise ValueError(f"replica {replica} {what}")
+            if replica in self._world.disks:
+                raise ValueError(f"replica {replica} is not running: start it first")
+            raise ValueError(f"replica {replica} does not exist: use one of {self.replicas}")
         return process
 
     async def expire(self, session: Client | int) -> None:

@@ -103,7 +103,7 @@ async function request(place, { headers, ...options }, withinMs, login = credent
     told = answer.headers.get("Content-Type") === "application/json" ? await answer.json() : null;
   } catch {
     heard.miss();
-    throw new SilenceError("the replica does not answer");
+    throw new SilenceError("the replica does not answer: try again, or use the console of another replica");
   }
   if (told?.replica) heard.tell(told);
   else heard.miss(); // a proxy may have answered

@@ -137,7 +137,9 @@ def subtree(tree: VisibleTree, top: bytes) -> dict[bytes, StatRecord]:
     """Return the znodes that a delete would remove, parents first."""
     if top == ROOT or (top + b"/").startswith(b"/zookeeper/"):
         raise NotShownError(
-            400, f"{text_of(top)} belongs to the ensemble itself, and cannot be deleted"
+            400,
+            f"{text_of(top)} belongs to the ensemble itself, and cannot be deleted: choose another"
+            " znode",
         )
     found, waiting = {}, [top]
     while waiting:

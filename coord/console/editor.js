@@ -67,7 +67,7 @@ async function edit(path) {
   // The review is against the newest version, so that a second try shows what it would undo.
   async function toReview() {
     const edited = form.toBytes(area.value);
-    if (edited.length >= 2 ** 20) throw new Error("the data is too long: a znode holds a little less than 1 MiB");
+    if (edited.length >= 2 ** 20) throw new Error("the data is too long: a znode holds a little less than 1 MiB. Shorten it");
     const newest = await ask("znode", { path });
     if (newest.revision !== znode.revision) {
       znode = { ...newest, isOthers: true };
@@ -75,7 +75,7 @@ async function edit(path) {
     }
     return review({ path, seen: znode.revision, data: toBase64(edited) }, write,
       znode.isOthers && "Somebody changed this znode while you edited. Saving replaces their version.",
-      wasJson && !isJson(area.value) && "The data was JSON, and the new data is not.");
+      wasJson && !isJson(area.value) && "The data was JSON, and the new data is not. Check it before you save.");
   }
   const write = () => {
     step("Edit", path, [area, form.note && el("p", { class: "note" }, form.note)], [["Review", toReview, "primary"]]);

@@ -124,7 +124,9 @@ def _rows(
         linked = status.voters.counting
         rows = {key: row for key, row in rows.items() if "fault" not in row or key not in linked}
     own = answer("tell", status)
-    assert isinstance(own, bytes), "the word `tell` must be answered in one step"
+    assert isinstance(own, bytes), (
+        "the four-letter word `tell` was not answered in one step: report this bug in coord"
+    )
     row = row_of(own)
     address = row.get(f"coord_client_{status.replica_id}") or f"replica {status.replica_id}"
     return {**rows, status.replica_id: {**row, "address": address}}

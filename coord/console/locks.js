@@ -91,7 +91,7 @@ function drawn(queue, told) {
   const held = (each) => (queue.what === "election" ? "leads" : each.reads ? "reads" : queue.what === "read/write lock" ? "writes" : "holds");
   return [
     el("div", { class: "heading" }, el("h2", {}, named(queue)), el("p", { class: "note" }, permits, waiting ? `${count(waiting)} waiting` : "nobody waits")),
-    !queue.is_complete ? el("p", {}, "This path has over 5,000 children, so the console does not list its holders.")
+    !queue.is_complete ? el("p", {}, "This path has over 5,000 children, so the console does not list its holders. Use coord ls.")
       : table(["State", ...HEADS], queue.contenders.map((each) => [{ "data-key": each.name },
         el("a", { class: each.holds ? "badge leads" : "badge", href: link(each.path) }, each.holds ? held(each) : each === next ? "is next" : "waits"),
         ...cells(each, told)])),

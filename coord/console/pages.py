@@ -135,7 +135,9 @@ class Console:
             name, content_type = FILES[place]
             return Page(200, content_type, self._read(name), HEADERS)
         if place not in self._answers:
-            return self.json_page(request, 404, {"error": f"{request.path} does not exist"})
+            return self.json_page(
+                request, 404, {"error": f"the page {request.path} does not exist: open /console"}
+            )
         return self._answer(self._answers[place], request)
 
     def _answer(self, answer: Answer, request: AdminRequest) -> Generator[None, None, Page]:
@@ -149,7 +151,10 @@ class Console:
         except NotShownError as refused:
             status, found = refused.status, {"error": str(refused)}
         except UnicodeError:
-            status, found = 400, {"error": "the query in the URL is not valid UTF-8"}
+            status, found = (
+                400,
+                {"error": "the query in the URL is not valid UTF-8: percent-encode it as UTF-8"},
+            )
         return self.json_page(request, status, found)
 
     def json_page(self, request: AdminRequest, status: int, content: dict[str, Any]) -> Page:

@@ -53,7 +53,11 @@ class Simulator:
         except QuorumError as error:
             raise NotShownError(400, str(error)) from None
         except Exception as error:  # a fault in a simulated replica must not end the real one
-            raise NotShownError(500, f"the simulation has failed: {error!r}") from error
+            raise NotShownError(
+                500,
+                "the simulation has failed, which harms no real replica; report this bug in coord"
+                f" with the page's link: {error!r}",
+            ) from error
         finally:
             self._runs -= 1
 
@@ -106,7 +110,8 @@ def _play(
         while not cue():
             if run.now_ms >= RUN_MS_MAX:
                 raise TimeoutError(
-                    f"the simulated scenario has not ended within {RUN_MS_MAX} simulated ms"
+                    f"the simulated scenario has not ended within {RUN_MS_MAX} simulated ms: report"
+                    " this bug in coord"
                 )
             yield from run.advance()
     while run.now_ms < until_ms:
@@ -152,8 +157,8 @@ def _acts(text: str, voters: int) -> list[tuple[int, str, int]]:
         if not (acts[-1][0] if acts else 0) <= int(found[1]) <= RUN_MS_MAX:
             raise NotShownError(
                 400,
-                f"actions must be in the order of their times, up to {RUN_MS_MAX} ms; {word!r} is"
-                " not",
+                f"a simulation's actions must be in the order of their times, up to {RUN_MS_MAX}"
+                f" ms: move or remove {word!r}",
             )
         acts.append((int(found[1]), found[2], int(found[3])))
     return acts

@@ -5,7 +5,7 @@ import { draw, recordWith } from "./simulator.js";
 
 const root = document.querySelector(".simulator");
 const worker = new Worker(new URL("site-worker.js", import.meta.url), { type: "module" });
-const broken = new Promise((resolve) => { worker.onerror = () => resolve({ error: "its files could not be loaded" }); });
+const broken = new Promise((resolve) => { worker.onerror = () => resolve({ error: "its files could not be loaded. Reload the page, from a web server" }); });
 
 recordWith((query) => Promise.race([broken, new Promise((resolve) => {
   const { port1, port2 } = new MessageChannel();

@@ -73,14 +73,16 @@ def _version(pyodide: Path) -> str:
 def fetch_pyodide(folder: Path) -> Path:
     """Let the user's npm install the pinned version below a folder."""
     if (npm := shutil.which("npm")) is None:
-        raise SiteError(f"Pyodide was not found, and there is no npm to fetch it. {HOW}")
+        raise SiteError(
+            f"Pyodide was not found, and there is no npm to fetch it: get it yourself. {HOW}"
+        )
     sys.stderr.write(f"Fetching pyodide@{VERSION} with npm\n")
     options = ["--ignore-scripts", "--no-audit", "--no-fund", "--prefix", str(folder)]
     try:
         command = [npm, "install", *options, f"pyodide@{VERSION}"]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=NPM_SECONDS)
     except subprocess.SubprocessError:
-        raise SiteError(f"npm could not fetch Pyodide. {HOW}") from None
+        raise SiteError(f"npm could not fetch Pyodide: get it yourself. {HOW}") from None
     return folder / "node_modules/pyodide"
 
 
@@ -99,7 +101,9 @@ def python_sources() -> dict[str, Path]:
                 names += [name.rpartition(".")[0], *_imports(top / file)]
     for package in ("attr", "attrs"):
         spec = find_spec(package)
-        assert spec is not None, "attrs must be installed: coord depends on it"
+        assert spec is not None, (
+            "the package attrs, which coord depends on, is missing: install coord again"
+        )
         folder = Path(spec.origin or "").parent
         found |= {f"{package}/{file.name}": file for file in folder.glob("*.py")}
     return found
@@ -129,7 +133,9 @@ def _licenses(pyodide: Path) -> str:
 def write_site(folder: Path, pyodide: Path) -> None:
     """Write the site. Other files in the folder stay as they are."""
     if missing := [name for name in PYODIDE if not (pyodide / name).is_file()]:
-        raise SiteError(f"{pyodide} is not Pyodide {VERSION}: it lacks {missing[0]}. {HOW}")
+        raise SiteError(
+            f"{pyodide} is not Pyodide {VERSION}: it lacks {missing[0]}, so fetch it again. {HOW}"
+        )
     index = folder / "index.html"
     if index.exists() and not (folder / "site-worker.js").exists():
         raise SiteError(f"{index} belongs to another site. Name a new folder.")

@@ -107,7 +107,9 @@ class VisibleTree:
         """Return a znode's record; raises NotShownError if it is missing or its ACL forbids it."""
         record = self.store.get(path)
         if record is None:
-            raise NotShownError(404, f"{text_of(path)} does not exist")
+            raise NotShownError(
+                404, f"{text_of(path)} does not exist: check the path, or go to its parent"
+            )
         if not self.may_read(record):
             raise NotShownError(
                 403, f"an ACL protects this znode: sign in as a user who may read {text_of(path)}"

@@ -102,7 +102,10 @@ def answer(folder: str, request: dict[str, Any], who: list[list[str]], lack: str
     except MemoryError:
         return {"error": f"the history has too many changes: {NARROW}"}
     except (StorageError, NewerReleaseError, ValueError, OSError) as error:
-        return {"error": lack or f"the replica cannot read its history: {error}"}
+        return {
+            "error": lack
+            or f"the replica cannot read its history, so check that folder and its disk: {error}"
+        }
     if lack:
         times = (e.until_ms or 0 if isinstance(e, Gap) else e.time_ms for e in past.events)
         past.events.append(Gap(max(times, default=request["since_ms"]), None, lack))

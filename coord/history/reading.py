@@ -142,7 +142,10 @@ class FolderReader:
             time_ms, loss = max(recorder.time_ms, summary.taken_ms), trail.loss()
             faults = [] if loss is None else [str(loss)]
         if not ensemble:
-            lack = f"{self._files.folder} holds no backup of `coord backup --follow`"
+            lack = (
+                f"{self._files.folder} holds no backup of `coord backup --follow`: name the folder"
+                " that this command writes"
+            )
             raise FollowedBackupError(faults[0] if faults else lack)
         if faults:
             yield Gap(time_ms, None, faults[0])

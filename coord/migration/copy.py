@@ -103,7 +103,10 @@ class Copy:
         if not unsent:
             return ""
         path = min(unsent)
-        return f"{len(unsent)} znodes cannot be copied, such as {path}: {unsent[path]}"
+        return (
+            f"{len(unsent)} znodes cannot be copied, such as {path}: {unsent[path]}. Change or"
+            " delete them in the old ensemble"
+        )
 
     async def check_target(self) -> None:
         """Raise Unimplemented if the target is not coord, or NoAuth if it refuses the copy."""

@@ -300,7 +300,9 @@ async def _frame(stream: trio.abc.Stream) -> bytes:
     length = int.from_bytes(await _exactly(stream, 4))
     if length > HANDSHAKE_BYTES_MAX:
         raise FrameError(
-            f"a client's handshake has {length} bytes; the limit is {HANDSHAKE_BYTES_MAX}"
+            f"a client's handshake has {length} bytes; the limit is {HANDSHAKE_BYTES_MAX}, so the"
+            " relay closes the connection: check that the client speaks ZooKeeper's protocol, and"
+            " its TLS setting"
         )
     return await _exactly(stream, length)
 

@@ -32,7 +32,9 @@ class FileEdit:
     def file(self) -> Path:
         """The file that it writes or removes; for a directory without data, the directory."""
         local = self.after or self.before
-        assert local is not None, "a file edit must have a file before or after it"
+        assert local is not None, (
+            "an edit has neither an old nor a new file: report this bug in coord"
+        )
         return local.place if local.data is None else local.file
 
     @property

@@ -65,7 +65,11 @@ class FolderFollower:
                 except ConnectionLoss:
                     continue
                 except NoAuth:
-                    self._refuse(reporter, {}, f"{self.path} is {UNREADABLE}")
+                    self._refuse(
+                        reporter,
+                        {},
+                        f"{self.path} is {UNREADABLE}: change its ACL, or log in with COORD_AUTH",
+                    )
                     await trio.sleep(pause_s)
                 pause_s = min(2 * pause_s, RETRY_S[1])
 
@@ -119,7 +123,10 @@ class FolderFollower:
                 raise
         if not folder.is_reloaded:
             if self.reload and (failure := await self._run(self.reload, folder.link, None)):
-                raise PublishError(f"the files are in place, but the --reload command {failure}")
+                raise PublishError(
+                    f"the files are in place, but the --reload command {failure}: check that"
+                    " command, which will be run again"
+                )
             folder.note_reload()
 
     async def _check(self, new: Path) -> None:
@@ -128,7 +135,10 @@ class FolderFollower:
                 if failure := await self._run(self.check, new, output):
                     output.seek(max(0, output.seek(0, os.SEEK_END) - SAID_BYTES_MAX))
                     said = output.read(SAID_BYTES_MAX).decode(errors="replace").strip()
-                    raise PublishError(f"the --check command {failure}\n{said}".strip())
+                    raise PublishError(
+                        f"the --check command {failure}, so the old files stay: correct the"
+                        f" configuration or the command\n{said}".strip()
+                    )
 
     async def _run(self, command: str, place: Path, output: IO[bytes] | None) -> str:
         """Run a command of the shell in a folder; return how it has failed, or ""."""

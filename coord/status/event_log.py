@@ -254,7 +254,11 @@ class EventLog:
             why = f"other replicas lost contact with the leader, {name}"
         else:
             why = f"the leader, {name}, does not answer"
-        return Line(Level.WARNING, f"an election begins: {why}")
+        return Line(
+            Level.WARNING,
+            f"an election begins: {why}. If you stopped no replica, check the disks and the"
+            " network",
+        )
 
     def _name(self, replica: int) -> str:
         return "this replica" if replica == self._replica.id else f"replica {replica}"

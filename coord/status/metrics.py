@@ -117,7 +117,9 @@ def _metric(name: str, kind: Kind, words: str, samples: Samples) -> str:
 
 
 def _one(value: str | float | None) -> Samples:
-    assert not isinstance(value, str), "a metric's value must be a number, not a text"
+    assert not isinstance(value, str), (
+        "a metric's value is a text instead of a number: report this bug in coord"
+    )
     return [] if value is None else [("", value)]
 
 

@@ -11,7 +11,10 @@ from coord.status.quorums import counted_voters, missing, silent
 Listing = Generator[tuple[int, Sequence[bytes]], None, None]
 """Session ids, each with up to SLICE_NAMES paths. A session may recur, and the state may change
 between two items."""
-RELOADING = "this replica serves no clients until it has fetched its state from the leader again"
+RELOADING = (
+    "this replica serves no clients until it has fetched its state from the leader again: wait, or"
+    " use another replica"
+)
 
 
 @frozen

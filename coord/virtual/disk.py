@@ -27,7 +27,8 @@ class MemoryDisk:
     def read(self, first: int, last: int, bytes_max: int) -> list[LogEntry]:
         """Return at least one entry from `first` on; stop at `last` or at `bytes_max`."""
         assert self.base.index < first <= last <= self.last_index, (
-            f"entries {first} to {last} must be in the log to be read"
+            f"a simulated replica reads entries {first} to {last}, which its log lacks: report this"
+            " bug in coord"
         )
         found: list[LogEntry] = []
         size = 0
@@ -55,11 +56,14 @@ class MemoryDisk:
         self.entries = []
 
     def _truncate(self, after: int) -> None:
-        assert after >= self.hard.commit_index, "a committed entry must never be truncated"
+        assert after >= self.hard.commit_index, (
+            "a committed entry must never be truncated from the log: report this bug in coord"
+        )
         del self.entries[after - self.base.index :]
 
     def _append(self, entry: LogEntry) -> None:
         assert entry.index == self.last_index + 1, (
-            f"entry {entry.index} must directly follow the log's last entry"
+            f"entry {entry.index} must directly follow the log's last entry: report this bug in"
+            " coord"
         )
         self.entries.append(entry)

@@ -41,7 +41,9 @@ def converted(
     ):
         _put_all(store, znodes, algorithms)
         backup = Backup.begin(store, znodes.time_ms)
-        assert backup is not None, "a completely flushed tree must allow a backup"
+        assert backup is not None, (
+            "the imported tree is flushed, but gives no backup: report this bug in coord"
+        )
         yield unmapping(store, backup, every=32)
         backup.close()
 

@@ -71,7 +71,9 @@ def _znodes(store: TreeStore) -> Iterator[tuple[bytes, bytes]]:
             waiting.pop()
             continue
         stored = store.get(path)
-        assert stored is not None, "a znode that its parent lists must be in the tree"
+        assert stored is not None, (
+            "a znode that its parent lists is not in the tree: report this bug in coord"
+        )
         if stored[KIND_AT] != NodeKind.EPHEMERAL:
             yield path, stored
             if znode.children_of(stored):

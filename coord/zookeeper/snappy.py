@@ -20,14 +20,16 @@ def blocks_in(file: BinaryIO) -> Iterator[bytes]:
     """Yield the expanded blocks. Raises ValueError."""
     if not file.read(_HEAD_SIZE).startswith(MAGIC):
         raise ValueError(
-            "the compressed ZooKeeper snapshot is damaged: it does not begin with Snappy's header"
+            "the compressed ZooKeeper snapshot is damaged: it does not begin with Snappy's header."
+            " The import tries an older snapshot"
         )
     while head := file.read(4):
         length = int.from_bytes(head)
         block = file.read(min(length, _BLOCK_MAX))
         if len(head) < 4 or len(block) < length:
             raise ValueError(
-                "the compressed ZooKeeper snapshot is damaged: its last Snappy block is cut short"
+                "the compressed ZooKeeper snapshot is damaged: its last Snappy block is cut short."
+                " The import tries an older snapshot"
             )
         yield _expanded(block)
 
@@ -51,7 +53,7 @@ def _expanded(block: bytes) -> bytes:
     if len(made) != length:
         raise ValueError(
             f"the compressed ZooKeeper snapshot is damaged: a Snappy block expands to {len(made)}"
-            f" bytes, but its header says {length}"
+            f" bytes, but its header says {length}. The import tries an older snapshot"
         )
     return bytes(made)
 
@@ -67,8 +69,8 @@ def _copy(made: bytearray, block: bytes, tag: int, at: int) -> int:
     start = len(made) - distance
     if not distance or start < 0:
         raise ValueError(
-            "the compressed ZooKeeper snapshot is damaged: a Snappy block refers to data before"
-            " its start"
+            "the compressed ZooKeeper snapshot is damaged: a Snappy block refers to data before its"
+            " start. The import tries an older snapshot"
         )
     repeated = made[start : start + size]
     if distance < size:  # the reference overlaps its own output
@@ -84,6 +86,6 @@ def _varint(block: bytes) -> tuple[int, int]:
         if byte < 0x80:
             return number, at + 1
     raise ValueError(
-        "the compressed ZooKeeper snapshot is damaged: a Snappy block does not begin with a"
-        " valid length"
+        "the compressed ZooKeeper snapshot is damaged: a Snappy block does not begin with a valid"
+        " length. The import tries an older snapshot"
     )

@@ -69,7 +69,8 @@ class _SnapshotStream:
         length = self.number()
         if not -1 <= length <= _LENGTH_MAX:
             raise ValueError(
-                f"the snapshot is damaged: a field claims the impossible length {length}"
+                f"the snapshot is damaged: a field claims the impossible length {length}. The"
+                " import tries an older snapshot"
             )
         return None if length < 0 else self.take(length)
 
@@ -104,7 +105,7 @@ def read_snapshot(tree: ZnodeTree, path: Path, zxid: int, advance: Advance) -> N
             if stream.take(len(MAGIC)) != MAGIC:
                 raise DamagedFile(
                     f"{path} is not a ZooKeeper snapshot: it does not begin with a snapshot's"
-                    " header"
+                    " header, so the import skips it"
                 )
             _read_beginning(tree, stream)
             _read_znodes(tree, stream, lambda: advance(file.tell(), status.st_size))
@@ -114,9 +115,13 @@ def read_snapshot(tree: ZnodeTree, path: Path, zxid: int, advance: Advance) -> N
     except (EOFError, ValueError, gzip.BadGzipFile, deflate_error) as error:
         if isinstance(error, DamagedFile):
             raise
-        raise DamagedFile(f"{path} is damaged, or was not written to its end") from error
+        raise DamagedFile(
+            f"{path} is damaged, or was not written to its end, so the import skips this snapshot"
+        ) from error
     if not is_right:
-        raise DamagedFile(f"{path} is damaged: its checksum is wrong")
+        raise DamagedFile(
+            f"{path} is damaged: its checksum is wrong, so the import skips this snapshot"
+        )
     tree.zxid, tree.time_ms = zxid, status.st_mtime_ns // 1_000_000
 
 
@@ -146,7 +151,10 @@ def _read_znodes(tree: ZnodeTree, stream: _SnapshotStream, tell: Callable[[], No
             known_number, acl = number, tree.numbered_acl(number) or SEALED_ACL
         if path and (parent := path.rpartition(b"/")[0]) != known_parent:
             if not path.startswith(b"/") or not tree.has(parent):
-                raise ValueError("the snapshot is damaged: a znode comes before its parent")
+                raise ValueError(
+                    "the snapshot is damaged: a znode comes before its parent. The import tries an"
+                    " older snapshot"
+                )
             known_parent = parent
         tree.put(path, StoredZnode(data, acl, *stat))
         count += 1

@@ -129,7 +129,8 @@ def test_foreign_variables_are_ignored_and_a_misspelled_one_is_warned_of(caplog)
     slips = {"COORD_HOSTS": "a", "COORD_SESION_TIMEOUT": "5s", "COORD_TLS_CACERT": "x"}
     assert ClientConfig.from_env(slips) == ClientConfig("a", tls=Tls()), "TLS is not turned off"
     assert caplog.messages[0] == (
-        "COORD_SESION_TIMEOUT: there is no such setting; did you mean COORD_SESSION_TIMEOUT?"
+        "COORD_SESION_TIMEOUT: there is no such setting, so correct or unset this variable;"
+        " did you mean COORD_SESSION_TIMEOUT?"
     )
     assert len(caplog.records) == 2
 
@@ -159,7 +160,7 @@ def test_the_chroot_is_cut_only_from_paths_below_it():
 def test_an_empty_variable_counts_as_unset_and_a_url_overrides_other_variables():
     empty = {"COORD_HOSTS": "a", "COORD_TLS_CA": "", "COORD_AUTH": ""}
     assert ClientConfig.from_env(empty) == ClientConfig("a")
-    with pytest.raises(ClientConfigError, match="COORD_HOSTS: is missing"):
+    with pytest.raises(ClientConfigError, match="COORD_HOSTS: the list of servers is missing"):
         ClientConfig.from_env({"COORD_HOSTS": " "})
     config = ClientConfig.from_env(ENVIRON | {"COORD_HOSTS": "zks://a,b:7/app?timeout=9s"})
     assert (config.session_timeout, config.auth) == (9, EXPECTED.auth)
@@ -213,7 +214,7 @@ def test_unreadable_tls_files_are_reported_together(tmp_path):
     with pytest.raises(ClientConfigError) as caught:
         Tls(ca=missing, certificate=missing).context()
     assert keys(caught.value) == "tls.certificate tls.ca"
-    with pytest.raises(ClientConfigError, match="certificate: is missing"):
+    with pytest.raises(ClientConfigError, match="certificate: this setting is missing"):
         ClientConfig("a", tls={"key": "x"})
 
 

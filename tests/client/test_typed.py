@@ -13,6 +13,9 @@ from tests.client.conftest import at_real_servers
 
 PATH = "/svc"
 
+WRONG_TYPE = "a value in the data has the wrong type"
+NO_CHOICE = "a value in the data is none of its field's choices"
+
 
 @attrs.frozen
 class Service:
@@ -92,7 +95,10 @@ async def test_a_bad_state_says_all_that_is_wrong_and_keeps_the_last_good_one(fa
     async with zk.config(PATH, Service) as states, service.watch() as same:
         missing = await anext(states)
         assert isinstance(await anext(same), client.BadConfig)
-        assert (missing.problems, missing.stat) == (("/svc does not exist",), None)
+        assert (missing.problems, missing.stat) == (
+            ("the configuration's znode /svc does not exist",),
+            None,
+        )
         await service.create(Service("a"))
         good = await anext(states)
         assert good == await anext(same) == Service("a")
@@ -144,11 +150,11 @@ class WorkerSettings:
 @pytest.mark.parametrize(
     ("data", "problems"),
     [
-        (b'{"hosts": "abc"}', ["expected a list, not a string @ $.hosts"]),
-        (b'{"hosts": {"a": 1}}', ["expected a list, not an object @ $.hosts"]),
-        (b'{"groups": "abc"}', ["expected a list, not a string @ $.groups"]),
-        (b'{"limits": ["ab"]}', ["expected an object, not a list @ $.limits"]),
-        (b'{"mode": "quick"}', ["expected 'fast' or 'safe', not 'quick' @ $.mode"]),
+        (b'{"hosts": "abc"}', [f"{WRONG_TYPE}: expected a list, not a string @ $.hosts"]),
+        (b'{"hosts": {"a": 1}}', [f"{WRONG_TYPE}: expected a list, not an object @ $.hosts"]),
+        (b'{"groups": "abc"}', [f"{WRONG_TYPE}: expected a list, not a string @ $.groups"]),
+        (b'{"limits": ["ab"]}', [f"{WRONG_TYPE}: expected an object, not a list @ $.limits"]),
+        (b'{"mode": "quick"}', [f"{NO_CHOICE}: expected 'fast' or 'safe', not 'quick' @ $.mode"]),
         (
             b'{"name": "A", "workers": 0}',
             [

@@ -14,6 +14,7 @@ from coord.status.quorums import EMPTY, OUTSIDE, missing
 from tests.replica.ensemble import ServedEnsemble
 
 INFO, WARNING, ERROR = Level.INFO, Level.WARNING, Level.ERROR
+CHECK = ". If you stopped no replica, check the disks and the network"
 
 
 class LoggedEnsemble(ServedEnsemble):
@@ -90,7 +91,7 @@ def test_a_stalled_leader_is_logged_as_silent(quiet):
     quiet.pause(silent)
     quiet.run(4000)
     assert quiet.news(quiet.leader) == [
-        (WARNING, f"an election begins: the leader, replica {silent}, does not answer"),
+        (WARNING, f"an election begins: the leader, replica {silent}, does not answer{CHECK}"),
         (INFO, "this replica leads (epoch 2)"),
         (WARNING, f"replica {silent} is connected, but does not answer"),
     ]
@@ -103,7 +104,10 @@ def test_a_stalled_leader_is_logged_as_silent(quiet):
             "this replica stood still for 4.0 s: its process, machine or disk was paused."
             " Check the host's load and disk",
         ),
-        (WARNING, "an election begins: other replicas lost contact with the leader, this replica"),
+        (
+            WARNING,
+            "an election begins: other replicas lost contact with the leader, this replica" + CHECK,
+        ),
         (INFO, f"replica {quiet.leader} leads (epoch 2)"),
     ]
 
@@ -335,7 +339,7 @@ def test_the_end_of_a_leader_is_explained_by_what_this_replica_saw(
     node = SimpleNamespace(handed_over=0, leader=leader, established=established)
     links = SimpleNamespace(ready={2: SimpleNamespace(heard_ms=log._now_ms - quiet_ms)})
     log._replica = SimpleNamespace(id=1, node=node, links=links)
-    assert log._end_of(2, 1) == Line(WARNING, f"an election begins: {why}")
+    assert log._end_of(2, 1) == Line(WARNING, f"an election begins: {why}{CHECK}")
 
 
 def test_replicas_that_answer_but_elect_nobody_are_an_error_after_ten_timeouts(quiet):

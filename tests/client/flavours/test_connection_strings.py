@@ -117,7 +117,7 @@ REFUSED = {
     "the chroot would be read as a server": ["a:1/ app"],
     "has its port after the chroot": ["a/app:2181", "zk//a:2181/app", "zk:/a:2181/app"],
     "is not supported here": ["a:1,kafka://b:2/app", "a:1,zks://b:2/app"],
-    "scheme: must be": ["kafka://a:1/app", "https://a:1/app", "zk+tls://a:1", "jdbc:zk://a:1"],
+    "scheme must be": ["kafka://a:1/app", "https://a:1/app", "zk+tls://a:1", "jdbc:zk://a:1"],
     "pass the login as `auth`": ["ann:secret@a:1/app", "zk://ann:secret@a:1/app"],
     "is not an address": ["a:1/app;timeout=6s", "a:1/app # prod", "COORD_HOSTS=a:1", "a:1\\app"],
 }

@@ -138,7 +138,10 @@ async def test_a_flag_takes_true_in_any_case(zk):
         (lambda zk: zk.put_many(5), "znodes must map paths to data"),
         (lambda zk: zk.put_many([("/a", b"1", 0)]), "znodes must map paths to data"),
         (lambda zk: zk.add_auth("sasl", "ann:secret"), r"to connect\(\)"),
-        (lambda _: client.ClientConfig("a", tls="yes"), "tls: must be true, false or .* not 'yes'"),
+        (
+            lambda _: client.ClientConfig("a", tls="yes"),
+            "tls: .*must be true, false or .* not 'yes'",
+        ),
     ],
 )
 async def test_an_invalid_argument_is_named_and_nothing_is_written(fake, zk, call, message):

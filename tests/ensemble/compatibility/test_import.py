@@ -224,7 +224,7 @@ def compress_snapshot(folder):
     ("change", "lost", "said"),
     [
         (cut_tail, 1, ""),  # nobody was told that this had happened
-        (damage_snapshot, 0, "was not written to its end; an older snapshot is used"),
+        (damage_snapshot, 0, "so the import skips this snapshot; an older snapshot is used"),
         (compress_snapshot, 0, ""),
     ],
 )

@@ -101,7 +101,8 @@ def test_clients_are_turned_away_while_a_state_is_fetched(ensemble, reloading):
     assert (status.mode, status.serving) == ("looking", False)
     assert {answer(word, status) for word in ("cons", "srvr", "stat")} == {NOT_SERVING.encode()}
     assert status.warnings == (
-        "this replica serves no clients until it has fetched its state from the leader again",
+        "this replica serves no clients until it has fetched its state from the leader again:"
+        " wait, or use another replica",
     )
 
 
