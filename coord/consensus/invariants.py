@@ -13,5 +13,6 @@ def require(condition: bool, rule: str) -> None:  # noqa: FBT001 - the condition
     """Raise BrokenInvariant with the rule's text unless the condition holds."""
     if not condition:
         raise BrokenInvariant(
-            f"{rule}. This invariant is broken: a bug in coord, unless the disk or memory is faulty"
+            f"{rule}. This invariant is broken: that is a bug in coord to report, unless the disk"
+            " or the memory is faulty"
         )

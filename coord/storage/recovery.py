@@ -83,7 +83,7 @@ def open_log(path: Path) -> DurableLog:
             if not number:
                 (path / AHEAD).unlink(missing_ok=True)
     except (Broken, struct.error) as broken:
-        raise DamagedLog(f"{file} is damaged: {broken}") from None
+        raise DamagedLog(f"the log cannot be opened, because {file} is damaged: {broken}") from None
     marked_frames = marked_frames if number == marked else 0
     chosen, damaged = _choose_frames(path, frames, marked_frames)
     with ExitStack() as closed_on_failure:

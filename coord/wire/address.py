@@ -39,7 +39,7 @@ class Address:
         host, written = _parts(text, needs_port=port is None)
         fault = _host_fault(host)
         if fault:
-            raise _refusal(text, fault)
+            raise _not_an_address(text, fault)
         if written or port is None:
             port = _port(text, written)
         return cls(host, port)
@@ -80,27 +80,31 @@ def _parts(text: str, *, needs_port: bool) -> tuple[str, str]:
     """Return host and port as they are written; the port is "" where there is none."""
     if "://" in text:
         scheme = text.partition("://")[0]
-        raise _refusal(text, f'write "host:port" alone, without "{scheme[:20]}://"')
+        raise _not_an_address(text, f'write "host:port" alone, without "{scheme[:20]}://"')
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
         colon, port = rest[:1], rest[1:]
         if not bracket or colon not in ("", ":"):
-            raise _refusal(text, 'write "[address]:port"')
+            raise _not_an_address(text, 'write "[address]:port"')
     else:
         host, colon, port = text.rpartition(":") if ":" in text else (text, "", "")
         if ":" in host and not (needs_port and _is_ipv6(host)):
             in_brackets = any(_is_ipv6(each) for each in (host, text))
             way = 'an IPv6 address needs brackets, as in "[::1]:2181"'
-            raise _refusal(text, way if in_brackets else 'write "host:port", with only one colon')
+            raise _not_an_address(
+                text, way if in_brackets else 'write "host:port", with only one colon'
+            )
     if needs_port and not port:
-        raise _refusal(text, 'write "host:port"')
+        raise _not_an_address(text, 'write "host:port"')
     return host, port
 
 
 def _port(text: str, written: str) -> int:
     is_number = written.isascii() and written.isdecimal() and len(written) <= PORT_LENGTH_MAX
     if not is_number or not 0 < int(written) < 65536:
-        raise _refusal(text, f"{_shown(written)} is not a port: write a number from 1 to 65535")
+        raise _not_an_address(
+            text, f"{_shown(written)} is not a port: write a number from 1 to 65535"
+        )
     return int(written)
 
 
@@ -148,7 +152,7 @@ def _is_ipv6(text: str) -> bool:
     return True
 
 
-def _refusal(text: str, why: str) -> ValueError:
+def _not_an_address(text: str, why: str) -> ValueError:
     return ValueError(f"{_shown(text)} is not an address: {why}")
 
 
