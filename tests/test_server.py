@@ -197,7 +197,7 @@ async def test_an_address_whose_library_is_missing_says_so(starts, tmp_path, mon
         await starts.run(loopback(tmp_path, **{key: f"127.0.0.1:{reserve_ports(1)[0]}"}))
 
 
-async def test_a_joining_replica_takes_the_members_that_it_is_told(starts, tmp_path):
+async def test_a_joining_replica_adopts_the_members_that_the_ensemble_reports(starts, tmp_path):
     told = attrs.evolve(loopback(tmp_path, 3), join="127.0.0.1:1")
 
     async def join(_file):
@@ -249,7 +249,7 @@ async def test_a_folder_that_cannot_be_opened_is_explained(starts, tmp_path, fau
 
 
 @pytest.mark.parametrize("count", [1, 3])
-async def test_only_a_replica_that_is_alone_in_its_file_may_found_anew(
+async def test_only_a_replica_that_is_alone_in_its_file_may_found_a_new_ensemble(
     starts, tmp_path, monkeypatch, caplog, count
 ):
     monkeypatch.setattr(server, "rescue_last_disk", lambda _folder: "/kept")

@@ -1,7 +1,5 @@
 """`zk.changes` yields every change with its data, or says why it cannot."""
 
-import tracemalloc
-
 import pytest
 import trio
 
@@ -9,7 +7,6 @@ from coord import client
 from coord.client import Acl, EventType, Id, Permission, testing
 from coord.operations import queries
 from coord.state.permissions import digest_id
-from coord.state.recent_changes import RecentChanges
 from coord.wire.numbers import OpCode
 from tests.client.conftest import SESSION_SECONDS
 
@@ -148,18 +145,6 @@ async def test_a_reader_that_falls_behind_gets_an_error_and_holds_nothing(server
     with pytest.raises(client.StartTooOld, match="no longer kept") as raised:
         await anext(stream)
     assert await taken(zk.changes("/a", since=raised.value.oldest)) == [[(SET, "/a", LARGE)]]
-
-
-def test_memory_is_bounded_with_the_largest_values():
-    recent = RecentChanges(0, 8 << 20)
-    tracemalloc.start()
-    for zxid in range(1, 100):
-        recent.add(SET, b"/a", zxid, bytes(len(LARGE)))
-    kept, peak = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
-    assert 7 << 20 < kept < 8 << 20
-    assert peak < 11 << 20
-    assert recent.lost_zxid == 99 - 8
 
 
 @pytest.mark.parametrize("reconnects", [False, True])

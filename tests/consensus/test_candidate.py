@@ -99,7 +99,7 @@ def test_a_candidate_yields_to_the_best_voter_if_that_has_trimmed_the_missing_en
     assert (2, TimeoutNow(OWN)) in core.effects.send
 
 
-def test_a_candidate_skips_a_voter_that_failed_to_stand_when_asked():
+def test_a_candidate_skips_a_voter_that_did_not_run_for_election_when_asked():
     """It may be unable to: only an uncommitted configuration names it, or its tree is damaged."""
     candidate, core = standing()
     trimmed = History(OWN, LogPrefix(40, 5), 50, ())

@@ -227,7 +227,7 @@ def test_after_a_promise_the_old_leader_cannot_change_the_log():
 
 
 @pytest.mark.rule("F6")
-def test_a_follower_with_a_damaged_tree_does_not_stand():
+def test_a_follower_with_a_damaged_tree_does_not_become_a_candidate():
     one = ScriptedNode()
     one.node.abstain(abstains=True)
     one.wait(3000)

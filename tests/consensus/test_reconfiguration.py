@@ -35,7 +35,7 @@ def test_a_new_member_follows_and_is_counted_when_it_has_caught_up():
 
 @pytest.mark.rule("L7")
 @pytest.mark.parametrize("place", [0, 1, 2])
-def test_a_removed_leader_hands_over_even_if_one_voter_does_not_stand(place):
+def test_a_removed_leader_hands_over_even_if_one_voter_does_not_become_a_candidate(place):
     ensemble = SimulatedEnsemble.agreed(4)
     leader = ensemble.await_leader()
     ensemble.node(ensemble.followers[place]).abstain(abstains=True)

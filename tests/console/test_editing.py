@@ -57,7 +57,7 @@ def test_only_an_editor_at_the_console_may_post(status, differences):
     assert status_of(RULES.admit, attrs.evolve(POST, **differences)) == status
 
 
-def test_nobody_edits_by_default_and_a_star_still_needs_a_name():
+def test_the_console_has_no_editor_by_default_and_a_star_accepts_any_login():
     assert not EditingRules().is_editor(POST.authorization)
     headers = (b"digest bob:", b"digest :x", b"ip bob:x", b"")
     assert [*map(EditingRules(("*",)).is_editor, headers)] == [True, False, False, False]

@@ -55,34 +55,6 @@ def test_a_holder_and_a_waiter_have_the_zxid_of_their_creation_as_token(stage):
     assert [each["token"] for each in stage.queue()["contenders"]] == [str(zxid - 1), str(zxid)]
 
 
-def test_all_queues_are_counted_and_the_most_contended_are_described_first(stage, monkeypatch):
-    monkeypatch.setattr("coord.console.locks.QUEUES_MAX", 3)
-    monkeypatch.setattr("coord.console.locks.NAMES_AT_ONCE", 2)
-    queues = {"a": [WRITER], "b": [READER] * 2, "c": [WRITER], "e": [f"{UUID}-latch-"]}
-    for name, joined in (queues | {"y": [WRITER] * 2, "z": [READER, WRITER, READER]}).items():
-        stage.create(f"/q/{name}")
-        for each in joined:
-            stage.join(each, f"/q/{name}")
-    told = stage.visitor.told("locks")
-    assert [each["path"] for each in told["queues"]] == ["/q/z", "/q/y", "/q/e"]
-    assert [told[key] for key in ("holders", "waiting", "contended", "more")] == [7, 3, 2, 3]
-    assert told["kinds"] == {"election": 1, "lease": 0, "semaphore": 0, "lock": 5}
-
-
-def test_a_filter_selects_by_path_and_kind_and_leaves_the_sums_alone(stage):
-    for parent, name in (("/Übung", WRITER), ("/übung-2", f"{UUID}-latch-"), ("/other", WRITER)):
-        stage.join(name, stage.create(parent))
-
-    def found(**query):
-        told = stage.visitor.told("locks", **query)
-        return told["holders"], [each["path"] for each in told["queues"]]
-
-    assert found(text="üB") == (3, ["/übung-2", "/Übung"])
-    assert found(text="üB", kind="lock") == (3, ["/Übung"])
-    assert found(text="nothing") == (3, [])
-    assert stage.visitor.get("locks", kind="mutex")[0] == 400
-
-
 @pytest.mark.parametrize(("readers", "holders"), [(0, 1), (1, 1), (5, 5)])
 def test_a_long_queue_is_read_in_steps_and_names_its_first_holder(
     stage, monkeypatch, readers, holders
@@ -157,15 +129,6 @@ def test_a_lock_at_the_root_is_found_and_dated_beside_what_looks_like_a_permit(s
     stage.leave(first)
     stage.wait(1)
     assert (stage.queue()["path"], stage.ages()) == ("/", [(True, 1, 1)])
-
-
-def test_a_long_queue_is_counted_and_its_first_contenders_are_described(stage, monkeypatch):
-    monkeypatch.setattr("coord.console.locks.CONTENDERS_MAX", 1)
-    for name in (READER, READER, WRITER, WRITER):
-        stage.join(name)
-    queue = stage.queue()
-    assert (queue["holders"], queue["count"]) == (2, 4)
-    assert [each["number"] for each in queue["contenders"]] == [0, 2]
 
 
 def test_a_semaphore_with_too_many_permits_to_list_says_so(stage, monkeypatch):

@@ -34,7 +34,7 @@ def test_a_znode_is_shown_with_its_children(anybody):
     assert [child["name"] for child in rest["children"]] == ["secret"]
 
 
-def test_a_znode_is_told_with_its_nearest_siblings(anybody, monkeypatch):
+def test_a_znode_is_shown_with_its_nearest_siblings(anybody, monkeypatch):
     def siblings(path):
         told = anybody.told("znode", path=path)["siblings"]
         before, after = ([each["name"] for each in told[side]] for side in ("before", "after"))

@@ -36,7 +36,7 @@ def test_free_space_is_read_from_the_volume_of_the_data_folder(tmp_path):
     assert look(tmp_path / "gone", room=room).data.space is known
 
 
-def test_a_volume_that_tells_no_size_counts_as_roomy():
+def test_a_volume_that_reports_no_size_counts_as_not_full():
     room = look(Path("/proc"))
     assert not room.is_refused
     assert not room.data.is_filling

@@ -198,7 +198,7 @@ def test_ages_follow_the_replicas_own_clock_whatever_the_time_of_day():
     assert ages.age_ms(3, WALL_MS + DAY_MS, 5000) == 5000
 
 
-def test_a_year_of_notes_is_bounded_and_tells_each_age_to_a_hundredth():
+def test_a_year_of_notes_is_bounded_and_gives_each_age_within_one_percent():
     ages, seconds = WriteAges(0, WALL_MS, 0), 0
     for zxid in range(1, 60_000):
         seconds += 1 if zxid % 1000 else 500_000

@@ -64,7 +64,7 @@ def listed(served, word, status, meanwhile=int) -> str:
 
 
 @pytest.mark.parametrize("word", TEXTS)
-def test_a_word_has_zookeepers_format(status, word):
+def test_a_four_letter_word_has_zookeepers_format(status, word):
     assert told(word, status) == TEXTS[word]
 
 

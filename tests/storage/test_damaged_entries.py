@@ -85,7 +85,7 @@ def test_a_log_is_trimmed_past_damage_that_the_tree_covers(path, start, monkeypa
     assert log.base == position_after(ENTRIES[2])
 
 
-def test_the_entry_at_which_the_tree_stands_is_always_read(path, start):
+def test_the_entry_at_the_trees_index_is_always_read(path, start):
     spoil(path, 4)
     assert start(may_lack_tree=True).log.base == position_after(ENTRIES[3])
 

@@ -67,7 +67,7 @@ def test_a_tree_whose_log_is_gone_is_left_alone(storage, start):
 @pytest.mark.parametrize(
     ("index", "fault"), [(1, DamagedTree), (3, None), (4, None), (6, None), (7, DamagedLog)]
 )
-def test_a_tree_may_stand_anywhere_in_the_log_and_nowhere_else(storage, index, fault, start):
+def test_the_trees_index_must_be_within_the_log(storage, index, fault, start):
     """A log that ends before its tree has lost something: others cannot help."""
     entries = history(7)
     storage.log.write([persist(*entries[:6])])

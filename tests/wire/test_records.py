@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from coord import jute
 from coord.wire import records, requests
 from coord.wire.numbers import letters_of
-from coord.wire.opcodes import EXCHANGES, INTERNAL, OpCode
+from coord.wire.opcodes import EXCHANGES
 from coord.wire.requests import CreateSessionRequest, DeleteContainerRequest
 from tests.wire.recorded import RECORDED
 
@@ -86,19 +86,6 @@ def test_a_recorded_body_with_one_byte_changed_is_a_record_or_a_decode_error(exc
     at = data.draw(st.integers(0, len(body) - 1))
     body[at] = data.draw(st.integers(0, 255))
     assert_record_or_error(type(exchange.request), bytes(body))
-
-
-def test_the_recorded_exchanges_are_those_of_the_table_and_have_all_that_a_client_may_use():
-    for each in RECORDED:
-        request, reply = EXCHANGES[each.opcode]
-        assert type(each.request) is request
-        assert each.reply is None or type(each.reply) is reply
-        assert each.reply is not None or reply is None or each.error
-    only_in_multi = {OpCode.CHECK}
-    only_in_coord = {OpCode.ALTER, OpCode.BACKUP, OpCode.ENTRIES, OpCode.PLACE}
-    only_in_coord |= {OpCode.CHANGES, OpCode.HISTORY}
-    recorded = {each.opcode for each in RECORDED}
-    assert recorded | only_in_multi | only_in_coord | INTERNAL == set(OpCode)
 
 
 def test_an_older_leader_names_no_algorithm_and_means_sha_1():

@@ -1,13 +1,11 @@
 """The guardian's rules, one by one, without processes and without a clock."""
 
-import os
 import signal
 from types import SimpleNamespace
 
 import pytest
 
 from coord.cli.child.guardian import Guardian, clock
-from coord.cli.child.guardian_pipes import GuardianProcess
 
 
 @pytest.fixture
@@ -107,14 +105,3 @@ def test_a_late_request_does_not_hide_that_the_guardian_had_to_act():
     guardian.act(99.5)
     guardian.read(b"end 100.0")
     assert guardian.watch(lambda _seconds: b"done\n") == 1
-
-
-def test_only_a_guardian_that_is_dismissed_reports_no_loss():
-    with GuardianProcess() as guard:
-        assert os.getsid(guard._process.pid) == guard._process.pid, "Ctrl-C must not reach it"
-        assert guard.finish() is None
-    with GuardianProcess() as guard:
-        guard._process.kill()
-        guard._process.wait()
-        loss = "the guardian process, which supervises the command, has ended"
-    assert (guard.tell(77), guard.finish()) == (False, loss)

@@ -44,7 +44,7 @@ async def test_wait_is_a_time_limit_where_it_is_a_number(fake, zk, name):
         await trio.sleep(5)  # the limit is not the body's
 
 
-async def test_wait_keeps_the_meaning_of_what_stands_for_true_and_false(fake, zk):
+async def test_wait_still_accepts_values_that_count_as_true_or_false(fake, zk):
     async with fake.connect() as other, other.read_lock("/a"):
         for wait in (0, -1, None, ""):
             with pytest.raises(trio.WouldBlock, match="held by another client"):

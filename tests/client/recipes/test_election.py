@@ -232,7 +232,7 @@ def test_not_even_the_first_pause_is_longer_than_the_longest():
     assert max(client.Backoff(first=10, longest=1, times=3).pauses()) <= 1
 
 
-async def test_a_leader_that_has_resigned_stands_again_after_a_second(zk):
+async def test_a_leader_that_has_resigned_rejoins_the_election_after_a_second(zk):
     began = []
 
     async def work(term):
@@ -313,7 +313,7 @@ async def test_an_observer_sees_a_leader_that_comes_just_before_its_watch(fake, 
         assert (await anext(leaders)).data == b"new"
 
 
-async def test_a_leader_that_stands_again_logs_its_loss(fake, zk, caplog):
+async def test_a_leader_that_rejoins_the_election_logs_its_loss(fake, zk, caplog):
     async def work(term):
         if zk.session is first:
             fake.expire(zk.session.id)
@@ -324,7 +324,7 @@ async def test_a_leader_that_stands_again_logs_its_loss(fake, zk, caplog):
     assert caplog.text.count("leadership lost") == 1
 
 
-async def test_run_leader_stands_with_its_data_layout_and_way_of_proof(fake, zk):
+async def test_run_leader_passes_its_data_layout_and_prove_to_the_election(fake, zk):
     async def work(term):
         (name,) = contenders(fake, "/svc")
         return name[:3], fake.tree[f"/svc/{name}"].data, term.prove

@@ -402,7 +402,7 @@ async def test_a_follower_tells_its_replica_of_the_last_rehearsal(mending):
     assert len(list(mending.folder.glob("*.rehearsed"))) == 1
 
 
-async def test_an_older_follower_tells_of_none_and_is_answered(guarded):
+async def test_an_older_follower_reports_no_rehearsal_and_is_answered(guarded):
     guarded.run("auth digest super:test")
     view, caller = guarded.server.machine._view, SimpleNamespace(identities=(SUPER,))
     reply = ensemble.entries(view, caller, 0, bytes(BODY_AT) + (2).to_bytes(8))

@@ -204,7 +204,7 @@ def test_a_benchmark_that_cannot_run_says_so_at_the_start(tmp_path, monkeypatch,
 
 
 @pytest.mark.skipif(plot.MISSING is not None, reason=str(plot.MISSING))
-def test_every_figure_stands_in_the_drawing(tmp_path):
+def test_every_figure_appears_in_the_drawing(tmp_path):
     ours = {"throughput": 12345.6, "p50_ms": 1.234, "p99_ms": 5.0, "cpu_us": 150.0}
     theirs = {"throughput": 2345.6, "p50_ms": 2.345, "p99_ms": 5.0, "cpu_us": 250.0}
     third = {"throughput": 4567.0, "p50_ms": 3.0, "p99_ms": 7.0, "cpu_us": 350.0}

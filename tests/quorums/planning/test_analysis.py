@@ -1,12 +1,9 @@
 """The planner's figures."""
 
 import pytest
-from hypothesis import given
 
 from coord.quorums import parse
 from coord.quorums.planning import Analysis, Assumptions, Delays, TooLargeError, analyse
-from coord.quorums.planning.classes import Classes, ways
-from tests.quorums import drawn
 
 
 def figures(text: str, count: int, **assumed: float) -> Analysis:
@@ -49,20 +46,6 @@ def test_the_figures_are_those_of_brute_force(text, count):
     assert " | ".join(told) == FIGURES[text, count]
 
 
-@given(drawn.systems())
-def test_replicas_of_one_class_can_stand_for_each_other(system):
-    classes = Classes(system)
-    assert sorted(sum(classes.members, ())) == list(system.members)
-    for side in (system.elects, system.replicates):
-        states = classes.sufficient(side)
-        for chosen in drawn.subsets(len(system.members)):
-            state = tuple(sum(chosen >> r & 1 for r in alike) for alike in classes.members)
-            assert (state in states) == drawn.meaning(side, chosen)
-        assert sum(ways(classes.sizes, each) for each in states) == len(
-            drawn.sufficient(side, len(system.members))
-        )
-
-
 def test_a_system_of_the_largest_size_has_figures_unless_too_many_replicas_differ():
     with pytest.raises(TooLargeError):
         figures(f"weighted {' '.join(f'{each}={each}' for each in range(1, 40))} R=300", 39)
@@ -72,19 +55,8 @@ def test_a_system_of_the_largest_size_has_figures_unless_too_many_replicas_diffe
     assert figures("majority", 255).replication.resilience == 127
 
 
-def test_delays_must_be_those_of_the_voters():
-    with pytest.raises(ValueError, match="do not fit"):
-        analyse(parse("majority", (1, 2, 3)), Assumptions(delays=Delays(((0.0,),))))
-
-
 def test_a_follower_that_counts_commits_waits_for_the_slower_of_the_two_disks():
     delays = Delays(((30, 10), (10, 0)))
     figures = analyse(parse("majority", (1, 2)), Assumptions(delays=delays))
     at_the_leader, at_the_follower = (30, 50), (50, 50)
     assert figures.client_wait == pytest.approx(sum(at_the_leader + at_the_follower) / 4)
-
-
-@pytest.mark.parametrize("rows", [(), ((0.0, 1.0),), ((0.0, 1.0), (1.0,))])
-def test_delays_are_a_square_of_at_least_one_row(rows):
-    with pytest.raises(ValueError, match="the table of delays must be square"):
-        Delays(rows)

@@ -242,7 +242,7 @@ def test_a_client_that_was_served_goes_to_the_end_of_the_line(served):
     assert list(served.clients.back_pressure.waiting) == [first.connection]
 
 
-def test_costly_reads_have_their_time_anew_in_each_round(served, client):
+def test_costly_reads_get_a_new_time_budget_in_each_round(served, client):
     pressure, connection = served.clients.back_pressure, client.connection
     for now_ms in (1, 2):
         pressure.spent(connection, 9, now_ms)

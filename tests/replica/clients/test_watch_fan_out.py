@@ -38,7 +38,7 @@ def log_in(client: ServedClient) -> None:
 
 
 @pytest.mark.parametrize(("watchers", "changes"), [(1000, 1), (40, 1000)])
-def test_a_round_tells_only_some_of_many_watchers(served, client, watchers, changes):
+def test_a_round_notifies_only_some_of_many_watchers(served, client, watchers, changes):
     crowd = [watch_all(served.attached()) for _ in range(watchers)]
     create_many(client, "/n", changes)
     served.commit()

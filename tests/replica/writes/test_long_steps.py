@@ -190,7 +190,7 @@ def test_sweeps_are_proposed_only_when_the_last_ones_are_applied():
         origin.resolve(1, number)
 
 
-def test_a_count_that_was_stopped_lets_its_state_go_and_begins_anew():
+def test_a_stopped_count_releases_its_state_and_restarts():
     counted = []
 
     def counting(state: str):

@@ -127,7 +127,7 @@ async def lagging(autojump_clock):
 
 
 @pytest.mark.parametrize("name", sorted(OURS.keys() - {"read_lock"}))
-async def test_a_replica_that_lags_refuses_nobody(lagging, name):
+async def test_a_replica_that_lags_refuses_no_client(lagging, name):
     ahead, behind, lag = lagging
     if name == "semaphore":
         await ahead.set_limit("/x", 1)

@@ -134,7 +134,7 @@ async def test_an_upgrade_that_is_tried_would_block_beside_readers(fake, zk, oth
         reading.check()
 
 
-async def test_an_upgrade_ends_with_the_lock_it_stands_on(fake, zk, other):
+async def test_an_upgrade_ends_with_its_read_lock(fake, zk, other):
     async with other.read_lock("/x"):
         with pytest.raises(client.LockLost, match="/x"):
             async with zk.read_lock("/x") as reading:

@@ -65,7 +65,7 @@ async def test_a_lost_reply_never_counts_twice(fake, zk, counter, kind, disturbe
     assert others > 2 or not disturbed
 
 
-async def test_a_mark_tells_our_change_from_that_of_another(fake, zk, counter):
+async def test_a_mark_distinguishes_this_clients_change_from_anothers(fake, zk, counter):
     # Without it, both would see the version they expect with the bytes they wrote.
     await zk.create("/c", b"1")
     fake.drop_request(OpCode.MULTI, then=lambda: fake.tree.put("/c", b"2"))

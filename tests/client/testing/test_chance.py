@@ -1,0 +1,12 @@
+"""The test kit seeds the sources of randomness."""
+
+import random
+
+from coord.client.testing.chance import decided_by
+
+
+def test_a_seeded_block_restores_the_state_of_random():
+    before = random.getstate()
+    with decided_by(1):
+        random.random()
+    assert random.getstate() == before

@@ -1,0 +1,18 @@
+"""The newest changes that a replica keeps for `zk.changes`."""
+
+import tracemalloc
+
+from coord.state.recent_changes import RecentChanges
+from coord.wire.numbers import EventType
+
+
+def test_memory_is_bounded_with_the_largest_values():
+    recent = RecentChanges(0, 8 << 20)
+    tracemalloc.start()
+    for zxid in range(1, 100):
+        recent.add(EventType.NODE_DATA_CHANGED, b"/a", zxid, bytes(1_000_000))
+    kept, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert 7 << 20 < kept < 8 << 20
+    assert peak < 11 << 20
+    assert recent.lost_zxid == 99 - 8

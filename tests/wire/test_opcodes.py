@@ -1,0 +1,17 @@
+"""The table of op codes covers a real server's exchanges."""
+
+from coord.wire.opcodes import EXCHANGES, INTERNAL, OpCode
+from tests.wire.recorded import RECORDED
+
+
+def test_the_recorded_exchanges_are_those_of_the_table_and_have_all_that_a_client_may_use():
+    for each in RECORDED:
+        request, reply = EXCHANGES[each.opcode]
+        assert type(each.request) is request
+        assert each.reply is None or type(each.reply) is reply
+        assert each.reply is not None or reply is None or each.error
+    only_in_multi = {OpCode.CHECK}
+    only_in_coord = {OpCode.ALTER, OpCode.BACKUP, OpCode.ENTRIES, OpCode.PLACE}
+    only_in_coord |= {OpCode.CHANGES, OpCode.HISTORY}
+    recorded = {each.opcode for each in RECORDED}
+    assert recorded | only_in_multi | only_in_coord | INTERNAL == set(OpCode)
