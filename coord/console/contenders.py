@@ -39,7 +39,7 @@ _LIBRARIES: Final = {
 _READS: Final = frozenset({b"-read-", b"__rlock__", b"__READ__"})
 _UPGRADES: Final = frozenset({b"-upgrade-", b"-up__lock__", b"up-__WRIT__"})
 _SHARED: Final = re.compile(rb"(__WRIT__|__READ__|__rlock__|up__lock__|-read-|-upgrade-)\d+$")
-_ALIAS: Final = re.compile(rb"%b.*(lock__|lock-|latch-|__WRIT__|__READ__)\d{10,19}" % _OURS)
+_TWIN: Final = re.compile(rb"%b.*(lock__|lock-|latch-|__WRIT__|__READ__)\d{10,19}" % _OURS)
 _OF_SEMAPHORES: Final = tuple(each.encode() for both in ENDINGS.values() for each in both if each)
 CURATORS_DOOR: Final = ENDINGS["curator"][0].encode()
 _TELLING_NAMES: Final = 10
@@ -48,7 +48,7 @@ HEAD_NAMES: Final = 2000
 """Of a queue with more children, only this many with the lowest numbers are parsed in one step."""
 
 is_kazoos_permit: Final = _LIBRARIES["kazoo"].fullmatch
-is_twin: Final = _ALIAS.fullmatch
+is_twin: Final = _TWIN.fullmatch
 is_latch: Final = re.compile(rb"latch-\d+$").search
 
 

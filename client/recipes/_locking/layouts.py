@@ -160,7 +160,7 @@ _LEAVES_NOTHING = re.compile(f"{_OURS}|(_c_)?({SWEEPS}|{_PLAIN})")
 def sort_names(names: Iterable[str]) -> tuple[list[Contender], list[Contender], set[str]]:
     """Return all contenders in order, those that are not in our layout, and the other names.
 
-    Aliases are left out.
+    Twins are left out.
     """
     lines = "\n".join(("", *names, ""))  # no name has a line break; one search beats many
     queue = [Contender(int(at), name, _KINDS[tag]) for name, tag, at in _OUR_LINE.findall(lines)]
