@@ -63,7 +63,11 @@ def end_after_failed_output(error: OSError) -> NoReturn:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     if isinstance(error, BrokenPipeError):
         sys.exit(PIPE_CLOSED)
-    give_up(f"cannot write to standard output: {error.strerror}", REFUSED)
+    give_up(
+        f"cannot write to standard output: {error.strerror}; check the file or the program that it"
+        " goes to",
+        REFUSED,
+    )
 
 
 @contextmanager

@@ -7,16 +7,20 @@ from coord.client import ZooKeeperError
 from coord.text.difference import visible
 
 _MEANINGS: Final = {
-    "NoNode": "the znode does not exist",
+    "NoNode": "the znode does not exist. Check the path with `coord ls`",
     "NoAuth": "an ACL does not allow this. To log in, set COORD_AUTH=digest:USER:PASSWORD",
     "NotEmpty": "the znode has children. To delete them too, add --recursive",
-    "BadVersion": "the znode has another version than expected, so nothing was changed",
-    "NoChildrenForEphemerals": "a znode above it is ephemeral, and so cannot have children",
+    "BadVersion": "the znode has another version than expected, so nothing was changed. `coord"
+    " get --json` shows its version",
+    "NoChildrenForEphemerals": "a znode above it is ephemeral, and so cannot have children."
+    " Choose a path below a persistent znode",
     "QuotaExceeded": "a quota or a server's disk is full. Delete znodes, or see `coord status`",
     "NotReadOnly": "the server has no quorum, and only serves reads. See `coord status`",
     "OutcomeUnknown": "the reply was lost. Read the znode to see whether it was changed",
-    "Unimplemented": "the servers do not support this request, or have it switched off",
-    "BadArguments": "the servers do not allow this request for that path",
+    "Unimplemented": "the servers do not support this request, or have it switched off. Check"
+    " their release, and `coord settings`",
+    "BadArguments": "the servers do not allow this request for that path. Check the path and the"
+    " options",
 }
 
 

@@ -111,7 +111,12 @@ class Hangups:
             except OSError as error:
                 faults[name] = error.strerror
         for name, why in faults.items():
-            LOG.warning("SIGHUP: cannot reopen %s: %s; lines go to the old file", name, why)
+            LOG.warning(
+                "SIGHUP: cannot reopen %s: %s; lines go to the old file. Let this user write the"
+                " log file, and send SIGHUP again",
+                name,
+                why,
+            )
         if not faults:
             done = "the log is reopened" if self._logs else "there is no log file to reopen"
             LOG.info("SIGHUP: %s", done)

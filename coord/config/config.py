@@ -285,7 +285,7 @@ class Config:
 
 def _checked(kind: type, expected: str, value: object) -> Any:
     if not isinstance(value, kind) or isinstance(value, bool) != (kind is bool):
-        raise ValueError(f"must be {expected}, not {value!r}")
+        raise ValueError(f"the value must be {expected}, not {value!r}")
     return value
 
 
@@ -327,7 +327,9 @@ def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> An
             except (ValueError, OverflowError, OSError) as error:
                 faults.append(f"{above}{name}: {error}")
         elif field.default is attrs.NOTHING:
-            faults.append(f"{above}{name}: is missing; add this required key")
+            faults.append(
+                f"{above}{name}: is missing; add this required key to the configuration file"
+            )
     unknown = sorted(raw.keys() - fields.keys())
     faults += (f"{above}{key}: unknown key; {_instead(key, fields)}" for key in unknown)
     for name, value in values.items():
@@ -343,7 +345,11 @@ def _instead(key: str, known: Collection[str]) -> str:
     from difflib import get_close_matches
 
     close = get_close_matches(key.lower(), known, 1, 0.7)
-    return f"did you mean {close[0]}?" if close else f"the known keys are {', '.join(known)}"
+    return (
+        f"did you mean {close[0]}?"
+        if close
+        else (f"the known keys are {', '.join(known)}. Correct or remove it")
+    )
 
 
 def _value(field: "attrs.Attribute[Any]", value: object, faults: list[str]) -> object:
@@ -363,10 +369,10 @@ def _value(field: "attrs.Attribute[Any]", value: object, faults: list[str]) -> o
 
 def _table_of_texts(value: object, where: str, faults: list[str]) -> dict[str, str]:
     if not isinstance(value, dict):
-        raise ValueError('the value must be a table, such as {name = "text"}')  # noqa: TRY004
+        raise ValueError('the value must be a table in TOML, such as {name = "text"}')  # noqa: TRY004
     for key, each in value.items():
         if not isinstance(each, str):
-            faults.append(f"{where}.[{key}]: must be a string in quotes, not {each!r}")
+            faults.append(f"{where}.[{key}]: the value must be a string in quotes, not {each!r}")
     return dict(value)
 
 
@@ -379,7 +385,12 @@ def load(path: Path) -> Config:
         raw = toml_of(text)
     except OSError as error:
         where = "" if error.filename in (None, str(path)) else f"{error.filename} "
-        raise ConfigError([f"{where}cannot be read: {error.strerror}"]) from None
+        raise ConfigError(
+            [
+                f"{where}cannot be read: {error.strerror}; check the configuration file's path and"
+                " permissions"
+            ]
+        ) from None
     except ValueError as error:
         raise ConfigError([str(error)]) from None
     return structure(raw)
@@ -392,7 +403,7 @@ def _translated(found: ZooCfg) -> Config:
         ignored = ", ".join(sorted(found.unused))
         LOG.warning(
             "the configuration file is read as a zoo.cfg of ZooKeeper; coord does not use these"
-            " keys: %s",
+            " keys: %s. It starts without them, and you may remove them",
             ignored,
         )
     if found.ignored_flags:
@@ -489,8 +500,8 @@ def _user_faults(config: Config) -> Iterator[str]:
             )
         elif user.startswith("digest:") and not hash_size(user.removeprefix("digest:")):
             yield (
-                'super_users: a digest user must be "digest:USER:HASH", where HASH is the base64 of'
-                " a hash"
+                'super_users: a digest user must be "digest:USER:HASH", where HASH is the base64'
+                " of a hash of USER:PASSWORD"
             )
     try:
         _ = config.digest_algorithms
@@ -507,7 +518,7 @@ def _console_faults(config: Config) -> Iterator[str]:
         if user != "*" and not (user.startswith("digest:") and hash_size(user[len("digest:") :])):
             yield (
                 'console_editors: an editor must be "*" or "digest:USER:HASH", where HASH is the'
-                " base64 of a hash"
+                " base64 of a hash of USER:PASSWORD"
             )
     if config.console_editors and config.admin_address is None:
         yield (
@@ -546,7 +557,10 @@ def _tls_faults(config: Config) -> Iterator[str]:
     given = [key for key in keys if getattr(config, key) is not None]
     missing = [key for key in ("tls_certificate", "tls_key") if key not in given]
     if given and missing:
-        yield f"{', '.join(missing)}: is missing, but is needed with {', '.join(given)}; add it"
+        yield (
+            f"{', '.join(missing)}: is missing, but is needed with {', '.join(given)}; add it to"
+            " the configuration file"
+        )
     elif given and len(given) == 2:
         yield (
             "tls_certificate has no effect: add tls_client_address (for clients), tls_authority"
@@ -555,7 +569,7 @@ def _tls_faults(config: Config) -> Iterator[str]:
     if config.tls_peers and not config.has_tls_peers:
         yield (
             f'tls_authority: is missing, but is needed with tls_peers = "{config.tls_peers}"; add'
-            " it"
+            " it to the configuration file"
         )
     if config.tls is not None:
         try:

@@ -36,8 +36,8 @@ SOON_S: Final = 30 * 86400
 """The warning begins this long before the expiry, or in the last fifth of the lifetime if that is
 shorter. Tools that renew short-lived certificates act earlier than that."""
 HINTS: Final = {
-    "unable to get local issuer certificate": ": its issuer is neither in this file"
-    " nor in tls_authority",
+    "unable to get local issuer certificate": ": its issuer is neither in this file nor in"
+    " tls_authority; add the issuer's certificate to one of them",
     "unsuitable certificate purpose": ": replicas show it as servers and as clients; if it has an"
     " extendedKeyUsage, that needs both serverAuth and clientAuth",
 }

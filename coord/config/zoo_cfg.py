@@ -209,12 +209,14 @@ class ZooCfg:
         taken = min(max(wanted, FRAME_BYTES_MAX), REQUEST_BYTES_MAX)
         if taken != wanted:
             self.warnings.append(
-                f"{_MAX_BUFFER}={wanted} is {'lowered' if taken < wanted else 'raised'} to {taken}:"
-                f" coord's limit on a request is between {FRAME_BYTES_MAX} and {REQUEST_BYTES_MAX}"
+                f"{_MAX_BUFFER}={wanted} is {'lowered' if taken < wanted else 'raised'} to"
+                f" {taken}: coord's limit on a request is between {FRAME_BYTES_MAX} and"
+                f" {REQUEST_BYTES_MAX} bytes. Write a value in that range to end this warning"
             )
         elif max(flags, default=0) > taken:
             self.warnings.append(
                 f"-D{_MAX_BUFFER}={max(flags)} is overridden by a later flag: the limit is {taken}"
+                " bytes. For the larger limit, remove the later flag"
             )
         return taken
 

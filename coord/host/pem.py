@@ -178,7 +178,10 @@ class Renewed(Generic[Made]):
                 self._try_again_s = now_s + TRY_AGAIN_S
                 if str(error) != self._fault:
                     self._fault = str(error)
-                    self._warn(f"the previous certificates stay in use: {error}")
+                    self._warn(
+                        f"the previous certificates stay in use: {error}. Once the new TLS files"
+                        " are usable, coord loads them by itself"
+                    )
         return self._made
 
 
@@ -205,13 +208,17 @@ def _file_fault(path: Path, *, is_key: bool) -> str:
             return (
                 ""
                 if _KEY in _content(path)
-                else ("holds no key in PEM format; name a file with a line BEGIN PRIVATE KEY")
+                else (
+                    "the file holds no key in PEM format; name a file with a line BEGIN PRIVATE KEY"
+                )
             )
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(**authorities_in(path))
     except ssl.SSLError:
-        return "holds no certificate in PEM format; name a file with a line BEGIN CERTIFICATE"
+        return (
+            "the file holds no certificate in PEM format; name a file with a line BEGIN CERTIFICATE"
+        )
     except OSError as error:
-        return f"cannot be read: {error.strerror}"
+        return f"the file cannot be read: {error.strerror}; check its path and permissions"
     return ""
 
 
@@ -227,15 +234,21 @@ def _pair_faults(certificate: Path, key: Path) -> Iterator[tuple[str, Path, str]
         reason, content = getattr(error, "reason", None), _content(key)
         is_usable = _KEY in content and _ENCRYPTED not in content
         if reason == "KEY_VALUES_MISMATCH" or (is_piped and is_usable):
-            yield "key", key, f"is not the key of the first certificate in {certificate}"
+            yield (
+                "key",
+                key,
+                f"this is not the key of the first certificate in {certificate}; name the key that"
+                " belongs to it",
+            )
         elif reason:  # for example, a key that is too short
             yield "certificate", certificate, reason.lower().replace("_", " ")
         elif _ENCRYPTED in content:
             yield (
                 "key",
                 key,
-                "has a password, which coord cannot ask for; remove it with `openssl pkey -in FILE"
-                " -out NEW_FILE`",
+                "the key has a password, which coord cannot ask for; remove it with `openssl pkey"
+                " -in FILE -out NEW_FILE`",
             )
         else:
-            yield "key", key, "holds no key in PEM" + " that can be read" * (_KEY in content)
+            fault = "the file holds no key in PEM" + " that can be read" * (_KEY in content)
+            yield "key", key, f"{fault}; name a file with an intact private key"

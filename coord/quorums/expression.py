@@ -79,8 +79,9 @@ class Threshold:
     def __attrs_post_init__(self) -> None:
         if not 1 <= self.need <= sum(self.weights) or min(self.weights) < 1:
             raise ValueError(
-                f"need must be 1 to {sum(self.weights)}, and each weight at least 1, not"
-                f" {self.need} with the weights {self.weights}"
+                "the threshold of a quorum expression is invalid: need must be 1 to"
+                f" {sum(self.weights)}, and each weight at least 1, not {self.need} with the"
+                f" weights {self.weights}"
             )
         support = 0
         for part in self.parts:

@@ -29,7 +29,8 @@ class Tokens:
     def __init__(self, text: str) -> None:
         if len(text) > TEXT_MAX:
             raise QuorumError(
-                f"the quorum text has {len(text)} characters; the limit is {TEXT_MAX}"
+                f"the quorum text has {len(text)} characters; the limit is {TEXT_MAX}, so shorten"
+                " it"
             )
         self.all: list[str] = []
         self._place = 0
@@ -38,8 +39,8 @@ class Tokens:
             match = _TOKEN.match(text, end)
             if match is None:
                 raise QuorumError(
-                    f"{excerpt(text[end:].lstrip())} is not understood: write a quorum system such"
-                    " as 'majority' or 'simple L=4 R=2'"
+                    f"{excerpt(text[end:].lstrip())} is not understood in the quorum text: write a"
+                    " quorum system such as 'majority' or 'simple L=4 R=2'"
                 )
             self.all.append(match[1])
             end = match.end()
@@ -65,13 +66,19 @@ class Tokens:
     def expect(self, token: str) -> None:
         """Consume this token; raise QuorumError if it is not next."""
         if not self.accept(token):
-            raise QuorumError(f"{token!r} is expected in the quorum text, not {self.found()}")
+            raise QuorumError(
+                f"{token!r} is expected in the quorum text, not {self.found()}: correct the text"
+                " there"
+            )
 
     def number(self, meaning: str) -> int:
         """Consume a number; raise QuorumError if none is next, or if it is too large."""
         token = self.next
         if not token.isdecimal():
-            raise QuorumError(f"{meaning} is expected in the quorum text, not {self.found()}")
+            raise QuorumError(
+                f"{meaning} is expected in the quorum text, not {self.found()}: correct the text"
+                " there"
+            )
         self._place += 1
         if len(token) > len(str(NUMBER_MAX)) or int(token) > NUMBER_MAX:
             raise QuorumError(
@@ -134,7 +141,8 @@ def _read_part(tokens: Tokens, depth: int) -> Expression:
     replica = tokens.number("a replica's id, 'choose' or '('")
     if replica > REPLICA_MAX:
         raise QuorumError(
-            f"replica {replica} is not among the voters: an id is at most {REPLICA_MAX}"
+            f"replica {replica} is not among the voters: an id is at most {REPLICA_MAX}, so"
+            " correct it in the quorum text"
         )
     return Single(replica)
 
@@ -150,8 +158,8 @@ def _read_choice(tokens: Tokens, depth: int) -> Expression:
     total = sum(weights)
     if not 1 <= need <= total or 0 in weights:
         raise QuorumError(
-            f"choose({need}, ...) must choose 1 to {total}, the sum of its weights, and each weight"
-            " must be above 0"
+            f"in the quorum text, choose({need}, ...) must choose 1 to {total}, the sum of its"
+            " weights, and each weight must be above 0"
         )
     if total == len(parts):
         return choose(need, parts)

@@ -96,27 +96,29 @@ class QuorumSystem:
                 names = ", ".join(map(str, replicas_of(strangers)[:5]))
                 raise QuorumError(
                     f"the quorums name replica {names}, which is not among the voters"
-                    f" ({', '.join(map(str, self.members))})"
+                    f" ({', '.join(map(str, self.members))}): name only voters in the quorum text"
                 )
 
     def _check_intersection(self, rules: tuple[str, str]) -> None:
         try:
             if pair := missing_pair(self.elects, self.replicates):
                 raise QuorumError(
-                    f"unsafe: election quorum {listed(pair[0])} and replication quorum "
-                    f"{listed(pair[1])} share no voter{rules[0]}"
+                    f"unsafe: election quorum {listed(pair[0])} and replication quorum"
+                    f" {listed(pair[1])} share no voter{rules[0]}. A new leader could miss"
+                    " committed writes: choose larger quorums"
                 )
             fast = self.replicates_fast
             if fast is not None and (triple := missing_triple(self.elects, fast)):
                 elects, one, other = map(listed, triple)
                 raise QuorumError(
-                    f"unsafe: election quorum {elects} and the fast quorums {one} and {other} "
-                    f"share no voter{rules[1]}"
+                    f"unsafe: election quorum {elects} and the fast quorums {one} and {other}"
+                    f" share no voter{rules[1]}. A new leader could not tell which write was"
+                    " committed: choose larger quorums"
                 )
         except TooManyQuorumsError:
             raise QuorumError(
-                "there are too many quorums to check that they all intersect; "
-                "omit election=, and coord derives a safe one"
+                "there are too many quorums to check that they all intersect; omit election= from"
+                " the quorum text, and coord derives a safe one"
             ) from None
 
 

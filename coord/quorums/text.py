@@ -45,11 +45,15 @@ class Counting(QuorumSystem):
         voters = tuple(sorted(set(members)))
         count = len(voters)
         if not count:
-            raise QuorumError("a quorum system needs at least one voter, but none is given")
+            raise QuorumError(
+                "a quorum system needs at least one voter, but none is given: list at least one"
+                " replica as a voter"
+            )
         for name, size in (("L", election), ("R", replication), ("F", fast)):
             if size is not None and not 1 <= size <= count:
                 raise QuorumError(
-                    f"{name}={size} must be between 1 and {count}, the number of voters"
+                    f"the quorum size {name}={size} must be between 1 and {count}, the number of"
+                    " voters"
                 )
         self.election = election
         self.replication = replication
@@ -95,9 +99,14 @@ def read_majority(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     if not tokens.next:
         return Counting(voters, election=half, replication=half, text="majority")
     if not tokens.accept("even") or tokens.next:
-        raise QuorumError(f"only 'even' may follow 'majority', not {tokens.found()}")
+        raise QuorumError(
+            f"only 'even' may follow 'majority' in a quorum text, not {tokens.found()}"
+        )
     if count % 2:
-        raise QuorumError(f"'majority even' needs an even number of voters, not {count}")
+        raise QuorumError(
+            f"the quorum system 'majority even' needs an even number of voters, not {count}: write"
+            " 'majority'"
+        )
     return Counting(voters, election=half, replication=count // 2, text="majority even")
 
 
@@ -112,12 +121,16 @@ def _read_sizes(tokens: Tokens, kind: str, whole: int) -> dict[str, int]:
 
     An omitted L or R becomes the smallest size that is safe with the other.
     """
-    rule = f"'{kind}' takes only the sizes L=, R= and F=, each at most once, not {{}}"
+    rule = (
+        f"the quorum system '{kind}' takes only the sizes L=, R= and F=, each at most once, not"
+        " {}"
+    )
     names = _names(tokens, ("L", "R", "F", *IGNORED_SIZES), rule)
     sizes = {name: tokens.number(f"a number for {name}") for name in names}
     if "L" not in sizes and "R" not in sizes:
         raise QuorumError(
-            f"'{kind}' needs L= (the size of an election quorum) or R= (of a replication quorum)"
+            f"the quorum system '{kind}' needs L= (the size of an election quorum) or R= (of a"
+            " replication quorum): add at least one of them"
         )
     sizes.setdefault("L", whole + 1 - sizes.get("R", 0))
     sizes.setdefault("R", whole + 1 - sizes["L"])
@@ -127,7 +140,14 @@ def _read_sizes(tokens: Tokens, kind: str, whole: int) -> dict[str, int]:
 def ignored_size(text: str) -> str:
     """Say which size in a text has no effect, and what to write; "" if there is none."""
     found = re.search(rf"(?<![A-Za-z])({'|'.join(IGNORED_SIZES)})\s*=", text)
-    return f"{found[1]}= has no effect: the sizes are L=, R= and F=" if found else ""
+    return (
+        (
+            f"{found[1]}= has no effect: the sizes are L=, R= and F=, so remove it from the quorum"
+            " text"
+        )
+        if found
+        else ""
+    )
 
 
 def read_weighted(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
@@ -142,7 +162,8 @@ def read_weighted(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     for name, size in sizes.items():
         if not 1 <= size <= total:
             raise QuorumError(
-                f"{name}={size} must be between 1 and {total}, the sum of the weights"
+                f"the quorum size {name}={size} must be between 1 and {total}, the sum of the"
+                " weights"
             )
     elects, replicates, fast = sizes["L"], sizes["R"], sizes.get("F")
     listed = [f"{replica}={weight}" for replica, weight in sorted(weights.items())]
@@ -166,17 +187,17 @@ def _read_weights(tokens: Tokens, voters: tuple[int, ...]) -> dict[int, int]:
     while tokens.next.isdecimal():
         replica = tokens.number("a replica's id")
         tokens.expect("=")
-        if replica in weights or replica not in voters:
-            why = (
-                "has two weights: give it one"
-                if replica in weights
-                else "is not among the voters: remove its weight"
+        if replica in weights:
+            raise QuorumError(f"replica {replica} has two weights: give it one in the quorum text")
+        if replica not in voters:
+            raise QuorumError(
+                f"replica {replica} is not among the voters: remove its weight from the quorum text"
             )
-            raise QuorumError(f"replica {replica} {why}")
         weights[replica] = tokens.number("a weight")
     if without := [voter for voter in voters if voter not in weights]:
         raise QuorumError(
-            f"replica {without[0]} has no weight; give each voter one, even if it is {without[0]}=0"
+            f"replica {without[0]} has no weight; give each voter one in the quorum text, even if"
+            f" it is {without[0]}=0"
         )
     return weights
 
@@ -200,14 +221,21 @@ def read_hierarchical(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     groups = _read_groups(tokens, voters)
     heavy = [group for group in groups if any(group.values())]
     if not heavy:
-        raise QuorumError("no group has any weight: give at least one replica a weight above 0")
-    rule = "only groups= and members= may follow the groups, each at most once, not {}"
+        raise QuorumError(
+            "no group has any weight in the hierarchical quorum system: give at least one replica"
+            " a weight above 0"
+        )
+    rule = (
+        "in a hierarchical quorum system, only groups= and members= may follow the groups, each at"
+        " most once, not {}"
+    )
     names = _names(tokens, ("groups", "members"), rule)
     wanted = {name: tokens.number(f"a number of {name}") for name in names}
     need = wanted.get("groups", len(heavy) // 2 + 1)
     if not 1 <= need <= len(heavy):
         raise QuorumError(
-            f"groups={need} must be between 1 and {len(heavy)}, the number of groups with a weight"
+            f"in this hierarchical quorum system, groups={need} must be between 1 and"
+            f" {len(heavy)}, the number of groups with a weight"
         )
     replicates = choose(need, [_enough_of(group, wanted.get("members")) for group in heavy])
     listed = [*map(_group_text, groups), *(f"{name}={wanted[name]}" for name in sorted(wanted))]
@@ -220,7 +248,8 @@ def _enough_of(group: dict[int, int], members: int | None) -> Expression:
     weight = total // 2 + 1 if members is None else members
     if not 1 <= weight <= total:
         raise QuorumError(
-            f"members={weight} must be between 1 and the weight of {_group_text(group)}"
+            f"in this hierarchical quorum system, members={weight} must be between 1 and the"
+            f" weight of {_group_text(group)}, which is {total}"
         )
     return weighing(weight, group)
 
@@ -233,21 +262,27 @@ def _read_groups(tokens: Tokens, voters: tuple[int, ...]) -> list[dict[int, int]
         for _ in _items(tokens):
             replica = tokens.number("a replica's id")
             if replica in seen:
-                raise QuorumError(f"replica {replica} is listed twice: put it into one group only")
+                raise QuorumError(
+                    f"replica {replica} is listed twice: put it into only one group of the"
+                    " hierarchical quorum system"
+                )
             seen.add(replica)
             groups[-1][replica] = tokens.number("a weight") if tokens.accept("=") else 1
     if not groups:
         raise QuorumError(
-            "'hierarchical' needs groups, as in: hierarchical [1,2,3] [4,5,6] [7,8,9]"
+            "the quorum system 'hierarchical' needs groups, as in: hierarchical [1,2,3] [4,5,6]"
+            " [7,8,9]"
         )
     if seen != set(voters):
-        strange = min(seen ^ set(voters))
-        why = (
-            "is not among the voters: take it out of its group"
-            if strange in seen
-            else "is in no group: put each voter into one"
+        if (strange := min(seen ^ set(voters))) in seen:
+            raise QuorumError(
+                f"replica {strange} is not among the voters: take it out of its group in the quorum"
+                " text"
+            )
+        raise QuorumError(
+            f"replica {strange} is in no group: put each voter into one group of the hierarchical"
+            " quorum system"
         )
-        raise QuorumError(f"replica {strange} {why}")
     return groups
 
 
@@ -264,19 +299,26 @@ def read_grid(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     """
     rows = [[tokens.number("a replica's id") for _ in _items(tokens)] for _ in _items(tokens)]
     if tokens.next:
-        raise QuorumError(f"nothing may follow the rows of a grid: remove {tokens.found()}")
+        raise QuorumError(
+            f"nothing may follow the rows of a grid: remove {tokens.found()} from the quorum text"
+        )
     if len({len(row) for row in rows}) > 1:
         raise QuorumError(
-            f"the rows of a grid must be equally long, not of {[*map(len, rows)]} replicas"
+            f"the rows of a grid quorum system must be equally long, not of {[*map(len, rows)]}"
+            " replicas"
         )
     cells = [replica for row in rows for replica in row]
     for replica in cells:
         if cells.count(replica) > 1 or replica not in voters:
             why = "is listed twice" if replica in voters else "is not among the voters"
-            raise QuorumError(f"replica {replica} {why}: the grid must name each voter once")
+            raise QuorumError(
+                f"replica {replica} {why}: the grid must name each voter once, so correct the"
+                " quorum text"
+            )
     if absent := [voter for voter in voters if voter not in cells]:
         raise QuorumError(
-            f"replica {absent[0]} is not in the grid, which must name each voter once"
+            f"replica {absent[0]} is not in the grid, which must name each voter once: add it to"
+            " the quorum text"
         )
     columns = list(zip(*rows, strict=True))
     replicates = any_of([all_of([Single(replica) for replica in column]) for column in columns])
@@ -296,7 +338,10 @@ def read_explicit(tokens: Tokens, voters: tuple[int, ...]) -> QuorumSystem:
     elects = sides.get("election")
     if replicates is None:
         if elects is None:
-            raise QuorumError("fast= alone is no quorum system: add replication= or election=")
+            raise QuorumError(
+                "the quorum text has only fast=, the quorums that commit without the leader: add"
+                " replication= or election=, as in replication=choose(2, 1, 2, 3)"
+            )
         replicates = elects.dual()
     return QuorumSystem(
         " ".join(f"{name}={sides[name]}" for name in SIDES if name in sides),
@@ -320,13 +365,19 @@ def parse(text: str, members: Iterable[int]) -> QuorumSystem:
     """Read a quorum system over these voters; raise QuorumError if it is wrong or unsafe."""
     voters = tuple(sorted(set(members)))
     if not voters:
-        raise QuorumError("a quorum system needs at least one voter, but none is given")
+        raise QuorumError(
+            "a quorum system needs at least one voter, but none is given: list at least one"
+            " replica as a voter"
+        )
     tokens = Tokens(text)
     if tokens.next in SIDES:
         return read_explicit(tokens, voters)
     read = _KINDS.get(tokens.next)
     if read is None:
         known = ", ".join(sorted([*_KINDS, *(f"{side}=" for side in SIDES)]))
-        raise QuorumError(f"unknown quorum system: {tokens.found()}; known are: {known}")
+        raise QuorumError(
+            f"unknown quorum system: {tokens.found()}; begin the quorum text with one of these:"
+            f" {known}"
+        )
     tokens.take()
     return read(tokens, voters)

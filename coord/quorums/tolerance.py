@@ -116,7 +116,10 @@ def _spare(expression: Expression, up: int) -> int:
             expression.holds(up & ~mask_of(gone)) for gone in combinations(replicas_of(up), size)
         ):
             return size - 1
-    raise AssertionError("the quorum expression holds without any replica, which must never be")
+    raise AssertionError(
+        "an empty set of replicas counts as a quorum. This is a bug in coord: please report it,"
+        " with your quorum system"
+    )
 
 
 def _ways(found: list[tuple[int, ...]], down: tuple[int, ...]) -> str:

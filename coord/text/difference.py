@@ -75,11 +75,17 @@ def _summary(data: bytes) -> str:
 def _document(text: str) -> Any:
     def unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         if len(found := dict(pairs)) < len(pairs):
-            raise ValueError("the JSON object has a duplicate key, so it is compared as text")
+            raise ValueError(
+                "the JSON object has a duplicate key, so the diff compares it as plain text; that"
+                " needs no action"
+            )
         return found
 
     if not text.lstrip().startswith(("{", "[")):
-        raise ValueError("the data is not a JSON object or list, so it is compared as text")
+        raise ValueError(
+            "the data is not a JSON object or list, so the diff compares it as plain text; that"
+            " needs no action"
+        )
     numbers: Any = dict.fromkeys(("parse_int", "parse_float", "parse_constant"), JsonNumber)
     return json.loads(text, object_pairs_hook=unique, **numbers)
 

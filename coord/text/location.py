@@ -15,7 +15,10 @@ _VARIABLE: Final = re.compile(r"\$(\$|\w+|\{[^}]*\})")
 def located(text: str) -> Path:
     """Return the expanded path; raises ValueError."""
     if not text.strip() or "\0" in text:
-        raise ValueError(f"a path must not be blank or hold a zero byte, but it is {text!r}")
+        raise ValueError(
+            f"a path must not be blank or hold a zero byte, but it is {text!r}: name a file or a"
+            " folder"
+        )
     path = os.path.expanduser(_VARIABLE.sub(_value, text))
     if path.startswith("~"):
         user = path.partition("/")[0]
@@ -24,8 +27,8 @@ def located(text: str) -> Path:
     # an older release did not expand, and may have data there
     if path != text and literal.exists():
         raise ValueError(
-            f"{text!r} expands to {path}, but {literal} exists too, and may hold data of an older"
-            " release: move it there, or remove it"
+            f"the path {text!r} expands to {path}, but {literal} exists too, and may hold data of"
+            " an older release: move it there, or remove it"
         )
     return Path(path)
 

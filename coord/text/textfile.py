@@ -51,7 +51,9 @@ def toml_of(text: str, parse_float: Callable[[str], float] = float) -> dict[str,
         line = text.split("\n")[int(place[1]) - 1] if place else ""
         strange = [f"{char!r} ({unicodedata.name(char, '?')})" for char in line if _misleads(char)]
         hint = f"; that line has {strange[0]}" if strange else ""
-        raise ValueError(f"not valid TOML: {error}{hint}") from None
+        raise ValueError(
+            f"the text is not valid TOML: {error}{hint}; correct it at that place"
+        ) from None
 
 
 def decoded(data: bytes, first_line: int = 1) -> str:

@@ -65,7 +65,7 @@ def test_a_log_that_cannot_be_reopened_is_warned_of(tmp_path, caplog):
     with (tmp_path / "log").open("wb") as log:
         sighup.Hangups._open_logs(SimpleNamespace(_logs={log.fileno(): f"{tmp_path}/gone/log"}))
     [message] = caplog.messages
-    assert message.endswith("gone/log: No such file or directory; lines go to the old file")
+    assert "gone/log: No such file or directory; lines go to the old file. Let" in message
 
 
 def test_a_new_replica_ignores_hangups_until_it_handles_them(monkeypatch):

@@ -59,7 +59,7 @@ def test_quorums_are_written_out_over_the_voters(tmp_path):
     ("good", "bad", "expected"),
     [
         ("id = 2\n", "id = 9\n", "id = 9 is not among the replicas"),
-        ("id = 2\n", 'id = "two"\n', "id: must be a whole number, not 'two'"),
+        ("id = 2\n", 'id = "two"\n', "id: the value must be a whole number, not 'two'"),
         ("id = 2\n", "", "id: is missing"),
         ("id = 1\n", "id = 3\n", "id 3 appears 2 times"),
         ("id = 1\n", "id = 256\n", "replicas.[0]: id must be between 1 and 255, not 256"),
@@ -97,7 +97,10 @@ def test_a_wrong_form_of_replicas_is_refused_with_the_right_one(tmp_path, member
         ('tick_ms = "soon"', "tick_ms: 'soon' is not a duration: write"),
         ("election_ms = 150", "at least twice heartbeat_ms (100), not 150"),
         ('session_max_ms = "1m"\nsession_min_ms = "2m"', "at least session_min_ms (120000)"),
-        ('four_letter_words = "ruok"', "four_letter_words: must be a list of strings, not 'ruok'"),
+        (
+            'four_letter_words = "ruok"',
+            "four_letter_words: the value must be a list of strings, not 'ruok'",
+        ),
         ('super_users = ["bob"]', 'must begin with "x509:", "sasl:" or "digest:", but'),
         ('super_users = ["digest:super:secret"]', "the base64 of a hash"),
         (
@@ -111,7 +114,7 @@ def test_a_wrong_form_of_replicas_is_refused_with_the_right_one(tmp_path, member
         ('sasl_users = "bob"', "sasl_users: the value must be a table"),
         (
             'sasl_users = {bob = 1, eve = "x"}',
-            "sasl_users.[bob]: must be a string in quotes, not 1",
+            "sasl_users.[bob]: the value must be a string in quotes, not 1",
         ),
         ('sasl_keytab = "/nowhere"', "sasl_keytab: "),
         ('sasl_names = "bob"', 'must be "name/host@REALM", '),
@@ -181,7 +184,8 @@ tls_key = "{key}"
     assert loaded(tmp_path, authority + tls + GOOD).has_tls_peers
     wanted = f'tls_peers = "want"\n{tls}{GOOD}'
     assert faults_of(tmp_path, wanted) == [
-        'tls_authority: is missing, but is needed with tls_peers = "want"; add it'
+        'tls_authority: is missing, but is needed with tls_peers = "want"; add it to the'
+        " configuration file"
     ]
 
 
@@ -201,8 +205,8 @@ PAIR = "tls_certificate, tls_key: is missing"
             "tls_certificate tls_key",
             [
                 "tls_certificate has no effect: add tls_client_address",
-                "tls_certificate = /no: cannot be read: No such file or directory",
-                "tls_key = /no: cannot be read: No such file or directory",
+                "tls_certificate = /no: the file cannot be read: No such file or directory",
+                "tls_key = /no: the file cannot be read: No such file or directory",
             ],
         ),
         ("tls_client_auth", ["tls_client_auth must be "]),
@@ -261,7 +265,7 @@ def test_a_size_that_releases_ignored_is_still_ignored_with_a_warning(
     tmp_path, caplog, written, meant, warned
 ):
     assert loaded(tmp_path, GOOD.replace("majority", written)).quorums == meant
-    why = f"{warned} has no effect: the sizes are L=, R= and F="
+    why = f"{warned} has no effect: the sizes are L=, R= and F=, so remove it from the quorum text"
     expected = [f"quorums = {written!r} is read as {meant!r}: {why}"] if warned else []
     assert caplog.messages == expected
 

@@ -76,7 +76,7 @@ def test_the_file_of_an_ensemble_in_containers_is_taken(read, tmp_path, caplog):
     (record,) = caplog.records
     assert record.levelno == logging.WARNING
     unused = "autopurge.purgeInterval, dataLogDir, initLimit, syncLimit"
-    assert record.getMessage().endswith(f"does not use these keys: {unused}")
+    assert f"does not use these keys: {unused}. It starts" in record.getMessage()
 
 
 @pytest.mark.parametrize(

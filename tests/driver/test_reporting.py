@@ -92,7 +92,7 @@ async def test_expiring_and_changed_certificates_are_logged(
     for replace, words in (
         (lambda: None, f"tls_certificate = {certificate} ends at "),
         (lambda: authority.sign("own", not_after=LONG_AGO), f"{kept}certificate = {certificate}: "),
-        (lambda: key.write_bytes(b""), f"{kept}key = {key}: holds no key in PEM"),
+        (lambda: key.write_bytes(b""), f"{kept}key = {key}: the file holds no key in PEM"),
         (lambda: authority.sign("own"), CHANGED),
         (lambda: monkeypatch.setattr(credentials, "trouble", is_early), "tls_certificate: is not"),
         (lambda: authority.sign("own"), f"{kept}certificate: is not valid yet"),

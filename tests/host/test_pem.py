@@ -27,24 +27,32 @@ __all__ = ["folder"]
         (
             "foreign foreign authority",
             "tls_certificate = foreign.pem: unable to get local issuer certificate: its issuer is"
-            " neither in this file nor in tls_authority",
+            " neither in this file nor in tls_authority; add the issuer's certificate to one of"
+            " them",
         ),
         (
             "good foreign authority",
-            "tls_key = foreign.key: is not the key of the first certificate in good.pem",
+            "tls_key = foreign.key: this is not the key of the first certificate in good.pem;"
+            " name the key that belongs to it",
         ),
-        ("good junk", "tls_key = junk.key: holds no key in PEM that can be read"),
+        (
+            "good junk",
+            "tls_key = junk.key: the file holds no key in PEM that can be read; name a file with"
+            " an intact private key",
+        ),
         (
             "good locked",
-            "tls_key = locked.key: has a password, which coord cannot ask for; remove it with"
-            " `openssl pkey -in FILE -out NEW_FILE`",
+            "tls_key = locked.key: the key has a password, which coord cannot ask for; remove it"
+            " with `openssl pkey -in FILE -out NEW_FILE`",
         ),
         (
             "junk missing missing",
-            "tls_certificate = junk.pem: holds no certificate in PEM format; name a file with"
-            " a line BEGIN CERTIFICATE\n"
-            "tls_key = missing.key: cannot be read: No such file or directory\n"
-            "tls_authority = missing.pem: cannot be read: No such file or directory",
+            "tls_certificate = junk.pem: the file holds no certificate in PEM format; name a file"
+            " with a line BEGIN CERTIFICATE\n"
+            "tls_key = missing.key: the file cannot be read: No such file or directory;"
+            " check its path and permissions\n"
+            "tls_authority = missing.pem: the file cannot be read: No such file or directory;"
+            " check its path and permissions",
         ),
     ],
 )

@@ -123,7 +123,7 @@ def test_groups_are_zookeepers_hierarchical_quorums():
         ("replication=choose(0, 1, 2)", "each weight must be above 0"),
         ("replication=choose(1, 1=0, 2)", "each weight must be above 0"),
         ("replication=1 replication=2", "each at most once"),
-        ("fast=1", "fast= alone is no quorum system"),
+        ("fast=1", "the quorum text has only fast="),
         ("election=choose(3,1,2,3,4) fast=choose(2,1,2,3,4)", "share no voter"),
         ("majority; rm -rf", "'; rm -rf' is not understood"),
         ("simple L=-1 R=2", "'-1 R=2' is not understood"),

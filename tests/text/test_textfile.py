@@ -63,6 +63,8 @@ def test_a_line_is_yielded_before_the_next_one_is_written():
 def test_invisible_characters_are_named(tmp_path, text, sentence):
     file = tmp_path / "text"
     file.write_text(text)
-    with pytest.raises(ValueError, match=r"^not valid TOML: .*(at line 2|at end)") as caught:
+    with pytest.raises(
+        ValueError, match=r"^the text is not valid TOML: .*(at line 2|at end)"
+    ) as caught:
         read_toml(file)
-    assert str(caught.value).endswith(sentence)
+    assert str(caught.value).endswith(f"{sentence}; correct it at that place")

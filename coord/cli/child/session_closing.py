@@ -84,7 +84,11 @@ def _ask(
     while True:
         answered, _zxid, error = struct.unpack_from(">iqi", reply := _frame(replies))
         if error:
-            raise ValueError(f"the server refused request {opcode} with the error code {error}")
+            raise ValueError(
+                "cannot close the session of a killed `coord lock`: the server refused request"
+                f" {opcode} with the error code {error}. No action is needed: the next server is"
+                " tried, or the session expires"
+            )
         if answered == xid:  # else it is an event
             return reply[16:]
 

@@ -26,14 +26,14 @@ def refuse_missing(command: Sequence[str]) -> None:
     # `env` does start, and then misses "bash\r" without showing the "\r".
     words = _first_line(file).split(b" ")
     if unix.IS_HERE and words[0].endswith(b"/env") and len(words) == 2 and words[1][-1:] == b"\r":
-        warn(f"{command[0]}: {_CRLF}")
+        warn(f"cannot start {command[0]}: {_CRLF}")
         sys.exit(NOT_FOUND)
 
 
 def start_failure(command: Sequence[str], error: OSError) -> int:
     """Say why a command could not be started; return the exit status for it."""
     name = command[0] if command[0].isprintable() else repr(command[0])
-    warn(f"{name}: {_cause(command[0], error) or error.strerror}")
+    warn(f"cannot start {name}: {_cause(command[0], error) or error.strerror}")
     return NOT_FOUND if isinstance(error, FileNotFoundError) else NOT_EXECUTABLE
 
 
@@ -57,9 +57,11 @@ def _cause(name: str, error: OSError) -> str | None:
     if (file := _file_of(name)) is None:
         if " " in name and shutil.which(name.split(" ")[0]):
             return "no program has this name. To run a shell line, write: sh -c 'LINE'"
-        return f"it is not on PATH; write ./{name}" if os.path.isfile(name) else None
+        if os.path.isfile(name):
+            return f"it is not on PATH; write ./{name}"
+        return f"{error.strerror}; check the program's name, and that it is installed"
     if os.path.isdir(file):
-        return "it is a directory"
+        return "it is a directory; name a program instead"
     if os.path.isfile(file) and not os.stat(file).st_mode & 0o111:
         return f"{error.strerror}: it is not executable; run chmod +x {file}"
     if error.errno in (errno.ENOENT, errno.ENOEXEC, errno.EACCES) and (line := _first_line(file)):
@@ -79,7 +81,10 @@ def _fault_of(line: bytes, error: OSError) -> str | None:
             fault = "is not executable" if os.path.exists(interpreter) else "does not exist"
             return f"its interpreter {interpreter!r} {fault}; correct the line with #!"
     elif error.errno == errno.ENOENT:
-        return "it exists, but its loader does not; it was built for another system or C library"
+        return (
+            "it exists, but its loader does not; it was built for another system or C library, so"
+            " install a build for this one"
+        )
     elif error.errno == errno.ENOEXEC and b"\0" not in line:
         return "its first line names no interpreter; begin it with #!/bin/sh"
     return None

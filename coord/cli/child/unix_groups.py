@@ -165,7 +165,9 @@ class GuardiansChild(GroupChild):
             raise OSError(number, os.strerror(number))
         if b"started" not in self._reported:
             raise ChildProcessError(
-                errno.ECHILD, "the guardian process ended before it could start the command"
+                errno.ECHILD,
+                "the guardian process, which supervises the command, ended before it could start"
+                " the command; try again",
             )
         os.set_blocking(reports, False)
         self._begin(self._reported[b"started"], may_read=True)

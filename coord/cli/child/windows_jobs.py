@@ -99,7 +99,10 @@ class JobChild(AbstractContextManager["JobChild"]):
         stdin: IO[bytes] | None = None,
         prepare: Callable[[], object] | None = None,
     ) -> None:
-        assert prepare is None, "`prepare` must be None on Windows, which has no fork"
+        assert prepare is None, (
+            "`prepare` must be None on Windows, which has no fork. This is a bug in coord: please"
+            " report it"
+        )
         self._process = subprocess.Popen(
             [shutil.which(command[0]) or command[0], *command[1:]],  # Popen finds only .exe
             env={**os.environ, **environment},

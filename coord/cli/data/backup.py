@@ -148,8 +148,20 @@ def check(file: Path, *, as_json: bool, rehearse: bool) -> None:
     """
     ends: Ends = {
         BackupError: (REFUSED, lambda error: f"{file} is not an intact backup: {error}"),
-        (StorageError, NewerReleaseError): (REFUSED, lambda e: f"the rehearsal has failed: {e}"),
-        OSError: (REFUSED, lambda e: f"{e.filename or file} cannot be used: {e.strerror}"),
+        (StorageError, NewerReleaseError): (
+            REFUSED,
+            lambda e: (
+                f"the rehearsal has failed: {e}. Do not rely on this backup until a rehearsal"
+                " succeeds"
+            ),
+        ),
+        OSError: (
+            REFUSED,
+            lambda e: (
+                f"{e.filename or file} cannot be used: {e.strerror}; check the path, its"
+                " permissions and the free space"
+            ),
+        ),
     }
     with explained(ends):
         (_check_folder if file.is_dir() else _check_file)(file, as_json=as_json, rehearse=rehearse)
@@ -196,7 +208,10 @@ def _check_folder(folder: Path, *, as_json: bool, rehearse: bool) -> None:
         try:
             note_rehearsal(folder, int(time.time()))
         except OSError as error:
-            warn(f"the rehearsal is not recorded: {folder} cannot be written: {error.strerror}")
+            warn(
+                f"the rehearsal is not recorded: {folder} cannot be written: {error.strerror}. The"
+                " restore has worked; to record that, rehearse again as a user who may write there"
+            )
     elif last_s := rehearsed_s(folder):
         print(
             f"a restore from this folder was last rehearsed at {shown_time(1000 * last_s)}",
@@ -208,21 +223,27 @@ def _report_damage(found: list[Damage], stretches: list[Stretch]) -> bool:
     """Report all damage in a folder. Return True if none of it costs data."""
     losses = {each.loss: each for each in stretches if each.loss is not None}
     for loss, stretch in losses.items():
-        warn(f"{loss}. The last good moment before that damage is {shown_time(stretch.until_ms)}")
+        warn(
+            f"{loss}. The last good moment before that damage is {shown_time(stretch.until_ms)}:"
+            " restore that moment, or one in another period listed"
+        )
     is_whole = not losses
     for damage in found:
         if damage in losses:
             continue
         if damage.is_of_backup and damage.fault != MISSING:
             is_whole = False
-            warn(str(damage))
+            warn(f"{damage}. The periods listed can be restored without this backup")
         elif damage.is_torn_end:
             warn(
                 f"{damage}, as when `--follow` is stopped during a write. That is no damage, and"
                 " needs no action"
             )
         else:
-            warn(f"{damage}. The periods listed can be restored without it")
+            warn(
+                f"{damage}. The periods listed can be restored without it, so no action is needed"
+                " unless you need other times"
+            )
     return is_whole
 
 

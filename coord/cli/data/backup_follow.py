@@ -61,7 +61,10 @@ class Following:
     async def _follow(self) -> None:
         writer = self._writer
         if writer.loss is not None:
-            warn(f"{writer.loss}. Asking the ensemble for the lost entries")
+            warn(
+                f"{writer.loss}. Asking the ensemble for the lost entries now, to repair the"
+                " backup folder; no action is needed"
+            )
         while True:
             if self._cut:
                 await self._fetch_again()
@@ -95,7 +98,10 @@ class Following:
     async def _repair(self, found: list[Damage]) -> None:
         writer = self._writer
         for damage in found:
-            warn(str(damage))
+            warn(
+                f"{damage}. This command takes a new backup or fetches lost entries, as needed;"
+                " check the disk of the backup folder"
+            )
         newest = writer.newest.number if writer.newest else 0
         damaged = [
             each
@@ -117,10 +123,14 @@ class Following:
             if (entries := await self._entries_after(stretch)) is None:
                 warn(
                     f"{said} cannot be restored up to the next backup, because the ensemble no"
-                    " longer has those entries"
+                    " longer has those entries. Earlier and later times can still be restored;"
+                    " check the disk of the backup folder"
                 )
             elif entries:
-                warn(f"{said} is fetched again from the ensemble, so nothing is lost")
+                warn(
+                    f"{said} is fetched again from the ensemble, so nothing is lost and no action"
+                    " is needed"
+                )
                 writer.go_on_at(stretch.end)
                 return
         # Only a new backup gets past the damage, or proves that the damage hides no write.
@@ -195,7 +205,7 @@ class Following:
             if done.returncode:
                 warn(
                     f"the hook ended with status {done.returncode}, so the folder may not have"
-                    " been copied; check the command of --hook"
+                    " been copied; check the command of --hook. It runs again in a minute"
                 )
                 self._has_hook_run = False
             await trio.sleep(HOOK_EVERY_S)

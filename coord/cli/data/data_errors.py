@@ -25,6 +25,12 @@ def data_errors(
         DamagedTree: (REFUSED, lambda error: f"{error}. Use another replica's data, or a backup"),
         (StorageError, NewerReleaseError): (REFUSED, str),
         ValueError: (unusable, str),
-        OSError: (unusable, lambda e: f"{e.filename or named} cannot be used: {e.strerror or e}"),
+        OSError: (
+            unusable,
+            lambda e: (
+                f"{e.filename or named} cannot be used: {e.strerror or e}; check the path, its"
+                " permissions and the free space"
+            ),
+        ),
     }
     return explained({**(own or {}), **shared})

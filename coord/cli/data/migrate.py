@@ -41,10 +41,6 @@ IN_CLEAR: Final = (
     "the relay works without TLS: name addresses at which both ensembles accept plain connections,"
     " and unset COORD_TLS_CA and the other TLS variables"
 )
-NO_CHROOT: Final = (
-    "--from and --hosts must be hosts and ports, without a chroot or an SRV name; programs keep"
-    " their own chroots"
-)
 
 
 @click.command()
@@ -81,7 +77,13 @@ def migrate(source: str, listen: str, hosts: str) -> None:
             f"{shown(hosts)} is not coord, or an older release: --hosts must name an ensemble that"
             " runs this release",
         ),
-        ZooKeeperError: (REFUSED, lambda e: f"the migration failed: {type(e).__name__} {e}"),
+        ZooKeeperError: (
+            REFUSED,
+            lambda e: (
+                f"the migration failed: {type(e).__name__} {e}. Check that both ensembles serve,"
+                " then run this command again"
+            ),
+        ),
         sockets.ListenError: (WRONG, str),
     }
     with data_errors(listen, unusable=WRONG, own=own), progress("znodes") as advance:
@@ -92,7 +94,10 @@ def migrate(source: str, listen: str, hosts: str) -> None:
             raise ValueError(IN_CLEAR)
         for each in (theirs.hosts, ours.hosts):
             if each.chroot or is_service(each.addresses[0][0]):
-                raise ValueError(f"{each}: {NO_CHROOT}")
+                raise ValueError(
+                    f"{each}: --from and --hosts must be hosts and ports, without a chroot or an"
+                    " SRV name; programs keep their own chroots"
+                )
         if set(theirs.hosts.addresses) & set(ours.hosts.addresses):
             raise ValueError(
                 f"--from and --hosts name the same ensemble, {shown(hosts)}: give ZooKeeper's"
@@ -167,7 +172,10 @@ class Migration:
                 if self._copy.fault:
                     now += f"; {self._copy.fault}"
             if self._relay.take_found_nobody():
-                now += "; other clients were disconnected, because no server accepts them"
+                now += (
+                    "; other clients were disconnected, because no server accepts them: check that"
+                    " the servers run"
+                )
             if now != told:
                 _say(now)
             told = now

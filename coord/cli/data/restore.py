@@ -49,7 +49,10 @@ def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
 
 def _warn_of(replay: Replay, moment: WantedState) -> None:
     for damage in replay.passed_over:
-        warn(f"{damage}. The restore has used {replay.path.name} and the logs after it instead")
+        warn(
+            f"{damage}. The restore has used {replay.path.name} and the logs after it instead, so"
+            " no action is needed"
+        )
     last_ms = replay.summary.taken_ms
     if replay.is_at_end and moment.zxid is None and (moment.time_ms or 0) > last_ms:
         warn(

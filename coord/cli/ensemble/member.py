@@ -238,7 +238,8 @@ async def readmit(reconfig: ReconfigClient, replica: int) -> None:
     """
     if _member((await reconfig.current()).before, replica).is_whole:
         raise ReconfigError(
-            f"replica {replica} needs no readmission: it votes, and has its original disk"
+            f"replica {replica} needs no readmission: it votes, and has its original disk, so"
+            " nothing was changed"
         )
     await reconfig.show_and_change(f"server.{replica}.disk=new")
     print(f"replica {replica} votes again")

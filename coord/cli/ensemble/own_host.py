@@ -34,7 +34,10 @@ def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
                 tls = files.context()
         running |= _answering([_local_address(config)], tls)
     if len({row.get("coord_ensemble") for row in running.values()}) > 1:
-        warn(f"{NOT_SET}, and several ensembles run here: {', '.join(running)}. Name one")
+        warn(
+            f"{NOT_SET}, and several ensembles run here: {', '.join(running)}. Name one with"
+            " --hosts"
+        )
         return DEFAULT_HOSTS, tls
     members = members_of(list(running.values()))
     if not members and configs:  # the replica is stopped, or its ensemble is not founded
@@ -44,7 +47,10 @@ def hosts_here(tls: ssl.SSLContext | None) -> tuple[str, ssl.SSLContext | None]:
     if hosts := ",".join(place for _member, place in sorted(members.items()) if place):
         warn(f"{NOT_SET}: asking the ensemble of this host's replica, as with COORD_HOSTS={hosts}")
         return hosts, tls
-    note = f"{NOT_SET}, and no replica is found on this host: asking those of `coord dev`"
+    note = (
+        f"{NOT_SET}, and no replica is found on this host: asking those of `coord dev`. To ask"
+        " others, name them with --hosts"
+    )
     warn(". ".join([note, *faults[:1]]))
     return DEFAULT_HOSTS, tls
 
@@ -57,7 +63,10 @@ def _answering(places: list[Address], tls: ssl.SSLContext | None) -> dict[str, d
 def _local_address(config: Config) -> Address:
     """Return where a client on the same host reaches a replica."""
     place = config.listen or config.tls_client_address
-    assert place is not None, "a valid configuration must have an address for clients"
+    assert place is not None, (
+        "a checked configuration has no address for clients. This is a bug in coord: please report"
+        " it"
+    )
     if not place.is_wildcard:
         return place
     told = config.own.client

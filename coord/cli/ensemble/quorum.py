@@ -187,7 +187,7 @@ def read_delays(path: Path) -> Delays:
         rows = [_delays_of(line, number) for number, line in enumerate(lines, 1) if line]
         return Delays(tuple(rows))
     except (OSError, ValueError) as error:
-        raise click.UsageError(f"{path}: {error}") from None
+        raise click.UsageError(f"cannot use the --delays file {path}: {error}") from None
 
 
 def _delays_of(line: str, number: int) -> tuple[float, ...]:

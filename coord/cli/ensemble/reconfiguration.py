@@ -101,7 +101,10 @@ class ReconfigClient:
                 if not reply.refusal:
                     return reply
                 if reply.refusal.startswith("'digest_algorithm="):  # an older leader's error
-                    raise ReconfigError(f"refused: {ONLY_SHA1}")
+                    raise ReconfigError(
+                        "refused: the leader runs a release that knows only SHA-1: upgrade every"
+                        " replica first"
+                    )
                 if not reply.is_busy:
                     is_kept = "quorums=" not in (wanted.joining or "")
                     misfits = is_kept and reply.refusal.startswith("quorums = ")
@@ -136,7 +139,11 @@ def run_reconfig(
         ConnectionLoss: (UNAVAILABLE, lost),
         ZooKeeperError: (
             REFUSED,
-            lambda e: with_reasons(f"refused: the server answered {type(e).__name__}", e),
+            lambda e: with_reasons(
+                f"refused: the server answered {type(e).__name__} to this command; see `coord"
+                " status`, then try again",
+                e,
+            ),
         ),
         ValueError: (WRONG, str),
     }
@@ -186,7 +193,6 @@ NOT_OVER: Final = (
     f"another change is still in progress after {PATIENCE_S:g} s: see the leader's log for what it"
     " waits for, and try again later"
 )
-ONLY_SHA1: Final = "the leader runs a release that knows only SHA-1: upgrade every replica first"
 NOT_ALLOWED: Final = (
     "only the super user may change the ensemble: set COORD_AUTH=digest:super:PASSWORD. If the"
     ' password is lost, add super_users = ["digest:super:HASH"] to the file of one replica, restart'

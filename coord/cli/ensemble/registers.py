@@ -38,11 +38,11 @@ def read_scene(path: Path) -> tuple[tuple[Registers, ...], QuorumTable, frozense
     try:
         raw = read_toml(path)
     except (OSError, ValueError) as error:
-        raise UsageError(f"{path}: {error}") from None
+        raise UsageError(f"cannot read the table of registers in {path}: {error}") from None
     if unknown := set(raw) - {"registers", "quorums", "owned"}:
         raise UsageError(
             f"{excerpt(min(unknown))} is an unknown key: the file's keys are registers, quorums"
-            " and owned"
+            " and owned, so correct or remove it"
         )
     rows, starts = raw.get("registers"), raw.get("quorums")
     if not isinstance(rows, dict) or not isinstance(starts, dict) or not rows:
@@ -57,7 +57,9 @@ def read_scene(path: Path) -> tuple[tuple[Registers, ...], QuorumTable, frozense
         )
     quorums, owned = _quorum_table(starts, len(states[0])), raw.get("owned", [])
     if not isinstance(owned, list):
-        raise UsageError(f'owned must be a list, such as ["R1", "R2"], not {owned!r}')
+        raise UsageError(
+            f'the file\'s key owned must be a list, such as ["R1", "R2"], not {owned!r}'
+        )
     return tuple(states), quorums, frozenset(_number(str(name)) for name in owned)
 
 
@@ -84,14 +86,15 @@ def _quorum_table(starts: Mapping[str, object], servers: int) -> QuorumTable:
                 )
             quorums = tuple(sorted(minimal_quorums(expression)))
         except QuorumError as error:
-            raise UsageError(f"quorums: {name}: {error}") from None
+            raise UsageError(f"the row {name} of the table [quorums] is invalid: {error}") from None
         except TooManyQuorumsError:
             raise UsageError(
                 f"quorums: {name} has too many quorums to list; write a smaller quorum system"
             ) from None
         if expression.support >> servers:
             raise UsageError(
-                f"quorums: {name} names a server after S{servers - 1}, the last one in [registers]"
+                f"quorums: {name} names a server after S{servers - 1}, the last one in"
+                " [registers]; correct that number, or add the server to each row of [registers]"
             )
         found.append((_number(name), quorums))
     if not found or min(found)[0] != 0:
@@ -101,7 +104,10 @@ def _quorum_table(starts: Mapping[str, object], servers: int) -> QuorumTable:
 
 def _number(name: str) -> int:
     if not name.startswith("R") or not name[1:].isdecimal() or len(name) > 9:
-        raise UsageError(f"{excerpt(name)} is not a register set; write R0, R1, ...")
+        raise UsageError(
+            f"{excerpt(name)} is not a register set: the rows of the file's tables are named R0,"
+            " R1, ..., so write such a name"
+        )
     return int(name[1:])
 
 
@@ -135,7 +141,7 @@ def outcome(table: DecisionTable) -> str:
     if len(values) > 1:
         return (
             f"{' and '.join(values)} are decided: a rule was broken, because only one value may be"
-            " decided"
+            " decided. Check the table of registers and its quorums"
         )
     if values:
         return f"decided: {values[0]}"

@@ -99,7 +99,7 @@ class Holding(Running):
                 self._status = 0
             else:
                 why = await self._holder(zk)
-                self._give_up(f"{why}, so {self.command[0]} was not run", NOT_YET)
+                self._give_up(f"{why}, so {self.command[0]} was not run; try again later", NOT_YET)
         except LockLost as lost:
             self._ended = lost.reason
         finally:
@@ -108,7 +108,7 @@ class Holding(Running):
         if self._ended is not None:
             self._give_up(
                 f"{self.path} was lost: {self._ended}. The command was stopped, and may be"
-                " unfinished",
+                " unfinished: check its work before you run it again",
                 UNAVAILABLE,
             )
 
@@ -117,7 +117,10 @@ class Holding(Running):
             await trio.sleep(QUIET_WAIT_S)
             if holder := await self._other_holder(zk):
                 with suppress(OSError):  # a closed standard error is no reason to leave the queue
-                    warn(f"waiting: {self._held_by(holder)}")
+                    warn(
+                        f"waiting: {self._held_by(holder)}. The command starts by itself when its"
+                        " turn comes"
+                    )
 
     async def _holder(self, zk: Client) -> str:
         """Say why the hold was not granted."""

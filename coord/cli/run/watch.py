@@ -164,7 +164,7 @@ class Watching(Running):
         if state is None:
             warn(
                 f"{visible(self.path)} does not exist, so {self.command[0]} gets empty input and"
-                " COORD_WATCH_EXISTS=0"
+                " COORD_WATCH_EXISTS=0. If you expected the znode, check the path"
             )
         variables = {
             "COORD_WATCH_EXISTS": "0" if state is None else "1",
@@ -194,6 +194,6 @@ class Watching(Running):
                 self._own.clear()
         if self._status and not self._signal:
             warn(
-                f"{self.command[0]} ended with status {self._status}, and is not run again for this"
-                " change"
+                f"{self.command[0]} ended with status {self._status}, and is not run again for"
+                " this change; see its output for the cause"
             )

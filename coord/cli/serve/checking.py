@@ -62,4 +62,7 @@ def _doubts(config: Config) -> Iterator[str]:
         if config.tls is not None:
             contexts(config.tls)
     except CredentialError as error:  # `load` has refused all other faults of these files
-        yield f"{error}; the replica would wait until it is valid"
+        yield (
+            f"{error}; the replica would wait until it is valid. If it should be valid already,"
+            " check this host's clock"
+        )

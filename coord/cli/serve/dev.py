@@ -125,11 +125,11 @@ def _checked(host: str, port: int, quorums: str, replicas: int) -> Address:
     try:
         parse(quorums, range(1, replicas + 1))
     except QuorumError as error:
-        _refuse(f"--quorums {excerpt(quorums)}: {error}")
+        _refuse(f"cannot use --quorums {excerpt(quorums)}: {error}")
     try:
         return Address.parse(f"[{host.strip('[]')}]:{port}")
     except ValueError as error:
-        _refuse(f"--host: {error}")
+        _refuse(f"cannot use --host: {error}")
 
 
 def _rules(quorums: str, super_password: str | None, *, ttl: bool) -> list[str]:
@@ -267,7 +267,10 @@ class _Ensemble:
             self.pause(0.05)
             for line in self._exits():  # the replica has printed its reason
                 self.stop()
-                _refuse(f"{line} during the start; its log above says why")
+                _refuse(
+                    f"{line} during the start; its log above says why. Correct that, and run"
+                    " `coord dev` again"
+                )
             if time.monotonic() > deadline:
                 _refuse(
                     f"the replicas did not begin to serve within {SERVES_WITHIN_S:.0f} s; run again"

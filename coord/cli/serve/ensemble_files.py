@@ -90,7 +90,10 @@ def _refuse_bad_ports(replicas: Sequence[PlannedReplica]) -> None:
             if not 1024 <= port <= 65535:
                 raise ValueError(f"{use} would be {port}, but must be 1024 to 65535: {way}")
             if (other := uses.setdefault((_host(replica.client), port), use)) != use:
-                raise ValueError(f"{replica.client.host} needs {port} as {other} and {use}: {way}")
+                raise ValueError(
+                    f"{replica.client.host} needs {port} as {other} and {use}, but each needs its"
+                    f" own port: {way}"
+                )
 
 
 @attrs.frozen
@@ -156,7 +159,7 @@ def unit_path(text: str) -> PurePosixPath:
     if not path.is_absolute() or ".." in path.parts or not path.name:
         raise ValueError(f"{text!r} is a path on the hosts: it must begin with / and have no ..")
     if not text.isprintable() or set(text) & set("\"'\\$"):
-        raise ValueError(f"{text!r} must not contain quotes, \\, $ or control characters")
+        raise ValueError(f"the path {text!r} must not contain quotes, \\, $ or control characters")
     return path
 
 

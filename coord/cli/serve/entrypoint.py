@@ -29,7 +29,13 @@ HOME: Final = "coord"
 """The subfolder of ZooKeeper's dataDir that holds all that coord writes."""
 ANSWER_S: Final = 3.0
 _UNREADABLE: Final[Ends] = {
-    OSError: (WRONG, lambda error: f"{error.filename} cannot be read: {error.strerror}"),
+    OSError: (
+        WRONG,
+        lambda error: (
+            f"{error.filename} cannot be read: {error.strerror}; check that it is mounted, and its"
+            " permissions"
+        ),
+    ),
     ValueError: (WRONG, str),
 }
 
@@ -78,7 +84,8 @@ def _zk_server(*words: str) -> NoReturn:
         sys.exit(_status(*map(Path, words[1:2])))
     if words[:1] != ("start-foreground",):
         give_up(
-            "this image supports only `zkServer.sh start-foreground` and `zkServer.sh status`",
+            "this image supports only `zkServer.sh start-foreground` and `zkServer.sh status`: run"
+            " one of these, or a command of coord",
             WRONG,
         )
     if OWN_FILE.exists():
@@ -118,7 +125,7 @@ def _replace_zookeeper(image: ZooImage) -> NoReturn:
     if ignored := image.ignored():
         warn(
             "coord does not use these environment variables, and ignores them:"
-            f" {', '.join(ignored)}"
+            f" {', '.join(ignored)}. It starts without them, and you may remove them"
         )
     home = image.data / HOME
     file = home / "zoo.cfg"
@@ -204,6 +211,16 @@ def _ask(url: str) -> int:
     """Return 0 if the URL answers with success. Docker sets http_proxy in every container."""
     from urllib.request import ProxyHandler, build_opener
 
-    with explained({OSError: (1, lambda error: f"the health check at {url} failed: {error}")}):
+    with explained(
+        {
+            OSError: (
+                1,
+                lambda error: (
+                    f"the health check at {url} failed: {error}; see the replica's log, or `coord"
+                    " status`"
+                ),
+            )
+        }
+    ):
         build_opener(ProxyHandler({})).open(url, timeout=ANSWER_S).close()
     return 0

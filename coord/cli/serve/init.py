@@ -75,13 +75,19 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
     try:
         _write(files, output)
     except FileExistsError as error:
-        way = "name another folder with --output. A running ensemble needs the old password"
-        give_up(f"{error.filename} already exists, so nothing was written: {way}", REFUSED)
+        give_up(
+            f"{error.filename} already exists, so nothing was written: name another folder with"
+            " --output. A running ensemble needs the old password",
+            REFUSED,
+        )
     except OSError as error:
-        way = "nothing was written; name another folder with --output"
-        give_up(f"cannot write {error.filename or output}: {error.strerror}; {way}", REFUSED)
+        give_up(
+            f"cannot write {error.filename or output}: {error.strerror}; nothing was written; name"
+            " another folder with --output",
+            REFUSED,
+        )
     for doubt in _doubts(files):
-        warn(f"warning: {doubt}")
+        warn(f"warning: the files are written, but review this before you install them: {doubt}")
     print("\n".join(_next_steps(files, output)))
 
 
@@ -104,7 +110,10 @@ def _write(files: EnsembleFiles, output: Path) -> None:
 def _doubts(files: EnsembleFiles) -> Iterator[str]:
     count = len(files.replicas)
     if count < 3:
-        yield "with fewer than three replicas, the ensemble stops when one of them fails"
+        yield (
+            "with fewer than three replicas, the ensemble stops when one of them fails; for"
+            " production name three hosts"
+        )
     elif count % 2 == 0 and files.quorums == "majority":
         yield f"{count} replicas tolerate no more failures than {count - 1}; use an odd number"
     if files.shares_hosts:

@@ -30,11 +30,17 @@ async def joined(config: Config) -> Config:
                 async with client.connect(hosts) as zk:
                     members = (await alter(zk, _NO_CHANGE, is_trial=True)).after.members or ()
         except client.ClientConfigError as error:
-            raise StartError(f"join: {error}") from None
+            raise StartError(
+                f"join: {error}; correct the key `join` or the option --join"
+            ) from None
         except (client.ZooKeeperError, trio.TooSlowError, OSError) as error:
             reason = str(error) or f"no answer within {PATIENCE_S:g} s"
             if reason != told:
-                text = "no server of the ensemble to join has listed its members yet: %s: %s"
+                text = (
+                    "no server of the ensemble to join has listed its members yet: %s: %s. This"
+                    " replica keeps asking; if that lasts, check the addresses in `join`, and that"
+                    " those servers run"
+                )
                 LOG.warning(text, shown(config.join), reason, extra={"replica": config.id})
                 told = reason
             await trio.sleep(ASK_AGAIN_S)

@@ -159,7 +159,10 @@ class StandardError(logging.Handler):
 
     def _lost_lines(self) -> bytes:
         lost, self._lost = self._lost, 0
-        text = f"{lost} lines are lost: standard error was blocked"
+        text = (
+            f"{lost} lines are lost: standard error was blocked; check the program that reads this"
+            " log"
+        )
         record = logging.LogRecord(__name__, logging.WARNING, "", 0, text, None, None)
         return f"{self.format(record)}\n".encode()
 

@@ -38,7 +38,9 @@ def run_replica(path: Path, join: str) -> int:
     try:
         trio.run(run, config, _joined)
     except Exception as error:
-        LOG.debug("the replica ended", exc_info=error)
+        LOG.debug(
+            "the replica ended with this traceback; the next lines give the reason", exc_info=error
+        )
         status, lines = reasons(error)
         for line in lines:
             LOG.critical("%s", line)

@@ -76,7 +76,10 @@ def take_over(data: Path, logs: Path, config: Config, file: Path) -> None:
         shutil.rmtree(config.data_dir)
         new.rename(config.data_dir)
         sync_folder(config.data_dir.parent)
-        warn(f"took over ZooKeeper's data from {places} into {config.data_dir}: {summary}")
+        warn(
+            f"took over ZooKeeper's data from {places} into {config.data_dir}: {summary}. The"
+            " replica now starts with it; no action is needed"
+        )
 
 
 def _restore(data: Path, logs: Path, config: Config, new: Path) -> str:

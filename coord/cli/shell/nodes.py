@@ -64,7 +64,7 @@ def _checked(data: bytes, given: Arguments) -> bytes:
             from_json(data)
         except (ValueError, RecursionError) as error:
             raise UsageError(
-                f"the data is not JSON: {error}. Correct it, or leave out -json"
+                f"the data is not JSON: {error}. Correct it, or leave out --json"
             ) from None
     return data
 
@@ -173,7 +173,9 @@ async def delete(shell: Shell, given: Arguments) -> None:
 async def delete_all(shell: Shell, given: Arguments) -> None:
     """Delete a znode and its descendants, BATCH per transaction."""
     if (batch := given.number("b", BATCH)) < 1:
-        raise UsageError(f"-b must be at least 1, not {batch}")
+        raise UsageError(
+            f"-b, the number of deletes per transaction, must be at least 1, not {batch}"
+        )
     await walks.delete_all(await shell.zk(), given.path, batch, shell.output.bar)
     shell.output.show({"deleted": given.path}, [])
 

@@ -39,7 +39,7 @@ def _text(quota: dict[str, int]) -> str:
 async def set_quota(shell: Shell, given: Arguments) -> None:
     """Limit a subtree's znodes (-n) or bytes (-b); -N and -B refuse writes over the limit."""
     if len(given.values) != 1:
-        raise UsageError("give exactly one limit; write: setquota -n|-b|-N|-B LIMIT PATH")
+        raise UsageError("setquota needs exactly one limit; write: setquota -n|-b|-N|-B LIMIT PATH")
     ((option, text),) = given.values.items()
     limit = {FIELDS[option]: whole(text, "a limit")}
     path, zk = given.path, await shell.zk()

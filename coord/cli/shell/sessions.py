@@ -91,7 +91,7 @@ async def add_watch(shell: Shell, given: Arguments) -> None:
     """Print every event of PATH, and of its descendants unless -m PERSISTENT."""
     mode = given.values.get("m", "PERSISTENT_RECURSIVE")
     if mode not in MODES:
-        raise UsageError(f"-m must be {' or '.join(MODES)}, not {mode!r}")
+        raise UsageError(f"the mode -m of addWatch must be {' or '.join(MODES)}, not {mode!r}")
     await shell.watches.add(await shell.zk(), given.path, recursive=MODES[mode])
     shell.output.show({"watched": given.path, "mode": mode}, [])
 
@@ -139,7 +139,10 @@ async def reconfig(shell: Shell, given: Arguments) -> None:
     values = given.values
     whole = {"file", "members"} & values.keys()
     if len(whole) > 1 or (whole and {"add", "remove"} & values.keys()):
-        raise UsageError("give only one of -file, -members, or -add and -remove")
+        raise UsageError(
+            "reconfig got options that exclude each other: give only one of -file, -members, or"
+            " -add and -remove"
+        )
     if not whole and not {"add", "remove"} & values.keys():
         raise UsageError("reconfig needs a change: name it with -add, -remove, -members or -file")
     members = values.get("members")

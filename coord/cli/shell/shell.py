@@ -135,7 +135,9 @@ class Shell:
         self.history.append(line.strip())
         words, open_quote = split(line)
         if open_quote:
-            self.refuse(f"a quote is not closed: {open_quote}{words[-1]}")
+            self.refuse(
+                f"a quote is not closed: {open_quote}{words[-1]}; add the closing {open_quote}"
+            )
         else:
             await self.run(words)
 

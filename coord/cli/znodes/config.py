@@ -256,7 +256,8 @@ def _refuse_without(needed: str, flags: Mapping[str, Any], *names: str) -> None:
 def _follow(folder: Path, path: str, hosts: str, **flags: Any) -> None:
     if flags["dry_run"] or not unix.IS_HERE:
         raise click.UsageError(
-            "--follow needs Linux, macOS or BSD, and cannot be used with --dry-run"
+            "--follow needs Linux, macOS or BSD, and cannot be used with --dry-run: leave out"
+            " --dry-run, or fetch once without --follow"
         )
 
     async def follow() -> None:
@@ -374,7 +375,8 @@ def _shown_plan(
     if strays := ignored(local[path].place, files):
         show(
             "these files will be written, although git ignores them:"
-            f" {first_few([*map(str, strays)])}"
+            f" {first_few([*map(str, strays)])}. Move them out of the folder if they do not belong"
+            " there"
         )
     if plan.edits:
         print(f"plan {plan.fingerprint}")

@@ -84,7 +84,9 @@ def _version(text: str) -> dict[str, int]:
     try:
         return {"zxid": int(text, 16)} if text.lower().startswith("0x") else {"number": int(text)}
     except ValueError:
-        raise ValueError(f"{text} is not a version: write 3, or a zxid such as 0x1f") from None
+        raise ValueError(
+            f"{text} is not a version: write a number such as 3, or a zxid such as 0x1f"
+        ) from None
 
 
 _first = parsed(_time_or_zxid, WantedState())
@@ -264,8 +266,8 @@ def _revert_subtree(
     first, *later = transactions_of(edits, spare)
     if later:
         warn(
-            f"the revert needs {1 + len(later)} transactions, so readers may see the states between"
-            " them"
+            f"the revert needs {1 + len(later)} transactions, so readers may see the states"
+            " between them; if they cannot bear that, stop them first"
         )
     if flags["dry_run"]:
         return

@@ -40,7 +40,10 @@ class LockReport:
         elif locks:
             self._print(locks)
         else:
-            warn(f"no lock or election at or below {self._path} has a holder")
+            warn(
+                f"no lock or election at or below {self._path} has a holder, so there is nothing"
+                " to show; if you expected one, check the path and --hosts"
+            )
 
     async def follow(self, zk: Client) -> None:
         """Print all locks, and then each one that changes, until cancelled."""

@@ -139,9 +139,15 @@ class Access:
             if is_away and not is_endless:
                 raise ConnectionLoss
             if is_away and not was_away:
-                warn(f"the lines above may be outdated: {no_answer(self.hosts)}")
+                warn(
+                    "the connection is lost, and this command keeps reconnecting; the lines above"
+                    f" may be outdated: {no_answer(self.hosts)}"
+                )
             elif was_away and not is_away:
-                warn("a server answers again, so the output is up to date from here on")
+                warn(
+                    "a server answers again, so the output is up to date from here on; no action"
+                    " is needed"
+                )
             was_away = is_away
 
     def _fail(self, error: Exception) -> NoReturn:

@@ -61,6 +61,7 @@ def require_taken(rows: Sequence[ReaderRow], at_least: int) -> None:
     if len(rows) < at_least:
         give_up(
             f"the release is written, but only {len(rows)} of at least {at_least} readers report."
-            " Check that the others run, and have a reader's name",
+            " Check that the others run, and report under a name (`coord config status` lists"
+            " those that do)",
             NOT_TAKEN,
         )

@@ -53,7 +53,8 @@ def before_last_release(past: ZnodeHistory) -> int:
     zxids = [each.zxid for each in _changes_of(past) if _data(each.before) != _data(each.after)]
     if not zxids:
         raise NoSuchVersion(
-            f"the history has no change at or below {past.path}, so there is nothing to undo"
+            f"the history has no change at or below {past.path}, so there is nothing to undo; if"
+            " you expected one, check the path"
         )
     return max(zxids) - 1
 
@@ -62,7 +63,10 @@ def undone_since(past: ZnodeHistory, zxid: int) -> list[Undone]:
     """Return what differs from the state after a zxid: parents first, but deleted last."""
     for gap in past.events:
         if isinstance(gap, Gap) and gap.zxids and gap.zxids[0] < zxid < gap.zxids[1]:
-            raise NoSuchVersion(f"the state at zxid {zxid:#x} is not known: {gap.reason}")
+            raise NoSuchVersion(
+                f"the state at zxid {zxid:#x} is not known: {gap.reason}. Name another zxid with"
+                " --to; `coord history -r PATH` lists them"
+            )
     if past.closed_zxid > zxid:
         raise NoSuchVersion(
             f"znodes that you may not read have changed since zxid {zxid:#x}: log in as a user who"

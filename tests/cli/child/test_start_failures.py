@@ -55,4 +55,4 @@ async def test_watch_says_why_its_command_cannot_start(tmp_path, capsys):
     watching = Watching(hosts="a:1", path="/", command=[str(tmp_path / "gone")], **flags)
     await watching._handle(None)
     assert watching._status == 127
-    assert capsys.readouterr().err.endswith("gone: No such file or directory\n")
+    assert "gone: No such file or directory; check the program's name" in capsys.readouterr().err

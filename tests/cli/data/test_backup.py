@@ -24,7 +24,7 @@ def test_a_backup_that_cannot_be_read_or_is_damaged_is_named(tmp_path):
     file = tmp_path / "0000000001.backup"
     for change, said in (
         (lambda: None, f"{tmp_path} holds no backup: "),
-        (file.mkdir, f"{file} cannot be used: Is a directory\n"),
+        (file.mkdir, f"{file} cannot be used: Is a directory; check the path"),
         (lambda: (file.rmdir(), file.touch()), f"{file} is not an intact backup: "),
     ):
         change()
@@ -104,9 +104,9 @@ def test_no_period_begins_at_a_backup_whose_end_is_damaged(kept):
 @pytest.mark.parametrize(
     ("name", "fault", "is_torn_end", "is_whole", "ending"),
     [
-        ("1.backup", "is damaged", False, False, "is damaged"),
-        ("1.backup", MISSING, False, True, "can be restored without it"),
-        ("1.log", "is damaged", False, True, "can be restored without it"),
+        ("1.backup", "is damaged", False, False, "can be restored without this backup"),
+        ("1.backup", MISSING, False, True, "no action is needed unless you need other times"),
+        ("1.log", "is damaged", False, True, "no action is needed unless you need other times"),
         ("1.log", "ends within a record", True, True, "no damage, and needs no action"),
     ],
 )

@@ -198,7 +198,8 @@ async def test_a_report_names_a_fault_of_the_copy_and_dropped_clients(moving, mo
         await moving.migration._report()
     line = "3 operations behind; 0 clients use the relay; /a is too long"
     assert moving.lines == [
-        f"{line}; other clients were disconnected, because no server accepts them",
+        f"{line}; other clients were disconnected, because no server accepts them: check that the"
+        " servers run",
         line,
     ]
 

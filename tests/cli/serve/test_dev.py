@@ -59,7 +59,7 @@ def test_dev_gives_up_on_replicas_that_do_not_serve(tmp_path, monkeypatch, capsy
 
 def test_dev_refuses_a_host_that_is_no_address():
     done = CliRunner().invoke(dev.dev, ["--host", "a b"])
-    assert (done.exit_code, done.stderr.startswith("coord: --host")) == (2, True)
+    assert (done.exit_code, done.stderr.startswith("coord: cannot use --host")) == (2, True)
 
 
 @pytest.mark.usefixtures("autojump_clock")

@@ -46,7 +46,8 @@ async def test_a_new_replica_asks_until_it_gets_the_members(
     found = await joined(config(tmp_path, join="a:1"))
     assert [(each.id, each.role) for each in found.replicas] == [(1, "voter"), (7, "observer")]
     refused, silent, outside = caplog.messages  # a reason is not repeated
-    assert (refused.endswith("refused"), silent.endswith("no answer within 5 s")) == (True, True)
+    assert "refused. This replica keeps asking" in refused
+    assert "no answer within 5 s. This replica keeps asking" in silent
     assert "coord member add 1 " in outside
     members.append(MemberTold(1, "learner", "old:1", "", is_whole=False, is_level=False))
     assert (await joined(config(tmp_path, join="a:1"))).replicas == found.replicas

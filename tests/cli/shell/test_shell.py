@@ -27,7 +27,7 @@ deleteall /b
 deleteall -b 1 /a
 ls / | zookeeper
 get /a | coord: get: NoNode: /a
-get "/a | coord: a quote is not closed: "/a
+get "/a | coord: a quote is not closed: "/a; add the closing "
 sync / | Sync is OK
 """,
     "a watch writes one event, one that stays each": """
@@ -111,15 +111,15 @@ create -c -e /a | coord: a container cannot be *
 create -c -s /a | coord: a container cannot be *
 create -t 5 -e /a | coord: a TTL znode cannot be *
 create -t 5 -c /a | coord: a TTL znode cannot be *
-deleteall -b 0 /q | coord: -b must be at least 1, not 0
+deleteall -b 0 /q | coord: -b, the number of deletes per transaction, must be at least 1, not 0
 ls -w /none | coord: ls: NoNode: -w /none
 stat /none | coord: stat: NoNode: /none
 help frob | coord: unknown command 'frob': *
-addWatch -m OTHER /q | coord: -m must be PERSISTENT or PERSISTENT_RECURSIVE, not 'OTHER'
+addWatch -m OTHER /q | coord: the mode -m of addWatch must be PERSISTENT or *_RECURSIVE, not 'OTHER'
 printwatches maybe | coord: printwatches takes on or off, not 'maybe'
 reconfig | coord: reconfig needs a change: *
-reconfig -members a -file b | coord: give only one of *
-reconfig -members a -remove 1 | coord: give only one of *
+reconfig -members a -file b | coord: reconfig got options that *: give only one of *
+reconfig -members a -remove 1 | coord: reconfig got options that *: give only one of *
 setquota /q | coord: *; write: setquota *
 setquota -n 1 -b 1 /q | coord: *; write: setquota *
 setquota -n 1 / | coord: / cannot have a quota: *

@@ -219,8 +219,8 @@ def test_the_announced_transactions_count_the_acls_of_new_znodes(kit, tmp_path, 
 def test_the_plan_names_what_git_ignores_and_shows_no_control_character(kit, monkeypatch):
     monkeypatch.setattr(module, "ignored", lambda _folder, files: [f"{files[0]}\x1b"])
     assert (
-        r"these files will be written, although git ignores them: app/new\x1b"
-        in kit.run(config, "diff app /app")[1]
+        r"these files will be written, although git ignores them: app/new\x1b. Move them out of"
+        " the folder if they do not belong there" in kit.run(config, "diff app /app")[1]
     )
 
 

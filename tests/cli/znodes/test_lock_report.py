@@ -27,7 +27,8 @@ async def test_a_path_without_holders_is_no_error(servers, capfd):
         await report("/gone", as_json=False).show(zk)
     assert capfd.readouterr() == (
         "[]\n",
-        "coord: no lock or election at or below /gone has a holder\n",
+        "coord: no lock or election at or below /gone has a holder, so there is nothing to show;"
+        " if you expected one, check the path and --hosts\n",
     )
 
 

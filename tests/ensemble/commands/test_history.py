@@ -216,4 +216,4 @@ def test_a_folder_in_git_is_applied_changed_in_the_shell_and_fetched(client, tmp
     (folder / ".gitignore").write_text("*~")
     for name in ("motd~", "new"):
         (folder / name).write_text("x")
-    assert f"although git ignores them: {folder / 'motd~'}\n" in config("diff").stdout
+    assert f"although git ignores them: {folder / 'motd~'}. Move" in config("diff").stdout
