@@ -144,7 +144,7 @@ class FolderReader:
         if not ensemble:
             lack = (
                 f"{self._files.folder} holds no backup of `coord backup --follow`: name the folder"
-                " that this command writes"
+                " that was given to --follow"
             )
             raise FollowedBackupError(faults[0] if faults else lack)
         if faults:
