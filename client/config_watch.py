@@ -220,7 +220,8 @@ class ConfigReader:
             self.stale_since = trio.current_time()
         if repr(error) != repr(self.failure):
             _log.warning(
-                "cannot read the configuration at %s, and will retry every 5 s: %r",
+                "cannot read the configuration at %s, and will retry every 5 s. If this lasts,"
+                " remove the cause: %r",
                 self.path,
                 error,
             )
@@ -314,7 +315,7 @@ class ConfigReader:
             except Exception as error:  # noqa: BLE001  (the servers may still have a valid one)
                 _log.warning(
                     "ignoring the cache file %s, whose configuration is invalid: %s. The program"
-                    " waits for the servers",
+                    " waits for the servers, whose next valid configuration will replace the file",
                     self._file.file,
                     error,
                 )

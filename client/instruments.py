@@ -203,7 +203,9 @@ class LogInstrument(Instrument):
         self._log.info("released %s (token %d) after holding it for %.3f s", path, token, seconds)
 
     def lock_lost(self, path: str, token: int, reason: str) -> None:  # noqa: D102
-        self._log.warning("lost %s (token %d): %s", path, token, reason)
+        self._log.warning(
+            "lost %s (token %d): %s. The work that needs it must stop", path, token, reason
+        )
 
 
 @frozen

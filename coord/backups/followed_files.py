@@ -153,8 +153,8 @@ def kept_backup(path: Path) -> KeptBackup:
 
 
 def no_whole_backup(path: Path, error: BackupError) -> Damage:
-    """Turn a BackupError into Damage."""
-    return Damage(path, f"is not an intact backup: {error}")
+    """Turn a BackupError into Damage, without its advice, which is for a single backup file."""
+    return Damage(path, f"is not an intact backup: {str(error).partition('. ')[0]}")
 
 
 def unreadable(path: Path, error: OSError) -> Damage:

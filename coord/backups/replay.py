@@ -40,7 +40,10 @@ class LossError(FollowedBackupError):
 
     def __init__(self, damage: Damage, reached: BackupSummary | None = None) -> None:
         """`reached` is the last good state before the damage, if there is one."""
-        way_out = ""
+        way_out = (
+            ". The folder has no intact backup from which that state can be restored: use another"
+            " copy of the folder, or see whether `coord backup check` lists a later time"
+        )
         if reached is not None:
             moment = datetime.fromtimestamp(reached.taken_ms // 1000, UTC)
             way_out = (

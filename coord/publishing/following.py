@@ -84,8 +84,11 @@ class FolderFollower:
                     await self._take(live, release_of(tree).digest)
                 except StraysError:
                     raise
-                except (PublishError, OSError) as error:
+                except PublishError as error:
                     self._refuse(reporter, tree, str(error))
+                except OSError as error:
+                    advice = "check the folder's permissions and free space"
+                    self._refuse(reporter, tree, f"{error}; {advice}")
                 else:
                     reporter.uses(release_of(tree))
                     self.tell(f"{self.folder.link} has release {release_of(tree)}")

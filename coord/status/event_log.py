@@ -186,12 +186,20 @@ class EventLog:
         if link is None:
             self._unheard.pop(peer, None)
             if peer in self._met:
-                return Line(Level.WARNING, f"the connection to replica {peer} is lost")
+                return Line(
+                    Level.WARNING,
+                    f"the connection to replica {peer} is lost. If you did not stop that replica,"
+                    " check that it runs, and the network to it",
+                )
             is_early = self._now_ms - self._started_ms < STARTING * self._election_ms
             is_explained = peer in self._replica.links.refusals or is_outside(self._replica)
             if is_early or is_explained:
                 return NOTHING
-            return Line(Level.WARNING, f"replica {peer} was not reached since the start")
+            return Line(
+                Level.WARNING,
+                f"replica {peer} was not reached since the start. Start it; if it runs, check its"
+                " `peer` address and the network",
+            )
         self._met.add(peer)
         if peer in voteless:
             return Line(Level.WARNING, f"replica {peer} has no vote: {VOTELESS}")
@@ -199,7 +207,11 @@ class EventLog:
             self._unheard[peer] = link.heard_ms
         # Warn until the peer is heard again, even if this replica no longer pings it.
         if self._unheard.get(peer) == link.heard_ms:
-            return Line(Level.WARNING, f"replica {peer} is connected, but does not answer")
+            return Line(
+                Level.WARNING,
+                f"replica {peer} is connected, but does not answer. Check whether its process"
+                " hangs, and the network to it",
+            )
         return Line(Level.INFO, f"replica {peer} is connected")
 
     def _incoming(self) -> Line:
@@ -284,7 +296,11 @@ class EventLog:
             return Line(Level.WARNING if is_calm else Level.ERROR, lack)
         if lasted_ms < LEADERLESS * self._election_ms or is_outside(self._replica):
             return told
-        return Line(Level.ERROR, "writes stop: enough replicas are connected, but none is elected")
+        return Line(
+            Level.ERROR,
+            "writes stop: enough replicas are connected, but none is elected. Read the other"
+            " replicas' logs, and check their disks and the network between them",
+        )
 
     def _hope(self) -> Line:
         told, writes = self._topics["hope"].told, self._topics["writes"].told

@@ -267,7 +267,8 @@ def check_entries(
     warnings: list[str] = []
     if log.distrust:
         warnings.append(
-            f"{log.distrust}; the state is fetched from the leader anew, which needs no action"
+            f"{log.distrust}; the state is fetched from the leader anew, and this replica then"
+            " serves again by itself"
         )
         point = log.base
     elif log.base.index < point.index:

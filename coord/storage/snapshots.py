@@ -118,15 +118,15 @@ class SnapshotReader:
         environment = self._file.environment
         if environment.is_closed:
             raise TransferExpired(
-                "this replica replaced its tree during the transfer, so the transfer must start"
-                " again"
+                "this replica replaced its tree during the transfer; the next transfer will read"
+                " the new tree"
             )
         before_s, self._asked_s = self._asked_s, self._clock()
         if self._asked_s - before_s > IDLE_SECONDS_MAX:
             self.close()
             raise TransferExpired(
-                f"the receiver asked for no more data for {IDLE_SECONDS_MAX:.0f} s, so the transfer"
-                " must start again; check whether the receiver hangs"
+                f"the receiver asked for no more data for {IDLE_SECONDS_MAX:.0f} s; check whether"
+                " the receiver hangs"
             )
         if _free_bytes(environment) < self._room_min:
             self.close()

@@ -141,7 +141,7 @@ async def test_the_logging_instrument_logs_every_event(fake, caplog):
         "the client's state is now: closed",
         "acquired /x (token 7) after waiting 0.500 s",
         "released /x (token 7) after holding it for 2.000 s",
-        "lost /x (token 7): gone",
+        "lost /x (token 7): gone. The work that needs it must stop",
         "watch event NODE_DELETED for /b",
     ]
 

@@ -37,7 +37,7 @@ def test_a_line_that_asks_for_an_action_is_in_the_manual():
     for path in (ROOT / "coord").rglob("*.py"):
         if not OF_COMMANDS & set(path.relative_to(ROOT).parts):
             lines.update(grave_lines(ast.parse(path.read_text(encoding="utf-8"))))
-    assert "the connection to replica … is lost" in lines, "the lines are not found"
+    assert any("to replica … is lost" in line for line in lines), "the lines are not found"
     section = page("reference/metrics-and-log").partition("## The log\n")[2].partition("\n## ")[0]
     rows = re.findall(r"^\| (`.*`) \|", section, re.MULTILINE)
     known = [text for row in rows for text in re.findall(r"`(.*?)`", row)]

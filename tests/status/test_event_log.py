@@ -15,6 +15,12 @@ from tests.replica.ensemble import ServedEnsemble
 
 INFO, WARNING, ERROR = Level.INFO, Level.WARNING, Level.ERROR
 CHECK = ". If you stopped no replica, check the disks and the network"
+LOST = "is lost. If you did not stop that replica, check that it runs, and the network to it"
+UNREACHED = (
+    "was not reached since the start. Start it; if it runs, check its `peer` address and the"
+    " network"
+)
+SILENT = "is connected, but does not answer. Check whether its process hangs, and the network to it"
 
 
 class LoggedEnsemble(ServedEnsemble):
@@ -93,7 +99,7 @@ def test_a_stalled_leader_is_logged_as_silent(quiet):
     assert quiet.news(quiet.leader) == [
         (WARNING, f"an election begins: the leader, replica {silent}, does not answer{CHECK}"),
         (INFO, "this replica leads (epoch 2)"),
-        (WARNING, f"replica {silent} is connected, but does not answer"),
+        (WARNING, f"replica {silent} {SILENT}"),
     ]
     quiet.resume()
     quiet.run(1000)
@@ -125,7 +131,7 @@ def test_a_follower_that_nobody_asked_before_an_election_is_not_silent(voters):
     ensemble.run(5000)
     lines = [text for number in near for _level, text in ensemble.news(number)]
     assert any("leads (epoch 2)" in text for text in lines)
-    assert f"replica {far} is connected, but does not answer" not in lines
+    assert f"replica {far} {SILENT}" not in lines
 
 
 def test_a_leader_that_hands_over_is_no_warning(quiet):
@@ -148,12 +154,12 @@ def test_a_lost_quorum_is_logged_with_the_replicas_to_start_and_so_is_its_return
     first, second = quiet.followers
     quiet.stop(first)
     quiet.run(3000)
-    assert quiet.news(leader) == [(WARNING, f"the connection to replica {first} is lost")]
+    assert quiet.news(leader) == [(WARNING, f"the connection to replica {first} {LOST}")]
     quiet.stop(second)
     quiet.run(3000)
     assert f"start replica {first} or {second}" in missing(quiet[leader].replica)
     assert quiet.news(leader) == [
-        (WARNING, f"the connection to replica {second} is lost"),
+        (WARNING, f"the connection to replica {second} {LOST}"),
         (
             WARNING,
             "this replica leads no more: too few replicas answer it. Check that the others"
@@ -178,7 +184,7 @@ def test_a_replica_that_is_missing_at_the_start_is_logged_after_a_delay():
     assert ensemble.news(1) == []
     ensemble.run(6000)
     *absent, (level, lack) = ensemble.news(1)
-    assert absent == [(WARNING, f"replica {n} was not reached since the start") for n in (2, 3)]
+    assert absent == [(WARNING, f"replica {n} {UNREACHED}") for n in (2, 3)]
     needs = (
         "the ensemble is not founded, because its first start needs all voters: start replicas 2"
         " and 3"
@@ -343,7 +349,11 @@ def test_the_end_of_a_leader_is_explained_by_what_this_replica_saw(
 
 
 def test_replicas_that_answer_but_elect_nobody_are_an_error_after_ten_timeouts(quiet):
-    error = (ERROR, "writes stop: enough replicas are connected, but none is elected")
+    error = (
+        ERROR,
+        "writes stop: enough replicas are connected, but none is elected. Read the other replicas'"
+        " logs, and check their disks and the network between them",
+    )
     one, other = quiet.followers
     with quiet.stuck_disk(one), quiet.stuck_disk(other):
         quiet.stop(quiet.leader)
@@ -383,7 +393,7 @@ def test_a_silent_replica_is_not_back_because_its_leader_has_become_a_follower(q
     leader, still = quiet.leader, quiet.followers[0]
     quiet.pause(still)
     quiet.run(2000)
-    assert quiet.news(leader) == [(WARNING, f"replica {still} is connected, but does not answer")]
+    assert quiet.news(leader) == [(WARNING, f"replica {still} {SILENT}")]
     quiet.node(leader).resign()
     quiet.run(4000)
     assert quiet.leader not in (None, leader)

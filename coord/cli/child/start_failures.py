@@ -33,7 +33,10 @@ def refuse_missing(command: Sequence[str]) -> None:
 def start_failure(command: Sequence[str], error: OSError) -> int:
     """Say why a command could not be started; return the exit status for it."""
     name = command[0] if command[0].isprintable() else repr(command[0])
-    warn(f"cannot start {name}: {_cause(command[0], error) or error.strerror}")
+    if cause := _cause(command[0], error):
+        warn(f"cannot start {name}: {cause}")
+    else:
+        warn(f"cannot start {name}: {error.strerror}; check that this user can run it on this host")
     return NOT_FOUND if isinstance(error, FileNotFoundError) else NOT_EXECUTABLE
 
 

@@ -233,7 +233,10 @@ def _report_damage(found: list[Damage], stretches: list[Stretch]) -> bool:
             continue
         if damage.is_of_backup and damage.fault != MISSING:
             is_whole = False
-            warn(f"{damage}. The periods listed can be restored without this backup")
+            warn(
+                f"{damage}. The periods listed can be restored without this backup; check the disk"
+                " of the backup folder"
+            )
         elif damage.is_torn_end:
             warn(
                 f"{damage}, as when `--follow` is stopped during a write. That is no damage, and"

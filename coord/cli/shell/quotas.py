@@ -82,7 +82,7 @@ async def delete_quota(shell: Shell, given: Arguments) -> None:
     path, zk = given.path, await shell.zk()
     name = f"{ROOT}{path}/{LIMITS}"
     if await zk.exists(name) is None:
-        raise UsageError(f"quota for {path} does not exist")
+        raise UsageError(f"quota for {path} does not exist, so nothing was removed: check the path")
     if given.flags:
         quota = await _read(zk, name) | {FIELDS[each]: -1 for each in given.flags}
         await zk.set(name, _text(quota).encode())
@@ -109,9 +109,16 @@ async def _check_neighbours(zk: Client, path: str, bar: ProgressBar) -> None:
     above = ["/".join(parts[:end]) for end in range(2, len(parts))]
     for each in above:
         if await zk.exists(f"{ROOT}{each}/{LIMITS}") is not None:
-            raise UsageError(f"{path} has a parent {each} which has a quota")
+            raise UsageError(
+                f"{path} has a parent {each} which has a quota. Quotas cannot be nested: change"
+                f" that one, or remove it with `delquota {each}`"
+            )
     with suppress(NoNode):
         for each in await all_paths(zk, ROOT + path, bar):
             owner, _slash, name = each.rpartition("/")
             if name == LIMITS and owner != ROOT + path:
-                raise UsageError(f"{path} has a child {owner[len(ROOT) :]} which has a quota")
+                child = owner[len(ROOT) :]
+                raise UsageError(
+                    f"{path} has a child {child} which has a quota. Quotas cannot be nested: change"
+                    f" that one, or remove it with `delquota {child}`"
+                )

@@ -170,7 +170,8 @@ class Mesh:
             self._poller.flush_all()
         with trio.move_on_after(max(DIAL_BACK_S, self._config.election_ms / 1000)):
             await transport.closed.wait()
-            return stream.fault if isinstance(stream, TlsSocket) else ""
+            fault = stream.fault if isinstance(stream, TlsSocket) else ""
+            return fault and f"{fault}; check both sides' certificates"
         if link.ready:
             return ""
         self._close(link)

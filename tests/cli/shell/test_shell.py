@@ -94,9 +94,9 @@ setquota -n 5 /q
 setquota -B 100 /q
 get /zookeeper/quota/q/zookeeper_limits | count=5,bytes=-1=;byteHardLimit=100;countHardLimit=-1
 listquota /q | Output quota for /q count=5,bytes=-1=;* | Output stat for /q count=2,bytes=0
-setquota -n 1 /q/a | coord: /q/a has a parent /q which has a quota
+setquota -n 1 /q/a | coord: /q/a has a parent /q which has a quota. *`delquota /q`
 create /q/a/b | /q/a/b
-setquota -n 1 /q/a/b | coord: /q/a/b has a parent /q which has a quota
+setquota -n 1 /q/a/b | coord: /q/a/b has a parent /q which has a quota. *`delquota /q`
 delquota -n /q
 listquota /q | Output quota for /q count=-1,bytes=-1=;byteHardLimit=100;countHardLimit=-1 | *
 delquota /q
@@ -126,9 +126,9 @@ setquota -n 1 / | coord: / cannot have a quota: *
 setquota -n 1 /zookeeper/quota | coord: /zookeeper/quota cannot have a quota: *
 setquota -n 1 /none | coord: setquota: NoNode: *
 listquota /none | coord: listquota: NoNode: /none
-delquota /q | coord: quota for /q does not exist
+delquota /q | coord: quota for /q does not exist, so nothing was removed: *
 setquota -n 1 /q/a
-setquota -n 1 /q | coord: /q has a child /q/a which has a quota
+setquota -n 1 /q | coord: /q has a child /q/a which has a quota. *`delquota /q/a`
 ls / | q | zookeeper
 """,
     "a second watch adds no event, and a deletion ends each": """
