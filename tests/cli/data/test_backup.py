@@ -104,7 +104,13 @@ def test_no_period_begins_at_a_backup_whose_end_is_damaged(kept):
 @pytest.mark.parametrize(
     ("name", "fault", "is_torn_end", "is_whole", "ending"),
     [
-        ("1.backup", "is damaged", False, False, "can be restored without this backup"),
+        (
+            "1.backup",
+            "is damaged",
+            False,
+            False,
+            "can be restored without this backup; check the disk of the backup folder",
+        ),
         ("1.backup", MISSING, False, True, "no action is needed unless you need other times"),
         ("1.log", "is damaged", False, True, "no action is needed unless you need other times"),
         ("1.log", "ends within a record", True, True, "no damage, and needs no action"),
