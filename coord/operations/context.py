@@ -135,8 +135,11 @@ class ReadView:
     recent: RecentChanges
 
 
-Change = tuple[int, bytes, int, bytes, bytes]
-"""The arguments of `Context.report`."""
+class Change:
+    """The arguments of `Context.report`. Compiled, a tuple would box the numbers."""
+
+    def __init__(self, event: int, path: bytes, zxid: int, acl: bytes, content: bytes) -> None:
+        self.event, self.path, self.zxid, self.acl, self.content = event, path, zxid, acl, content
 
 
 class Context:
@@ -173,7 +176,7 @@ class Context:
         if held is None:
             self.report(event, path, zxid, acl, content)
         else:
-            held.append((event, path, zxid, acl, content))
+            held.append(Change(event, path, zxid, acl, content))
 
     def report(self, event: int, path: bytes, zxid: int, acl: bytes, content: bytes) -> None:
         """Keep a change among the recent ones, with its `content`, and tell the audience."""

@@ -26,11 +26,19 @@ _RESULTS: Final = {OpCode.CREATE_CONTAINER: OpCode.CREATE2, OpCode.CREATE_TTL: O
 """Parts whose results have another op code than their requests."""
 
 
+class _PartKind:
+    """How the parts with one op code are applied and answered."""
+
+    def __init__(self, opcode: int, apply: Apply, needs: int) -> None:
+        self.apply = apply
+        self.needs = needs
+        self.is_deferrable = opcode in DEFERRABLE
+        self.header = PART_HEADER.pack(_RESULTS.get(OpCode(opcode), opcode), 0, 0)
+
+
 def applying(parts: Mapping[int, tuple[Apply, int]]) -> Apply:
     """Return the function that applies a multi of these operations."""
-    headers = {
-        opcode: PART_HEADER.pack(_RESULTS.get(OpCode(opcode), opcode), 0, 0) for opcode in parts
-    }
+    kinds = {opcode: _PartKind(opcode, apply, needs) for opcode, (apply, needs) in parts.items()}
 
     def multi(context: Context, _needs: int, fields: Fields) -> bytes:
         """Apply all parts or none. A failure is in the results; the reply has no error."""
@@ -41,15 +49,15 @@ def applying(parts: Mapping[int, tuple[Apply, int]]) -> Apply:
         results = []
         try:
             for opcode, part in fields:
-                apply, needs = parts[opcode]
+                kind = kinds[opcode]
                 if undo_log.kept_bytes > CHANGED_BYTES_MAX and is_bounded:
                     raise MarshallingError(
                         f"the multi changes more than {CHANGED_BYTES_MAX} bytes of znodes: split"
                         " it into smaller ones"
                     )
-                if opcode not in DEFERRABLE:
+                if not kind.is_deferrable:
                     context.tree.write_deferred()
-                results.append(headers[opcode] + apply(context, needs, part))
+                results.append(kind.header + kind.apply(context, kind.needs, part))
         except ZooKeeperError as error:
             context.tree.roll_back(undo_log)
             return _failure(len(results), error.code, len(fields))
@@ -57,9 +65,10 @@ def applying(parts: Mapping[int, tuple[Apply, int]]) -> Apply:
             context.held = None
         context.tree.write_deferred()
         context.tree.commit()
-        for event, path, zxid, acl, content in held:
-            context.report(event, path, zxid, acl, content)
-        return b"".join([*results, PARTS_END])
+        for each in held:
+            context.report(each.event, each.path, each.zxid, each.acl, each.content)
+        results.append(PARTS_END)
+        return b"".join(results)
 
     return multi
 

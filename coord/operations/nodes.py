@@ -63,7 +63,9 @@ _PERSISTENT: Final = int(NodeKind.PERSISTENT)
 _EPHEMERAL: Final = int(NodeKind.EPHEMERAL)
 _TTL_KIND: Final = int(NodeKind.TTL)
 
-_QUOTA_PATH: Final = QUOTA_PATH  # compiled code finds it here without a lookup
+# Aliases: compiled code finds a Final of its own module without a lookup.
+_QUOTA_PATH: Final = QUOTA_PATH
+_SPECIAL_PATHS: Final = SPECIAL_PATHS
 _OPEN_HEADS: Final = [new_head(kind, 0, OPEN_ACL) for kind in NodeKind]
 
 
@@ -209,7 +211,7 @@ def delete(context: Context, needs: int, fields: Fields) -> bytes:
     path: bytes
     path, version = fields
     cut = last_slash(path)
-    if cut < 0 or path in SPECIAL_PATHS or 0 in path:
+    if cut < 0 or path in _SPECIAL_PATHS or 0 in path:
         raise BadArguments
     tree = context.tree
     parent_path = path[:cut] or ROOT

@@ -26,7 +26,7 @@ from coord.state import record as znode
 from coord.state.paths import ROOT
 from coord.state.record import ACL_LENGTH_AT, OPEN_ACL_PREFIXED, OPEN_BODY_AT, STAT_SIZE
 from coord.state.sessions import path_in
-from coord.state.store import Listing
+from coord.state.store import Listing, Store
 from coord.state.watches import WatchKind
 from coord.wire.errors import BadArguments, MarshallingError, NoNode
 from coord.wire.numbers import ABILITIES, ABILITIES_PATH, OpCode
@@ -142,16 +142,20 @@ def _children(
     path, watch = _PATH_AND_WATCH.pair(frame, BODY_AT)
     record = readable(view, caller, needs, path)
     count, stat = znode.children_of(record), record[-STAT_SIZE:] if with_stat else b""
-    names: list[bytes] | None = None
-    if count <= FEW_NAMES:
-        names = view.store.children(path or ROOT)
-    elif count <= SLICE_NAMES:
-        names = in_one_slice(view.store.listing(path or ROOT))
+    names = _names_at_once(view.store, path or ROOT, count) if count <= SLICE_NAMES else None
     if names is None:
         return _sliced_children(view, caller, path, watch, stat)
     if watch:
         view.watches.add(caller.watcher, path, _CHILDREN)
     return len(names).to_bytes(4, "big") + packed_texts(names) + stat
+
+
+def _names_at_once(store: Store, path: bytes, count: int) -> list[bytes] | None:
+    """Return the `count` names of a znode's children, or None if they exceed one slice."""
+    names = store.cached_children(path, count)
+    if names is not None and sum(len(name) for name in names) <= SLICE_BYTES:
+        return names
+    return store.children(path) if count <= FEW_NAMES else in_one_slice(store.listing(path))
 
 
 def next_slice(listing: Listing, count: int = SLICE_NAMES) -> list[bytes]:

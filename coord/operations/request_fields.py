@@ -69,6 +69,11 @@ class RequestLayout:
     def fields(self, data: bytes, at: int) -> Fields:
         """Return the fields of the body that begins at `at`."""
         found: Fields = []
+        self.read(data, at, found)
+        return found
+
+    def read(self, data: bytes, at: int, found: Fields) -> int:
+        """Append the fields of the body that begins at `at`, and return where it ends."""
         for form in self._forms:
             end = _end(form, data, at)
             if form == _NEVER_NULL:
@@ -82,7 +87,7 @@ class RequestLayout:
             else:
                 found.append(data[at:end])
             at = end
-        return found
+        return at
 
 
 class PairLayout(RequestLayout):
@@ -125,17 +130,14 @@ class MultiLayout(RequestLayout):
                 return at
             at = part.end(data, at)
 
-    def fields(self, data: bytes, at: int) -> Fields:
-        """Return op code and fields of each part."""
-        found: Fields = []
-        while True:
-            part = self._part(data, at)
-            if part is None:
-                return found
+    def read(self, data: bytes, at: int, found: Fields) -> int:
+        """Append op code and fields of each part, and return where the body ends."""
+        while (part := self._part(data, at)) is not None:
             opcode: int = read_i32_be(data, at)
-            at += _MULTI_HEADER_BYTES
-            found.append((opcode, part.fields(data, at)))
-            at = part.end(data, at)
+            fields: Fields = []
+            at = part.read(data, at + _MULTI_HEADER_BYTES, fields)
+            found.append((opcode, fields))
+        return at + _MULTI_HEADER_BYTES
 
     def parts(self, data: bytes, at: int) -> Iterator[tuple[int, Fields]]:
         """Yield what `fields` returns, and read no further than the caller does."""

@@ -4,15 +4,14 @@ A stored value is `checksum u32 | value`. The checksum covers table, key and val
 the digest, the sum by which replicas compare their states.
 """
 
-from functools import lru_cache
 from hashlib import blake2b
 from struct import Struct
 from typing import Final
 
-from librt.strings import read_i64_be
+from librt.strings import BytesWriter, read_i64_be, write_i32_be, write_i64_be
 
 from coord.state.paths import last_slash
-from coord.state.record import checksum_of, crc32
+from coord.state.record import checksum_of, crc32, wrapped
 from coord.state.store import Table
 
 _HASH_SIZE: Final = 16
@@ -20,11 +19,22 @@ _PATH_LENGTH_MAX: Final = 180
 """A key holds the hash of a longer path, because keys have at most 204 bytes."""
 
 _NUMBER: Final = Struct(">q")
+_HASHES_MAX: Final = 256
+_HASHES: Final[dict[bytes, bytes]] = {}
+"""A cache of the hashes of parents: a lock needs that of its path six times."""
 
 
 def term_of(table: Table, key: bytes, value: bytes) -> int:
     """Return the checksum of a row."""
-    return crc32(value, crc32(key, table))
+    return crc32(key + value, table)
+
+
+def sealed(term: int, value: bytes) -> bytes:
+    """Return a row's value behind its checksum."""
+    packed = BytesWriter()
+    write_i32_be(packed, wrapped(term))
+    packed.write(value)
+    return packed.getvalue()
 
 
 def is_intact(table: Table, key: bytes, stored: bytes) -> bool:
@@ -49,8 +59,11 @@ def listed_key(number: int, path: bytes) -> bytes:
     them in this order rewrites each page of that file once, instead of one page for each znode.
     """
     cut = last_slash(path)
-    hashed = _remembered_hash(path[:cut]) if cut <= _PATH_LENGTH_MAX else _hash(path[:cut])
-    return _NUMBER.pack(number) + hashed + path_key(path[cut:])
+    key = BytesWriter()
+    write_i64_be(key, number)
+    key.write(_cached_hash(path[:cut]))
+    key.write(path_key(path[cut:]))
+    return key.getvalue()
 
 
 def siblings_prefix(key: bytes) -> bytes:
@@ -72,5 +85,12 @@ def _hash(path: bytes) -> bytes:
     return blake2b(path, digest_size=_HASH_SIZE).digest()
 
 
-_remembered_hash: Final = lru_cache(maxsize=256)(_hash)
-"""Taking and releasing a lock needs the hash of its path six times."""
+def _cached_hash(path: bytes) -> bytes:
+    hashed = _HASHES.get(path)  # a hit in `lru_cache` costs four times as much
+    if hashed is None:
+        hashed = _hash(path)
+        if len(_HASHES) >= _HASHES_MAX:
+            _HASHES.clear()
+        if len(path) <= _PATH_LENGTH_MAX:
+            _HASHES[path] = hashed
+    return hashed

@@ -109,6 +109,10 @@ class Store(ABC):
     def children(self, path: bytes) -> list[bytes]:
         """Return the names of all children, in any order."""
 
+    def cached_children(self, path: bytes, count: int) -> list[bytes] | None:  # noqa: ARG002
+        """Return `children` of a znode that has `count`, if that is quick; else None."""
+        return None
+
     @abstractmethod
     def listing(self, path: bytes) -> Listing:
         """Return a snapshot of `children`, to be read a few at a time."""

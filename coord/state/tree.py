@@ -25,9 +25,8 @@ The operations validate requests. This module checks nothing.
 """
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Callable
 from struct import Struct
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from librt.strings import BytesWriter, read_i64_be, write_i64_be
 
@@ -73,20 +72,20 @@ class TreeState(NamedTuple):
 
 
 class UndoLog:
-    """The tree's counters before a multi, and the calls that undo the multi's changes."""
+    """The tree's counters before a multi, and what the multi has overwritten, oldest first."""
 
     def __init__(self, counts: tuple[int, ...], deeper_changes: dict[bytes, int]) -> None:
         self.counts = counts
         self.deeper_changes = deeper_changes
-        self.calls: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+        self.nodes: list[tuple[bytes, bytes | None]] = []
+        self.rows: list[tuple[Table, bytes, bytes | None]] = []
+        """In both lists, None stands for a znode or a row that did not exist."""
+        self.limits: list[bytes] = []
+        """The paths that have got or lost a quota."""
         self.replaced: set[bytes] = set()
         """A multi may replace one large record many times, so only the oldest is kept."""
         self.kept_bytes = 0
         """The size of the records that a rollback would restore."""
-
-    def keep(self, undo: Callable[..., None], *arguments: Any) -> None:
-        """Record the call that undoes a change."""
-        self.calls.append((undo, arguments))
 
 
 class DataTree:
@@ -129,7 +128,7 @@ class DataTree:
         state = self._state()
         term = rows.term_of(Table.META, STATE_KEY, state)
         self.digest = self.sum + term
-        self.store.put_row(Table.META, STATE_KEY, term.to_bytes(4, "big") + state)
+        self.store.put_row(Table.META, STATE_KEY, rows.sealed(term, state))
 
     def _state(self) -> bytes:
         packed = BytesWriter()  # the layout of _STATE, 3 times faster
@@ -190,7 +189,7 @@ class DataTree:
 
     def _add(self, path: bytes, record: bytes, data_length: int) -> None:
         if self._undo is not None:
-            self._undo.keep(self.store.delete, path)
+            self._undo.nodes.append((path, None))
         self.store.add(path, record)
         self.node_count += 1
         self.data_bytes += len(path) + data_length
@@ -238,7 +237,7 @@ class DataTree:
         self._deferred_deletes += 1
         if self._undo is not None:
             self._undo.kept_bytes += len(record)
-            self._undo.keep(self.store.put, path, record)
+            self._undo.nodes.append((path, record))
         self.store.delete(path)
         self.node_count -= 1
         self.data_bytes -= len(path) + znode.data_length_of(record)
@@ -272,7 +271,7 @@ class DataTree:
         if undo is not None and path not in undo.replaced:
             undo.replaced.add(path)
             undo.kept_bytes += len(old)
-            undo.keep(self.store.put, path, old)
+            undo.nodes.append((path, old))
         self.store.put(path, new)
         self.sum += checksum_of(new) - checksum_of(old)
 
@@ -334,7 +333,7 @@ class DataTree:
 
     # Quotas.
 
-    def limit(self, path: bytes, is_limited: bool) -> None:  # noqa: FBT001 - an undo log calls it
+    def limit(self, path: bytes, *, is_limited: bool) -> None:
         """Record whether a path has a quota."""
         if (path in self.quotas) == is_limited:
             return
@@ -345,7 +344,7 @@ class DataTree:
             self.quotas.remove(path)
             del self._quota_lengths[bisect_left(self._quota_lengths, len(path))]
         if self._undo is not None:
-            self._undo.keep(self.limit, path, not is_limited)
+            self._undo.limits.append(path)
 
     def nearest_quota(self, path: bytes) -> bytes | None:
         """Return the deepest path at or above this one that has a quota.
@@ -386,9 +385,18 @@ class DataTree:
     def roll_back(self, undo: UndoLog) -> None:
         """Undo the changes since `begin`, the last one first."""
         self._undo = None
-        while undo.calls:
-            call, arguments = undo.calls.pop()
-            call(*arguments)
+        for path, record in reversed(undo.nodes):
+            if record is None:
+                self.store.delete(path)
+            else:
+                self.store.put(path, record)
+        for table, key, value in reversed(undo.rows):
+            if value is None:
+                self.store.delete_row(table, key)
+            else:
+                self.store.put_row(table, key, value)
+        for path in undo.limits:
+            self.limit(path, is_limited=path not in self.quotas)
         self._deeper_changes = undo.deeper_changes
         self.usage = {}
         self._grandchildren = self.deferred = self._deferred_deletes = 0
@@ -406,11 +414,8 @@ class DataTree:
         term = rows.term_of(table, key, value)
         old = self.store.row(table, key)
         if self._undo is not None:
-            if old is None:
-                self._undo.keep(self.store.delete_row, table, key)
-            else:
-                self._undo.keep(self.store.put_row, table, key, old)
-        self.store.put_row(table, key, term.to_bytes(4, "big") + value)
+            self._undo.rows.append((table, key, old))
+        self.store.put_row(table, key, rows.sealed(term, value))
         self.sum += term if old is None else term - checksum_of(old)
 
     def delete_row(self, table: Table, key: bytes) -> bool:
@@ -418,7 +423,7 @@ class DataTree:
         old = self.store.row(table, key)
         if old is not None:
             if self._undo is not None:
-                self._undo.keep(self.store.put_row, table, key, old)
+                self._undo.rows.append((table, key, old))
             self.store.delete_row(table, key)
             self.sum -= checksum_of(old)
         return old is not None
@@ -447,8 +452,8 @@ class DataTree:
         """Create a row that cannot exist yet. That saves a search of the tree's file."""
         term = rows.term_of(table, key, value)
         if self._undo is not None:
-            self._undo.keep(self.store.delete_row, table, key)
-        self.store.add_row(table, key, term.to_bytes(4, "big") + value)
+            self._undo.rows.append((table, key, None))
+        self.store.add_row(table, key, rows.sealed(term, value))
         self.sum += term
 
     def _delete_listed(self, table: Table, number: int, path: bytes) -> None:
@@ -489,13 +494,13 @@ class DataTree:
         It sums from the bottom up and visits each path once: an entry may create a chain of 1,000
         nested znodes.
         """
-        summed = dict(changes)
+        summed = changes.copy()
         for path in changes:
-            while (path := path[: path.rfind(b"/")]) and path not in summed:
+            while (path := path[: last_slash(path)]) and path not in summed:
                 summed[path] = 0
         if len(summed) > 1:
             for path in sorted(summed, key=len, reverse=True):
-                parent = path[: path.rfind(b"/")]
+                parent = path[: last_slash(path)]
                 if parent:
                     summed[parent] += summed[path]
         return summed

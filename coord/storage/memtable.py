@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from enum import Enum
 from typing import Final
 
+from coord.state.paths import last_slash
 from coord.state.store import Table
 
 TABLE_PREFIXES: Final = tuple(bytes([table]) for table in Table)
@@ -195,7 +196,8 @@ class Memtable:
 
     def _name(self) -> None:
         for path in self._unnamed:
-            parent, _, name = path.rpartition(b"/")
+            cut = last_slash(path)
+            parent, name = path[:cut], path[cut + 1 :]
             if name:  # the root is nobody's child
                 names = self._names.get(parent)
                 if names is None:

@@ -55,6 +55,7 @@ CHECKED_BYTES_MAX: Final = 4 << 20
 """A file up to this size is checked in full at the start: 0.1 s."""
 CACHE_BYTES: Final = 16 << 20
 _STEP_BYTES: Final = 16 << 10  # `subtree` yields an extra empty step for so many bytes of a path
+_CACHED_NAMES_MAX: Final = 5000  # `cached_children` takes 0.1 ms for so many
 _CHECKSUM_SPACE: Final = 4  # the bytes before the key in the row PATH_KEY
 _NOTHING: Final[dict[bytes, bytes | None]] = {}
 _Rows = Iterator[tuple[bytes, bytes | None]]
@@ -198,6 +199,14 @@ class TreeStore(Store):
     def children(self, path: bytes) -> list[bytes]:
         """Return the names of a znode's children."""
         return list(self._view.names(path, self._names_changed(path)))
+
+    def cached_children(self, path: bytes, count: int) -> list[bytes] | None:
+        """Return the names if the memtables hold all `count`, as they do for a busy lock."""
+        changed = self._names_changed(path)
+        if not count <= len(changed) <= _CACHED_NAMES_MAX:
+            return None
+        names = [name for name, is_there in changed.items() if is_there]
+        return names if len(names) == count else None
 
     def listing(self, path: bytes) -> Listing:
         """Return a listing of a znode's children as they are now."""

@@ -62,7 +62,7 @@ def test_the_digest_covers_every_path_and_byte_and_the_counters():
 def test_a_quota_that_is_set_or_removed_twice_counts_once():
     tree = founded()
     for is_limited, nearest in [(False, None), (True, b"/a"), (True, b"/a"), (False, None)]:
-        tree.limit(b"/a", is_limited)
+        tree.limit(b"/a", is_limited=is_limited)
         assert tree.nearest_quota(b"/a/b") == nearest
     assert tree._quota_lengths == []
 
@@ -75,7 +75,7 @@ def test_a_multi_keeps_each_replaced_record_once_and_nothing_after_its_end():
         tree.set_data(b"/a", tree.node(b"/a"), len(data).to_bytes(4) + data)
     tree.commit()
     create(tree, b"/b")
-    assert (undo.kept_bytes, len(undo.calls)) == (size, 1)
+    assert (undo.kept_bytes, len(undo.nodes)) == (size, 1)
 
 
 def test_a_container_without_a_first_child_is_due_after_five_minutes():

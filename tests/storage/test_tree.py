@@ -223,10 +223,11 @@ def test_a_listing_meets_no_names_that_have_come_and_gone_since_the_last_checkpo
     for path in b"/lock", b"/lock/flushed":
         tree.put(path, b"record")
     flush_all(tree, 1)
+    assert tree.cached_children(b"/lock", 1) is None
     tree.delete(b"/lock/flushed")
     for name in b"flushed", b"a", b"b":
         tree.add(b"/lock/" + name, b"record")
-        assert tree.children(b"/lock") == [name]
+        assert tree.children(b"/lock") == tree.cached_children(b"/lock", 1) == [name]
         tree.delete(b"/lock/" + name)
     assert tree.children(b"/lock") == []
     assert tree._names_changed(b"/lock") == {b"flushed": False}

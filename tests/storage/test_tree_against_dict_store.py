@@ -105,6 +105,7 @@ class Stores(RuleBasedStateMachine):
         assert self.tree.get(path) == self.model.get(path)
         names = sorted(self.model.children(path))
         assert sorted(self.tree.children(path)) == names
+        assert self.tree.cached_children(path, len(names)) in (None, self.tree.children(path))
         listing = self.tree.listing(path)
         assert sorted(listing.take(1000)) == names
         listing.close()
