@@ -11,7 +11,6 @@ import os
 import random
 import secrets
 import signal
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing, suppress
 from functools import partial
@@ -40,7 +39,7 @@ from coord.driver.monitoring import Monitoring
 from coord.driver.net.listeners import Listeners
 from coord.driver.net.poller import Poller
 from coord.driver.net.sockets import ListenError, listen
-from coord.driver.replica_loop import ReplicaLoop, clock_ms
+from coord.driver.replica_loop import ReplicaLoop, clock_ms, wall_clock_ms
 from coord.driver.reporting import Reporter
 from coord.driver.service_manager import ServiceManager
 from coord.replica.audit import Entry
@@ -101,12 +100,12 @@ class Server:
         self._storage = storage
         self._began_empty = storage.is_new
         self._poller = Poller()
-        self.now_ms, self.send = clock_ms, self._poller.flush_all
         self._log_writers = [Writer(self._poller, "log writer") for _ in range(UNDER_WAY_MAX)]
         self._tree_writer = Writer(self._poller, "tree writer")
-        self._checkpointer = Checkpointer(
-            storage, self._tree_writer, self.complain, lambda: self.replica.disk_reserve
-        )
+        self._checkpointer = Checkpointer(storage, self._tree_writer, self.complain)
+        # No methods of this class: every write calls them, and this module is not compiled.
+        self.now_ms, self.wall_ms = clock_ms, wall_clock_ms
+        self.send, self.applied = self._poller.flush_all, self._checkpointer.applied
         self.backups = LiveBackups(self._checkpointer)
         try:
             self.replica: Replica = Replica(
@@ -121,6 +120,7 @@ class Server:
             self._stop()
             raise
         replica = self.replica
+        self._checkpointer.disk_reserve = replica.disk_reserve
         self.loop = loop = ReplicaLoop(
             replica, self._poller, storage.log, self._log_writers, self._checkpointer
         )
@@ -130,10 +130,6 @@ class Server:
         self.answer_command = self._monitoring.answer_command
 
     # ------------------------------------------------------------------------ Driver of the replica
-
-    def wall_ms(self) -> int:
-        """Return the Unix time in milliseconds."""
-        return time.time_ns() // 1_000_000
 
     def install(self) -> Store:
         """Switch to a received snapshot's tree, which the log has recorded as the valid one."""
@@ -150,12 +146,6 @@ class Server:
         """Record in the log that a received snapshot's tree replaces the distrusted tree."""
         self._end_writes()
         self._storage.log.name_tree(name)
-
-    def applied(self, index: int, size: int) -> None:
-        """Count an applied entry of `size` bytes."""
-        machine = self.replica.machine
-        self._checkpointer.applied(index, size, machine.data_bytes)
-        self.replica.measurements.applied(machine)
 
     # ------------------------------------------------------------------------------ its tasks
 

@@ -212,3 +212,8 @@ class ReplicaLoop:
 def clock_ms() -> int:
     """Return the milliseconds since boot, including sleep where the system counts it."""
     return _read_clock(CLOCK) // 1_000_000  # type: ignore[arg-type,unused-ignore]
+
+
+def wall_clock_ms() -> int:
+    """Return the Unix time in milliseconds."""
+    return time.time_ns() // 1_000_000

@@ -114,8 +114,8 @@ class Driver(Protocol):
     def send(self) -> None:
         """Send all output now, in the middle of a round."""
 
-    def applied(self, index: int, size: int) -> None:
-        """Note that an entry of `size` bytes was applied."""
+    def applied(self, index: int, size: int, tree_bytes: int) -> None:
+        """Note that an entry of `size` bytes was applied; the tree's data now have `tree_bytes`."""
 
     def install(self) -> Store:
         """Switch to a received snapshot's tree, which the log's files now refer to."""

@@ -1,6 +1,5 @@
 """A replica's counts and durations, for metrics and four-letter words."""
 
-from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable
 from typing import Final
@@ -10,7 +9,7 @@ from coord.operations.machine import StateMachine
 
 BOUNDS_MS: Final = (0.25, 0.5, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000)
 """The upper bounds of the buckets; a last bucket takes all that is longer."""
-_BOUNDS_MS: Final = list(BOUNDS_MS)  # compiled code would build the tuple for each search
+_BOUNDS_MS: Final = [float(each) for each in BOUNDS_MS]  # for compiled code: one type, in a list
 SHORT_MS: Final = 256
 """Shorter durations are counted by the millisecond."""
 DIGEST_EVERY: Final = 128
@@ -32,7 +31,10 @@ class Durations:
         A duration in whole ms may really be up to 1 ms longer, so one that equals a bound goes into
         the bucket above.
         """
-        self.counts[bisect_right(_BOUNDS_MS, took_ms)] += count
+        bucket = 0
+        while bucket < len(_BOUNDS_MS) and took_ms >= _BOUNDS_MS[bucket]:
+            bucket += 1
+        self.counts[bucket] += count
         self.greatest_ms = max(self.greatest_ms, took_ms)
         self.least_ms = min(self.least_ms, took_ms) if self.count else took_ms
         self.sum_ms += took_ms * count

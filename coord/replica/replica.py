@@ -137,6 +137,7 @@ class Replica:
         self.now_ms = self._reported_ms = 0
         self._ticked_ms = NEVER
         self.tick_every_ms: int = max(TICK_MS_MIN, self.settings.node.heartbeat_ms // 4)
+        self._election_ms: int = self.settings.node.election_ms
         self.paused_ms = 0
         """The sum of this process's pauses that were as long as an election timeout."""
         self._leader = self._leader_epoch = 0
@@ -214,7 +215,7 @@ class Replica:
     def take_time(self, now_ms: int) -> None:
         """Take the monotonic time of the next round, before that round's input."""
         if now_ms != self.now_ms:
-            if self.now_ms and now_ms - self.now_ms >= self.settings.node.election_ms:
+            if self.now_ms and now_ms - self.now_ms >= self._election_ms:
                 self.paused_ms += now_ms - self.now_ms
             self.now_ms = self.clients.now_ms = now_ms
             self.node.tick(now_ms)
@@ -265,7 +266,7 @@ class Replica:
             self._long_steps.count(self.machine)
             self.changes.tick(now_ms, level)
             self._answer_asked()
-        lost_ms = 2 * self.settings.node.election_ms  # a message can be lost without any sign
+        lost_ms = 2 * self._election_ms  # a message can be lost without any sign
         if self.writes.are_lost(now_ms, lost_ms):
             self._send_writes_again()
         if self._barriers.is_lost(now_ms, lost_ms):
@@ -407,7 +408,8 @@ class Replica:
             machine.configure(entry.payload, 0, self.replies)
         self.applied = position_after(entry)
         self.writes.peer_latency.committed(entry.index, self.now_ms, len(entry.payload))
-        self._driver.applied(entry.index, len(entry.payload))
+        self._driver.applied(entry.index, len(entry.payload), machine.data_bytes)
+        self.measurements.applied(machine)
         self.sessions.applied(entry.index, machine, self.now_ms)
         if entry.kind == _CONFIGURATION:
             self._tell_addresses(own=False)

@@ -11,13 +11,13 @@ from typing import Final
 
 from coord.host import unix
 
-_FULL_FLUSH: Final[int | None] = getattr(unix.fcntl, "F_FULLFSYNC", None)
+_FULL_FLUSH: Final[int] = getattr(unix.fcntl, "F_FULLFSYNC", 0)
 _NOT_OFFERED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
 
 
 def flush_file(descriptor: int) -> None:
     """Wait until a file or a folder is durable. Raises OSError."""
-    if _FULL_FLUSH is not None:
+    if _FULL_FLUSH:
         try:
             unix.fcntl.fcntl(descriptor, _FULL_FLUSH)
         except OSError as error:
@@ -30,7 +30,7 @@ def flush_file(descriptor: int) -> None:
 
 def flush_data(descriptor: int) -> None:
     """Wait until the bytes of a file are durable; its times need not be. Raises OSError."""
-    if _FULL_FLUSH is None and hasattr(os, "fdatasync"):
+    if not _FULL_FLUSH and hasattr(os, "fdatasync"):
         os.fdatasync(descriptor)
     else:
         flush_file(descriptor)

@@ -31,7 +31,7 @@ during a commit, when it could read half a meta page.
 
 import os
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -76,15 +76,18 @@ class _State:
         )
 
 
-def _append(transaction: Transaction, database: Database, entries: Iterable[LogEntry]) -> None:
+def _append(transaction: Transaction, database: Database, entries: Sequence[LogEntry]) -> None:
+    items = []
     for entry in entries:
         key = _index(entry.index)
-        value = records.packed_entry(entry)
-        if not transaction.put(key, with_checksum(key, value), append=True, db=database):
-            raise DamagedLog(
-                f"the log is damaged: it holds entries after entry {entry.index - 1}, which should"
-                " be its last; check the disk"
-            )
+        items.append((key, with_checksum(key, records.packed_entry(entry))))
+    with transaction.cursor(db=database) as cursor:
+        _, added = cursor.putmulti(items, append=True)
+    if added != len(items):
+        raise DamagedLog(
+            f"the log is damaged: it holds entries after entry {entries[0].index - 1}, which should"
+            " be its last; check the disk"
+        )
 
 
 class DurableLog:

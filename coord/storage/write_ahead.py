@@ -35,7 +35,7 @@ from coord.frozen import record
 from coord.state.record import crc32
 from coord.storage import log_format as records
 from coord.storage.checksum import signed_i32
-from coord.storage.flushes import flush_data, flush_file
+from coord.storage.flushes import drop_cached, flush_data, flush_file
 from coord.storage.lmdb_environment import failure, sync_folder
 
 AHEAD: Final = "ahead"
@@ -273,6 +273,10 @@ def _opened(folder: Path) -> list[int]:
             descriptors.append(os.open(file, os.O_RDWR | os.O_CREAT, 0o600))
         if os.fstat(descriptors[0]).st_size != FILE_BYTES:
             _fill(descriptors[0], folder)
+        # Linux may cache a file that was written or read at once in one large piece (a folio). Each
+        # write and each flush of a frame would then visit all its blocks.
+        with suppress(OSError):
+            drop_cached(descriptors[0])
     except BaseException:
         for descriptor in descriptors:
             os.close(descriptor)

@@ -65,7 +65,7 @@ class VirtualProcess(ABC):
     def send(self) -> None:  # noqa: B027 - most worlds send at once
         """Send all output now."""
 
-    def applied(self, index: int, size: int) -> None:  # noqa: B027 - most worlds flush no tree
+    def applied(self, index: int, size: int, tree_bytes: int) -> None:  # noqa: B027 - optional
         """Note that an entry was applied."""
 
     def install(self) -> Store:

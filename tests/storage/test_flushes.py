@@ -155,3 +155,11 @@ def test_no_other_module_flushes_by_itself():
     sources = (ROOT / "coord").rglob("*.py")
     flushing = [path.name for path in sources if re.search(r"os\.f(data)?sync", path.read_text())]
     assert flushing == ["flushes.py"]
+
+
+def test_the_write_ahead_file_leaves_the_page_cache_when_it_is_opened(start, monkeypatch):
+    """Else it may be cached in one piece, and each small write costs a sixth more."""
+    storage, dropped = start(), FlushRecord()
+    monkeypatch.setattr(os, "posix_fadvise", lambda descriptor, *_: dropped.note(descriptor))
+    storage.write_ahead()
+    assert [*dropped] == [(storage.folder.path / "log/ahead").stat().st_ino]

@@ -18,6 +18,7 @@ from coord.replica.disk_reserve import DiskReserve
 from coord.storage.checkpoint import CheckpointWriter
 from coord.storage.snapshots import SnapshotReader
 from coord.storage.storage import Storage
+from coord.storage.tree import TreeStore
 
 CHECKPOINT_BYTES: Final = 8 << 20
 """A checkpoint begins when the memtable, or the entries since the last one, reach this size. A
@@ -39,7 +40,6 @@ class Checkpointer:
         storage: Storage,
         writer: JobRunner,
         tell: Callable[[str], None] = lambda _sentence: None,
-        room: Callable[[], DiskReserve] = DiskReserve,
     ) -> None:
         self.tell = tell
         self._storage = storage
@@ -65,7 +65,8 @@ class Checkpointer:
         self._needed = (0, 0)
         self.history_index = sys.maxsize
         """The replica's own history needs the entries after this one."""
-        self._room = room
+        self.disk_reserve = DiskReserve()
+        """The server replaces it by the replica's, which is built later."""
 
     def applied(self, index: int, size: int, tree_bytes: int) -> None:
         """Count an applied entry of `size` bytes; the tree's data now have `tree_bytes`."""
@@ -86,7 +87,7 @@ class Checkpointer:
         """Whether the log must wait for a checkpoint."""
         if not (self._is_started or self.is_scrubbing):
             return False
-        bytes_max = min(MEMTABLE_BYTES_MAX, 2 * self._room().data.under_way_bytes_max)
+        bytes_max = min(MEMTABLE_BYTES_MAX, 2 * self.disk_reserve.data.under_way_bytes_max)
         return self._storage.tree.unflushed_bytes > bytes_max
 
     @property
@@ -103,7 +104,7 @@ class Checkpointer:
         if self._storage.lacks_tree:
             return 0  # the awaited snapshot may need any entry
         trim_to = min(self._retention.given_up, self._storage.tree.point.index)
-        if self._room().log.is_filling:
+        if self.disk_reserve.log.is_filling:
             return trim_to
         trim_to = min(trim_to, self.history_index)
         after, until = self._needed
@@ -124,16 +125,17 @@ class Checkpointer:
         """
         if self._storage.lacks_tree:
             return False
-        self.is_scrubbing = self._storage.tree.scrub(SLICE_S)
+        tree = self._storage.tree
+        self.is_scrubbing = tree.scrub(SLICE_S)
         if self.is_scrubbing:
             return True
         checkpoint = self._checkpoint
         if checkpoint is None:
-            if not self._is_due(now_ms, applied):
+            if not self._is_due(tree, now_ms, applied):
                 return False
             self._begun_ms = now_ms
             self._replay_bytes = 0
-            self._checkpoint = checkpoint = self._storage.tree.freeze(applied, configuration)
+            self._checkpoint = checkpoint = tree.freeze(applied, configuration)
             self._awaited_number = handed_out
         if not self._is_started:
             if self._durable_number >= self._awaited_number:
@@ -144,12 +146,11 @@ class Checkpointer:
             self._commit(checkpoint)
         return self._is_filling
 
-    def _is_due(self, now_ms: int, applied: LogPosition) -> bool:
-        tree = self._storage.tree
+    def _is_due(self, tree: TreeStore, now_ms: int, applied: LogPosition) -> bool:
         if applied.index == tree.point.index:
             self._begun_ms = now_ms
             return False
-        room = self._room()
+        room = self.disk_reserve
         bytes_max = min(CHECKPOINT_BYTES, room.data.under_way_bytes_max)
         after_ms = SHORT_DISK_AFTER_MS if room.is_short else CHECKPOINT_AFTER_MS
         return (

@@ -11,14 +11,14 @@ from queue import SimpleQueue
 from threading import Event, Thread
 from typing import Any
 
-from coord.driver.net.poller import Poller
+from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import RING, open_bell
 
 Job = Callable[[], Any]
 Done = Callable[[Any], None]
 
 
-class Writer:
+class Writer(Handler):
     """Runs jobs in order. The queue has no bound, so callers limit their own jobs."""
 
     def __init__(self, poller: Poller, name: str) -> None:
@@ -48,9 +48,6 @@ class Writer:
             if error is not None:
                 raise error
             done(result)
-
-    def flush(self) -> None:
-        """Do nothing: a writer has no output."""
 
     def run(self, job: Job) -> None:
         """Run `job` after the waiting jobs. This blocks the loop, so use it rarely."""

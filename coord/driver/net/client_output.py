@@ -5,7 +5,7 @@ import termios
 from array import array
 
 from coord.driver.net.buffers import send_buffer_of
-from coord.driver.net.poller import Poller
+from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import READ, WRITE
 from coord.driver.net.sockets import ends_at_server, limit_unsent
 from coord.driver.net.tls import Stream, TlsSocket
@@ -14,7 +14,7 @@ from coord.replica.clients.memory_budget import OBJECT_BYTES
 from coord.replica.clients.requests import Clients
 
 
-class ClientOutput:
+class ClientOutput(Handler):
     """The sending side of a client's socket, and the transport of its `Connection`."""
 
     __slots__ = (

@@ -20,7 +20,7 @@ from coord.config.credentials import contexts
 from coord.driver.bug_containment import OWN_FAULTS, Complaints, described
 from coord.driver.net.client_connections import ClientSocket
 from coord.driver.net.mesh import Mesh
-from coord.driver.net.poller import Poller
+from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.sockets import ListenError, caller_text, host_of, is_hidden, listen
 from coord.driver.net.tls import HandshakeError, Handshakes, Stream, speaks_tls
 from coord.driver.resources import client_descriptors
@@ -40,7 +40,7 @@ SUBJECT_LENGTH_MAX: Final = 1024
 Handshake = Callable[[socket.socket, str], Awaitable[None]]
 
 
-class Listener:
+class Listener(Handler):
     """A listening socket. It hands each accepted socket to `admit`."""
 
     def __init__(
@@ -100,9 +100,6 @@ class Listener:
         with contextlib.suppress(OSError):
             self._socket.accept()[0].close()
         self._spare = os.open(os.devnull, os.O_RDONLY)
-
-    def flush(self) -> None:
-        """Do nothing: a listener has no output."""
 
     def close(self) -> None:
         """Stop listening."""

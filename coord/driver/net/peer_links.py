@@ -8,7 +8,7 @@ import trio
 from librt.strings import BytesWriter, write_i32_be
 
 from coord.driver.net.buffers import SEND_BYTES, receive, send_buffer_of
-from coord.driver.net.poller import Poller
+from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import BROKEN, READ, WRITE
 from coord.driver.net.tls import Stream
 from coord.replica.messages import PeerMessageError
@@ -24,7 +24,7 @@ NO_FRAME: Final = LENGTH.pack(0x7FFFFFFF)
 """A replica of any release closes the connection without a reply when it reads this."""
 
 
-class PeerSocket:
+class PeerSocket(Handler):
     """The socket of a `Link`, the connection to one other replica."""
 
     __deletable__ = ("link",)

@@ -6,7 +6,9 @@ is synchronous: the replica's task waits until the epoll is readable, then calls
 
 from collections import deque
 from collections.abc import Awaitable
-from typing import Final, Protocol
+from typing import Final
+
+from mypy_extensions import mypyc_attr
 
 from coord.driver.net.buffers import RECEIVE_BYTES
 from coord.driver.net.readiness import READ, open_readiness, until_ready
@@ -15,8 +17,11 @@ EVENTS_MAX: Final = 512
 """Events handled in one poll. The next poll reports the rest."""
 
 
-class Handler(Protocol):
-    """The owner of a descriptor in the poller."""
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Handler:
+    """The owner of a descriptor in the poller. Compiled code calls a base class without lookups."""
+
+    __slots__ = ()
 
     def ready(self, events: int) -> None:
         """Handle the events, a set of the bits READ, WRITE and BROKEN."""

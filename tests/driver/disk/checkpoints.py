@@ -8,7 +8,6 @@ from coord.consensus.log import LogPosition
 from coord.driver.disk.checkpointer import Checkpointer
 from coord.driver.disk.writer import Writer
 from coord.driver.net.poller import Poller
-from coord.replica.disk_reserve import DiskReserve
 from coord.storage.storage import Storage
 from coord.storage.tree_file import Checkpoint
 from tests.storage.samples import persist, snapshot_named
@@ -22,8 +21,7 @@ def checkpointing(path):
         closing(Poller()) as poller,
         closing(Writer(poller, "flusher")) as flusher,
     ):
-        room = DiskReserve()
-        yield Checkpointer(storage, flusher, room=lambda: room)
+        yield Checkpointer(storage, flusher)
 
 
 def install_tree(checkpointer):
@@ -51,8 +49,7 @@ class HeldJobs(list):
 @pytest.fixture
 def held(tmp_path):
     with closing(Storage.open(tmp_path, 1)) as storage:
-        room = DiskReserve()
-        made = Checkpointer(storage, HeldJobs(), room=lambda: room)
+        made = Checkpointer(storage, HeldJobs())
         yield made
         made.stop()
 

@@ -58,7 +58,7 @@ def test_on_a_small_volume_a_checkpoint_is_due_earlier(checkpointer):
     (entry,) = history(1)
     checkpointer.applied(1, 2 * MIB, 0)
     for total, is_due in ((GIB, False), (96 * MIB, True)):
-        checkpointer._room().measured(Space(total, total, 0, 0))
+        checkpointer.disk_reserve.measured(Space(total, total, 0, 0))
         checkpointer.keep(0, 1, position_after(entry), b"")
         assert (checkpointer._checkpoint is not None) == is_due
     checkpointer.stop()
@@ -67,7 +67,7 @@ def test_on_a_small_volume_a_checkpoint_is_due_earlier(checkpointer):
 def test_on_a_nearly_full_disk_deletes_are_checkpointed_soon(checkpointer):
     (entry,) = history(1)
     for free, is_due in ((GIB, False), (0, True)):
-        checkpointer._room().measured(Space(GIB, free, 0, 0))
+        checkpointer.disk_reserve.measured(Space(GIB, free, 0, 0))
         checkpointer.keep(2000, 1, position_after(entry), b"")
         assert (checkpointer._checkpoint is not None) == is_due
     checkpointer.stop()
@@ -177,7 +177,7 @@ def test_a_reader_of_the_log_gets_no_votes_in_place_of_applied_entries(held):
 
 
 def test_a_large_memtable_holds_the_log_back_only_during_a_scrub_or_a_checkpoint(held):
-    held._room().measured(Space(96 * MIB, 96 * MIB, 0, 0))
+    held.disk_reserve.measured(Space(96 * MIB, 96 * MIB, 0, 0))
     fill(held._storage.tree, 5, value=bytes(MIB))
     for held.is_scrubbing in (True, False):
         assert held.overloaded == held.is_scrubbing

@@ -204,7 +204,8 @@ async def test_a_follower_finds_the_log_that_grew_during_its_backup(guarded):
     guarded.run("auth digest super:test")
     guarded.flush()
     room = DiskReserve()
-    checkpointer = Checkpointer(guarded.storage, None, room=lambda: room)
+    checkpointer = Checkpointer(guarded.storage, None)
+    checkpointer.disk_reserve = room
     grant(guarded.server.machine, backups=LiveBackups(checkpointer))
     begun, written = checkpointer.applied_index, 2 * LOG_KEPT_ENTRIES
 

@@ -108,7 +108,7 @@ class Life(VirtualProcess):
     def name_tree(self, name: str) -> None:
         self.stock.name_tree(name)
 
-    def applied(self, index: int, size: int) -> None:
+    def applied(self, index: int, size: int, _tree_bytes: int) -> None:
         self.boundary()
         self.stock.applied(index, size)
         world = self.host.world
