@@ -11,7 +11,6 @@ _SLASH: Final = ord("/")
 _WORD_BYTES: Final = 8
 _ONES: Final[i64] = 0x0101_0101_0101_0101
 _SLASHES: Final[i64] = 0x2F2F_2F2F_2F2F_2F2F
-_LOW_BITS: Final[i64] = 0x7F7F_7F7F_7F7F_7F7F
 _LOOKED_AT: Final = 256
 """`last_slash` scans this many bytes before it calls `rfind`. Compiled, the call costs more."""
 
@@ -58,7 +57,7 @@ def last_slash(path: bytes) -> int:
 def _has_slash(word: i64) -> bool:
     """Test eight bytes at once, as `memchr` does: only a zero byte borrows its high bit."""
     word ^= _SLASHES
-    return (word - _ONES) & ~word & ~_LOW_BITS != 0
+    return ((word - _ONES) & ~word) >> 7 & _ONES != 0
 
 
 def parent_of(path: bytes) -> bytes:
