@@ -25,7 +25,7 @@ from coord.client.errors import ReplyLost, refusal
 from coord.client.session import Clock, Proofs, Session
 from coord.frozen import frozen
 from coord.jute import DecodeError, EncodeError
-from coord.wire.connection import ClientConnection, Notification, Reply
+from coord.wire.connection import ClientConnection, ClientEvent, Notification, Reply
 from coord.wire.crash import OFFER
 from coord.wire.digest_md5 import answer
 from coord.wire.errors import (
@@ -316,6 +316,8 @@ class SessionConnection:
         self._wake_writer = trio.Event()
         self._is_writing = False
         self._early: list[Any] = []
+        self.afterwards: list[Callable[[], None]] | None = None
+        """While the reader handles the items of one read: the functions to call after the last."""
         self._is_amid_reply = False
         """Whether a long reply is arriving. No other reply can come before its end."""
         self._scope = trio.CancelScope()
@@ -549,9 +551,18 @@ class SessionConnection:
             self.heard_at = trio.current_time()
             items = self._wire.receive(bytes(data))
             self._is_amid_reply = not items
+            self._take_all(items)
+            self._on_room()
+
+    def _take_all(self, items: list[ClientEvent]) -> None:
+        self.afterwards = []
+        try:
             for item in items:
                 self._take(item)
-            self._on_room()
+        finally:
+            functions, self.afterwards = self.afterwards, None
+            for function in functions:
+                function()
 
     async def _receive(self) -> bytes | bytearray:
         """Wait for bytes. `receive_some` first tries a read, which is nearly always too early."""
@@ -568,7 +579,7 @@ class SessionConnection:
                 ) from None
         return await stream.receive_some(RECEIVE_BYTES)
 
-    def _take(self, item: Reply | Notification | ConnectResponse) -> None:
+    def _take(self, item: ClientEvent) -> None:
         if type(item) is not Reply:
             assert isinstance(item, Notification)
             self._on_event(item)

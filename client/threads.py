@@ -28,13 +28,13 @@ from coord.client._diagnosis.self_deadlock import Asker, ThreadAsker, note_paren
 from coord.client._flavours import bridge
 from coord.client._flavours.bridge import (
     Abandoned,
-    Block,
     Body,
     Errand,
     TrioThread,
     Visit,
     is_abandoned,
 )
+from coord.client._flavours.lock_blocks import new_block
 from coord.client._flavours.proxies import Flavour, Remote, Work
 from coord.client._process.exit_and_fork import ENDS, PROCESS, UNWIND_SECONDS
 from coord.client.errors import ClientClosed
@@ -240,7 +240,7 @@ class ThreadScope(ThreadBody, Enterable):
         entered = Answers()
         tells = (entered.put, self._hear_end)
         parts = self.body, self._enter, tells, asker or _waits_as(), _bodies()
-        block = Block(*parts) if context is None else context.run(Block, *parts)
+        block = new_block(*parts) if context is None else context.run(new_block, *parts)
         self._hurry = block.life.cancel
         self.thread.check_caller()
         try:

@@ -170,6 +170,11 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
     def _outside_trio(self) -> str:
         return _KIT if self._opener() == "ensemble" else self._connects
 
+    def unwrap(self) -> AbstractAsyncContextManager[Value]:
+        """Return the real context manager, for a caller in Trio that enters it itself."""
+        self.use()
+        return self._make()
+
     async def __aenter__(self) -> Value:
         self.use()
         if not trio.lowlevel.in_trio_run():

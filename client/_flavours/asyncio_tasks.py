@@ -24,7 +24,8 @@ from coord.client._diagnosis.scopes import Enterable, opener_of
 from coord.client._diagnosis.self_deadlock import Asker, note_parent
 from coord.client._flavours import bridge
 from coord.client._flavours.asyncio_cancelling import Cancellation
-from coord.client._flavours.bridge import Abandoned, Block, Body, Errand, TrioThread, Visit
+from coord.client._flavours.bridge import Abandoned, Body, Errand, TrioThread, Visit
+from coord.client._flavours.lock_blocks import new_block
 from coord.client._flavours.mailbox import Mailbox
 from coord.client._flavours.proxies import Flavour, Remote, Work
 from coord.client._process.exit_and_fork import ENDS, PROCESS, UNWIND_SECONDS
@@ -351,7 +352,7 @@ class TaskScope(Enterable):
         tells = (entered.put, self._ended.put)
         self._asker = TaskAsker(task := asyncio.current_task())
         self._asker.enters(getattr(currentframe(), "f_back", None))
-        self._block = Block(inside.body, self._enter, tells, self._asker, _bodies(task))
+        self._block = new_block(inside.body, self._enter, tells, self._asker, _bodies(task))
         self._block.life.start()
         value = await _wait(entered, self._block.give_up, self._ended, is_block=True)
         if (lost := bridge.loss_in(value, self._thread)) is not None:

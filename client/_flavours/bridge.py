@@ -24,7 +24,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import Context, ContextVar, copy_context
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 import attrs
 import trio
@@ -36,6 +36,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.self_deadlock import ASKER, Asker
 from coord.client._flavours.mailbox import Mailbox
 from coord.client._process.exit_and_fork import FORGETTERS, PROCESS, THREAD_NAME, notice_fork
+from coord.client._requests.steps import Timers
 from coord.client.errors import FORKED, ClientClosed, ForeignUse, LockLost
 from coord.client.session import UNCONFIRMED
 from coord.client.watches import Iteration
@@ -116,6 +117,11 @@ class TrioThread:
     _ident: int = attrs.field(factory=threading.get_ident)
     _process: int = attrs.field(factory=os.getpid)
     _mailbox: Mailbox = attrs.field(init=False)
+    timers: Timers = attrs.field(init=False)
+
+    @timers.default
+    def _new_timers(self) -> Timers:
+        return Timers(self._nursery)
 
     @_mailbox.default
     def _new_mailbox(self) -> Mailbox:
@@ -284,6 +290,8 @@ class Body:
     """The body's running calls, which are cancelled when it has to end."""
     _end: Outcome[Any] | None = attrs.field(default=None, init=False)
     _ended: trio.Event = attrs.field(factory=trio.Event, init=False)
+    then: Callable[[], object] | None = attrs.field(default=None, init=False)
+    """Called in the Trio thread at the end of a body for which no task waits."""
 
     @property
     def has_ended(self) -> bool:
@@ -300,7 +308,34 @@ class Body:
         """Report the outcome, Abandoned if the body was interrupted. Only the first call counts."""
         if self._end is None:
             self._end = outcome
-        self.thread.soon(self._ended.set)
+        self.thread.soon(self._hear_end)
+
+    def _hear_end(self) -> None:
+        self._ended.set()
+        if self.then is not None:
+            self.then()
+
+    @property
+    def has_returned(self) -> bool:
+        """Whether the body has ended without an error."""
+        return type(self._end) is Value
+
+    @property
+    def can_vanish(self) -> bool:
+        """Whether the body may end without a report, because its event loop may be closed."""
+        return self._is_gone is not None
+
+    def let_go(self) -> None:
+        """Drop the references to the caller's side, so that no garbage collector is needed."""
+        self._on_over, self._line, self._is_gone = _nothing, _nothing, None
+
+    def must_end(self) -> None:
+        """Tell a body that still runs that it has to end, and cancel its calls."""
+        if not (self.is_over or self._ended.is_set()):
+            self.is_over = True
+            for errand in self.errands:
+                errand.cancel()
+            self._on_over()
 
     async def run(self) -> Any:
         """Wait for the body to end; return its result or raise its error."""
@@ -308,11 +343,7 @@ class Body:
             await self._until_ended()
         # the hold is lost or the block cancelled: wait for the body (rule 4)
         except trio.Cancelled:
-            if not self._ended.is_set():
-                self.is_over = True
-                for errand in self.errands:
-                    errand.cancel()
-                self._on_over()
+            self.must_end()
             with trio.CancelScope(shield=True):
                 with trio.move_on_after(standstill.PATIENCE_SECONDS):
                     await self._until_ended()
@@ -325,7 +356,7 @@ class Body:
                     )
                 await self._until_ended()
         assert self._end is not None
-        self._on_over, self._line, self._is_gone = _nothing, _nothing, None  # as in `Errand._end`
+        self.let_go()
         if is_abandoned(self._end) and self.is_over:
             await trio.sleep_forever()  # raises the pending Cancelled
         return self._end.unwrap()
@@ -396,6 +427,7 @@ class Errand:
         """Keep running even if the caller's bodies have to end."""
         for body in self._within:
             body.errands.discard(self)
+        self._within = ()
 
     def _attach(self) -> None:
         for body in self._within:
@@ -479,6 +511,8 @@ class ReadErrand(Errand):
 class Block:
     """A context manager that one Trio task enters and leaves while the body runs elsewhere."""
 
+    _new_life: ClassVar[type[Errand]] = Errand
+
     def __init__(
         self,
         body: Body,
@@ -492,7 +526,7 @@ class Block:
         self._enter = enter
         self._tell_entered, self._tell_ended = tells
         self._is_entered = False
-        self.life = Errand(body.thread, self._live, self._end, asker, within)
+        self.life = self._new_life(body.thread, self._live, self._end, asker, within)
         """Enters and leaves the block. Cancelling it after the body cuts the exit short."""
 
     def give_up(self) -> None:
@@ -502,10 +536,14 @@ class Block:
 
     async def _live(self) -> None:
         async with self._enter() as value:
+            self._begin_body(value)
+            await self._body.run()
+
+    def _begin_body(self, value: object) -> None:
+        if not self._is_entered:
             self.life.detach()  # from here on the body decides when the block ends
             self._is_entered = True
             self._tell_entered(Value(value))
-            await self._body.run()
 
     def _end(self, outcome: Outcome[Any] | Visit) -> None:
         if not self._is_entered:

@@ -8,7 +8,7 @@ instead, because only the caller can find out whether it was applied. A request 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial
-from itertools import takewhile
+from itertools import dropwhile
 from typing import Any, Self, TypeVar
 
 import attrs
@@ -17,6 +17,7 @@ import trio
 from coord.client._inputs.acls import OPEN_ACL as OPEN_ACL  # programs import it from here
 from coord.client._inputs.arguments import refuse_no_number, refuse_odd_flags
 from coord.client._requests.session_loop import SessionLoop
+from coord.client._requests.steps import Steps
 from coord.client._requests.waiting import note_request, note_wait, waiting_for
 from coord.client._requests.watch_registry import EventListener, WatchRegistry
 from coord.client.connection import Decode, Pending
@@ -42,6 +43,8 @@ Result = TypeVar("Result")
 
 PAUSE_SECONDS = 0.5
 """The pause before a retry at a server that is throttling or read-only."""
+
+_ANSWERS = (0, NoNode.code)
 
 MANY_LEVELS = 8
 """`ensure` uses a pipeline if more levels of a path than this are missing."""
@@ -155,16 +158,46 @@ class Calls:
 
     async def read_all(self, reads: Sequence[Pending], session: Session | None = None) -> None:
         """Send reads in one round trip, until all are answered. Raise any error but NoNode."""
-        while reads:
+        if reads:
             await self.exchange_all(reads, session)
-            done = len([*takewhile(lambda each: each.error in (0, NoNode.code), reads)])
-            if reads := reads[done:]:
-                if reads[0].error == ThrottledOp.code:
-                    await trio.sleep(PAUSE_SECONDS)
-                elif not reads[0].is_lost:
-                    reads[0].decoded(None, self.user_path)
-                for each in reads:
-                    each.renew()
+            await self._read_again(reads, session)
+
+    async def _read_again(self, reads: Sequence[Pending], session: Session | None) -> None:
+        """Repeat reads that were sent, from the first one on that has no answer."""
+        while reads := [*dropwhile(lambda each: each.error in _ANSWERS, reads)]:
+            if reads[0].error == ThrottledOp.code:
+                await trio.sleep(PAUSE_SECONDS)
+            elif not reads[0].is_lost:
+                reads[0].decoded(None, self.user_path)
+            for each in reads:
+                each.renew()
+            await self.exchange_all(reads, session)
+
+    def exchanging(self, requests: Sequence[Pending], session: Session) -> Steps[None]:
+        """Take the steps of `exchange_all`."""
+        if (connection := self.loop.ready_for(len(requests), session)) is not None:
+            connection.post_together(requests)
+            try:
+                for each in reversed(requests):  # replies come in order, so one wait suffices
+                    if not each.is_settled:
+                        yield each
+            except trio.Cancelled as cancelled:
+                note_wait(cancelled, f"a server to answer {len(requests)} requests", self.loop)
+                raise
+            if requests[-1].error is not None:
+                return
+            requests = [each for each in requests if each.is_unsent]
+            for each in requests:
+                each.renew()
+        yield partial(self.exchange_all, requests, session)
+
+    def reading(self, reads: Sequence[Pending], session: Session) -> Steps[None]:
+        """Take the steps of `read_all`."""
+        yield from self.exchanging(reads, session)
+        for done, each in enumerate(reads):
+            if each.error not in _ANSWERS:
+                yield partial(self._read_again, reads[done:], session)
+                return
 
     async def sync(self, session: Session | None = None) -> None:
         """Wait until the server has applied all earlier writes."""

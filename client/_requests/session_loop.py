@@ -20,6 +20,7 @@ from itertools import chain, count
 from typing import Any
 
 import trio
+from trio.lowlevel import current_trio_token
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._network.release_on_crash import Lifelines
@@ -146,7 +147,7 @@ class SessionLoop:
         """The znodes whose `discard` has had no reply."""
         self._numbers = count(1)
         self._process = os.getpid()
-        self._trio_run = trio.lowlevel.current_trio_token()
+        self._trio_run = current_trio_token()
 
     @property
     def stream(self) -> trio.abc.Stream | None:
@@ -370,6 +371,22 @@ class SessionLoop:
         connection.post(pending)
         return True
 
+    def ready_for(self, count: int, session: Session) -> SessionConnection | None:
+        """Return the connection if that many requests can leave together now, without a task."""
+        connection = self._connection
+        if connection is None or connection.session is not session or self.instruments:
+            return None
+        if count > TOGETHER_MAX or count > connection.room or session.ended is not None:
+            return None
+        return connection if self._failure is None and self.is_usable else None
+
+    def soon(self, function: Callable[[], None]) -> None:
+        """Call a function once all replies and events that have arrived together are handled."""
+        if self._connection is not None and self._connection.afterwards is not None:
+            self._connection.afterwards.append(function)
+        else:
+            self._trio_run.run_sync_soon(function)
+
     def tidy(self) -> None:
         """Remove the watches that nobody needs any longer."""
         for path, kind in self.watches.sweep():
@@ -442,10 +459,16 @@ class SessionLoop:
             raise copy(self._refusal)
         if self.is_forked:
             raise ForeignUse(FORKED)
-        if trio.lowlevel.current_trio_token() is not self._trio_run:
+        if current_trio_token() is not self._trio_run:
             raise ForeignUse(
                 "this client belongs to another trio.run(): call connect() again in this one"
             )
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether `check_use` raises nothing."""
+        is_here = os.getpid() == self._process
+        return self._refusal is None and is_here and current_trio_token() is self._trio_run
 
     @property
     def is_forked(self) -> bool:
@@ -501,6 +524,14 @@ class SessionLoop:
     def begin_away(self) -> None:
         """Let `when_away` apply before the first connection too: nobody waits in `connected`."""
         self._was_connected = True
+
+    @property
+    def attached_now(self) -> Session | None:
+        """What `attached` would return without waiting, if anything."""
+        session = self.session
+        return (
+            session if session and not session.is_inherited and self.ready_for(1, session) else None
+        )
 
     async def attached(self) -> Session:
         """Return the session once it has a connection.

@@ -137,7 +137,7 @@ class Term(Held):
 
         The next contender leads once all tasks of the body have ended.
         """
-        self._scope.cancel()
+        self._cancel_body()
 
     async def resign_to(self, data: bytes) -> None:
         """Resign, and let the first contender with these data lead next.

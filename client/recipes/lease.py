@@ -39,6 +39,7 @@ import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
+from coord.client._requests.steps import Chore
 from coord.client._requests.watch_registry import WatchSet
 from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
@@ -131,12 +132,16 @@ class Lease(BaseHold):
         self._source.nursery.start_soon(self._watch_deadline)
         self._calls.loop.leases.add(self)
 
-    async def _stop_watching(self) -> None:
-        if self in self._calls.loop.leases:  # else the tasks could not be started
-            self._calls.loop.leases.remove(self)
-            self._renewing.cancel()
-            with trio.CancelScope(shield=True):
-                await self._stopped.wait()  # no renewal may be sent after the release
+    def _stop_watching(self) -> Chore | None:
+        if self not in self._calls.loop.leases:  # the tasks could not be started
+            return None
+        self._calls.loop.leases.remove(self)
+        self._renewing.cancel()
+        return self._await_renewals
+
+    async def _await_renewals(self) -> None:
+        with trio.CancelScope(shield=True):
+            await self._stopped.wait()  # no renewal may be sent after the release
 
     async def _renew(self) -> None:
         try:

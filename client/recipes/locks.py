@@ -13,13 +13,14 @@ from typing import TypeVar
 import attrs
 import trio
 
-from coord.client._diagnosis.scopes import scope
-from coord.client._requests.waiting import waiting_for, with_wait_limit
+from coord.client._diagnosis.scopes import Scope, scope
+from coord.client._requests.steps import Steps
+from coord.client._requests.waiting import note_wait, with_wait_limit
 from coord.client.errors import DELETED, ClientClosed
 from coord.client.instruments import Instrument
 from coord.client.operations import Operations
 from coord.client.recipes._locking.acquiring import Queue
-from coord.client.recipes._locking.holding import Acquirer, BaseHold
+from coord.client.recipes._locking.holding import Acquirer, BaseHold, HoldBlock
 from coord.client.recipes._locking.pinned_client import PinnedCalls
 from coord.client.recipes.description import Contending, LockDescription
 from coord.client.recipes.fence import Fence, StoredFence
@@ -120,7 +121,7 @@ class Held(BaseHold):
         self._place.presence.then = self._on_presence
         self._on_presence("")
 
-    async def _stop_watching(self) -> None:
+    def _stop_watching(self) -> None:
         self._ignore_presence()
         self.session.holds.discard(self)
 
@@ -134,8 +135,7 @@ class Held(BaseHold):
     def _released(self, *, was_missing: bool) -> None:
         if was_missing:
             self._lose("the holder's znode was already gone at the release")
-        if self._reason is None:
-            loop = self._calls.loop
+        if self._reason is None and (loop := self._calls.loop).instruments:
             seconds = loop.clock() - self._since
             loop.instruments.tell(Instrument.lock_held, self.path, self.token, seconds)
 
@@ -196,19 +196,23 @@ class ReadHeld(Held):
 AnyHeld = TypeVar("AnyHeld", bound=Held)
 
 
-@scope
-async def hold(
-    cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool
-) -> AsyncIterator[AnyHeld]:
+def hold(cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool) -> Scope[AnyHeld]:
     """Acquire a lock, a permit or a leadership, and hold it while the body runs."""
+    return Scope(lambda: HoldBlock(_entering(cls, path, source, wait=wait)))
+
+
+def _entering(cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool) -> Steps[AnyHeld]:
     loop = source.calls.loop
     began = loop.clock()
-    with waiting_for(f"its turn to acquire {path}", loop):
-        place = await source.acquire(wait=wait)
+    try:
+        place = yield from source.acquiring(wait=wait)
+    except (trio.Cancelled, BaseExceptionGroup) as cancelled:
+        note_wait(cancelled, f"its turn to acquire {path}", loop)
+        raise
     held = cls(path, place.token, source=source, place=place)
-    loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)
-    async with held._block():
-        yield held
+    if loop.instruments:
+        loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)
+    return (yield from held._entering())
 
 
 @scope

@@ -23,13 +23,15 @@ round trip, because the listing travels behind the create. These rules keep the 
 
 import math
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
+from functools import partial
 from itertools import chain
 
 import trio
 
 from coord import jute
-from coord.client._requests.calls import Calls, once_permitted
+from coord.client._requests.calls import PAUSE_SECONDS, Calls
+from coord.client._requests.steps import Flag, Run, Steps
 from coord.client.connection import Pending
 from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
@@ -45,7 +47,7 @@ from coord.client.session import Session
 from coord.client.transactions import replies_of
 from coord.client.znodes import read_stat
 from coord.frozen import frozen
-from coord.wire.errors import NodeExists, NoNode, SessionExpired
+from coord.wire.errors import NodeExists, NoNode, NotReadOnly, SessionExpired, ThrottledOp
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import (
@@ -60,8 +62,8 @@ from coord.wire.requests import (
 _LAST = 1 << 62
 """The number of a contender that has not joined yet: above every real one."""
 
-_UNLIMITED = nullcontext()
-"""Stands for a cancel scope without a deadline, which would cost a twentieth of a pass."""
+_SETBACKS = (NoNode, NodeExists, ReplyLost, ThrottledOp, NotReadOnly)
+"""The errors of a create after which a contender can go on."""
 
 
 class Displaced(Exception):  # noqa: N818  (nobody's error)
@@ -93,16 +95,26 @@ class Queue(Acquirer):
 
         until: when, by Trio's clock, to stop waiting for others and raise WouldBlock.
         """
-        if self.base is not None:
-            return await self._acquire(None, wait=wait, until=until)
-        alone = self.kind == "write"
-        turn = await self.lines.take(self.parent, alone=alone, wait=wait, until=until)
-        return await self._in_turn(turn, self._acquire(turn, wait=wait, until=until))
+        return await Run(self.acquiring(wait=wait, until=until)).finish()
 
-    async def release(self, place: Place) -> bool:
+    def acquiring(self, *, wait: bool, until: float = math.inf) -> Steps[Place]:
+        """Take the steps of `acquire`."""
+        if self.base is not None:
+            return (yield from self._acquire(None, wait=wait, until=until))
+        alone = self.kind == "write"
+        turn = yield from self.lines.taking(self.parent, alone=alone, wait=wait, until=until)
+        try:
+            place = yield from self._acquire(turn, wait=wait, until=until)
+        except BaseException:
+            turn.leave()
+            raise
+        place.turn = turn
+        return place
+
+    def releasing(self, place: Place) -> Steps[bool]:
         """Give a place up. The create of this client's next task travels behind the delete."""
         place.end_turn()
-        return await self.janitor.remove(place)
+        return self.janitor.removing(place)
 
     async def contenders(self, session: Session | None = None) -> list[Contender]:
         """Return the contenders in their order: those that the layout's own library sees."""
@@ -115,30 +127,31 @@ class Queue(Acquirer):
         unreal = await persistent_among(self.calls, self.parent, Listing(names), session)
         return [each for each in self.layout.contenders(names) if each.name not in unreal]
 
-    async def _acquire(self, turn: Turn | None, *, wait: bool, until: float) -> Place:
-        layout, sweeps = self.layout, bool(self.layout.twins)
+    def _acquire(self, turn: Turn | None, *, wait: bool, until: float) -> Steps[Place]:
+        loop, layout, sweeps = self.calls.loop, self.layout, bool(self.layout.twins)
         while True:
-            session = self.base.session if self.base else await self.calls.loop.attached()
+            session = self.base.session if self.base else loop.attached_now or (yield loop.attached)
             is_one_of_many = self.kind == "read" and (
                 self.queues.count(session, self.parent, sweeps=sweeps) >= FEW
             )
             if not (wait or is_one_of_many):
-                await self._refuse_if_held(session)
+                yield partial(self._refuse_if_held, session)
+            yield None  # a cancelled task sends nothing
             place = self.queues.new_place(
                 session, self.parent, layout.marker(), self.kind, sweeps=sweeps
             )
             try:
-                listing = await self._join(place, layout)
+                listing = yield from self._join(place, layout)
                 if turn is not None:
                     turn.joined()
-                await self._wait_for_turn(place, layout, listing, until if wait else -math.inf)
+                yield from self._wait_for_turn(place, layout, listing, until if wait else -math.inf)
             except BaseException as error:
-                await self.janitor.remove(place)
+                yield from self.janitor.removing(place)
                 is_over = self.base is not None and session.ended is not None  # nothing to upgrade
                 if is_over or not isinstance(error, SessionExpired | Displaced):
                     raise
                 layout = layout.exact() if isinstance(error, _Misread) else layout
-                await trio.lowlevel.checkpoint()
+                yield trio.lowlevel.checkpoint
             else:
                 return place
 
@@ -164,7 +177,7 @@ class Queue(Acquirer):
             " longer timeout"
         )
 
-    async def _join(self, place: QueuePlace, layout: Layout) -> Listing:
+    def _join(self, place: QueuePlace, layout: Layout) -> Steps[Listing]:
         """Create the znodes of a place; return a listing with all contenders ahead of them."""
         calls, view = self.calls, place.view
         acl, flag = calls.default_acl, CreateFlag.EPHEMERAL_SEQUENTIAL
@@ -172,9 +185,7 @@ class Queue(Acquirer):
         requests = [CreateRequest(f"{self.parent}/{name}", self.data, acl, flag) for name in names]
         is_one_of_many = self.kind == "read" and len(view.places) > FEW
         is_listed = False
-
-        async def create_and_list() -> None:
-            nonlocal is_listed
+        while not place.path:
             if is_one_of_many:
                 behind = Pending(OpCode.EXISTS, ExistsRequest(self.parent, watch=False))
             else:
@@ -182,29 +193,32 @@ class Queue(Acquirer):
             before = []
             if self.queues.may_be_missing(self.parent):
                 before.append(parent_create(calls, self.parent, container=layout.container))
-            await create(calls, place, requests, before=before, behind=behind)
-            is_listed = behind.error == 0 and (
-                not is_one_of_many or view.follows_on(place, read_stat(behind.reply.body).czxid)
-            )
-
-        await join(calls, place, create_and_list, container=layout.container)
+            try:
+                yield from _creating(calls, place, requests, (), before, behind)
+            except _SETBACKS as error:
+                yield partial(_recover, calls, place, type(error), container=layout.container)
+            else:
+                is_listed = behind.error == 0 and (
+                    not is_one_of_many or view.follows_on(place, read_stat(behind.reply.body).czxid)
+                )
         if len(place.paths) < len(requests):
             raise Displaced  # the reply was lost, and somebody has deleted a part since
-        listing = await view.listing(again=not is_listed)
+        listing = yield from view.listed(again=not is_listed)
         is_older = is_one_of_many and is_listed and listing.zxid < place.token
         if not (is_older or place.is_in(listing)):
             raise Displaced
         return listing
 
-    async def _wait_for_turn(
+    def _wait_for_turn(
         self, place: QueuePlace, layout: Layout, listing: Listing, until: float
-    ) -> None:
+    ) -> Steps[None]:
         """Return when the place holds the lock, and its session has a recent proof."""
         view, wait = place.view, None
         try:
             while True:
                 view.stay(place)
-                await self._check(place, listing)
+                if listing.others or not listing.has_order:
+                    yield partial(self._check, place, listing)
                 blockers = self._blockers(listing, place.contender)
                 is_busy = len(blockers) > 2
                 if wait is None:
@@ -219,20 +233,28 @@ class Queue(Acquirer):
                 # A sole blocker has probably left already. One listing costs less than its watches.
                 is_outdated = wait is None and len(blockers) == 1 and place.has_seen_change
                 wait = wait or _Wait(self.calls, place, is_syncing=self.prove == "sync")
-                if not (is_late or is_outdated) and await wait.for_all(blockers, until):
+                if not (is_late or is_outdated) and (yield from wait.for_all(blockers, until)):
                     break
-                listing = await view.listing(again=True, is_busy=is_busy)
+                listing = yield from view.listed(again=True, is_busy=is_busy)
                 if not place.is_in(listing):
                     # Also if only a twin is gone: the znode by which kazoo or Curator sees us.
                     raise Displaced
-            await self._prove(place.session, is_kept=True)
+            yield from self._proving(place.session)
         finally:
             if wait is not None:
                 wait.close()
+        self._enter(place)
+
+    def _proving(self, session: Session) -> Steps[None]:
+        if not self._is_proved(session):
+            yield partial(self._prove, session, is_kept=True)
+        yield None  # a cancelled task does not begin the body
+
+    def _enter(self, place: QueuePlace) -> None:
         if place.presence.gone:
             raise Displaced
-        view.come_to_front()
-        view.cover(place)
+        place.view.come_to_front()
+        place.view.cover(place)
 
     async def _check(self, place: Place, listing: Listing) -> None:
         """Raise ValueError if this queue cannot give the exclusion that the user wants."""
@@ -260,28 +282,27 @@ class _Wait:
         self._turns: list[set[str]] = []
         """The watched blockers that are still there."""
         self._sees_all = False
-        self._news = trio.Event()
+        self._news = Flag()
         # The session's proofs are kept as fresh as a holder's, so that entering needs none.
         self._syncing = int(is_syncing)
         place.session.syncing += self._syncing
 
-    async def for_all(self, blockers: Sequence[Contender], until: float) -> bool:
+    def for_all(self, blockers: Sequence[Contender], until: float) -> Steps[bool]:
         """Wait for a change; return whether all blockers are gone, or False to list again."""
         place, own, ahead = self._place, self._place.presence, self._ahead
         turns = nearest_turns(blockers)
         paths = [[f"{place.parent}/{each.name}" for each in turn] for turn in turns]
         self._turns = [set(turn) - ahead.gone for turn in paths]
         self._sees_all = sum(map(len, turns)) == len(blockers)
-        self._news = trio.Event()
+        self._news = Flag()
         if self._sees_all:
             place.view.come_to_front()
         questions = own.questions(self._calls.watches, place.paths)
         questions += ahead.questions(self._calls.watches, chain.from_iterable(paths))
         if questions:
-            await self._calls.read_all(questions, place.session)
+            yield from self._calls.reading(questions, place.session)
         if not (self._is_over or own.gone or own.is_blind or ahead.is_blind):
-            with _UNLIMITED if until == math.inf else trio.move_on_at(until):
-                await self._news.wait()
+            yield self._news.until(until)
         if own.gone:
             raise Displaced
         is_sure = self._sees_all and not own.is_blind and all(map(leaves_nothing, blockers))
@@ -342,13 +363,24 @@ async def create(
     also: further writes of the same multi. If one of them fails, this raises MultiFailed.
     before, behind: requests that travel along. Their errors are ignored.
     """
+    await Run(_creating(calls, place, requests, also, before, behind)).finish()
+
+
+def _creating(
+    calls: Calls,
+    place: Place,
+    requests: Sequence[CreateRequest],
+    also: Sequence[MultiOperation],
+    before: Sequence[Pending],
+    behind: Pending | None,
+) -> Steps[None]:
     main, *twins = requests
     writes = [MultiOperation(OpCode.CREATE2, main)]
     writes += [MultiOperation(OpCode.CREATE, each) for each in twins]
     writes += also
     is_multi = len(writes) > 1
     write = multi.pending(*writes) if is_multi else Pending(OpCode.CREATE2, main)
-    await calls.exchange_all(
+    yield from calls.exchanging(
         [*before, write, behind] if behind else [*before, write], place.session
     )
     answer = write.decoded(None, calls.user_path)
@@ -368,15 +400,22 @@ async def join(
     calls: Calls, place: Place, create: Callable[[], Awaitable[None]], *, container: bool = False
 ) -> None:
     """Create the znode of a place exactly once, even if replies are lost (rules 1 and 2)."""
-    while True:
+    while not place.path:
         try:
-            return await once_permitted(create)
-        except NoNode:
-            await calls.ensure(place.parent, container=container)
-        except (ReplyLost, NodeExists):
-            path = await place.find(calls)
-            if stat := await calls.exists(path, session=place.session) if path else None:
-                if stat.ephemeral_owner != place.session.id:
-                    raise Displaced from None
-                place.path, place.token = path, stat.czxid
-                return None
+            await create()
+        except _SETBACKS as error:
+            await _recover(calls, place, type(error), container=container)
+
+
+async def _recover(calls: Calls, place: Place, error: type[Exception], *, container: bool) -> None:
+    """Prepare the next try of a create, or note the znode if the create was applied after all."""
+    if issubclass(error, ThrottledOp | NotReadOnly):
+        await trio.sleep(PAUSE_SECONDS)
+    elif issubclass(error, NoNode):
+        await calls.ensure(place.parent, container=container)
+    elif (path := await place.find(calls)) and (
+        stat := await calls.exists(path, session=place.session)
+    ):
+        if stat.ephemeral_owner != place.session.id:
+            raise Displaced from None
+        place.path, place.token = path, stat.czxid

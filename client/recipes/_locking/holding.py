@@ -1,6 +1,6 @@
 """The life of a hold: a client's possession of a lock, permit, leadership, lease or the like.
 
-An `Acquirer` creates a znode, the `Place`, and waits until it may hold. `BaseHold.block` runs the
+An `Acquirer` creates a znode, the `Place`, and waits until it may hold. `HoldBlock` runs the
 user's `async with` body, and then deletes the znode. A hold is certain only until its deadline. A
 *proof* moves the deadline: a reply which shows that the session, or the lease, was still alive.
 
@@ -16,18 +16,20 @@ should carry `held.token` for its receiver to check (`Fence`). A write to the sa
 go through `held.client` or `held.transaction()`, which add a *guard*: a check of the znode.
 """
 
-from collections.abc import AsyncIterator, Awaitable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Self, TypeVar
+from functools import partial
+from types import TracebackType
+from typing import Generic, Self, TypeVar
 
 import attrs
 import trio
 
 from coord.client._diagnosis.completion import Curated
-from coord.client._diagnosis.scopes import scope
 from coord.client._diagnosis.standstill import watch_end
 from coord.client._diagnosis.usage_errors import OF_A_HOLD
 from coord.client._requests.calls import Calls
+from coord.client._requests.steps import Chore, Run, Steps
 from coord.client.errors import (
     BLOCK_ENDED,
     CLOSED,
@@ -65,10 +67,19 @@ class Acquirer:
         """
         raise NotImplementedError
 
+    def acquiring(self, *, wait: bool) -> Steps[Place]:
+        """Take the steps of `acquire`."""
+        place: Place = yield partial(self.acquire, wait=wait)
+        return place
+
     async def release(self, place: Place) -> bool:
         """Give a place up; return whether its znode is known to be gone. Cannot be cancelled."""
+        return await Run(self.releasing(place)).finish()
+
+    def releasing(self, place: Place) -> Steps[bool]:
+        """Take the steps of `release`."""
         try:
-            return await self.janitor.remove(place)
+            return (yield from self.janitor.removing(place))
         finally:
             place.end_turn()
 
@@ -95,6 +106,12 @@ class Acquirer:
             await self.janitor.remove(place)
             raise
 
+    def _is_proved(self, session: Session) -> bool:
+        """Whether `_prove` has nothing to do for a session whose proofs were kept fresh."""
+        loop = self.calls.loop
+        is_recent = session.proofs.deadline(self.prove) - loop.clock() > session.timeout / 4
+        return is_recent and not (session.ended is not None or loop.is_ending)
+
     async def _prove(self, session: Session, *, is_kept: bool = False) -> None:
         """Get a fresh proof unless there is a recent one, so that the deadline lies ahead.
 
@@ -104,7 +121,7 @@ class Acquirer:
         """
         loop, how = self.calls.loop, self.prove
         if is_kept:
-            is_recent = session.proofs.deadline(how) - loop.clock() > session.timeout / 4
+            is_recent = self._is_proved(session)
         else:
             is_recent = loop.clock() - session.proofs.latest(how) <= session.timeout / 6
         if not is_recent:
@@ -131,9 +148,9 @@ class BaseHold(Curated):
     _source: Acquirer = attrs.field(kw_only=True, repr=False)
     _place: Place = attrs.field(kw_only=True, repr=False)
     _scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
-    _body: trio.lowlevel.Task = attrs.field(
-        factory=trio.lowlevel.current_task, init=False, repr=False
-    )
+    _body: trio.lowlevel.Task | None = attrs.field(default=None, init=False, repr=False)
+    _on_cancel: Callable[[], object] | None = attrs.field(default=None, init=False, repr=False)
+    """Called when the body has to end: it is in no scope if it runs in another thread."""
     _reason: str | None = attrs.field(default=None, init=False)
 
     def guard(self) -> Guard:
@@ -178,30 +195,42 @@ class BaseHold(Curated):
         """Cancel the body."""
         if self._reason is None:
             self._reason = reason
-            self._scope.cancel()
-            watch_end(self.path, self._body, lambda: self._is_released)
+            self._cancel_body()
+            if self._body is not None:
+                watch_end(self.path, self._body, lambda: self._is_released)
+
+    def _cancel_body(self) -> None:
+        self._scope.cancel()
+        if self._on_cancel is not None:
+            self._on_cancel()
 
     async def _given_back(self) -> None:
         """Wait until the body has ended and the znode is gone."""
         await self._place.done.wait()
 
-    @scope
-    async def _block(self) -> AsyncIterator[Self]:
-        """Run the body, release the place, and report any loss."""
-        error: Exception | None = None
+    def _block(self) -> "HoldBlock[Self]":
+        """Return the block that runs the body, releases the place, and reports any loss."""
+        return HoldBlock(self._entering())
+
+    def _entering(self) -> Steps[Self]:
         try:
             self._start_watching()
-            try:
-                with self._scope:
-                    yield self
-            except Exception as raised:  # noqa: BLE001  (raised again after the release)
-                error = raised
-            if self._seconds_proved() <= 0:
-                self._lose(self._overdue())
-        finally:
-            self._place.is_unwanted = True  # rule 3
-            await self._stop_watching()
-            is_gone = await self._source.release(self._place)
+        except BaseException as error:
+            yield from self._leaving(error, has_begun=False)
+            raise
+        return self
+
+    def _leaving(self, error: BaseException | None, *, has_begun: bool = True) -> Steps[None]:
+        """Release the place after a body that has raised `error`; raise LockLost after a loss."""
+        is_orderly = has_begun and (error is None or isinstance(error, Exception))
+        if is_orderly and self._seconds_proved() <= 0:
+            self._lose(self._overdue())
+        self._place.is_unwanted = True  # rule 3
+        if (stopping := self._stop_watching()) is not None:
+            yield stopping
+        is_gone = yield from self._source.releasing(self._place)
+        if not is_orderly:
+            return
         self._released(was_missing=is_gone and self._place.was_missing)
         if self._reason is not None:
             lost = self._error(self._reason)
@@ -210,11 +239,9 @@ class BaseHold(Curated):
             elif not self._scope.cancelled_caught:
                 lost.add_note(
                     "the code in the block ran to its end, so its last steps may have overlapped"
-                    " with the next holder's: check their effects"
+                    " with the next holder's"
                 )
             raise lost from error
-        if error is not None:
-            raise error
 
     def _deadline(self) -> float:
         """Return until when the hold is certain, by the client's clock."""
@@ -224,8 +251,8 @@ class BaseHold(Curated):
         """Start the tasks that move the deadline, and that call `_lose`."""
         raise NotImplementedError
 
-    async def _stop_watching(self) -> None:
-        """End those tasks. Cannot be cancelled."""
+    def _stop_watching(self) -> Chore | None:
+        """End those tasks; return a wait for their end that cannot be cancelled, if needed."""
         raise NotImplementedError
 
     def _released(self, *, was_missing: bool) -> None:
@@ -258,3 +285,39 @@ class BaseHold(Curated):
 
     def _error(self, reason: str) -> LockLost:
         return LockLost(self.path, self.token, reason)
+
+
+AnyHold = TypeVar("AnyHold", bound=BaseHold)
+
+
+class HoldBlock(Generic[AnyHold]):
+    """The `async with` block of a hold: the steps into it, the body's scope, and the steps out."""
+
+    __slots__ = ("entry",)
+
+    def __init__(self, entering: Steps[AnyHold]) -> None:
+        self.entry = Run(entering)
+
+    async def __aenter__(self) -> AnyHold:
+        held = await self.entry.finish()
+        held._body = trio.lowlevel.current_task()
+        held._scope.__enter__()
+        return held
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> bool:
+        held, left = self.entry.result, error
+        assert held is not None
+        try:
+            if held._scope.__exit__(kind, error, trace):
+                left = None
+        except BaseException as rest:  # noqa: BLE001  (a group without the scope's cancellations)
+            left = rest
+        await Run(held._leaving(left)).finish()
+        if left is not None and left is not error:
+            raise left
+        return left is None

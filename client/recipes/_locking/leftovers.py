@@ -17,6 +17,8 @@ import trio
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._requests.calls import Calls, once_permitted
+from coord.client._requests.steps import Flag, Run, Steps, Timers
+from coord.client.connection import Pending
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes._locking.layouts import is_of_a_hold
 from coord.client.recipes._locking.local_waiters import Turn
@@ -90,6 +92,10 @@ class Place:
         self.presence.close()
         self.done.set()
 
+    def usual_delete(self) -> Pending | None:
+        """Return one request that will probably delete it, if any. Else `take_away` does."""
+        return None
+
     async def take_away(self, calls: Calls) -> None:
         """Delete it; raise NoNode when it is missing."""
         path = self.path or await self.find(calls)
@@ -148,6 +154,7 @@ class Janitor:
     def __init__(self, calls: Calls, nursery: trio.Nursery) -> None:
         self._calls = calls
         self._nursery = nursery
+        self._timers = Timers(nursery)
         self._leaving: dict[Place, None] = {}
         self._is_stuck = False
         """Whether the latest try has timed out. Tasks then do not wait until one has succeeded."""
@@ -160,21 +167,41 @@ class Janitor:
 
     async def remove(self, place: Place) -> bool:
         """Have a znode deleted; return whether it is gone already. Cannot be cancelled."""
+        return await Run(self.removing(place)).finish()
+
+    def removing(self, place: Place) -> Steps[bool]:
+        """Take the steps of `remove`."""
         place.is_unwanted = True
         place.presence.then = None
         if place.done.is_set() or place in self._leaving:
             return place.done.is_set()
         self._leaving[place] = None
-        is_tried = not (self._is_stuck or self._calls.loop.is_forked)
+        loop, is_first = self._calls.loop, True
         try:
-            if is_tried:
-                patience = min(PATIENCE_SECONDS, place.session.timeout / 3)
-                with trio.move_on_after(patience, shield=True):
-                    await self._remove(place, is_first=True)
+            if self._is_stuck or loop.is_forked:
+                return False
+            until = trio.current_time() + min(PATIENCE_SECONDS, place.session.timeout / 3)
+            connection = loop.ready_for(1, place.session)
+            if connection is not None and (delete := place.usual_delete()) is not None:
+                is_first, ended = False, Flag(is_shielded=True)
+                connection.post(delete)
+                delete.when_settled(wake := ended.set)
+                self._timers.add(until, wake)
+                yield ended
+                self._timers.discard(wake)
+                if delete.error == 0 and multi.is_applied(delete):
+                    self._forget(place)
+                    return True
+                if not delete.is_settled:
+                    return False
+                is_first = not delete.is_lost
+            attempt = partial(self._remove_by, until, place, is_first=is_first)
+            is_first = False
+            yield attempt
         finally:
             if not place.done.is_set():
                 self._is_stuck = True
-                self.remove_soon(place, is_first=not is_tried)
+                self.remove_soon(place, is_first=is_first)
         return place.done.is_set()
 
     def remove_soon(self, place: Place, *, is_first: bool = True) -> None:
@@ -234,8 +261,15 @@ class Janitor:
                 calls.loop.own(session)
                 return
 
+    async def _remove_by(self, until: float, place: Place, *, is_first: bool) -> None:
+        with trio.CancelScope(deadline=until, shield=True):
+            await self._remove(place, is_first=is_first)
+
     async def _remove(self, place: Place, *, is_first: bool) -> None:
         await self._take_away(place, is_first=is_first)
+        self._forget(place)
+
+    def _forget(self, place: Place) -> None:
         self._is_stuck = False
         del self._leaving[place]
         place.finish()

@@ -20,6 +20,7 @@ import trio
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.self_deadlock import ASKER, PARENTS, Asker, TrioAsker, note_parent
+from coord.client._requests.steps import Flag, Run, Steps
 from coord.client.errors import WouldBlock
 from coord.frozen import define
 
@@ -49,7 +50,7 @@ def _warn_of_wait(path: str, holder: Asker, waiter: Asker) -> None:
 @define(eq=False)
 class _Line:
     turns: "dict[Turn, None]" = attrs.field(factory=dict)
-    waiting: "OrderedDict[Turn, trio.Event]" = attrs.field(factory=OrderedDict)
+    waiting: "OrderedDict[Turn, Flag]" = attrs.field(factory=OrderedDict)
     """The turns that are not through yet, in order of arrival."""
     writer: "Turn | None" = None
     """The turn that is through and alone."""
@@ -157,6 +158,10 @@ class Lines:
         Raises RuntimeError when this task would wait for itself. Raises WouldBlock instead of
         waiting without `wait`, or beyond the time `until`.
         """
+        return await Run(self.taking(path, alone=alone, wait=wait, until=until)).finish()
+
+    def taking(self, path: str, *, alone: bool, wait: bool, until: float) -> Steps[Turn]:
+        """Take the steps of `take`."""
         asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
         line = self._lines[path] = self._lines.get(path) or _Line()
         if wait and any(asker.stops(each.asker) for each in line.by_asker.get(asker.key, ())):
@@ -173,9 +178,8 @@ class Lines:
         if line.waiting or not line.admits(turn):
             try:
                 if wait:
-                    admitted = line.waiting[turn] = trio.Event()
-                    with trio.move_on_at(until):
-                        await admitted.wait()
+                    admitted = line.waiting[turn] = Flag()
+                    yield admitted.until(until)
                 if not turn.is_through:
                     raise WouldBlock(  # noqa: TRY301
                         f"another thread or task of this client holds or waits for {path}: try"

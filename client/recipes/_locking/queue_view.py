@@ -22,6 +22,7 @@ import trio
 
 from coord import jute
 from coord.client._requests.calls import Calls
+from coord.client._requests.steps import Steps
 from coord.client._requests.watch_registry import WatchSet
 from coord.client.connection import Pending
 from coord.client.errors import ClientClosed
@@ -36,7 +37,7 @@ from coord.frozen import define
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode, ZooKeeperError
 from coord.wire.numbers import CreateFlag, EventType, OpCode, WatcherType
-from coord.wire.requests import ExistsRequest, GetChildren2Reply, GetChildren2Request
+from coord.wire.requests import DeleteRequest, ExistsRequest, GetChildren2Reply, GetChildren2Request
 
 PAUSE_SECONDS = 0.1
 """The patrol waits this long before it watches an heir, and after a long listing or a sweep."""
@@ -65,6 +66,10 @@ class QueuePlace(Place):
     was_janitor_idle: bool = attrs.field(kw_only=True)
     """Whether the client was deleting no znode when this place joined: no change is its own."""
     _has_looked: bool = attrs.field(default=False, init=False)
+    """Whether it has done its duty by rule 4, or has none."""
+    _has_tried: bool = attrs.field(default=False, init=False)
+    """Whether `usual_delete` was asked."""
+    _has_asked_heir: bool = attrs.field(default=False, init=False)
 
     @property
     def contender(self) -> Contender:
@@ -81,10 +86,28 @@ class QueuePlace(Place):
         skip = len(self.parent) + 1
         return listing.names.issuperset([path[skip:] for path in self.paths])
 
+    def usual_delete(self) -> Pending | None:
+        """Return the delete of a contender that need not sweep, or that has an heir (rule 4)."""
+        view = self.view
+        if self not in view.staying:
+            return None
+        self._has_tried = True
+        view.begin_leaving(self)
+        if view.sweeps and not view.staying:
+            if heir := view.heir_of(self):
+                self._has_asked_heir = self.kind != "read"
+                return multi.deletes(self.paths, heir) if self._has_asked_heir else None
+            if view.may_have_strays:
+                return None
+            self._has_looked = True
+        if not self.twins:
+            return Pending(OpCode.DELETE, DeleteRequest(self.path, -1))
+        return multi.deletes(self.paths)
+
     async def take_away(self, calls: Calls) -> None:
         """Delete it (rule 4); raise NoNode when it is missing."""
         view = self.view
-        if self not in view.staying and len(view.places) > FEW:
+        if not (self._has_tried or self in view.staying) and len(view.places) > FEW:
             self._has_looked = True  # one of many that give up as they join: not a listing each
         view.begin_leaving(self)
         self.path = self.path or await self.find(calls)
@@ -102,8 +125,10 @@ class QueuePlace(Place):
     async def _leave_strays(self, calls: Calls) -> bool:
         """Leave the strays to the heir, or sweep them. Return whether our znodes are deleted."""
         view, before = self.view, []
-        if heir := view.heir_of(self):
-            before = [multi.pending(*map(multi.delete, self.paths), multi.check(heir))]
+        if self._has_asked_heir:
+            pass  # in vain: the heir has left
+        elif heir := view.heir_of(self):
+            before = [multi.deletes(self.paths, heir)]
             if self.kind != "read":  # a reader's heir may be leaving at the same moment
                 await calls.exchange_all(before, self.session)
                 if multi.is_applied(before.pop()):
@@ -185,11 +210,19 @@ class QueueView:
         request = GetChildren2Request(self._parent, watch)
         return Pending(OpCode.GET_CHILDREN2, request, partial(self._on_listing, is_busy))
 
+    def listed(self, *, again: bool, is_busy: bool = False) -> Steps[Listing]:
+        """Take the steps of `listing`."""
+        if again and len(self.places) == 1:  # no other contender could share the reply
+            yield from self._calls.reading([self.question(is_busy=is_busy)], self._session)
+            again = False
+        if not again and self._decoded() is self._cleaned:
+            return self._latest
+        listing: Listing = yield partial(self.listing, again=again, is_busy=is_busy)
+        return listing
+
     async def listing(self, *, again: bool, is_busy: bool = False) -> Listing:
         """Return the latest listing, without strays. again: it must arrive after this call."""
         answers = self._answers
-        if not again and self._decoded() is self._cleaned:
-            return self._latest
         async with self._looking:
             while True:
                 if again and self._answers == answers:

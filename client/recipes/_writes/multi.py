@@ -12,8 +12,7 @@ from coord.client.connection import Pending
 from coord.client.errors import MultiFailed
 from coord.client.session import Session
 from coord.client.transactions import commit as commit
-from coord.client.transactions import replies_of
-from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
+from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetDataRequest
 
@@ -54,14 +53,14 @@ async def apply(
 
 
 async def delete_all(calls: Calls, paths: Sequence[str], session: Session) -> None:
-    """Like `apply` for deletes, with which every hold ends. It decodes only a failure."""
-    deletes = tuple([MultiOperation(OpCode.DELETE, DeleteRequest(path, -1)) for path in paths])
-    reply: bytes = await calls.write(OpCode.MULTI, MultiRequest(deletes), session, bytes)
-    if reply.startswith(_FAILED):
-        try:
-            replies_of(MultiReply.from_jute(reply, 0)[0], deletes, calls)
-        except MultiFailed as failed:
-            raise failed.error from None
+    """Like `apply` for deletes."""
+    await apply(calls, *map(delete, paths), session=session)
+
+
+def deletes(paths: Sequence[str], witness: str = "") -> Pending:
+    """Return the multi with which a hold ends: it deletes znodes, provided `witness` exists."""
+    writes = [MultiOperation(OpCode.DELETE, DeleteRequest(path, -1)) for path in paths]
+    return pending(*writes, check(witness)) if witness else pending(*writes)
 
 
 def pending(*operations: MultiOperation) -> Pending:

@@ -19,7 +19,7 @@ import trio
 
 from coord import client
 from coord.client._flavours.asyncio_tasks import ASYNCIO
-from coord.client._flavours.bridge import HOME, Body, TrioThread, Visit
+from coord.client._flavours.bridge import HOME, Body, Errand, TrioThread, Visit
 from coord.client._flavours.proxies import Flavour, Remote
 from coord.client.threads import THREADS
 
@@ -28,6 +28,12 @@ from coord.client.threads import THREADS
 class ThisThread(TrioThread):
     # for somebody elsewhere
     errands: list[trio.lowlevel.Task] = attrs.field(factory=list, kw_only=True)
+    blocks: list[Errand] = attrs.field(factory=list, kw_only=True)  # that begin without a task
+
+    def soon(self, function: Callable[..., object], *arguments: object) -> None:
+        owners = [getattr(each, "__self__", None) for each in arguments[:1]]
+        self.blocks.extend(each for each in owners if getattr(each, "block", None))
+        super().soon(function, *arguments)
 
     def spawn(self, function: Callable[[], Awaitable[None]], context: Context) -> None:
         async def run() -> None:
@@ -117,19 +123,28 @@ async def way(kind: str) -> AsyncIterator[Detour]:
 
 
 class InterruptAt(trio.abc.Instrument):
-    """Interrupts who waits elsewhere when its errand here has come to its n-th checkpoint."""
+    """Interrupts who waits elsewhere when its errand here has come to its n-th checkpoint.
+
+    While a lock's block has no task, the steps of all tasks count: any of them may drive it.
+    """
 
     def __init__(self, way: Detour, number: int) -> None:
         self._way = way
         self.left = number
         way.thread.errands.clear()
+        way.thread.blocks.clear()
 
     def after_task_step(self, task: trio.lowlevel.Task) -> None:
-        if task in self._way.thread.errands[:1]:
-            self.left -= 1
-            if not self.left:
-                body = Body(self._way.thread, lambda: None)
-                task.context[HOME](Visit(self._interrupt, body))
+        thread = self._way.thread
+        if task in thread.errands[:1]:
+            self._count(task.context[HOME])
+        elif thread.blocks and thread.blocks[0].block and not thread.blocks[0].block._is_entered:
+            self._count(thread.blocks[0]._ask)
+
+    def _count(self, tell: Callable[[Visit], object]) -> None:
+        self.left -= 1
+        if not self.left:
+            tell(Visit(self._interrupt, Body(self._way.thread, lambda: None)))
 
     def _interrupt(self) -> None:
         raise self._way.interruption

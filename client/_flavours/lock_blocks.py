@@ -1,0 +1,154 @@
+"""The blocks of locks and leaderships, which need no Trio task as long as all goes as usual.
+
+Callbacks in the Trio thread take the steps into the lock and out of it (`_requests.steps`). At
+anything else, such as a retry, a cancellation, a loss or an error of the body, a task takes over at
+the point that the block has reached. From then on it is a `Block` like any other.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager
+from typing import Any
+
+import attrs
+import trio
+from outcome import Error, Value
+
+from coord.client import Client, Held
+from coord.client._diagnosis.scopes import Scope
+from coord.client._diagnosis.self_deadlock import ASKER, Asker
+from coord.client._flavours import bridge
+from coord.client._flavours.bridge import Block, Body, Errand, Tell
+from coord.client._requests.steps import Run
+from coord.client.recipes._locking.holding import HoldBlock
+from coord.frozen import define
+
+Enter = Callable[[], AbstractAsyncContextManager[Any]]
+
+_LOCKS = frozenset({Client.lock, Client.write_lock, Client.read_lock, Client.lead})
+
+
+def new_block(
+    body: Body, enter: Enter, tells: tuple[Tell, Tell], asker: Asker, within: Sequence[Body]
+) -> Block:
+    """Return the block of a call, not yet started."""
+    cls = LockBlock if getattr(enter, "func", None) in _LOCKS else Block
+    return cls(body, enter, tells, asker, within)
+
+
+@define(eq=False)
+class _Life(Errand):
+    """An errand that begins without a task."""
+
+    block: "LockBlock | None" = attrs.field(default=None, init=False)
+    """The block, until a task takes over or the errand ends."""
+
+    def start(self) -> None:
+        """Begin the block in the Trio thread."""
+        self.thread.check_caller()
+        self.thread.soon(self._context.run, self._begin)
+
+    def stop(self) -> None:
+        """Have a task cancel the block."""
+        Errand.stop(self)
+        if self.block is not None:
+            self.block.hand_over()
+
+    def go_on(self, function: Callable[[], Awaitable[Any]]) -> None:
+        """Run the rest of the errand as a task."""
+        self.block, self._function = None, function
+        self.thread.spawn(self._run, self._context)
+
+    def end(self, outcome: Value[None] | Error) -> None:
+        """End the errand without a task."""
+        self.block = None
+        self._end(outcome)
+
+    def _begin(self) -> None:
+        ASKER.set(self._asker)
+        self._attach()
+        if self.block is not None:
+            self.block.begin()
+
+
+class LockBlock(Block):
+    """The block of a lock or a leadership."""
+
+    _new_life = _Life  # type: ignore[mutable-override]
+    life: _Life  # type: ignore[mutable-override]
+    _run: Run[Any] | None = None
+    """The steps into the lock, and later those out of it."""
+    _held: Held | None = None
+    """The hold, while its body runs."""
+
+    def __init__(
+        self,
+        body: Body,
+        enter: Enter,
+        tells: tuple[Tell, Tell],
+        asker: Asker,
+        within: Sequence[Body],
+    ) -> None:
+        Block.__init__(self, body, enter, tells, asker, within)
+        self.life.block = self
+
+    def begin(self) -> None:
+        """Take the steps into the lock."""
+        enter: Any = self._enter
+        try:
+            made = enter()
+            block = made.unwrap() if isinstance(made, Scope) else made
+        except Exception as error:  # noqa: BLE001  (the caller raises it)
+            self.life.end(Error(error))
+            return
+        self._enter = lambda: block
+        if type(block) is not HoldBlock:  # it has a time limit
+            self.hand_over()
+            return
+        self._soon = enter.args[0]._calls.loop.soon
+        self._run = block.entry
+        self._run.start(self._soon, self._on_entered)
+
+    def hand_over(self) -> None:
+        """Have a task go on with the block."""
+        if (run := self._run) is not None:
+            run.pause()
+        is_leaving = self._is_entered and self._held is None
+        self._stop_waiting()
+        self.life.go_on(run.finish if run is not None and is_leaving else self._live)
+
+    def _on_entered(self) -> None:
+        assert self._run is not None
+        held, body = self._run.result, self._body
+        if held is None or held._scope.cancel_called or body.has_ended:
+            self.hand_over()
+            return
+        self._held, held._on_cancel, body.then = held, self._on_cancel, self._leave
+        if body.can_vanish:  # only a task looks for that
+            body.thread.timers.add(trio.current_time() + bridge.LOOK_SECONDS, self.hand_over)
+        self._begin_body(held)
+
+    def _on_cancel(self) -> None:
+        self._body.must_end()
+        self.hand_over()
+
+    def _stop_waiting(self) -> None:
+        if (held := self._held) is not None:
+            self._held = held._on_cancel = self._body.then = None
+            self._body.thread.timers.discard(self.hand_over)
+
+    def _leave(self) -> None:
+        held = self._held
+        if held is None or not self._body.has_returned:
+            self.hand_over()
+            return
+        self._stop_waiting()
+        self._body.let_go()
+        self._run = Run(held._leaving(None))
+        self._run.start(self._soon, self._on_left)
+
+    def _on_left(self) -> None:
+        assert self._run is not None
+        if self._run.has_returned:
+            self.life.end(Value(None))
+        else:
+            self.hand_over()
