@@ -102,10 +102,12 @@ def build_editable(
         ZipFile(Path(folder, build_wheel(folder, config_settings))) as wheel,
     ):
         # Python would import an older compiled module instead of its source.
-        for path in built([*Path("coord").rglob("*"), *Path().glob("*__mypyc.*")]):
-            path.unlink()
+        older = {*Path("coord").rglob("*"), *Path("client").rglob("*"), *Path().glob("*__mypyc.*")}
+        for path in built(list(older)):
+            path.unlink(missing_ok=True)  # coord/client leads to client/
         for path in built(list(map(Path, wheel.namelist()))):
-            wheel.extract(path.as_posix())
+            source = path.relative_to("coord") if path.is_relative_to("coord/client") else path
+            source.write_bytes(wheel.read(path.as_posix()))
     link()
     out, checkout = os.path.abspath(wheel_directory), os.getcwd()
     finder = Path(".build/_coord_editable.py").read_text().replace('"CHECKOUT"', ascii(checkout))

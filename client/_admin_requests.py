@@ -7,9 +7,9 @@ from typing import Final
 import attrs
 import trio
 
+from coord.client._pipeline import Pending
 from coord.client._requests.abilities import VISIT_FAILURES, ServerVisit, visit
 from coord.client.client import Client
-from coord.client.connection import Pending
 from coord.client.errors import Away
 from coord.wire.errors import BadArguments, Unimplemented
 from coord.wire.numbers import OpCode

@@ -22,10 +22,11 @@ from typing import NamedTuple
 import trio
 
 from coord import jute
+from coord.client._pipeline import NotSent, Pending
 from coord.client._requests.abilities import ASK_ABILITIES, VISIT_FAILURES, abilities_in, visit
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
-from coord.client._requests.watch_registry import Change, EventListener
-from coord.client.connection import NotSent, Pending, SessionConnection
+from coord.client._requests.listeners import Change, EventListener
+from coord.client.connection import SessionConnection
 from coord.client.errors import PicklableError, ReplyLost
 from coord.client.instruments import State
 from coord.client.watches import Iteration

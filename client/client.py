@@ -774,7 +774,7 @@ class Client(Operations):
 
     def _queue(self, path: str, layout: Layout, data: bytes, prove: Prove | None) -> Queue:
         refuse_odd_data(data)
-        return Queue(*self._shared(prove), self._below_root(path), layout, data)
+        return Queue(*self._shared(prove), self._below_root(path), layout, bytes(data or b""))
 
     def _shared(
         self, prove: Prove | None

@@ -1,4 +1,4 @@
-"""One connection to a server: its handshake, its pings, and the requests that wait for replies.
+"""One connection to a server: its handshake, its pings, and the tasks that move its bytes.
 
 A reader task handles replies and watch events in wire order. It never waits for the tasks that it
 wakes, so user tasks cannot delay pings or each other.
@@ -9,59 +9,35 @@ client keeps its locks only while it has a recent proof; see `client.session`.
 
 import os
 import sys
-from collections import deque
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from functools import partial
-from typing import Any, Final, NoReturn
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Any, Final
 
 import trio
 
 from coord import jute
-from coord.client._diagnosis.logs import LibraryLog
-from coord.client._inputs.arguments import refuse_odd_request
 from coord.client._network.release_on_crash import Lifeline
+from coord.client._pipeline import ConnectionBroken, Pending, Pipeline
 from coord.client.config import ClientConfig
-from coord.client.errors import ReplyLost, refusal
 from coord.client.session import Clock, Proofs, Session
 from coord.frozen import frozen
-from coord.jute import DecodeError, EncodeError
-from coord.wire.connection import ClientConnection, ClientEvent, Notification, Reply
+from coord.jute import DecodeError
+from coord.wire.connection import Notification, Reply
 from coord.wire.crash import OFFER
 from coord.wire.digest_md5 import answer
 from coord.wire.errors import (
-    DISK_FULL_ZXID,
     AuthFailed,
-    BadVersion,
-    ConnectionLoss,
-    NoChildrenForEphemerals,
-    NodeExists,
-    NoNode,
-    NotEmpty,
-    QuotaExceeded,
-    SessionExpired,
-    SessionMoved,
     ThrottledOp,
 )
 from coord.wire.frames import FrameError
-from coord.wire.numbers import CreateFlag, OpCode, Xid
-from coord.wire.opcodes import EXCHANGES
+from coord.wire.numbers import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse
 from coord.wire.requests import (
-    AuthRequest,
-    CreateRequest,
     GetEphemeralsReply,
     GetEphemeralsRequest,
-    PingRequest,
     SaslReply,
     SaslRequest,
     SyncRequest,
 )
-
-Decode = Callable[[bytes], Any]
-"""Decodes the body of a reply; raises ValueError if it is malformed."""
-
-
-_log = LibraryLog("pending")
 
 
 @frozen
@@ -91,150 +67,12 @@ class PendingRequest:
         return f"{self.operation} {self.path} ({since})"
 
 
-class NotSent(Exception):  # noqa: N818  (named after what happened)
-    """The request was not carried out, so the next connection may send it."""
+def seen(
+    pending: Pending, seconds: float, session: Session | None, *, is_sent: bool
+) -> PendingRequest:
+    """Return a request as `zk.pending()` shows it."""
+    return PendingRequest(pending.opcode.name.lower(), pending.path, seconds, is_sent, session)
 
-
-class Pending:
-    """A request and, later, its outcome."""
-
-    __slots__ = ("_outcome", "_wake", "opcode", "request", "sent_at", "size", "then", "zxid")
-
-    def __init__(
-        self, opcode: OpCode, request: object, then: Callable[[Reply], None] | None = None
-    ) -> None:
-        self.opcode = opcode
-        self.request = request
-        self.then = then
-        """Called with the reply before the reader handles any later reply or event."""
-        self.sent_at = 0.0
-        """When it was sent, by the client's clock."""
-        self.size = 0
-        self.zxid = 0
-        """The last zxid that the client had seen when it sent the request."""
-        self._outcome: Reply | Exception | None = None
-        self._wake: Callable[[], object] | None = None
-
-    async def settled(self) -> None:
-        """Wait for the outcome. After a cancellation the reply is ignored."""
-        if self._outcome is None:
-            self._wake = partial(trio.lowlevel.reschedule, trio.lowlevel.current_task())
-            try:
-                await trio.lowlevel.wait_task_rescheduled(self._abandon)
-            finally:
-                # If the wait itself raised, as with RecursionError, the reply must not wake the
-                # task later from some other wait.
-                self._wake = None
-
-    def when_settled(self, function: Callable[[], object] | None) -> None:
-        """Set the function to call at the outcome, instead of waking a task."""
-        self._wake = function
-
-    @property
-    def reply(self) -> Reply:
-        """The reply. Raises the reason if there is none."""
-        outcome = self._outcome
-        if type(outcome) is Reply:
-            return outcome
-        assert isinstance(outcome, Exception)
-        raise outcome
-
-    @property
-    def is_settled(self) -> bool:
-        """Whether the request has an outcome."""
-        return self._outcome is not None
-
-    @property
-    def is_lost(self) -> bool:
-        """Whether the connection broke after it was sent and before the reply came."""
-        return isinstance(self._outcome, ReplyLost)
-
-    @property
-    def loss(self) -> ReplyLost | None:
-        """The error of a request whose reply was lost."""
-        return self._outcome if isinstance(self._outcome, ReplyLost) else None
-
-    @property
-    def is_unsent(self) -> bool:
-        """Whether the connection broke before it was sent."""
-        return isinstance(self._outcome, NotSent)
-
-    @property
-    def error(self) -> int | None:
-        """0, an error code, ConnectionLoss's code for a lost reply, or None without a reply."""
-        if isinstance(self._outcome, Reply):
-            return self._outcome.error
-        return ConnectionLoss.code if self.is_lost else None
-
-    @property
-    def path(self) -> str:
-        """The znode it is about; "" where there is none, or several."""
-        return getattr(self.request, "path", None) or ""
-
-    @property
-    def ephemerals(self) -> list[str]:
-        """The paths of the ephemeral znodes that the request creates, except sequential ones."""
-        parts = getattr(self.request, "operations", (self,))
-        made = [part.request for part in parts if isinstance(part.request, CreateRequest)]
-        return [request.path for request in made if request.flags == CreateFlag.EPHEMERAL]
-
-    def settle(self, outcome: Reply | Exception) -> None:
-        """Set the outcome: a reply, or the reason why there will be none."""
-        self._outcome = outcome
-        if self.then is not None and isinstance(outcome, Reply):
-            self.then(outcome)
-        if self._wake is not None:
-            wake, self._wake = self._wake, None
-            wake()
-
-    def renew(self) -> None:
-        """Clear the outcome, so that the request can be sent again."""
-        self._outcome = None
-
-    def decoded(self, decode: Decode | None, own: Callable[[str], str]) -> Any:
-        """Return the decoded reply, or raise its error. `own` takes the chroot off a path."""
-        reply = self.reply
-        if reply.error:
-            # In a variable the error would form a cycle with this frame, and keep the callers'
-            # objects alive. A watch that the program has dropped must be freed at once.
-            raise self._error_of(reply, own)
-        if decode is not None:
-            return decode(reply.body)
-        record = EXCHANGES[self.opcode][1]
-        return None if record is None else jute.decode(record, reply.body)[0]
-
-    def _error_of(self, reply: Reply, own: Callable[[str], str]) -> Exception:
-        error = refusal(reply.error, self.request, own)
-        if reply.error == QuotaExceeded.code and reply.zxid == DISK_FULL_ZXID:
-            error.add_note(
-                "a server's disk is nearly full, so writes that add data are refused: run `coord"
-                " status` to see which server needs space"
-            )
-        return error
-
-    def seen(self, seconds: float, session: Session | None, *, is_sent: bool) -> PendingRequest:
-        """Return the request as `zk.pending()` shows it."""
-        return PendingRequest(self.opcode.name.lower(), self.path, seconds, is_sent, session)
-
-    def _abandon(self, _raise_cancel: object) -> trio.lowlevel.Abort:
-        self._wake = None
-        _log.debug(
-            "%s %s was cancelled after it was sent, so its reply will be ignored",
-            self.opcode.name.lower(),
-            self.path,
-        )
-        return trio.lowlevel.Abort.SUCCEEDED
-
-
-# The connection.
-
-
-OUTBOX_BYTES_MAX = 4 * 1024 * 1024
-"""The limit of unwritten bytes: room for a few of the largest requests."""
-
-REPLY_BYTES_MAX = 65 * 1024 * 1024
-"""A longer reply breaks the connection. coord sends lists of names of up to 64 MiB; ZooKeeper has
-no limit."""
 
 RECEIVE_BYTES = 64 * 1024
 
@@ -248,21 +86,6 @@ THROTTLED_SECONDS = 0.1
 SLOWEST_BYTES_PER_SECOND = 32 * 1024
 """A large request gets time to travel at this rate before its reply is due."""
 
-XID_MAX = 0x7FFFFFFF
-ORDERED = frozenset(
-    {OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.CREATE_TTL, OpCode.DELETE}
-    | {OpCode.SET_DATA, OpCode.SET_ACL, OpCode.MULTI, OpCode.RECONFIG, OpCode.SYNC}
-)
-"""The requests that pass through the leader. Their replies prove that the session lived there."""
-
-_PROVING = ORDERED | {OpCode.PING}
-_REFUSALS = (SessionExpired.code, SessionMoved.code)
-
-DECIDED = frozenset(
-    {0, NoNode.code, BadVersion.code, NoChildrenForEphemerals.code, NodeExists.code, NotEmpty.code}
-)
-"""Results that show that an ORDERED request went through the leader. Other errors are no proof."""
-
 FAILURES = (
     OSError,
     trio.BrokenResourceError,
@@ -274,11 +97,7 @@ FAILURES = (
 """The errors by which a connection fails in normal operation."""
 
 
-class ConnectionBroken(Exception):  # noqa: N818  (named after what happened)
-    """The connection is unusable."""
-
-
-class SessionConnection:
+class SessionConnection(Pipeline):
     """One connection to one server."""
 
     def __init__(
@@ -290,41 +109,16 @@ class SessionConnection:
         on_event: Callable[[Notification], None],
         on_room: Callable[[], None],
     ) -> None:
-        self.zxid = zxid
-        """The last zxid seen; 0: none since the session began."""
-        self.session: Session | None = None
-        """The session that this connection serves; None before the handshake."""
-        self.lost: str | None = None
-        """Why the connection ended; None while it lives."""
-        self.stream = stream
+        super().__init__(stream, zxid, in_flight, clock, on_event)
         self.lifeline: Lifeline | None = None
         """Set before the handshake if the connection offers `release_on_crash`."""
-        self._in_flight = in_flight
-        self._clock = clock
-        self._on_event = on_event
         self._on_room = on_room
-        self._wire = ClientConnection(REPLY_BYTES_MAX)
-        self._xid = 0
-        self._last_ordered_zxid = zxid
-        """The zxid of the last reply, not counting pings, which may overtake other replies."""
-        self._pending: deque[Pending] = deque()
-        self._pings: deque[Pending] = deque()
-        self._auths: deque[Pending] = deque()
-        self._outbox: list[bytes] = []
-        self._outbox_bytes = 0
-        self._unsent = 0
-        self._wake_writer = trio.Event()
-        self._is_writing = False
         self._early: list[Any] = []
-        self.afterwards: list[Callable[[], None]] | None = None
-        """While the reader handles the items of one read: the functions to call after the last."""
         self._is_amid_reply = False
         """Whether a long reply is arriving. No other reply can come before its end."""
         self._scope = trio.CancelScope()
         self.heard_at = trio.current_time()
         """When the server was last heard, by Trio's clock."""
-        self.refused = ""
-        """Why the server refused a credential, after which it closes the connection; else ""."""
 
     async def greet(
         self, session: Session | None, config: ClientConfig, *, read_only: bool = False
@@ -402,122 +196,11 @@ class SessionConnection:
         self._scope.cancel()
         self._settle_all()  # not inline: Trio may keep the frame that cancels, and its variables
 
-    def _settle_all(self) -> None:
-        sent = len(self._pending) - self._unsent
-        for number, pending in enumerate(self._pending):
-            pending.settle(self._loss_of(pending) if number < sent else NotSent())
-        for pending in (*self._pings, *self._auths):
-            pending.settle(self._loss_of(pending))
-        self._pending.clear()
-        self._pings.clear()
-        self._auths.clear()
-
-    def _loss_of(self, pending: Pending) -> ReplyLost:
-        if self.session is not None:
-            self.session.doubts.update(pending.ephemerals)
-        # Requests run in order. So if this one ran, its zxid is above that of the last reply.
-        lost = ReplyLost(max(pending.zxid, self._last_ordered_zxid), self.session)
-        lost.reason = self.refused
-        return lost
-
-    @property
-    def room(self) -> int:
-        """How many more requests may be posted now."""
-        if self.lost is not None or self._outbox_bytes >= OUTBOX_BYTES_MAX:
-            return 0
-        return self._in_flight - len(self._pending)
-
-    @property
-    def is_busy(self) -> bool:
-        """Whether it has requests that are not answered."""
-        return bool(self._pending)
-
-    def requests(self) -> Iterator[Pending]:
-        """Yield the requests that wait for replies, except pings and credentials."""
-        yield from self._pending
-
     def unanswered(self) -> Iterator[PendingRequest]:
         """Yield the requests that wait for replies, except pings."""
         now = self._clock()
         for pending in (*self._auths, *self._pending):
-            yield pending.seen(now - pending.sent_at, self.session, is_sent=True)
-
-    def post(self, pending: Pending) -> None:
-        """Send a request, in call order. The connection must be alive.
-
-        Raises EncodeError, with nothing sent, if the request cannot be encoded.
-        """
-        frame = self._enqueue(pending)
-        if len(self._pending) == 1:  # as in Nagle's algorithm: later requests are batched
-            frame = self._write_now(frame)
-        if frame:
-            self._unsent += 1
-            self._send(frame)
-
-    def post_together(self, requests: Sequence[Pending]) -> None:
-        """Send a few requests with one write. One that cannot be encoded gets that error."""
-        is_idle, frames = not self._pending, []
-        for each in requests:
-            try:
-                frames.append(self._enqueue(each))
-            except EncodeError as error:
-                each.settle(EncodeError(*error.args))
-        data = b"".join(frames)
-        if left := self._write_now(data) if is_idle else data:
-            if len(left) == len(data):  # else any of them may have been sent
-                self._unsent += len(frames)
-            self._send(left)
-
-    def _enqueue(self, pending: Pending) -> bytes:
-        """Give a request its place among those that wait for replies; return its frame."""
-        xid = self._xid % XID_MAX + 1
-        try:
-            frame = self._wire.encode_request(xid, pending.opcode, pending.request)
-        except EncodeError:
-            try:
-                refuse_odd_request(pending.request)  # its error names the argument
-            except ValueError as error:
-                raise EncodeError(*error.args) from None
-            raise
-        self._xid = xid
-        pending.size = len(frame)
-        pending.sent_at = self._clock()
-        pending.zxid = self.zxid
-        self._pending.append(pending)
-        return frame
-
-    def post_ping(self) -> Pending:
-        """Send a ping."""
-        return self._post_aside(self._pings, Xid.PING, Pending(OpCode.PING, PingRequest()))
-
-    def post_auth(self, scheme: str, credential: bytes) -> Pending:
-        """Send a credential."""
-        request = AuthRequest(0, scheme, credential)
-        return self._post_aside(self._auths, Xid.AUTH, Pending(OpCode.AUTH, request))
-
-    def _post_aside(self, queue: deque[Pending], xid: Xid, pending: Pending) -> Pending:
-        """Send a ping or a credential. These have fixed xids, so their replies match by queue."""
-        frame = self._wire.encode_request(xid, pending.opcode, pending.request)
-        pending.sent_at = self._clock()
-        pending.zxid = self.zxid
-        queue.append(pending)
-        self._send(frame)
-        return pending
-
-    def _write_now(self, frame: bytes) -> bytes:
-        if self._is_writing or self._outbox or not isinstance(self.stream, trio.SocketStream):
-            return frame
-        if sys.platform == "win32":  # a socket is no file descriptor there
-            return frame
-        try:
-            return frame[os.write(self.stream.socket.fileno(), frame) :]
-        except OSError:
-            return frame  # the writer task meets the same error, and drops the connection
-
-    def _send(self, frame: bytes) -> None:
-        self._outbox.append(frame)
-        self._outbox_bytes += len(frame)
-        self._wake_writer.set()
+            yield seen(pending, now - pending.sent_at, self.session, is_sent=True)
 
     async def _until_lost(self, work: Callable[[], Awaitable[None]]) -> None:
         try:
@@ -549,20 +232,8 @@ class SessionConnection:
             if not data:
                 raise ConnectionBroken("the server closed the connection, so the client reconnects")
             self.heard_at = trio.current_time()
-            items = self._wire.receive(bytes(data))
-            self._is_amid_reply = not items
-            self._take_all(items)
+            self._is_amid_reply = not self._take_all(bytes(data))
             self._on_room()
-
-    def _take_all(self, items: list[ClientEvent]) -> None:
-        self.afterwards = []
-        try:
-            for item in items:
-                self._take(item)
-        finally:
-            functions, self.afterwards = self.afterwards, None
-            for function in functions:
-                function()
 
     async def _receive(self) -> bytes | bytearray:
         """Wait for bytes. `receive_some` first tries a read, which is nearly always too early."""
@@ -578,59 +249,6 @@ class SessionConnection:
                     f"the connection to the server broke, so the client reconnects: {error}"
                 ) from None
         return await stream.receive_some(RECEIVE_BYTES)
-
-    def _take(self, item: ClientEvent) -> None:
-        if type(item) is not Reply:
-            assert isinstance(item, Notification)
-            self._on_event(item)
-            return
-        xid, error = item.xid, item.error
-        queue = self._pending
-        if xid < 0:
-            queue = self._pings if xid == Xid.PING else self._auths
-        if not queue or (queue is self._pending and xid != self._oldest_xid()):
-            raise ConnectionBroken(
-                f"the server broke the protocol: it sent a reply out of order (xid {xid}). The"
-                " client reconnects; if this repeats, check any proxy between the two"
-            )
-        pending = queue.popleft()
-        if error in _REFUSALS:
-            self._refused(item, pending)
-        if item.zxid > 0:
-            self.zxid = item.zxid
-            if xid >= 0:
-                self._last_ordered_zxid = item.zxid
-        if pending.opcode in _PROVING:
-            self._prove(pending, error)
-        if not error and self.session is not None and self.session.doubts:
-            self.session.doubt_beside(pending.ephemerals)
-        pending.settle(item)
-
-    def _oldest_xid(self) -> int:
-        return (self._xid - len(self._pending)) % XID_MAX + 1
-
-    def _prove(self, pending: Pending, error: int) -> None:
-        is_ordered = pending.opcode != OpCode.PING
-        if self.session is not None and (error in DECIDED if is_ordered else not error):
-            self.session.proofs.add(pending.sent_at, ordered=is_ordered)
-
-    def _refused(self, reply: Reply, pending: Pending) -> NoReturn:
-        """Drop the connection: the session has expired or moved, and the request did not run.
-
-        The next connection sends the request again, unless its caller demanded the expired session.
-        """
-        pending.settle(NotSent())
-        if reply.error == SessionExpired.code:
-            if self.session is not None and pending.opcode != OpCode.CLOSE_SESSION:
-                self.session.end("the server says that the session has expired")
-            raise ConnectionBroken(
-                "the server says that the session has expired, so the client reconnects with a new"
-                " session: acquire locks and create ephemeral znodes again"
-            )
-        raise ConnectionBroken(
-            "the session has moved to another connection, so the client reconnects: if this"
-            " repeats, check that no second process has resumed this session"
-        )
 
     async def _ping(self) -> None:
         """Ask for proofs that the session lives, and drop a server that gives none.

@@ -3,7 +3,7 @@
 import enum
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import TypeVarTuple
 
 from coord.client._diagnosis.logs import LibraryLog
@@ -140,20 +140,14 @@ class Instrument:
         """
 
 
-class Instruments:
-    """All instruments of one client."""
-
-    def __init__(self, instruments: Iterable[Instrument]) -> None:
-        self._instruments = list(instruments)
-
-    def __bool__(self) -> bool:
-        return bool(self._instruments)
+class Instruments(list[Instrument]):
+    """All instruments of one client. Each request asks whether there are any."""
 
     def tell(
         self, method: Callable[[Instrument, *Arguments], None], *arguments: *Arguments
     ) -> None:
         """Call a method of `Instrument` on each instrument, and drop those that raise."""
-        for each in self._instruments.copy():
+        for each in self.copy():
             try:
                 getattr(each, method.__name__)(*arguments)
             except Exception:  # noqa: BLE001  (whatever it is, the client goes on)
@@ -162,7 +156,7 @@ class Instruments:
                     " correct the instrument",
                     each,
                 )
-                self._instruments.remove(each)
+                self.remove(each)
 
 
 class LogInstrument(Instrument):

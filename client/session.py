@@ -205,7 +205,6 @@ class Watchdog:
             return
         session.holds.add(hold)
         self._session = session
-        self.lookout.switch(is_needed=True)
         if session.proofs.deadline(hold.prove) < self._due:  # each look visits all holds
             self._news.set()
 
@@ -215,7 +214,7 @@ class Watchdog:
             while True:
                 was_woken, self._news = self._news.is_set(), trio.Event()
                 seconds = self._lose_overdue_holds()
-                self.lookout.switch(is_needed=seconds < math.inf)
+                self.lookout.switch(is_needed=self.lookout.is_needed and seconds < math.inf)
                 if was_woken:  # else each of many short holds would wake this task
                     seconds = min(seconds, WATCH_SECONDS)
                 self._due = self._clock() + seconds

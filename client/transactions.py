@@ -13,10 +13,10 @@ from coord import jute
 from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import Forgettable
+from coord.client._pipeline import Decode, Pending
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
 from coord.client._requests.session_loop import new_sync
 from coord.client._requests.versions import explain_version, version_reasons
-from coord.client.connection import Decode, Pending
 from coord.client.errors import MultiFailed, OutcomeUnknown, ReplyLost, refusal
 from coord.client.session import Session
 from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_of

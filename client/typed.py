@@ -27,13 +27,13 @@ from typing import Any, Generic, TypeVar, overload
 import trio
 
 from coord.client._inputs.formats import from_json as from_json
+from coord.client._pipeline import Pending
 from coord.client._process.worker_threads import run_users_code
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
 from coord.client._requests.lost_replies import LostWrite
 from coord.client._requests.versions import explain_version, mismatch
 from coord.client.config_watch import BadConfig as BadConfig
 from coord.client.config_watch import ConfigWatch
-from coord.client.connection import Pending
 from coord.client.conversion import JSON as JSON
 from coord.client.conversion import BadData as BadData
 from coord.client.conversion import Codec as Codec

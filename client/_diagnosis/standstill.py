@@ -132,7 +132,7 @@ class Lookout(trio.abc.Instrument):
         self._trio = threading.get_ident()
         self._thread: threading.Thread | None = None
         self._over = threading.Event()
-        self._is_needed = False
+        self.is_needed = False
         self._is_idle = False
         self._turns = 0
         self._blocked: str | None = None
@@ -149,10 +149,10 @@ class Lookout(trio.abc.Instrument):
     def switch(self, *, is_needed: bool) -> None:
         """Turn the checks on or off, and forget the last finding."""
         self._blocked = None
-        if is_needed != self._is_needed:
+        if is_needed != self.is_needed:
             change = trio.lowlevel.add_instrument if is_needed else trio.lowlevel.remove_instrument
             change(self)
-            self._is_needed = is_needed
+            self.is_needed = is_needed
         if self._thread is None and is_needed:
             self._thread = threading.Thread(
                 target=self._watch_loop, name="coord lookout", daemon=True
@@ -178,7 +178,7 @@ class Lookout(trio.abc.Instrument):
         while not self._over.wait(PATIENCE_SECONDS):
             before, looked = looked, monotonic()
             has_run = looked - before < 2 * PATIENCE_SECONDS  # else the whole process was paused
-            stands = self._is_needed and not self._is_idle and turns == self._turns
+            stands = self.is_needed and not self._is_idle and turns == self._turns
             turns = self._turns
             if has_run and stands and self._blocked is None:
                 self._blocked = line_of(self._trio)

@@ -36,7 +36,6 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.self_deadlock import ASKER, Asker
 from coord.client._flavours.mailbox import Mailbox
 from coord.client._process.exit_and_fork import FORGETTERS, PROCESS, THREAD_NAME, notice_fork
-from coord.client._requests.steps import Timers
 from coord.client.errors import FORKED, ClientClosed, ForeignUse, LockLost
 from coord.client.session import UNCONFIRMED
 from coord.client.watches import Iteration
@@ -117,11 +116,6 @@ class TrioThread:
     _ident: int = attrs.field(factory=threading.get_ident)
     _process: int = attrs.field(factory=os.getpid)
     _mailbox: Mailbox = attrs.field(init=False)
-    timers: Timers = attrs.field(init=False)
-
-    @timers.default
-    def _new_timers(self) -> Timers:
-        return Timers(self._nursery)
 
     @_mailbox.default
     def _new_mailbox(self) -> Mailbox:

@@ -124,7 +124,8 @@ class LockBlock(Block):
             return
         self._held, held._on_cancel, body.then = held, self._on_cancel, self._leave
         if body.can_vanish:  # only a task looks for that
-            body.thread.timers.add(trio.current_time() + bridge.LOOK_SECONDS, self.hand_over)
+            at = trio.current_time() + bridge.LOOK_SECONDS
+            held._source.janitor.timers.add(at, self.hand_over)
         self._begin_body(held)
 
     def _on_cancel(self) -> None:
@@ -134,7 +135,7 @@ class LockBlock(Block):
     def _stop_waiting(self) -> None:
         if (held := self._held) is not None:
             self._held = held._on_cancel = self._body.then = None
-            self._body.thread.timers.discard(self.hand_over)
+            held._source.janitor.timers.discard(self.hand_over)
 
     def _leave(self) -> None:
         held = self._held

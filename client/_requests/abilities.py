@@ -11,16 +11,9 @@ from typing import Any, Final
 import trio
 
 from coord import jute
+from coord.client._pipeline import ConnectionBroken, Pending
 from coord.client._requests.session_loop import SessionLoop
-from coord.client.connection import (
-    FAILURES,
-    SASL,
-    ConnectionBroken,
-    Pending,
-    SessionConnection,
-    attach,
-    log_in,
-)
+from coord.client.connection import FAILURES, SASL, SessionConnection, attach, log_in
 from coord.frozen import frozen
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode, error_for

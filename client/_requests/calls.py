@@ -9,18 +9,19 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial
 from itertools import dropwhile
-from typing import Any, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 import attrs
 import trio
 
 from coord.client._inputs.acls import OPEN_ACL as OPEN_ACL  # programs import it from here
 from coord.client._inputs.arguments import refuse_no_number, refuse_odd_flags
+from coord.client._pipeline import Decode, Pending
+from coord.client._requests.listeners import EventListener
 from coord.client._requests.session_loop import SessionLoop
 from coord.client._requests.steps import Steps
 from coord.client._requests.waiting import note_request, note_wait, waiting_for
-from coord.client._requests.watch_registry import EventListener, WatchRegistry
-from coord.client.connection import Decode, Pending
+from coord.client._requests.watch_registry import WatchRegistry
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.session import Session
 from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_of
@@ -44,7 +45,8 @@ Result = TypeVar("Result")
 PAUSE_SECONDS = 0.5
 """The pause before a retry at a server that is throttling or read-only."""
 
-_ANSWERS = (0, NoNode.code)
+_ANSWERS: Final = (0, NoNode.code)
+"""The codes with which a read is answered."""
 
 MANY_LEVELS = 8
 """`ensure` uses a pipeline if more levels of a path than this are missing."""
@@ -173,12 +175,12 @@ class Calls:
                 each.renew()
             await self.exchange_all(reads, session)
 
-    def exchanging(self, requests: Sequence[Pending], session: Session) -> Steps[None]:
+    def exchanging(self, requests: list[Pending], session: Session) -> Steps[None]:
         """Take the steps of `exchange_all`."""
         if (connection := self.loop.ready_for(len(requests), session)) is not None:
             connection.post_together(requests)
             try:
-                for each in reversed(requests):  # replies come in order, so one wait suffices
+                for each in requests[::-1]:  # replies come in order, so one wait suffices
                     if not each.is_settled:
                         yield each
             except trio.Cancelled as cancelled:
@@ -191,13 +193,11 @@ class Calls:
                 each.renew()
         yield partial(self.exchange_all, requests, session)
 
-    def reading(self, reads: Sequence[Pending], session: Session) -> Steps[None]:
+    def reading(self, reads: list[Pending], session: Session) -> Steps[None]:
         """Take the steps of `read_all`."""
         yield from self.exchanging(reads, session)
-        for done, each in enumerate(reads):
-            if each.error not in _ANSWERS:
-                yield partial(self._read_again, reads[done:], session)
-                return
+        if not all(each.error in _ANSWERS for each in reads):
+            yield partial(self._read_again, reads, session)
 
     async def sync(self, session: Session | None = None) -> None:
         """Wait until the server has applied all earlier writes."""

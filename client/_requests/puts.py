@@ -5,10 +5,10 @@ from contextlib import suppress
 
 import attrs
 
+from coord.client._pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client._requests.lost_replies import LostWrite
 from coord.client._requests.parallel import for_each
-from coord.client.connection import Pending
 from coord.client.errors import ReplyLost
 from coord.client.znodes import Stat, parent_of, read_stat
 from coord.frozen import define

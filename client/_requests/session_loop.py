@@ -25,21 +25,19 @@ from trio.lowlevel import current_trio_token
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, Unreachable
+from coord.client._pipeline import ConnectionBroken, Decode, NotSent, Pending
 from coord.client._requests.watch_registry import WatchRegistry
 from coord.client.config import Auth, ClientConfig
 from coord.client.connection import (
     FAILURES,
     SASL,
     THROTTLED_SECONDS,
-    ConnectionBroken,
-    Decode,
-    NotSent,
-    Pending,
     PendingRequest,
     SessionConnection,
     attach,
     attach_read_only,
     log_in,
+    seen,
 )
 from coord.client.errors import (
     CLOSED,
@@ -382,9 +380,7 @@ class SessionLoop:
 
     def soon(self, function: Callable[[], None]) -> None:
         """Call a function once all replies and events that have arrived together are handled."""
-        if self._connection is not None and self._connection.afterwards is not None:
-            self._connection.afterwards.append(function)
-        else:
+        if self._connection is None or not self._connection.afterwards(function):
             self._trio_run.run_sync_soon(function)
 
     def tidy(self) -> None:
@@ -399,7 +395,7 @@ class SessionLoop:
         return [
             *(() if self._connection is None else self._connection.unanswered()),
             *(
-                request.seen(now - waiting.since, waiting.session, is_sent=False)
+                seen(request, now - waiting.since, waiting.session, is_sent=False)
                 for waiting in self._waiting
                 for request in waiting.requests
             ),

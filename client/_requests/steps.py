@@ -20,7 +20,8 @@ from typing import Any, Generic, TypeVar
 
 import trio
 
-from coord.client.connection import Pending
+from coord.client._parking import park
+from coord.client._pipeline import Pending
 
 Result = TypeVar("Result")
 
@@ -47,24 +48,15 @@ class Flag:
         """Set the function that `set` calls, instead of waking a task."""
         self._wake = function
 
-    async def settled(self) -> None:
-        """Wait until the flag is set."""
-        if not self.is_settled:
-            self._wake = partial(trio.lowlevel.reschedule, trio.lowlevel.current_task())
-            try:
-                await trio.lowlevel.wait_task_rescheduled(self._abort)
-            finally:
-                self._wake = None
-
     def until(self, deadline: float) -> "Step":
         """Return the step that waits for the flag, but not beyond a time of Trio's clock."""
         return self if deadline == math.inf else partial(self._settled_by, deadline)
 
     async def _settled_by(self, deadline: float) -> None:
         with trio.move_on_at(deadline):
-            await self.settled()
+            await park(self)
 
-    def _abort(self, _raise_cancel: object) -> trio.lowlevel.Abort:
+    def _abandon(self, _raise_cancel: object) -> trio.lowlevel.Abort:
         if self._is_shielded:
             return trio.lowlevel.Abort.FAILED
         self._wake = None
@@ -125,8 +117,7 @@ class Run(Generic[Result]):
             step, value = self._step, None
             try:
                 if isinstance(step, (Pending, Flag)):
-                    if not step.is_settled:
-                        await step.settled()
+                    await park(step)
                 elif step is None:
                     await trio.lowlevel.checkpoint_if_cancelled()
                 else:

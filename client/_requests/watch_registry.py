@@ -7,20 +7,17 @@ an event never blocks: it raises a flag or appends to a bounded queue, in wire o
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import AbstractContextManager
 from itertools import chain
-from typing import Self, TypeVar
+from typing import Any, Final, TypeVar
 
 import trio
 
+from coord.client._requests.listeners import Change, EventListener, asking
 from coord.client.znodes import parent_of
-from coord.frozen import frozen
 from coord.wire.connection import Notification, Reply
 from coord.wire.numbers import EventType, WatcherType
-
-EVENTS_MAX = 10_000
-"""The limit of events queued for one consumer. Beyond it, one gap marker replaces them all."""
 
 CHECK_SECONDS = 5.0
 """A server sends no event for a write that the client may not read, and such a write uses up a
@@ -29,24 +26,14 @@ one-time watch. So watches compare their znodes' Stats this often, unless nobody
 CHECKS_PER_SECOND = 20
 """A client with many watches makes the interval longer, to stay at this rate."""
 
-EVENT_TYPES = {int(each): each for each in EventType}
+EVENT_TYPES: Final = {int(each): each for each in EventType}
 
-_EXISTENCE = {EventType.NODE_CREATED, EventType.NODE_DELETED}
-_TOLD = {
+_EXISTENCE: Final = {EventType.NODE_CREATED, EventType.NODE_DELETED}
+_TOLD: Final = {
     WatcherType.DATA: {*_EXISTENCE, EventType.NODE_DATA_CHANGED},
     WatcherType.CHILDREN: {*_EXISTENCE, EventType.NODE_CHILDREN_CHANGED},
 }
 """The events that wake each kind of waiter. Both kinds wake if the znode appears or vanishes."""
-
-
-@frozen
-class Change:
-    """One change of a znode, as the server told of it."""
-
-    kind: EventType
-    path: str
-    zxid: int
-    """The zxid of the change; -1 when the server does not tell, as ZooKeeper before 3.9."""
 
 
 class Waiter:
@@ -78,116 +65,13 @@ class Waiter:
         """Clear the flag, just before reading the znode."""
         self.is_raised = False
 
-    async def wait(self) -> None:
+    def wait(self) -> Coroutine[Any, Any, None]:
         """Wait until the flag is up."""
         if self.is_raised:
-            await trio.lowlevel.checkpoint()
-            return
+            return trio.lowlevel.checkpoint()  # noqa: ASYNC105  (the caller awaits it)
         if self._news is None:
             self._news = trio.Event()
-        await self._news.wait()
-
-
-class EventListener:
-    """Gets each event of a znode or a subtree as it arrives."""
-
-    def __init__(self, path: str, *, recursive: bool) -> None:
-        self.path = path
-        self.recursive = recursive
-        self.asked = False
-        """Whether the server was ever asked for the watch."""
-        self.asking: Callable[[Reply], None] | None = None
-        """The callback of the addWatch request in flight; None without one."""
-        self.has_watch = False
-        self.is_piecemeal = False
-        """Whether a one-time watch on each znode stands in, as ZooKeeper before 3.6 needs."""
-
-    def concerns(self, change: Change) -> bool:
-        """Whether it is an event of this listener."""
-        if not self.has_watch:
-            return False
-        if not self.recursive:
-            return change.path == self.path
-        if change.kind == EventType.NODE_CHILDREN_CHANGED and not self.is_piecemeal:
-            return False
-        return self.covers(change.path)
-
-    def covers(self, path: str) -> bool:
-        """Whether a path is that of the listener, or below it."""
-        below = self.path if self.path == "/" else self.path + "/"
-        return path == self.path or path.startswith(below)
-
-    def on_added(self, reply: Reply) -> None:
-        """Handle the reply to addWatch. After a success the server has the watch."""
-        if not reply.error:
-            self.has_watch = True
-
-    def push(self, change: Change) -> None:
-        """Handle an event, without waiting."""
-        raise NotImplementedError
-
-    def drop(self, since: float) -> None:
-        """Handle the loss of the watch, without waiting. Events after `since` may be missing."""
-        raise NotImplementedError
-
-
-class EventQueue(EventListener):
-    """A listener that queues events for a consumer, and a *gap* where events may be missing."""
-
-    def __init__(self, path: str, *, recursive: bool) -> None:
-        super().__init__(path, recursive=recursive)
-        self._changes: deque[Change | None] = deque()  # None for a gap
-        self._wake = trio.Event()
-        self.cut_at: float | None = None
-        """Since when events may be missing because the watch is lost."""
-
-    def on_added(self, reply: Reply) -> None:
-        """Handle the reply to addWatch. A success queues a gap: earlier changes sent no events."""
-        super().on_added(reply)
-        if self.has_watch:
-            self.cut_at = None
-            self._break()
-            self._wake.set()
-
-    def drop(self, since: float) -> None:
-        """Wake the consumer, so that the watch is set again."""
-        if self.cut_at is None:
-            self.cut_at = since
-        self._wake.set()
-
-    def push(self, change: Change) -> None:
-        """Keep an event for the consumer."""
-        if len(self._changes) >= EVENTS_MAX:
-            self._changes.clear()
-            self._break()
-        self._changes.append(change)
-        self._wake.set()
-
-    def _break(self) -> None:
-        if not self._changes or self._changes[-1] is not None:
-            self._changes.append(None)
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether the consumer has taken all."""
-        return not self._changes
-
-    def take(self) -> Change | None:
-        """Return the next event, or None for a gap; there must be one."""
-        return self._changes.popleft()
-
-    def keep(self, number: int) -> None:
-        """Drop all but the last `number` events. If there are fewer than that, drop nothing."""
-        left = sum(change is not None for change in self._changes)
-        are_there = left >= number
-        while left > number or (are_there and self._changes and self._changes[0] is None):
-            left -= self._changes.popleft() is not None
-
-    async def wait(self) -> None:
-        """Wait until there is something to take, or the watch is lost."""
-        while self.is_empty and self.has_watch:
-            self._wake = trio.Event()
-            await self._wake.wait()
+        return self._news.wait()
 
 
 Who = TypeVar("Who", Waiter, EventListener)
@@ -227,33 +111,11 @@ class WatchRegistry:
             )
         listeners.append(listener)
 
-    @contextmanager
     def asking(
         self, listener: EventListener, will_watch: Callable[[str], bool] = lambda _path: False
-    ) -> Iterator[Callable[[Reply], None]]:
-        """Yield the callback for the reply to a listener's addWatch request.
-
-        On servers before 3.9, a new watch on a znode replaces those of another mode. So reads set
-        no conflicting watch while the request is in flight, and the znode's waiters read again
-        after it. A read that began earlier may still be sent later, as after a reconnect. If
-        `will_watch` finds such a read, the request does not count, and is repeated behind it.
-        """
-
-        def on_added(reply: Reply) -> None:
-            if listener.asking is on_added:  # else it was cancelled or made void, and is repeated
-                listener.asking = None
-                if reply.error or not will_watch(listener.path):
-                    listener.on_added(reply)
-                self._raise_flags(listener.path)
-
-        listener.asked = True
-        listener.asking = on_added
-        try:
-            yield on_added
-        finally:
-            if listener.asking is on_added:
-                listener.asking = None
-                self._raise_flags(listener.path)
+    ) -> AbstractContextManager[Callable[[Reply], None]]:
+        """Return the block around a listener's addWatch request: see `listeners.asking`."""
+        return asking(listener, self._raise_flags, will_watch)
 
     def _raise_flags(self, path: str) -> None:
         """Make the waiters read again: their watches may have been replaced or skipped."""
@@ -379,49 +241,3 @@ class WatchRegistry:
         if not others:
             del table[who.path]
         return True
-
-
-class WatchSet:
-    """The znodes that one task waits for while a block runs.
-
-    Call `begin`, then `expect` before each read, so that no later change is missed. `wait` drops
-    the znodes that were not expected since `begin`.
-    """
-
-    def __init__(self, watches: WatchRegistry) -> None:
-        self._watches = watches
-        self._waiters: dict[tuple[str, WatcherType], Waiter] = {}
-        self._expected: set[tuple[str, WatcherType]] = set()
-
-    def begin(self) -> None:
-        """Start a new series of reads."""
-        self._expected.clear()
-
-    def expect(self, path: str, kind: WatcherType) -> None:
-        """Say that a znode is about to be read, with a watch."""
-        key = (path, kind)
-        self._expected.add(key)
-        if key not in self._waiters:
-            self._waiters[key] = self._watches.wait_for(path, kind)
-        self._waiters[key].lower_flag()
-
-    async def wait(self) -> None:
-        """Wait for a change of any znode that was expected since `begin`."""
-        for key in self._waiters.keys() - self._expected:
-            self._watches.leave(self._waiters.pop(key))
-        async with trio.open_nursery() as nursery:
-
-            async def wait_for(waiter: Waiter) -> None:
-                await waiter.wait()
-                nursery.cancel_scope.cancel()
-
-            for waiter in self._waiters.values():
-                nursery.start_soon(wait_for, waiter)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_exception: object) -> None:
-        for waiter in self._waiters.values():
-            self._watches.leave(waiter)
-        self._waiters.clear()

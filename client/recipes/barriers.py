@@ -47,7 +47,7 @@ import attrs
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
-from coord.client._requests.watch_registry import WatchSet
+from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import ReplyLost, WouldBlock
 from coord.client.recipes._locking.acquiring import Displaced, create, join, wait_until_gone
 from coord.client.recipes._locking.holding import Acquirer

@@ -15,7 +15,6 @@ znode that existed before keeps its own time to live.
 from collections.abc import AsyncIterator
 from functools import partial
 
-import attrs
 import trio
 
 from coord.client._diagnosis.scopes import resting_on, scope
@@ -24,19 +23,17 @@ from coord.client._requests.puts import put
 from coord.client.errors import BLOCK_ENDED, CLOSED, ClientClosed, LockLost
 from coord.client.recipes._locking.leftovers import Janitor, SharedName
 from coord.client.znodes import Znode
-from coord.frozen import define
 
 KEPT_SECONDS = 30.0
 
 
-@define(eq=False)
 class KeptZnode(SharedName):
     """The kept znode, and what this client has written to it."""
 
-    data: bytes = attrs.field(default=b"", init=False)
-    mzxid: int = attrs.field(default=0, init=False)
+    data = b""
+    mzxid = 0
     """The zxid of the last write that was answered."""
-    is_in_doubt: bool = attrs.field(default=False, init=False)
+    is_in_doubt = False
     """Whether a later write was sent and not answered."""
 
     def is_ours(self, znode: Znode) -> bool:

@@ -40,7 +40,7 @@ import trio
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.steps import Chore
-from coord.client._requests.watch_registry import WatchSet
+from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.acquiring import Queue
@@ -61,13 +61,12 @@ LOOK_SECONDS = 1.0
 """The holder reads its clock this often, because the machine may have been suspended."""
 
 
-@define(eq=False)
 class LeaseTerm(Place):
     """The znodes of a term. They are persistent, so the client must delete them."""
 
-    sent_at: float = attrs.field(default=0.0, init=False)
+    sent_at = 0.0
     """When the last answered renewal was sent, by the client's clock."""
-    ahead: float = attrs.field(default=0.0, init=False)
+    ahead = 0.0
     """By how many seconds the servers' clock was ahead of the client's at the last renewal."""
 
     async def take_away(self, calls: Calls) -> None:

@@ -52,7 +52,7 @@ class Held(BaseHold):
 
     def __attrs_post_init__(self) -> None:
         self.prove = self._source.prove
-        self._since = self._calls.loop.clock()
+        self._since = self._source.calls.loop.clock()
 
     @property
     def session(self) -> Session:
@@ -111,11 +111,16 @@ class Held(BaseHold):
             self._calls.loop.instruments.tell(Instrument.lock_lost, self.path, self.token, reason)
 
     def _deadline(self) -> float:
-        return self.session.proofs.deadline(self.prove)
+        return self._place.session.proofs.deadline(self.prove)
 
     def _start_watching(self) -> None:
-        self._calls.loop.watchdog.hold(self, self.session)
+        self._source.calls.loop.watchdog.hold(self, self._place.session)
         self._watch_presence()
+
+    def _begin_in_task(self) -> None:
+        super()._begin_in_task()
+        if self in self._place.session.holds:
+            self._source.calls.loop.watchdog.lookout.switch(is_needed=True)
 
     def _watch_presence(self) -> None:
         self._place.presence.then = self._on_presence

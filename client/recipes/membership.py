@@ -94,7 +94,6 @@ class HealthCheck:
         return await said if isawaitable(said) else said  # a lambda may return a coroutine
 
 
-@define(eq=False)
 class Registration(Place):
     """A member's znode in one session. Only its ephemeral owner shows that it is ours."""
 

@@ -23,8 +23,8 @@ from typing import NamedTuple
 
 import trio
 
-from coord.client._requests.watch_registry import WatchSet
-from coord.client.connection import Pending
+from coord.client._pipeline import Pending
+from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import rivals
 from coord.client.recipes._locking.acquiring import Displaced, Queue, create, join, parent_create

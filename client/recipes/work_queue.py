@@ -40,7 +40,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import waiting_for, with_wait_limit
-from coord.client._requests.watch_registry import WatchSet
+from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import DELETED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.leftovers import SharedName
@@ -97,15 +97,15 @@ def _id_of(name: str) -> str:
     return name.rpartition("-")[0]
 
 
-@define(eq=False)
 class Claimed(SharedName):
     """The znode of a claim, and its entry."""
 
-    bucket: str = attrs.field(kw_only=True)
-    entry: str = attrs.field(kw_only=True)
-    data: bytes = attrs.field(kw_only=True)
-    attempt: int = attrs.field(kw_only=True)
-    """How often it was claimed, this claim included. This is the entry's version."""
+    def __init__(self, session: Session, path: str, bucket: str, entry: str, znode: Znode) -> None:
+        """entry, znode: the path of the entry, and what was read there."""
+        super().__init__(session, path.rpartition("/")[0], new_marker(), path)
+        self.bucket, self.entry, self.data = bucket, entry, znode.data
+        self.attempt = znode.stat.version + 1
+        """How often it was claimed, this claim included. This is the entry's version."""
 
     @property
     def deletes(self) -> tuple[MultiOperation, MultiOperation]:
@@ -376,16 +376,7 @@ class Claims(Acquirer):
         if znode.stat.version >= self.attempts:
             await self._bury(session, bucket, name, znode)
             return None
-        claimed = Claimed(
-            session,
-            taken,
-            new_marker(),
-            f"{taken}/{name}",
-            bucket=bucket,
-            entry=entry,
-            data=znode.data,
-            attempt=znode.stat.version + 1,
-        )
+        claimed = Claimed(session, f"{taken}/{name}", bucket, entry, znode)
         try:
             if await self._take(claimed):
                 await self._prove(session)

@@ -62,7 +62,7 @@ def _build(package: Path) -> str:
 def _compiled_files(package: Path) -> list[Path]:
     # This runs at every start of a replica, and `rglob` is five times slower than `os.walk`.
     found: list[Path] = []
-    for folder, folders, names in os.walk(package):
+    for folder, folders, names in os.walk(package, followlinks=True):  # a checkout links client/
         folders[:] = (each for each in folders if each != "__pycache__")
         found += (Path(folder, name) for name in names if name.endswith(EXTENSION_SUFFIXES[-1]))
     return sorted(found)

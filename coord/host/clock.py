@@ -52,5 +52,7 @@ def steady_trio(*, as_monotonic: bool = False) -> None:
     if default.__name__ == "SystemClock" and default.__module__.startswith("trio."):
         now = _time.perf_counter  # as `monotonic`: Trio asks twice in each turn of its loop
         offset = -now() + (_time.monotonic() if as_monotonic else clock.current_time())
-        members = {"__slots__": (), "current_time": lambda _clock: offset + now()}
+        members: dict[str, Any] = {"__slots__": (), "current_time": lambda _clock: offset + now()}
+        if as_monotonic and sys.platform == "linux":  # the same clock there, without a Python call
+            members["current_time"] = _time.monotonic
         object.__setattr__(clock, "__class__", type("SteadyClock", (default,), members))

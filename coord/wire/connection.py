@@ -16,6 +16,7 @@ import enum
 from collections.abc import Sequence
 from typing import Final, TypeVar
 
+import attr
 import attrs
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be
 
@@ -258,7 +259,7 @@ CLIENT_TRANSITIONS: dict[tuple[ClientState, ClientStep], ClientState] = {
 }
 
 
-@record
+@attr.s(auto_attribs=True, init=False, order=False, unsafe_hash=True)
 class Reply:
     """What the server answers to one request."""
 
@@ -268,6 +269,12 @@ class Reply:
     """0, or the code of a `ZooKeeperError`."""
     body: bytes
     """The encoded reply; empty after an error."""
+
+    def __init__(self, xid: int, zxid: int, error: int, body: bytes) -> None:
+        self.xid = xid  # written out, so that mypyc makes a C struct of the class
+        self.zxid = zxid
+        self.error = error
+        self.body = body
 
 
 @record
@@ -309,14 +316,16 @@ class ClientConnection:
         return encode_frame(jute.encode(request) + appendix)
 
     def encode_request(self, xid: int, opcode: int, record: object | None = None) -> bytes:
-        """Return the frame of a request.
+        """Return the frame of a request, whose record may be encoded already.
 
         Raises EncodeError for a record that cannot be sent, such as one over the limit, at which a
         server would close the connection.
         """
         if self._state is not ClientState.OPEN:  # a send changes no state here: save the lookup
             self._go(ClientStep.SEND)
-        body = b"" if record is None else jute.encode(record)
+        body = (
+            record if isinstance(record, bytes) else b"" if record is None else jute.encode(record)
+        )
         length = _REQUEST_HEADER_BYTES + len(body)
         if length > FRAME_BYTES_MAX:
             raise jute.EncodeError(

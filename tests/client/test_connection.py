@@ -10,17 +10,9 @@ import trio.testing
 from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
 from coord import client, jute
+from coord.client._pipeline import OUTBOX_BYTES_MAX, XID_MAX, ConnectionBroken, Pending
 from coord.client.config import ClientConfig
-from coord.client.connection import (
-    OUTBOX_BYTES_MAX,
-    XID_MAX,
-    ConnectionBroken,
-    Pending,
-    SessionConnection,
-    attach,
-    attach_read_only,
-    log_in,
-)
+from coord.client.connection import SessionConnection, attach, attach_read_only, log_in
 from coord.client.errors import ReplyLost
 from coord.client.session import Proofs, Session
 from coord.client.znodes import read_stat, read_znode

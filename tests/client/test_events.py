@@ -5,7 +5,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client._requests.watch_registry import EVENTS_MAX, Change, EventQueue
+from coord.client._requests.listeners import EVENTS_MAX, Change, EventQueue
 from coord.wire.connection import Reply
 from coord.wire.numbers import EventType, OpCode
 from tests.client.conftest import at_real_servers

@@ -1,5 +1,6 @@
 """The compiled modules: of this very source, and as good as it."""
 
+import ast
 import os
 import shutil
 import tomllib
@@ -11,6 +12,10 @@ from coord.cli.version import outdated
 from tests.support.commands import ROOT, run_python
 
 OF_SOME = {
+    "client": "connection events watches",
+    "client/recipes": "locks election",
+    "client/recipes/locking": "acquiring contender_requests layouts order",
+    "client/requests": "watch_registry",
     "consensus": "checks messages",
     "replica": "disk_reserve",
     "replica/clients": "admission back_pressure connections replies requests",
@@ -61,6 +66,20 @@ def test_every_module_is_compiled_from_its_present_source():
     missing = [name for name in names if extension_of(ROOT / name) is None]
     stale = sorted({*missing, *outdated()})
     assert not stale, f"compile again with `pip install -e '.[dev]'`: {', '.join(stale)}"
+
+
+def test_no_error_can_be_thrown_into_compiled_code_of_the_client():
+    """mypyc miscounts references there, which would crash the user's process."""
+    for source in compiled_sources():
+        nodes = (
+            list(ast.walk(ast.parse(source.read_text())))
+            if source.is_relative_to(ROOT / "coord/client")
+            else []
+        )
+        assert not any(isinstance(each, ast.AsyncFunctionDef) for each in nodes), source
+        guarded = [each for each in nodes if isinstance(each, ast.Try | ast.With)]
+        inside = [node for each in guarded for node in ast.walk(each)]
+        assert not any(isinstance(each, ast.Yield | ast.YieldFrom) for each in inside), source
 
 
 def test_the_compiled_modules_pass_the_tests_of_their_sources():

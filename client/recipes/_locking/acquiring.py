@@ -30,11 +30,12 @@ from itertools import chain
 import trio
 
 from coord import jute
+from coord.client._pipeline import Pending
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
 from coord.client._requests.steps import Flag, Run, Steps
-from coord.client.connection import Pending
 from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
+from coord.client.recipes._locking.contender_requests import created, creates
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.layouts import Contender, Kind, Layout, leaves_nothing
 from coord.client.recipes._locking.leftovers import Place
@@ -180,9 +181,8 @@ class Queue(Acquirer):
     def _join(self, place: QueuePlace, layout: Layout) -> Steps[Listing]:
         """Create the znodes of a place; return a listing with all contenders ahead of them."""
         calls, view = self.calls, place.view
-        acl, flag = calls.default_acl, CreateFlag.EPHEMERAL_SEQUENTIAL
         names = layout.names(self.kind, place.marker, place.session.id)
-        requests = [CreateRequest(f"{self.parent}/{name}", self.data, acl, flag) for name in names]
+        paths = [f"{self.parent}/{name}" for name in names]
         is_one_of_many = self.kind == "read" and len(view.places) > FEW
         is_listed = False
         while not place.path:
@@ -190,18 +190,21 @@ class Queue(Acquirer):
                 behind = Pending(OpCode.EXISTS, ExistsRequest(self.parent, watch=False))
             else:
                 behind = view.question(is_busy=self.queues.busy == self.parent)
-            before = []
+            write = creates(calls, paths, self.data)
+            requests = [write, behind]
             if self.queues.may_be_missing(self.parent):
-                before.append(parent_create(calls, self.parent, container=layout.container))
+                requests.insert(0, parent_create(calls, self.parent, container=layout.container))
             try:
-                yield from _creating(calls, place, requests, (), before, behind)
+                yield from calls.exchanging(requests, place.session)
+                made, place.token = created(calls, write, paths)
             except _SETBACKS as error:
                 yield partial(_recover, calls, place, type(error), container=layout.container)
             else:
+                place.path, place.twins = made[0], tuple(made[1:])
                 is_listed = behind.error == 0 and (
                     not is_one_of_many or view.follows_on(place, read_stat(behind.reply.body).czxid)
                 )
-        if len(place.paths) < len(requests):
+        if len(place.paths) < len(paths):
             raise Displaced  # the reply was lost, and somebody has deleted a part since
         listing = yield from view.listed(again=not is_listed)
         is_older = is_one_of_many and is_listed and listing.zxid < place.token
@@ -363,24 +366,13 @@ async def create(
     also: further writes of the same multi. If one of them fails, this raises MultiFailed.
     before, behind: requests that travel along. Their errors are ignored.
     """
-    await Run(_creating(calls, place, requests, also, before, behind)).finish()
-
-
-def _creating(
-    calls: Calls,
-    place: Place,
-    requests: Sequence[CreateRequest],
-    also: Sequence[MultiOperation],
-    before: Sequence[Pending],
-    behind: Pending | None,
-) -> Steps[None]:
     main, *twins = requests
     writes = [MultiOperation(OpCode.CREATE2, main)]
     writes += [MultiOperation(OpCode.CREATE, each) for each in twins]
     writes += also
     is_multi = len(writes) > 1
     write = multi.pending(*writes) if is_multi else Pending(OpCode.CREATE2, main)
-    yield from calls.exchanging(
+    await calls.exchange_all(
         [*before, write, behind] if behind else [*before, write], place.session
     )
     answer = write.decoded(None, calls.user_path)

@@ -97,7 +97,8 @@ class Sweep:
             path = self._calls.user_path(self._place.parent)
             _log.warning(
                 "cannot delete the znodes that go-zookeeper's clients have abandoned below %s:"
-                " %r. They may block the lock until their sessions end",
+                " %r. They may block the lock until their sessions end: let this client delete"
+                " there, or delete them with `coord rm`",
                 path,
                 error,
             )

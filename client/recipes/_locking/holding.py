@@ -206,7 +206,7 @@ class BaseHold(Curated):
 
     async def _given_back(self) -> None:
         """Wait until the body has ended and the znode is gone."""
-        await self._place.done.wait()
+        await self._place.done()
 
     def _block(self) -> "HoldBlock[Self]":
         """Return the block that runs the body, releases the place, and reports any loss."""
@@ -219,6 +219,11 @@ class BaseHold(Curated):
             yield from self._leaving(error, has_begun=False)
             raise
         return self
+
+    def _begin_in_task(self) -> None:
+        """Put the current task, which runs the body, into the body's scope."""
+        self._body = trio.lowlevel.current_task()
+        self._scope.__enter__()
 
     def _leaving(self, error: BaseException | None, *, has_begun: bool = True) -> Steps[None]:
         """Release the place after a body that has raised `error`; raise LockLost after a loss."""
@@ -300,8 +305,7 @@ class HoldBlock(Generic[AnyHold]):
 
     async def __aenter__(self) -> AnyHold:
         held = await self.entry.finish()
-        held._body = trio.lowlevel.current_task()
-        held._scope.__enter__()
+        held._begin_in_task()
         return held
 
     async def __aexit__(

@@ -11,14 +11,14 @@ deletes nothing: the client that resumes its session releases what it held.
 
 from contextlib import suppress
 from functools import partial
+from typing import Final
 
-import attrs
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
+from coord.client._pipeline import Pending
 from coord.client._requests.calls import Calls, once_permitted
 from coord.client._requests.steps import Flag, Run, Steps, Timers
-from coord.client.connection import Pending
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes._locking.layouts import is_of_a_hold
 from coord.client.recipes._locking.local_waiters import Turn
@@ -26,7 +26,6 @@ from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._writes import multi
 from coord.client.session import Session
 from coord.client.znodes import Znode
-from coord.frozen import define
 from coord.wire.errors import (
     AuthFailed,
     BadVersion,
@@ -38,38 +37,41 @@ from coord.wire.errors import (
 from coord.wire.numbers import OpCode
 from coord.wire.requests import GetEphemeralsRequest
 
-PATIENCE_SECONDS = 1.0
+PATIENCE_SECONDS: Final = 1.0
 """How long a task waits for its znode to be deleted; at most a third of the session timeout."""
 
 _log = LibraryLog("recipes.leftovers")
 
 
-@define(eq=False)
 class Place:
     """A znode by which this client waits for something or holds it. It may not exist yet."""
 
-    session: Session
-    parent: str
-    marker: str
-    """A random id in its name, by which the client finds it after a lost reply."""
-    path: str = ""
-    """Empty until the servers' sequence number is known."""
-    twins: tuple[str, ...] = ()
-    """The znodes by which other libraries see it. They are created and deleted with it."""
-    is_owned: bool = True
-    """Whether the session owns it: the znode is ephemeral."""
-    token: int = 0
-    """The zxid at which the place was taken: greater than that of every earlier place."""
-    turn: Turn | None = None
-    """Keeps this client's other tasks from the same lock until the release (`local_waiters`)."""
-    presence: Presence = attrs.field(factory=Presence, init=False)
-    """Knows whether somebody else has deleted it, once it is watched."""
-    is_unwanted: bool = attrs.field(default=False, init=False)
-    """Whether its release has begun. A hold then reports that it has ended."""
-    done: trio.Event = attrs.field(factory=trio.Event, init=False)
-    """Set when it is gone, or when the janitor has given up."""
-    was_missing: bool = attrs.field(default=False, init=False)
-    """Whether it had gone before the janitor deleted it."""
+    def __init__(
+        self, session: Session, parent: str, marker: str, path: str = "", *, is_owned: bool = True
+    ) -> None:
+        self.session = session
+        self.parent = parent
+        self.marker = marker
+        """A random id in its name, by which the client finds it after a lost reply."""
+        self.path = path
+        """Empty until the servers' sequence number is known."""
+        self.twins: tuple[str, ...] = ()
+        """The znodes by which other libraries see it. They are created and deleted with it."""
+        self.is_owned = is_owned
+        """Whether the session owns it: the znode is ephemeral."""
+        self.token = 0
+        """The zxid at which the place was taken: greater than that of every earlier place."""
+        self.turn: Turn | None = None
+        """Keeps this client's other tasks from the same lock until the release."""
+        self.presence = Presence()
+        """Knows whether somebody else has deleted it, once it is watched."""
+        self.is_unwanted = False
+        """Whether its release has begun. A hold then reports that it has ended."""
+        self.is_done = False
+        """Whether it is gone, or the janitor has given up."""
+        self.was_missing = False
+        """Whether it had gone before the janitor deleted it."""
+        self._done: trio.Event | None = None
 
     @property
     def name(self) -> str:
@@ -90,7 +92,17 @@ class Place:
     def finish(self) -> None:
         """Record that it is gone, or that the janitor has given up."""
         self.presence.close()
-        self.done.set()
+        self.is_done = True
+        if self._done is not None:
+            self._done.set()
+
+    async def done(self) -> None:
+        """Wait until it is gone, or the janitor has given up."""
+        if self.is_done:
+            await trio.lowlevel.checkpoint()
+        else:
+            self._done = self._done or trio.Event()
+            await self._done.wait()
 
     def usual_delete(self) -> Pending | None:
         """Return one request that will probably delete it, if any. Else `take_away` does."""
@@ -126,7 +138,6 @@ class Place:
         return [name for name in names if self.marker in name]
 
 
-@define(eq=False)
 class SharedName(Place):
     """A place whose path other clients use too, so only its content shows whose it is."""
 
@@ -154,7 +165,7 @@ class Janitor:
     def __init__(self, calls: Calls, nursery: trio.Nursery) -> None:
         self._calls = calls
         self._nursery = nursery
-        self._timers = Timers(nursery)
+        self.timers = Timers(nursery)
         self._leaving: dict[Place, None] = {}
         self._is_stuck = False
         """Whether the latest try has timed out. Tasks then do not wait until one has succeeded."""
@@ -173,8 +184,8 @@ class Janitor:
         """Take the steps of `remove`."""
         place.is_unwanted = True
         place.presence.then = None
-        if place.done.is_set() or place in self._leaving:
-            return place.done.is_set()
+        if place.is_done or place in self._leaving:
+            return place.is_done
         self._leaving[place] = None
         loop, is_first = self._calls.loop, True
         try:
@@ -186,9 +197,9 @@ class Janitor:
                 is_first, ended = False, Flag(is_shielded=True)
                 connection.post(delete)
                 delete.when_settled(wake := ended.set)
-                self._timers.add(until, wake)
+                self.timers.add(until, wake)
                 yield ended
-                self._timers.discard(wake)
+                self.timers.discard(wake)
                 if delete.error == 0 and multi.is_applied(delete):
                     self._forget(place)
                     return True
@@ -199,10 +210,10 @@ class Janitor:
             is_first = False
             yield attempt
         finally:
-            if not place.done.is_set():
+            if not place.is_done:
                 self._is_stuck = True
                 self.remove_soon(place, is_first=is_first)
-        return place.done.is_set()
+        return place.is_done
 
     def remove_soon(self, place: Place, *, is_first: bool = True) -> None:
         """Have a znode deleted in the background. is_first: no delete has been sent yet."""
@@ -216,9 +227,9 @@ class Janitor:
         lasting = [each for each in self._leaving if not each.is_owned or each.session.is_exported]
         try:
             for place in list(self._leaving):
-                await place.done.wait()
+                await place.done()
         finally:
-            for where in (each.path or each.parent for each in lasting if not each.done.is_set()):
+            for where in (each.path or each.parent for each in lasting if not each.is_done):
                 _log.warning(
                     "the znode %s stays behind, because the client closed before it could delete"
                     " it: delete it with `coord rm` if it blocks other clients",

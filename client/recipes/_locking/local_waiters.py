@@ -12,9 +12,7 @@ the holder's child task asks for the same lock, the task waits and a warning nam
 import math
 from collections import OrderedDict
 from collections.abc import Iterator
-from contextlib import AbstractContextManager
 
-import attrs
 import trio
 
 from coord.client._diagnosis import standstill
@@ -22,7 +20,6 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.self_deadlock import ASKER, PARENTS, Asker, TrioAsker, note_parent
 from coord.client._requests.steps import Flag, Run, Steps
 from coord.client.errors import WouldBlock
-from coord.frozen import define
 
 _log = LibraryLog("recipes.lines")
 
@@ -47,17 +44,17 @@ def _warn_of_wait(path: str, holder: Asker, waiter: Asker) -> None:
         )
 
 
-@define(eq=False)
 class _Line:
-    turns: "dict[Turn, None]" = attrs.field(factory=dict)
-    waiting: "OrderedDict[Turn, Flag]" = attrs.field(factory=OrderedDict)
-    """The turns that are not through yet, in order of arrival."""
-    writer: "Turn | None" = None
-    """The turn that is through and alone."""
-    by_asker: "dict[int, list[Turn]]" = attrs.field(factory=dict)
-    """The same turns by `Asker.key`: thousands of tasks may stand in line."""
-    watching: trio.CancelScope | None = None
-    notes: dict[str, list[str]] = attrs.field(factory=dict)
+    def __init__(self) -> None:
+        self.turns: dict[Turn, None] = {}
+        self.waiting: OrderedDict[Turn, Flag] = OrderedDict()
+        """The turns that are not through yet, in order of arrival."""
+        self.writer: Turn | None = None
+        """The turn that is through and alone."""
+        self.by_asker: dict[int, list[Turn]] = {}
+        """The same turns by `Asker.key`: thousands of tasks may stand in line."""
+        self.watching: trio.CancelScope | None = None
+        self.notes: dict[str, list[str]] = {}
 
     def admits(self, turn: "Turn") -> bool:
         """Let a turn through, unless it must wait for the writer; return whether it is through."""
@@ -100,21 +97,19 @@ class _Line:
                 behind[False].update(keys if turn.is_alone else ())
 
 
-@define(eq=False)
-class Turn(AbstractContextManager["Turn"]):
+class Turn:
     """One task's position in a line, until `leave` or the end of a `with` block."""
 
-    _lines: dict[str, _Line]
-    _path: str
-    asker: Asker
-    is_alone: bool
-    is_through: bool = False
-    """Whether its wait in the line is over."""
-    has_joined: bool = False
-    """Whether it has its place in the queue at the servers."""
-    is_named: bool = False
-    """Whether the log has said that another task waits for it."""
-    parents: tuple[int, ...] = attrs.field(factory=PARENTS.get, init=False)
+    def __init__(self, lines: dict[str, _Line], path: str, asker: Asker, *, is_alone: bool) -> None:
+        self._lines, self._path = lines, path
+        self.asker, self.is_alone = asker, is_alone
+        self.is_through = False
+        """Whether its wait in the line is over."""
+        self.has_joined = False
+        """Whether it has its place in the queue at the servers."""
+        self.is_named = False
+        """Whether the log has said that another task waits for it."""
+        self.parents = PARENTS.get()
 
     @property
     def notes(self) -> dict[str, list[str]]:
@@ -125,6 +120,9 @@ class Turn(AbstractContextManager["Turn"]):
         """Record that it has its place at the servers, and admit the readers behind it."""
         self.has_joined = True
         self._lines[self._path].move_up()
+
+    def __enter__(self) -> "Turn":
+        return self
 
     def __exit__(self, *_exception: object) -> None:
         self.leave()
@@ -172,7 +170,7 @@ class Lines:
         if wait and line.turns and line.watching is None:
             line.watching = trio.CancelScope()
             trio.lowlevel.spawn_system_task(line.watch, path, line.watching)
-        turn = Turn(self._lines, path, asker, alone)
+        turn = Turn(self._lines, path, asker, is_alone=alone)
         line.turns[turn] = None
         line.by_asker.setdefault(asker.key, []).append(turn)
         if line.waiting or not line.admits(turn):

@@ -4,7 +4,6 @@ The lowest number is first. A writer waits for all contenders ahead of it, and a
 writers. Those are its *blockers*.
 """
 
-import math
 from bisect import bisect_left
 from collections.abc import Collection, Iterator, Sequence
 
@@ -23,8 +22,8 @@ class Listing:
         self.queue, self.foreign, self.others = sort_names(names) if names else ([], [], set())
         """The contenders in their order, those of them that are not in our own layout, and the
         names that belong to no contender."""
-        self.zxid: float = math.inf
-        """That of the last change that it shows, if known."""
+        self.zxid = 1 << 63
+        """That of the last change that it shows; above every zxid if unknown."""
         self._writers: list[Contender] | None = None
         self._sorted: list[str] | None = None
 

@@ -11,8 +11,8 @@ from typing import Any
 import attrs
 
 from coord import jute
+from coord.client._pipeline import Decode, Pending
 from coord.client._requests.calls import Calls
-from coord.client.connection import Decode, Pending
 from coord.client.errors import BLOCK_ENDED, LockLost, refusal
 from coord.client.session import Session
 from coord.client.transactions import Guard

@@ -13,73 +13,75 @@
    until the sweep is done. Either way the lock passes with the first round trip.
 """
 
-from collections.abc import Callable
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import partial
+from typing import Final
 
-import attrs
 import trio
 
-from coord import jute
+from coord.client._pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client._requests.steps import Steps
-from coord.client._requests.watch_registry import WatchSet
-from coord.client.connection import Pending
+from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import ClientClosed
 from coord.client.recipes._locking import go_strays
+from coord.client.recipes._locking.contender_requests import deletes, read_children
 from coord.client.recipes._locking.layouts import SWEEPS, Contender, Kind, is_doubtful
 from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._writes import multi
 from coord.client.session import Session
 from coord.client.znodes import read_stat
-from coord.frozen import define
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode, ZooKeeperError
 from coord.wire.numbers import CreateFlag, EventType, OpCode, WatcherType
-from coord.wire.requests import DeleteRequest, ExistsRequest, GetChildren2Reply, GetChildren2Request
+from coord.wire.requests import DeleteRequest, ExistsRequest, GetChildren2Request
 
-PAUSE_SECONDS = 0.1
+PAUSE_SECONDS: Final = 0.1
 """The patrol waits this long before it watches an heir, and after a long listing or a sweep."""
 
-REST_SECONDS = 1.0
+REST_SECONDS: Final = 1.0
 """A holder that has an heir begins its patrol within this time. Most holds have ended by then."""
 
-PATROLLED_PER_SECOND = 100
+PATROLLED_PER_SECOND: Final = 100
 """The patrol pauses longer in a long queue, so that it lists this many contenders a second."""
 
-FEW = 8
+FEW: Final = 8
 """With more contenders than this a listing is long: a client avoids asking for one each time."""
 
-KNOWN_SECONDS = 1.0
+KNOWN_SECONDS: Final = 1.0
 """For this long after a join, the client assumes that the servers have not reaped the parent."""
 
-_NO_LISTING = Listing(())
+_NO_LISTING: Final = Listing(())
 
 
-@define(eq=False)
 class QueuePlace(Place):
     """A contender of this client."""
 
-    view: "QueueView" = attrs.field(kw_only=True)
-    kind: Kind = attrs.field(kw_only=True)
-    was_janitor_idle: bool = attrs.field(kw_only=True)
-    """Whether the client was deleting no znode when this place joined: no change is its own."""
-    _has_looked: bool = attrs.field(default=False, init=False)
-    """Whether it has done its duty by rule 4, or has none."""
-    _has_tried: bool = attrs.field(default=False, init=False)
-    """Whether `usual_delete` was asked."""
-    _has_asked_heir: bool = attrs.field(default=False, init=False)
+    def __init__(self, view: "QueueView", marker: str, kind: Kind) -> None:
+        super().__init__(view.session, view.parent, marker)
+        self.view = view
+        self.kind: Kind = kind
+        self._was_janitor_idle = view.janitor.is_idle
+        """Whether the client was deleting no znode when this place joined: no change is its own."""
+        self._contender: Contender | None = None
+        self._has_looked = False
+        """Whether it has done its duty by rule 4, or has none."""
+        self._has_tried = False
+        """Whether `usual_delete` was asked."""
+        self._has_asked_heir = False
 
     @property
     def contender(self) -> Contender:
         """The contender as a listing shows it."""
-        return Contender.named(self.name, self.kind)
+        if self._contender is None or not self.path.endswith(self._contender.name):
+            self._contender = Contender.named(self.name, self.kind)
+        return self._contender
 
     @property
     def has_seen_change(self) -> bool:
         """Whether another client has changed the queue since the latest listing."""
-        return self.was_janitor_idle and self.view.has_changed
+        return self._was_janitor_idle and self.view.has_changed
 
     def is_in(self, listing: Listing) -> bool:
         """Whether a listing has its znode and all its twins."""
@@ -96,13 +98,13 @@ class QueuePlace(Place):
         if view.sweeps and not view.staying:
             if heir := view.heir_of(self):
                 self._has_asked_heir = self.kind != "read"
-                return multi.deletes(self.paths, heir) if self._has_asked_heir else None
+                return deletes(self.paths, heir) if self._has_asked_heir else None
             if view.may_have_strays:
                 return None
             self._has_looked = True
         if not self.twins:
             return Pending(OpCode.DELETE, DeleteRequest(self.path, -1))
-        return multi.deletes(self.paths)
+        return deletes(self.paths)
 
     async def take_away(self, calls: Calls) -> None:
         """Delete it (rule 4); raise NoNode when it is missing."""
@@ -128,7 +130,7 @@ class QueuePlace(Place):
         if self._has_asked_heir:
             pass  # in vain: the heir has left
         elif heir := view.heir_of(self):
-            before = [multi.deletes(self.paths, heir)]
+            before = [deletes(self.paths, heir)]
             if self.kind != "read":  # a reader's heir may be leaving at the same moment
                 await calls.exchange_all(before, self.session)
                 if multi.is_applied(before.pop()):
@@ -152,7 +154,9 @@ class QueuePlace(Place):
         if self.path != sentry or not view.heir_of(self):
             return False
         # The lock is taken again anyway, so the block need not wait for the rest.
-        view.janitor.remove_soon(Place(self.session, self.parent, self.marker, sentry, twins))
+        rest = Place(self.session, self.parent, self.marker, sentry)
+        rest.twins = twins
+        view.janitor.remove_soon(rest)
         return True
 
     def finish(self) -> None:
@@ -164,18 +168,9 @@ class QueuePlace(Place):
 class QueueView:
     """One queue, as one session sees it while it has contenders there."""
 
-    def __init__(
-        self,
-        queues: "Queues",
-        session: Session,
-        parent: str,
-        *,
-        sweeps: bool,
-        ended: Callable[[], object],
-    ) -> None:
-        self._calls, self._nursery, self.janitor = queues.calls, queues.nursery, queues.janitor
-        self._session, self._parent, self._ended = session, parent, ended
-        self._patrol_later = queues.patrol_later
+    def __init__(self, queues: "Queues", session: Session, parent: str, *, sweeps: bool) -> None:
+        self._queues, self._calls, self.janitor = queues, queues.calls, queues.janitor
+        self.session, self.parent = session, parent
         self.sweeps = sweeps
         self.places: dict[QueuePlace, None] = {}
         self.staying: dict[QueuePlace, None] = {}
@@ -197,23 +192,25 @@ class QueueView:
         self._czxid = 0
         self._next_number: int | None = None
         self._patrolling: trio.CancelScope | None = None
+        self._lock: trio.Lock | None = None
 
-    @cached_property
+    @property
     def _looking(self) -> trio.Lock:
         """Held while a contender lists or sweeps for all. Most views never need it."""
-        return trio.Lock()
+        self._lock = self._lock or trio.Lock()
+        return self._lock
 
     def question(self, *, is_busy: bool = False) -> Pending:
         """Return the request for a listing. In a busy queue, a watch would only fire at once."""
         self._has_watch = not is_busy
-        watch = not is_busy and self._calls.watches.arms(self._parent, WatcherType.CHILDREN)
-        request = GetChildren2Request(self._parent, watch)
+        watch = not is_busy and self._calls.watches.arms(self.parent, WatcherType.CHILDREN)
+        request = GetChildren2Request(self.parent, watch)
         return Pending(OpCode.GET_CHILDREN2, request, partial(self._on_listing, is_busy))
 
     def listed(self, *, again: bool, is_busy: bool = False) -> Steps[Listing]:
         """Take the steps of `listing`."""
         if again and len(self.places) == 1:  # no other contender could share the reply
-            yield from self._calls.reading([self.question(is_busy=is_busy)], self._session)
+            yield from self._calls.reading([self.question(is_busy=is_busy)], self.session)
             again = False
         if not again and self._decoded() is self._cleaned:
             return self._latest
@@ -226,7 +223,7 @@ class QueueView:
         async with self._looking:
             while True:
                 if again and self._answers == answers:
-                    await self._calls.read_all([self.question(is_busy=is_busy)], self._session)
+                    await self._calls.read_all([self.question(is_busy=is_busy)], self.session)
                 listing = self._decoded()
                 if listing is self._cleaned or await self._clean(listing):
                     self._cleaned = listing
@@ -238,7 +235,7 @@ class QueueView:
         answers = self._answers
         async with self._looking:
             if self._answers == answers:
-                await self._calls.read_all([self.question()], self._session)
+                await self._calls.read_all([self.question()], self.session)
         return list(self._decoded().marked(marker))
 
     def follows_on(self, place: QueuePlace, czxid: int) -> bool:
@@ -288,7 +285,7 @@ class QueueView:
         own = {each.name for each in self.places}
         for each in listing.behind(place.contender):
             if each.name.startswith(SWEEPS) and each.name not in own:
-                return f"{self._parent}/{each.name}"
+                return f"{self.parent}/{each.name}"
         return None
 
     def begin_leaving(self, place: QueuePlace) -> None:
@@ -308,12 +305,12 @@ class QueueView:
         if not self.places:
             self._calls.watches.forget(self._changes)
             self._changes.then = None  # or only the garbage collector would free the view
-            self._ended()
+            self._queues.forget(self)
 
     def _on_listing(self, is_busy: bool, reply: Reply) -> None:  # noqa: FBT001
         if reply.error in (0, NoNode.code):
             if not (is_busy or self._has_watch):  # a reconnect has cleared the record
-                self._calls.watches.arms(self._parent, WatcherType.CHILDREN)
+                self._calls.watches.arms(self.parent, WatcherType.CHILDREN)
             self._answers += 1
             self._reply = reply
             self._is_excused = False
@@ -332,16 +329,13 @@ class QueueView:
 
     def _decoded(self) -> Listing:
         if (reply := self._reply) is not None:
-            names: tuple[str, ...] = ()
-            self._reply, czxid = None, 0
-            if not reply.error:
-                listed = jute.decode(GetChildren2Reply, reply.body)[0]
-                names, czxid = listed.children, listed.stat.czxid
+            self._reply = None
+            names, czxid, pzxid = ([], 0, 0) if reply.error else read_children(reply.body)
             if czxid != self._czxid:
                 self._czxid, self._next_number = czxid, None
             listing = self._latest = Listing(names)
             if not reply.error:
-                listing.zxid = listed.stat.pzxid
+                listing.zxid = pzxid
             is_suspect = self.sweeps and go_strays.are_possible(listing)
             if not (is_suspect or any(map(is_doubtful, listing.foreign))):
                 self._cleaned = listing
@@ -349,7 +343,7 @@ class QueueView:
 
     async def _clean(self, listing: Listing) -> bool:
         """Take all that is no contender out of a listing; return False if it is outdated."""
-        listing.leave_out(await persistent_among(self._calls, self._parent, listing, self._session))
+        listing.leave_out(await persistent_among(self._calls, self.parent, listing, self.session))
         listed = [each for each in self.places if each.path and each.is_in(listing)]
         if not (self.sweeps and listed and go_strays.are_possible(listing)):
             return True
@@ -363,7 +357,7 @@ class QueueView:
     def _plan_patrol(self) -> None:
         if self._needs_patrol:
             if self.staying and self.heir_of(next(reversed(self.staying))):
-                self._patrol_later(self)
+                self._queues.patrol_later(self)
             else:
                 self.start_patrol()
 
@@ -371,7 +365,7 @@ class QueueView:
         """Start the patrol, if this client still has to look out for strays."""
         if self._needs_patrol:
             self._patrolling = trio.CancelScope()
-            self._nursery.start_soon(self._patrol, self._patrolling)
+            self._queues.nursery.start_soon(self._patrol, self._patrolling)
 
     async def _patrol(self, scope: trio.CancelScope) -> None:
         """Delete strays as they come: a holder that is killed cannot do it at its release."""
@@ -381,7 +375,7 @@ class QueueView:
                     await trio.sleep(PAUSE_SECONDS)
                     with WatchSet(self._calls.watches) as watched:
                         watched.expect(heir, WatcherType.DATA)
-                        if await self._calls.exists(heir, watch=True, session=self._session):
+                        if await self._calls.exists(heir, watch=True, session=self.session):
                             await watched.wait()
                 elif self._is_current and self._decoded() is self._cleaned:
                     await self._changes.wait()
@@ -425,13 +419,14 @@ class Queues:
         """Return a place that is about to join a queue. It must be given to the janitor later."""
         key = session, parent, sweeps
         if (view := self._views.get(key)) is None:
-            ended = partial(self._views.pop, key)
-            view = self._views[key] = QueueView(self, session, parent, sweeps=sweeps, ended=ended)
-        place = QueuePlace(
-            session, parent, marker, view=view, kind=kind, was_janitor_idle=self.janitor.is_idle
-        )
+            view = self._views[key] = QueueView(self, session, parent, sweeps=sweeps)
+        place = QueuePlace(view, marker, kind)
         view.places[place] = None
         return place
+
+    def forget(self, view: QueueView) -> None:
+        """Drop a view that has no place left."""
+        del self._views[view.session, view.parent, view.sweeps]
 
     def count(self, session: Session, parent: str, *, sweeps: bool) -> int:
         """Return how many places this client has in a queue."""

@@ -7,8 +7,8 @@ report which write failed, so that a recipe can decide what to do next.
 from collections.abc import Sequence
 from typing import Any
 
+from coord.client._pipeline import Pending
 from coord.client._requests.calls import Calls
-from coord.client.connection import Pending
 from coord.client.errors import MultiFailed
 from coord.client.session import Session
 from coord.client.transactions import commit as commit
@@ -55,12 +55,6 @@ async def apply(
 async def delete_all(calls: Calls, paths: Sequence[str], session: Session) -> None:
     """Like `apply` for deletes."""
     await apply(calls, *map(delete, paths), session=session)
-
-
-def deletes(paths: Sequence[str], witness: str = "") -> Pending:
-    """Return the multi with which a hold ends: it deletes znodes, provided `witness` exists."""
-    writes = [MultiOperation(OpCode.DELETE, DeleteRequest(path, -1)) for path in paths]
-    return pending(*writes, check(witness)) if witness else pending(*writes)
 
 
 def pending(*operations: MultiOperation) -> Pending:

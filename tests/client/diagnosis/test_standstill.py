@@ -44,7 +44,7 @@ def test_trio_counts_as_blocked_only_while_it_runs_a_task(monkeypatch, is_idle):
     monkeypatch.setattr("coord.client._diagnosis.standstill.monotonic", lambda: 0)
     monkeypatch.setattr("coord.client._diagnosis.standstill.line_of", lambda thread: "line 7")
     lookout, is_over = Lookout(), iter([False, False, True])
-    lookout._is_needed = True
+    lookout.is_needed = True
     lookout._over = SimpleNamespace(wait=lambda seconds: next(is_over))
     lookout.before_io_wait(0)
     lookout.after_io_wait(0)

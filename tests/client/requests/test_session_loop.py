@@ -10,8 +10,8 @@ import trio.testing
 
 from coord import client
 from coord.client import State
+from coord.client._pipeline import Pending
 from coord.client.client import running
-from coord.client.connection import Pending
 from coord.wire.numbers import OpCode
 from coord.wire.requests import SyncRequest
 from tests.client.waiting import States, is_waited_for, leave, says_nothing, until_quiet

@@ -7,7 +7,9 @@ import trio
 import trio.testing
 
 from coord import client, jute
-from coord.client._requests.watch_registry import EventQueue, WatchRegistry, WatchSet
+from coord.client._requests.listeners import EventQueue
+from coord.client._requests.watch_registry import WatchRegistry
+from coord.client._requests.watch_set import WatchSet
 from coord.client.watches import Iteration
 from coord.wire.connection import ClientConnection, Reply
 from coord.wire.frames import encode_frame, encode_notification

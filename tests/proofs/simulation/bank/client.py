@@ -66,10 +66,10 @@ def a_waiter_does_not_watch_its_own_znodes(patch: pytest.MonkeyPatch) -> None:
     """It enters when its blockers have gone, although `resign_to` has deleted its znode."""
     kept = acquiring._Wait.for_all
 
-    async def for_all(wait, blockers, until: float) -> bool:
+    def for_all(wait, blockers, until: float):
         own, wait._place.presence = wait._place.presence, Unwatched()
         try:
-            return await kept(wait, blockers, until)
+            return (yield from kept(wait, blockers, until))
         finally:
             wait._place.presence = own
 

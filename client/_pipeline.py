@@ -1,0 +1,423 @@
+"""The requests of one connection, from their encoding to their replies.
+
+Servers answer in the order of the requests, so a reply belongs to the oldest one that has none.
+`connection` has the tasks that move the bytes.
+"""
+
+import os
+import sys
+from collections import deque
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from typing import Any, Final, NoReturn
+
+import trio
+from mypy_extensions import mypyc_attr
+
+from coord import jute
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._inputs.arguments import refuse_odd_request
+from coord.client._parking import park
+from coord.client.errors import ReplyLost, refusal
+from coord.client.session import Clock, Session
+from coord.jute import EncodeError
+from coord.wire.connection import ClientConnection, ClientEvent, Notification, Reply
+from coord.wire.errors import (
+    DISK_FULL_ZXID,
+    BadVersion,
+    ConnectionLoss,
+    NoChildrenForEphemerals,
+    NodeExists,
+    NoNode,
+    NotEmpty,
+    QuotaExceeded,
+    SessionExpired,
+    SessionMoved,
+)
+from coord.wire.numbers import CreateFlag, OpCode, Xid
+from coord.wire.opcodes import EXCHANGES
+from coord.wire.requests import (
+    AuthRequest,
+    CreateRequest,
+    PingRequest,
+)
+
+Decode = Callable[[bytes], Any]
+"""Decodes the body of a reply; raises ValueError if it is malformed."""
+
+
+_log = LibraryLog("pending")
+
+
+OUTBOX_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The limit of unwritten bytes: room for a few of the largest requests."""
+
+REPLY_BYTES_MAX: Final = 65 * 1024 * 1024
+"""A longer reply breaks the connection. coord sends lists of names of up to 64 MiB; ZooKeeper has
+no limit."""
+
+XID_MAX: Final = 0x7FFFFFFF
+ORDERED: Final = frozenset(
+    {OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.CREATE_TTL, OpCode.DELETE}
+    | {OpCode.SET_DATA, OpCode.SET_ACL, OpCode.MULTI, OpCode.RECONFIG, OpCode.SYNC}
+)
+"""The requests that pass through the leader. Their replies prove that the session lived there."""
+
+_PROVING: Final = ORDERED | {OpCode.PING}
+_REFUSALS: Final = (SessionExpired.code, SessionMoved.code)
+
+DECIDED: Final = frozenset(
+    {0, NoNode.code, BadVersion.code, NoChildrenForEphemerals.code, NodeExists.code, NotEmpty.code}
+)
+"""Results that show that an ORDERED request went through the leader. Other errors are no proof."""
+
+
+class ConnectionBroken(Exception):  # noqa: N818  (named after what happened)
+    """The connection is unusable."""
+
+
+class NotSent(Exception):  # noqa: N818  (named after what happened)
+    """The request was not carried out, so the next connection may send it."""
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Pending:
+    """A request and, later, its outcome."""
+
+    __slots__ = ("_outcome", "_wake", "opcode", "request", "sent_at", "size", "then", "zxid")
+
+    def __init__(
+        self, opcode: OpCode, request: object, then: Callable[[Reply], None] | None = None
+    ) -> None:
+        self.opcode = opcode
+        self.request = request
+        self.then = then
+        """Called with the reply before the reader handles any later reply or event."""
+        self.sent_at = 0.0
+        """When it was sent, by the client's clock."""
+        self.size = 0
+        self.zxid = 0
+        """The last zxid that the client had seen when it sent the request."""
+        self._outcome: Reply | Exception | None = None
+        self._wake: Callable[[], object] | None = None
+
+    def settled(self) -> Coroutine[Any, Any, None]:
+        """Wait for the outcome. After a cancellation the reply is ignored."""
+        return park(self)
+
+    def when_settled(self, function: Callable[[], object] | None) -> None:
+        """Set the function to call at the outcome, instead of waking a task."""
+        self._wake = function
+
+    @property
+    def reply(self) -> Reply:
+        """The reply. Raises the reason if there is none."""
+        outcome = self._outcome
+        if type(outcome) is Reply:
+            return outcome
+        assert isinstance(outcome, Exception)
+        raise outcome
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the request has an outcome."""
+        return self._outcome is not None
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the connection broke after it was sent and before the reply came."""
+        return isinstance(self._outcome, ReplyLost)
+
+    @property
+    def loss(self) -> ReplyLost | None:
+        """The error of a request whose reply was lost."""
+        return self._outcome if isinstance(self._outcome, ReplyLost) else None
+
+    @property
+    def is_unsent(self) -> bool:
+        """Whether the connection broke before it was sent."""
+        return isinstance(self._outcome, NotSent)
+
+    @property
+    def error(self) -> int | None:
+        """0, an error code, ConnectionLoss's code for a lost reply, or None without a reply."""
+        if isinstance(self._outcome, Reply):
+            return self._outcome.error
+        return ConnectionLoss.code if self.is_lost else None
+
+    @property
+    def path(self) -> str:
+        """The znode it is about; "" where there is none, or several."""
+        return getattr(self.request, "path", None) or ""
+
+    @property
+    def ephemerals(self) -> list[str]:
+        """The paths of the ephemeral znodes that the request creates, except sequential ones."""
+        parts = getattr(self.request, "operations", (self,))
+        made = [part.request for part in parts if isinstance(part.request, CreateRequest)]
+        return [request.path for request in made if request.flags == CreateFlag.EPHEMERAL]
+
+    def settle(self, outcome: Reply | Exception) -> None:
+        """Set the outcome: a reply, or the reason why there will be none."""
+        self._outcome = outcome
+        if self.then is not None and isinstance(outcome, Reply):
+            self.then(outcome)
+        if self._wake is not None:
+            wake, self._wake = self._wake, None
+            wake()
+
+    def renew(self) -> None:
+        """Clear the outcome, so that the request can be sent again."""
+        self._outcome = None
+
+    def decoded(self, decode: Decode | None, own: Callable[[str], str]) -> Any:
+        """Return the decoded reply, or raise its error. `own` takes the chroot off a path."""
+        reply = self.reply
+        if reply.error:
+            # In a variable the error would form a cycle with this frame, and keep the callers'
+            # objects alive. A watch that the program has dropped must be freed at once.
+            raise self._error_of(reply, own)
+        if decode is not None:
+            return decode(reply.body)
+        record = EXCHANGES[self.opcode][1]
+        return None if record is None else jute.decode(record, reply.body)[0]
+
+    def _error_of(self, reply: Reply, own: Callable[[str], str]) -> Exception:
+        error = refusal(reply.error, self.request, own)
+        if reply.error == QuotaExceeded.code and reply.zxid == DISK_FULL_ZXID:
+            error.add_note(
+                "a server's disk is nearly full, so writes that add data are refused: run `coord"
+                " status` to see which server needs space"
+            )
+        return error
+
+    def _abandon(self, _raise_cancel: object) -> trio.lowlevel.Abort:
+        self._wake = None
+        _log.debug(
+            "%s %s was cancelled after it was sent, so its reply will be ignored",
+            self.opcode.name.lower(),
+            self.path,
+        )
+        return trio.lowlevel.Abort.SUCCEEDED
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Pipeline:
+    """The requests that were sent on one stream, or are about to be, and have no reply."""
+
+    def __init__(
+        self,
+        stream: trio.abc.Stream,
+        zxid: int,
+        in_flight: int,
+        clock: Clock,
+        on_event: Callable[[Notification], None],
+    ) -> None:
+        self.zxid = zxid
+        """The last zxid seen; 0: none since the session began."""
+        self.session: Session | None = None
+        """The session that this connection serves; None before the handshake."""
+        self.lost: str | None = None
+        """Why the connection ended; None while it lives."""
+        self.stream = stream
+        self._in_flight = in_flight
+        self._clock = clock
+        self._on_event = on_event
+        self._wire = ClientConnection(REPLY_BYTES_MAX)
+        self._xid = 0
+        self._last_ordered_zxid = zxid
+        """The zxid of the last reply, not counting pings, which may overtake other replies."""
+        self._pending: deque[Pending] = deque()
+        self._pings: deque[Pending] = deque()
+        self._auths: deque[Pending] = deque()
+        self._outbox: list[bytes] = []
+        self._outbox_bytes = 0
+        self._unsent = 0
+        self._wake_writer = trio.Event()
+        self._is_writing = False
+        self._is_taking = False
+        self._afterwards: deque[Callable[[], None]] = deque()
+        self.refused = ""
+        """Why the server refused a credential, after which it closes the connection; else ""."""
+
+    def _settle_all(self) -> None:
+        sent = len(self._pending) - self._unsent
+        for number, pending in enumerate(self._pending):
+            pending.settle(self._loss_of(pending) if number < sent else NotSent())
+        for pending in (*self._pings, *self._auths):
+            pending.settle(self._loss_of(pending))
+        self._pending.clear()
+        self._pings.clear()
+        self._auths.clear()
+
+    def _loss_of(self, pending: Pending) -> ReplyLost:
+        if self.session is not None:
+            self.session.doubts.update(pending.ephemerals)
+        # Requests run in order. So if this one ran, its zxid is above that of the last reply.
+        lost = ReplyLost(max(pending.zxid, self._last_ordered_zxid), self.session)
+        lost.reason = self.refused
+        return lost
+
+    @property
+    def room(self) -> int:
+        """How many more requests may be posted now."""
+        if self.lost is not None or self._outbox_bytes >= OUTBOX_BYTES_MAX:
+            return 0
+        return self._in_flight - len(self._pending)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether it has requests that are not answered."""
+        return bool(self._pending)
+
+    def requests(self) -> Iterator[Pending]:
+        """Return the requests that wait for replies, except pings and credentials."""
+        return iter(self._pending)
+
+    def post(self, pending: Pending) -> None:
+        """Send a request, in call order. The connection must be alive.
+
+        Raises EncodeError, with nothing sent, if the request cannot be encoded.
+        """
+        frame = self._enqueue(pending)
+        if len(self._pending) == 1:  # as in Nagle's algorithm: later requests are batched
+            frame = self._write_now(frame)
+        if frame:
+            self._unsent += 1
+            self._send(frame)
+
+    def post_together(self, requests: Sequence[Pending]) -> None:
+        """Send a few requests with one write. One that cannot be encoded gets that error."""
+        is_idle, frames = not self._pending, []
+        for each in requests:
+            try:
+                frames.append(self._enqueue(each))
+            except EncodeError as error:
+                each.settle(EncodeError(*error.args))
+        data = b"".join(frames)
+        if left := self._write_now(data) if is_idle else data:
+            if len(left) == len(data):  # else any of them may have been sent
+                self._unsent += len(frames)
+            self._send(left)
+
+    def _enqueue(self, pending: Pending) -> bytes:
+        """Give a request its place among those that wait for replies; return its frame."""
+        xid = self._xid % XID_MAX + 1
+        try:
+            frame = self._wire.encode_request(xid, pending.opcode, pending.request)
+        except EncodeError:
+            try:
+                refuse_odd_request(pending.request)  # its error names the argument
+            except ValueError as error:
+                raise EncodeError(*error.args) from None
+            raise
+        self._xid = xid
+        pending.size = len(frame)
+        pending.sent_at = self._clock()
+        pending.zxid = self.zxid
+        self._pending.append(pending)
+        return frame
+
+    def post_ping(self) -> Pending:
+        """Send a ping."""
+        return self._post_aside(self._pings, Xid.PING, Pending(OpCode.PING, PingRequest()))
+
+    def post_auth(self, scheme: str, credential: bytes) -> Pending:
+        """Send a credential."""
+        request = AuthRequest(0, scheme, credential)
+        return self._post_aside(self._auths, Xid.AUTH, Pending(OpCode.AUTH, request))
+
+    def _post_aside(self, queue: deque[Pending], xid: Xid, pending: Pending) -> Pending:
+        """Send a ping or a credential. These have fixed xids, so their replies match by queue."""
+        frame = self._wire.encode_request(xid, pending.opcode, pending.request)
+        pending.sent_at = self._clock()
+        pending.zxid = self.zxid
+        queue.append(pending)
+        self._send(frame)
+        return pending
+
+    def _write_now(self, frame: bytes) -> bytes:
+        if self._is_writing or self._outbox or not isinstance(self.stream, trio.SocketStream):
+            return frame
+        if sys.platform == "win32":  # a socket is no file descriptor there
+            return frame
+        try:
+            return frame[os.write(self.stream.socket.fileno(), frame) :]
+        except OSError:
+            return frame  # the writer task meets the same error, and drops the connection
+
+    def _send(self, frame: bytes) -> None:
+        self._outbox.append(frame)
+        self._outbox_bytes += len(frame)
+        self._wake_writer.set()
+
+    def _take_all(self, data: bytes) -> bool:
+        """Handle bytes that have arrived; return whether they complete a reply or an event."""
+        items, functions = self._wire.receive(data), self._afterwards
+        self._is_taking = True
+        try:
+            for item in items:
+                self._take(item)
+        finally:
+            self._is_taking = False
+            while functions:
+                functions.popleft()()
+        return len(items) > 0
+
+    def afterwards(self, function: Callable[[], None]) -> bool:
+        """Call a function after the items that are being handled; return False if none are."""
+        if self._is_taking:
+            self._afterwards.append(function)
+        return self._is_taking
+
+    def _take(self, item: ClientEvent) -> None:
+        if type(item) is not Reply:
+            assert isinstance(item, Notification)
+            self._on_event(item)
+            return
+        xid, error = item.xid, item.error
+        queue = self._pending
+        if xid < 0:
+            queue = self._pings if xid == Xid.PING else self._auths
+        if not queue or (queue is self._pending and xid != self._oldest_xid()):
+            raise ConnectionBroken(
+                f"the server broke the protocol: it sent a reply out of order (xid {xid}). The"
+                " client reconnects; if this repeats, check any proxy between the two"
+            )
+        pending = queue.popleft()
+        if error in _REFUSALS:
+            self._refused(item, pending)
+        if item.zxid > 0:
+            self.zxid = item.zxid
+            if xid >= 0:
+                self._last_ordered_zxid = item.zxid
+        if pending.opcode in _PROVING:
+            self._prove(pending, error)
+        if not error and self.session is not None and self.session.doubts:
+            self.session.doubt_beside(pending.ephemerals)
+        pending.settle(item)
+
+    def _oldest_xid(self) -> int:
+        return (self._xid - len(self._pending)) % XID_MAX + 1
+
+    def _prove(self, pending: Pending, error: int) -> None:
+        is_ordered = pending.opcode != OpCode.PING
+        if self.session is not None and (error in DECIDED if is_ordered else not error):
+            self.session.proofs.add(pending.sent_at, ordered=is_ordered)
+
+    def _refused(self, reply: Reply, pending: Pending) -> NoReturn:
+        """Drop the connection: the session has expired or moved, and the request did not run.
+
+        The next connection sends the request again, unless its caller demanded the expired session.
+        """
+        pending.settle(NotSent())
+        if reply.error == SessionExpired.code:
+            if self.session is not None and pending.opcode != OpCode.CLOSE_SESSION:
+                self.session.end("the server says that the session has expired")
+            raise ConnectionBroken(
+                "the server says that the session has expired, so the client reconnects with a new"
+                " session: acquire locks and create ephemeral znodes again"
+            )
+        raise ConnectionBroken(
+            "the session has moved to another connection, so the client reconnects: if this"
+            " repeats, check that no second process has resumed this session"
+        )
