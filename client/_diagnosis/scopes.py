@@ -184,6 +184,7 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
         self._block = self._make()
         return await self._block.__aenter__()
 
+    @trio.lowlevel.enable_ki_protection  # or Ctrl-C before its first line would skip the exit
     async def __aexit__(
         self,
         kind: type[BaseException] | None,

@@ -157,7 +157,8 @@ class Lookout(trio.abc.Instrument):
             self._thread = threading.Thread(
                 target=self._watch_loop, name="coord lookout", daemon=True
             )
-            self._thread.start()
+            with suppress(RuntimeError):  # no thread can start, as at exit: do without the checks
+                self._thread.start()
 
     def explain(self, reason: str) -> str:
         """Return the reason, with the line that blocked Trio if one did."""

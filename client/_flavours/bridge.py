@@ -319,6 +319,11 @@ class Body:
         """Whether the body may end without a report, because its event loop may be closed."""
         return self._is_gone is not None
 
+    @property
+    def has_vanished(self) -> bool:
+        """Whether the body's event loop was closed."""
+        return self._is_gone is not None and self._is_gone()
+
     def let_go(self) -> None:
         """Drop the references to the caller's side, so that no garbage collector is needed."""
         self._on_over, self._line, self._is_gone = _nothing, _nothing, None
@@ -329,7 +334,14 @@ class Body:
             self.is_over = True
             for errand in self.errands:
                 errand.cancel()
-            self._on_over()
+            try:
+                self._on_over()
+            except RuntimeError as error:  # it would end the client, or release the hold too early
+                _log.warning(
+                    "a lock or another hold is lost, but its on_lost callback cannot run: %s."
+                    " Check the limit on threads (ulimit -u)",
+                    error,
+                )
 
     async def run(self) -> Any:
         """Wait for the body to end; return its result or raise its error."""

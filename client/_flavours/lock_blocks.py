@@ -119,7 +119,7 @@ class LockBlock(Block):
     def _on_entered(self) -> None:
         assert self._run is not None
         held, body = self._run.result, self._body
-        if held is None or held._scope.cancel_called or body.has_ended:
+        if held is None or held._scope.cancel_called or body.has_ended or body.has_vanished:
             self.hand_over()
             return
         self._held, held._on_cancel, body.then = held, self._on_cancel, self._leave

@@ -186,12 +186,14 @@ class Calls:
             except trio.Cancelled as cancelled:
                 note_wait(cancelled, f"a server to answer {len(requests)} requests", self.loop)
                 raise
-            if requests[-1].error is not None:
+            if requests[-1].error is not None and not requests[-1].is_lost:
                 return
+            # A request that the server has refused counts as unsent, even before lost ones.
             requests = [each for each in requests if each.is_unsent]
             for each in requests:
                 each.renew()
-        yield partial(self.exchange_all, requests, session)
+        if requests:
+            yield partial(self.exchange_all, requests, session)
 
     def reading(self, reads: list[Pending], session: Session) -> Steps[None]:
         """Take the steps of `read_all`."""

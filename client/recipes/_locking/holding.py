@@ -244,7 +244,7 @@ class BaseHold(Curated):
             elif not self._scope.cancelled_caught:
                 lost.add_note(
                     "the code in the block ran to its end, so its last steps may have overlapped"
-                    " with the next holder's"
+                    " with the next holder's: check their effects"
                 )
             raise lost from error
 
@@ -296,26 +296,33 @@ AnyHold = TypeVar("AnyHold", bound=BaseHold)
 
 
 class HoldBlock(Generic[AnyHold]):
-    """The `async with` block of a hold: the steps into it, the body's scope, and the steps out."""
+    """The `async with` block of a hold: the steps into it, the body's scope, and the steps out.
 
-    __slots__ = ("entry",)
+    Ctrl-C arrives only where the steps wait. Between two steps it would leave them unfinished.
+    """
+
+    __slots__ = ("_held", "entry")
 
     def __init__(self, entering: Steps[AnyHold]) -> None:
         self.entry = Run(entering)
+        self._held: AnyHold | None = None
 
+    @trio.lowlevel.enable_ki_protection
     async def __aenter__(self) -> AnyHold:
-        held = await self.entry.finish()
+        held = self._held = await self.entry.finish()
         held._begin_in_task()
         return held
 
+    @trio.lowlevel.enable_ki_protection
     async def __aexit__(
         self,
         kind: type[BaseException] | None,
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool:
-        held, left = self.entry.result, error
-        assert held is not None
+        held, self._held, left = self._held, None, error
+        if held is None:
+            return False  # it was left before, or never entered
         try:
             if held._scope.__exit__(kind, error, trace):
                 left = None

@@ -200,7 +200,8 @@ class Janitor:
                 self.timers.add(until, wake)
                 yield ended
                 self.timers.discard(wake)
-                if delete.error == 0 and multi.is_applied(delete):
+                place.was_missing = delete.error == NoNode.code
+                if place.was_missing or (delete.error == 0 and multi.is_applied(delete)):
                     self._forget(place)
                     return True
                 if not delete.is_settled:

@@ -70,3 +70,13 @@ async def test_blocking_code_is_named_when_it_costs_a_hold(autojump_clock, zk, c
             autojump_clock.jump(20)
             held.check()
     assert "trio.to_thread.run_sync" in caplog.messages[0]
+
+
+async def test_a_lock_works_if_python_starts_no_thread_for_the_lookout(zk, monkeypatch):
+    def refuse(_thread):
+        raise RuntimeError("can't create new thread at interpreter shutdown")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    async with zk.lock("/x") as held:
+        held.check()
+    assert await zk.get_ephemerals() == []

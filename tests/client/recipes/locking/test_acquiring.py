@@ -238,3 +238,20 @@ async def test_a_waiter_reads_the_znode_ahead_once_for_each_write(fake, zk, nurs
     await until_quiet()
     assert fake.requests[OpCode.EXISTS] == reads + 1
     await trio.sleep(2)
+
+
+@pytest.mark.parametrize("error", [client.SessionMoved, client.SessionExpired])
+@pytest.mark.parametrize("opcode", [OpCode.MULTI, OpCode.EXISTS], ids=["create", "watch"])
+async def test_a_contender_goes_on_if_its_session_is_refused_amid_a_pipeline(
+    fake, zk, other, nursery, opcode, error
+):
+    """The refused request has not run, and the replies to those behind it are lost."""
+    came = []
+    async with other.lock("/x"):
+        fake.cut()  # so that the holder sets its own watches now
+        await trio.sleep(1)
+        fake.refuse_next(opcode, error.code)
+        nursery.start_soon(stay, zk.lock("/x"), "next", came, 0)
+        await trio.sleep(1)
+    await trio.sleep(20)
+    assert came == ["next"]

@@ -6,8 +6,11 @@ block has ended says so, whoever asks.
 
 import copy
 import pickle
+import sys
 import threading
 from contextlib import suppress
+from functools import partial
+from pathlib import Path
 
 import pytest
 import trio
@@ -450,3 +453,45 @@ async def test_a_hold_that_comes_just_after_its_time_limit_begins_no_body(autoju
     with pytest.raises(trio.WouldBlock, match="timed out after 2 s"):
         async with with_wait_limit(2, lambda wait: LateHold()):
             pytest.fail("the body has begun")
+
+
+async def test_a_release_that_finds_the_znode_gone_reports_the_loss_at_once(fake, zk):
+    with pytest.raises(client.LockLost, match="already gone at the release"):
+        async with zk.lock("/x", layout="kazoo") as held:
+            fake.before(OpCode.DELETE, partial(fake.tree.delete, held.guard().path))
+            fake.drop_reply(OpCode.DELETE)  # after that, a retry could not tell who deleted it
+
+
+async def test_leaving_a_block_that_is_not_open_does_nothing(zk, other):
+    async with (left := zk.lock("/x")):
+        with pytest.raises(trio.WouldBlock):
+            await (refused := other.lock("/x", wait=False)).__aenter__()
+    for block in (refused, left):
+        assert not await block.__aexit__(None, None, None)
+
+
+async def test_ctrl_c_at_any_call_of_the_library_leaves_no_lock_held(fake, zk):
+    def interrupt(frame, _event, _argument):
+        nonlocal left
+        is_ours = trio.lowlevel.in_trio_task() and trio.lowlevel.current_task() is task
+        if is_ours and frame.f_code.co_filename.startswith(library) and frame not in begun:
+            begun.add(frame)
+            left -= 1
+            if not left and not trio.lowlevel.currently_ki_protected():
+                raise KeyboardInterrupt  # as Trio's signal handler does; else at a checkpoint
+
+    library, number, left = str(Path(client.__file__).parent), 0, 0
+    task, tracer = trio.lowlevel.current_task(), sys.gettrace()
+    while left <= 0:
+        left = number = number + 1
+        begun, block = set(), zk.lock("/x")
+        block._reminder = None  # it may never be entered
+        with suppress(KeyboardInterrupt):
+            sys.settrace(interrupt)
+            try:
+                async with block:
+                    pass
+            finally:
+                sys.settrace(tracer)
+        await until_quiet()
+        assert (left_by_holds(fake), zk.session.holds) == ([], set()), number

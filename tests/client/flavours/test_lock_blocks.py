@@ -1,0 +1,325 @@
+"""The lock of a thread or an asyncio task: callbacks run the usual one, and a task all others.
+
+The test stands for the caller, so that no thread decides the order.
+"""
+
+from functools import partial
+from types import SimpleNamespace
+from weakref import ref
+
+import pytest
+import trio
+from outcome import Error, Value
+
+from coord import client
+from coord.client._diagnosis.self_deadlock import TrioAsker
+from coord.client._flavours.bridge import LOOK_SECONDS, Abandoned, Body, awaited_by, is_abandoned
+from coord.client._flavours.lock_blocks import new_block
+from coord.wire.numbers import OpCode
+from tests.client import conftest
+from tests.client.cancelling import ephemerals
+from tests.client.flavours.through import ThisThread
+from tests.client.waiting import contenders, is_taken, until_quiet
+
+zk = conftest.zk  # not the one for threads that other files here have
+
+
+class Caller:
+    """Begins a block as `with` does in another thread, and keeps what it is told."""
+
+    def __init__(self, nursery, method, *, within=(), is_gone=None, **options):
+        self.thread = ThisThread(trio.lowlevel.current_trio_token(), nursery, ident=0)
+        self.entered, self.ended, self.alarms = [], [], []
+        self.body = Body(self.thread, partial(self.alarms.append, "end"), is_gone=is_gone)
+        enter = partial(method.__func__, method.__self__, options.pop("path", "/x"), **options)
+        tells = self.entered.append, self.ended.append
+        self.block = new_block(self.body, enter, tells, TrioAsker(self), within)
+        self.block.life.start()
+
+    @property
+    def has_task(self):
+        return self.thread.errands != []
+
+    async def held(self):
+        await until_quiet()
+        return self.entered[0].value
+
+    async def leave(self, error=None):
+        """End the body; return the error of the block, if any."""
+        self.body.end(Value(None) if error is None else Error(error))
+        await trio.sleep(2)
+        (outcome,) = self.ended
+        return getattr(outcome, "error", None)
+
+
+@pytest.fixture
+def call(nursery):
+    return partial(Caller, nursery)
+
+
+@pytest.mark.parametrize("name", ["lock", "read_lock", "write_lock", "lead"])
+async def test_the_usual_lock_starts_no_task(fake, zk, call, name):
+    caller = call(getattr(zk, name))
+    (await caller.held()).check()
+    assert len(contenders(fake, "/x")) == 1
+    assert await caller.leave() is None
+    assert (ephemerals(fake), caller.has_task) == ([], False)
+
+
+@pytest.mark.parametrize("is_local", [False, True], ids=["at the servers", "in the process"])
+async def test_a_wait_starts_no_task(zk, other, call, is_local):
+    async with (zk if is_local else other).lock("/x"):
+        caller = call(zk.lock)
+        await until_quiet()
+        assert caller.entered == []
+    (await caller.held()).check()
+    assert (await caller.leave(), caller.has_task) == (None, False)
+
+
+async def test_a_block_is_freed_without_the_garbage_collector(zk, call, without_collector):
+    caller = call(zk.lock)
+    kept = [ref(await caller.held()), ref(caller.block), ref(caller.body)]
+    await caller.leave()
+    del caller
+    assert [each() for each in kept] == [None] * 3
+
+
+# A task takes over on the way in.
+
+
+async def test_an_invalid_argument_is_the_error_of_the_block(zk, call):
+    caller = call(zk.lock, layout="none")
+    await until_quiet()
+    assert caller.entered == caller.ended
+    assert isinstance(caller.ended[0].error, ValueError)
+
+
+async def test_a_lock_with_a_time_limit_gives_up_in_time(zk, other, call):
+    async with other.lock("/x"):
+        caller = call(zk.lock, timeout=3)
+        await trio.sleep(4)
+        assert isinstance(caller.entered[0].error, client.TimedOut)
+
+
+async def test_instruments_see_the_requests_of_a_lock(fake, call):
+    class Requests(client.Instrument, list):
+        request = list.append
+
+    async with fake.connect(instruments=[seen := Requests()]) as zk:
+        caller = call(zk.lock)
+        await caller.held()
+        await caller.leave()
+        assert len(seen) == 4
+
+
+@pytest.mark.parametrize("mishap", ["drop_reply", "drop_request"])
+async def test_a_task_finishes_a_join_whose_reply_is_lost(fake, zk, call, mishap):
+    getattr(fake, mishap)(OpCode.MULTI)
+    caller = call(zk.lock)
+    await trio.sleep(1)
+    (await caller.held()).check()
+    assert len(contenders(fake, "/x")) == 1
+    assert await caller.leave() is None
+
+
+async def test_a_caller_that_gives_up_leaves_the_queue(fake, zk, other, call):
+    async with other.lock("/x"):
+        caller = call(zk.lock)
+        await until_quiet()
+        caller.block.give_up()
+        await until_quiet()
+        assert awaited_by(caller.ended[0]) == ("waited for its turn to acquire /x",)
+        assert len(contenders(fake, "/x")) == 1
+
+
+async def test_the_loss_of_an_outer_lock_ends_the_wait_for_an_inner_one(fake, zk, other, call):
+    outer = call(zk.lock, path="/outer")
+    held = await outer.held()
+    async with other.lock("/x"):
+        waiting = call(zk.lock, within=[outer.body])
+        await until_quiet()
+        fake.tree.delete(held.guard().path)
+        await until_quiet()
+        late = call(zk.lock, within=[outer.body])
+        await until_quiet()
+        assert all(is_abandoned(each.ended[0]) for each in (waiting, late))
+        assert len(contenders(fake, "/x")) == 1
+    await outer.leave()
+
+
+async def test_a_waiter_whose_event_loop_is_closed_passes_the_lock_on_at_once(zk, other, call):
+    async with other.lock("/x"):
+        call(zk.lock, is_gone=lambda: True)
+        await until_quiet()
+    await until_quiet()
+    assert not await is_taken(other.lock("/x", wait=False))
+
+
+# A task takes over while the body runs.
+
+
+async def test_a_lost_lock_is_told_at_once_and_released_only_after_its_body(fake, zk, call):
+    caller = call(zk.lock)
+    held = await caller.held()
+    fake.tree.delete(held.guard().path)
+    await until_quiet()
+    assert caller.alarms == ["end"]
+    await trio.sleep(3)
+    assert (caller.ended, ephemerals(fake) != []) == ([], True)  # its twins are still there
+    assert isinstance(await caller.leave(), client.LockLost)
+    assert ephemerals(fake) == []
+
+
+async def test_a_body_that_cannot_be_told_of_a_loss_does_not_end_the_client(fake, zk, call, caplog):
+    def refuse():
+        raise RuntimeError("can't start new thread")
+
+    caller = call(zk.lock)
+    caller.body._on_over = refuse
+    fake.tree.delete((await caller.held()).guard().path)
+    await until_quiet()
+    assert caller.ended == []
+    assert isinstance(await caller.leave(), client.LockLost)
+    assert "can't start new thread" in caplog.text
+
+
+async def test_a_term_that_resigns_passes_on_after_its_body_and_without_an_error(fake, zk, call):
+    caller = call(zk.lead)
+    (await caller.held()).resign()
+    assert caller.alarms == ["end"]
+    await trio.sleep(3)
+    assert len(contenders(fake, "/x")) == 1
+    assert await caller.leave(Abandoned()) is None
+    assert ephemerals(fake) == []
+
+
+async def test_the_error_of_a_body_is_that_of_its_block(fake, zk, call):
+    caller, error = call(zk.lock), ZeroDivisionError()
+    await caller.held()
+    assert await caller.leave(error) is error
+    assert ephemerals(fake) == []
+
+
+async def test_the_lock_of_a_body_whose_event_loop_is_closed_is_released(fake, zk, call):
+    closed = []
+    caller = call(zk.lock, is_gone=lambda: bool(closed))
+    await caller.held()
+    closed.append(True)
+    await trio.sleep(LOOK_SECONDS + 1)
+    assert ephemerals(fake) == []
+
+
+async def test_a_long_body_of_asyncio_keeps_its_lock(fake, zk, call):
+    caller = call(zk.lock, is_gone=lambda: False)
+    held = await caller.held()
+    await trio.sleep(3 * LOOK_SECONDS)
+    held.check()
+    assert (len(caller.entered), await caller.leave(), ephemerals(fake)) == (1, None, [])
+
+
+# A task takes over on the way out.
+
+
+async def test_a_loss_that_the_release_finds_is_the_error_of_the_block(fake, zk, call):
+    caller = call(zk.lock)
+    held = await caller.held()
+    fake.before(OpCode.MULTI, partial(fake.tree.delete, held.guard().path))
+    assert "already gone at the release" in str(await caller.leave())
+    assert ephemerals(fake) == []
+
+
+async def test_a_release_whose_heir_has_left_deletes_all_its_znodes(fake, zk, other, call):
+    async with other.lock("/x"):
+        caller = call(zk.lock)
+        await until_quiet()
+    await caller.held()
+    async with fake.connect() as third:
+        heir = call(third.lock)
+        await until_quiet()
+        names = [each for each in ephemerals(fake) if fake.tree[each].owner == third.session.id]
+        fake.before(OpCode.MULTI, lambda: [fake.tree.delete(each) for each in names])
+        assert await caller.leave() is None
+        assert await zk.get_ephemerals() == []
+        assert await heir.leave() is None
+
+
+@pytest.mark.parametrize("is_hurried", [False, True])
+async def test_a_block_ends_without_the_reply_to_its_release(fake, zk, call, is_hurried):
+    caller = call(zk.lock)
+    await caller.held()
+    fake.mute = {OpCode.MULTI}
+    if is_hurried:
+        caller.thread.later(0.5, caller.block.life.stop)
+    assert await caller.leave() is None
+    fake.mute = set()
+    fake.cut()
+    await trio.sleep(1)
+    assert ephemerals(fake) == []
+
+
+# Anything, at any moment.
+
+
+class At(trio.abc.Instrument):
+    """Calls a function after the n-th step of the library's tasks."""
+
+    def __init__(self, number, function):
+        self.left, self._function = number, function
+
+    def after_task_step(self, task):
+        if not task.name.startswith("tests."):
+            self.left -= 1
+            if not self.left:
+                trio.lowlevel.current_trio_token().run_sync_soon(self._function)
+
+
+def delete_a_znode(scene):
+    ours = (path for path, node in scene.fake.tree.items() if node.owner == scene.session)
+    if path := min(ours, default=None):
+        scene.fake.tree.delete(path)
+
+
+EVENTS = {
+    "the caller gives up": lambda scene: scene.caller.block.give_up(),
+    "the connection breaks": lambda scene: scene.fake.cut(),
+    "the session expires": lambda scene: scene.fake.expire(scene.session, quietly=True),
+    "a znode is deleted": delete_a_znode,
+    "the client closes": lambda scene: scene.close.set(),
+}
+
+
+async def has_come_at(number, event, fake, call):
+    """Wait for a lock, hold it and leave; return whether the event came before the end."""
+
+    async def connected(task_status):
+        async with fake.connect() as zk:
+            task_status.started(zk)
+            await close.wait()
+
+    close = trio.Event()
+    async with trio.open_nursery() as nursery, fake.connect() as other:
+        zk = await nursery.start(connected)
+        async with other.lock("/x"):
+            caller = call(zk.lock)
+            scene = SimpleNamespace(fake=fake, session=zk.session.id, caller=caller, close=close)
+            trio.lowlevel.add_instrument(at := At(number, partial(event, scene)))
+            await until_quiet()
+            assert not any(isinstance(each, Value) for each in caller.entered), number
+        await until_quiet()
+        caller.body.end(Value(None))
+        await until_quiet()
+        trio.lowlevel.remove_instrument(at)
+        error = await caller.leave()
+        assert isinstance(error, Abandoned | client.LockLost | client.ClientClosed | None), number
+        assert (len(caller.entered), ephemerals(fake)) == (1, []), number
+        assert (zk._lines._lines, zk._queues._views) == ({}, {}), number
+        close.set()
+    return at.left <= 0
+
+
+@pytest.mark.parametrize("event", EVENTS.values(), ids=EVENTS)
+async def test_a_block_ends_and_leaves_nothing_whenever_this_comes(fake, call, event):
+    number = 1
+    while await has_come_at(number, event, fake, call):
+        number += 1
+    assert number > 20
