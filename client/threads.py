@@ -129,8 +129,8 @@ class ThreadBody:
     def end(self, outcome: Outcome[Any]) -> None:
         """Report the body's outcome to the Trio thread."""
         around = _inside.get()
-        _inside.set(tuple(each for each in around if each is not self))
-        if isinstance(outcome, Error) and any(outcome.error is each.loss for each in around):
+        _inside.set(tuple([each for each in around if each is not self]))
+        if type(outcome) is Error and any(outcome.error is each.loss for each in around):
             outcome = Error(Abandoned())
         self.body.end(outcome)
 
@@ -187,7 +187,8 @@ def _demand_bodies() -> None:
 
 
 def _bodies() -> list[Body]:
-    return [each.body for each in _around() if not each.thread.is_foreign]
+    inside = _inside.get()
+    return [each.body for each in inside if not (each.body.has_ended or each.thread.is_foreign)]
 
 
 class _Exit:
@@ -314,6 +315,8 @@ class ThreadScope(ThreadBody, Enterable):
         if self.thread.is_current:
             return False
         outcome = self._until_left()
+        if error is None and type(outcome) is Value:
+            return True
         is_expected = bridge.is_body_error(outcome, error) or is_abandoned(outcome)
         if isinstance(outcome, Error) and not is_expected:
             raise outcome.error

@@ -17,7 +17,6 @@ import trio
 from coord import client
 from coord.client import blocking, testing
 from coord.client._diagnosis import self_deadlock, standstill
-from coord.client._flavours import bridge
 from coord.client._flavours.asyncio_cancelling import Cancellation
 from coord.client._process import exit_and_fork, worker_threads
 from coord.client.testing.chance import decided_by
@@ -54,14 +53,6 @@ def test_without_trios_generator_the_kit_warns_and_seeds_the_rest(monkeypatch):
 
     monkeypatch.delattr(trio._core._run, "_r")
     assert draws() == draws()
-
-
-def test_without_trios_queue_an_interruption_is_raised_unchanged():
-    def interrupted(_function):
-        raise KeyboardInterrupt
-
-    with pytest.raises(KeyboardInterrupt):
-        bridge._wake(SimpleNamespace(run_sync_soon=interrupted), print)
 
 
 def test_without_trios_cache_of_threads_a_fork_goes_on(monkeypatch):

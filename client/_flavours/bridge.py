@@ -20,9 +20,8 @@ import select
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager
 from contextvars import Context, ContextVar, copy_context
-from functools import partial
 from queue import SimpleQueue
 from typing import Any, ClassVar, TypeVar
 
@@ -34,7 +33,7 @@ from coord.client import Answer, Held, Lease
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.self_deadlock import ASKER, Asker
-from coord.client._flavours.mailbox import Mailbox
+from coord.client._flavours.mailbox import Bell, Mailbox
 from coord.client._process.exit_and_fork import FORGETTERS, PROCESS, THREAD_NAME, notice_fork
 from coord.client.errors import FORKED, ClientClosed, ForeignUse, LockLost
 from coord.client.session import UNCONFIRMED
@@ -96,30 +95,14 @@ def refuse_green(module: str) -> None:
     )
 
 
-def _wake(token: trio.lowlevel.TrioToken, function: Callable[[], None]) -> None:
-    try:
-        token.run_sync_soon(function)
-    except BaseException:
-        # In Python 3.14 a signal handler can raise after `with` has taken Trio's lock and before
-        # the block begins. The lock would stay taken, and block all other threads.
-        with suppress(AttributeError, RuntimeError):  # the lock was not left taken
-            token._reentry_queue.lock.release()  # noqa: SLF001
-        raise
-
-
 @frozen(eq=False)
 class TrioThread:
     """A thread that runs Trio until the process ends."""
 
-    _token: trio.lowlevel.TrioToken
+    _mailbox: Mailbox
     _nursery: trio.Nursery
     _ident: int = attrs.field(factory=threading.get_ident)
     _process: int = attrs.field(factory=os.getpid)
-    _mailbox: Mailbox = attrs.field(init=False)
-
-    @_mailbox.default
-    def _new_mailbox(self) -> Mailbox:
-        return Mailbox(partial(_wake, self._token))
 
     @classmethod
     def begin(cls) -> "TrioThread":
@@ -130,10 +113,11 @@ class TrioThread:
         async def live() -> None:
             nonlocal is_running
             steady_trio(as_monotonic=True)  # for `stale_since`
+            bell = Bell()
             async with trio.open_nursery() as nursery:
-                begun.put(Value(cls(trio.lowlevel.current_trio_token(), nursery)))
+                begun.put(Value(cls(Mailbox(bell.ring), nursery)))
                 is_running = True
-                await trio.sleep_forever()
+                await bell.answer()
 
         def run() -> None:
             try:
@@ -170,7 +154,7 @@ class TrioThread:
                 "the client is closed, because Python is shutting down: make this call before the"
                 " program ends"
             )
-        if self.is_foreign:
+        if os.getpid() != self._process:
             raise ForeignUse(FORKED)
         self._mailbox.put(function, *arguments)
 
@@ -230,8 +214,9 @@ def take_back(thread: TrioThread, function: Any, outcome: Outcome[Any]) -> None:
 
 def holds_in(value: Any) -> list[Held | Lease]:
     """Return the holds in the value of a block."""
-    values = value if isinstance(value, tuple) else (value,)
-    return [each for each in values if isinstance(each, _HOLDS)]
+    if isinstance(value, tuple):
+        return [each for each in value if isinstance(each, _HOLDS)]
+    return [value] if isinstance(value, _HOLDS) else []
 
 
 def loss_in(value: Any, thread: TrioThread) -> LockLost | None:

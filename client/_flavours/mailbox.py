@@ -4,9 +4,13 @@ A wake-up is a system call, during which the caller loses the GIL. With many cal
 GIL back costs more than their requests do.
 """
 
+import socket
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from typing import NoReturn
+
+import trio
 
 
 class Mailbox:
@@ -41,3 +45,38 @@ class Mailbox:
         for _ in range(len(self._calls)):
             function, arguments = self._calls.popleft()
             function(*arguments)
+
+
+class Bell:
+    """Wakes a Trio task for one mailbox.
+
+    Trio's `run_sync_soon` costs twice as much, and takes a lock that Ctrl-C can leave taken.
+    """
+
+    def __init__(self) -> None:
+        self._inner, self._outer = socket.socketpair()
+        self._inner.setblocking(False)  # noqa: FBT003
+        self._outer.setblocking(False)  # noqa: FBT003
+        with suppress(OSError):  # on Windows the pair is a TCP connection
+            self._outer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._function: Callable[[], object] = lambda: None
+
+    def ring(self, function: Callable[[], None]) -> None:
+        """Have `answer` call the function, which must be the same each time."""
+        self._function = function
+        try:  # noqa: SIM105  (`suppress` costs as much as the rest)
+            self._outer.send(b"\0")
+        except BlockingIOError:
+            pass  # it has been rung often enough
+
+    async def answer(self) -> NoReturn:
+        """Call the function after each ring."""
+        descriptor = self._inner.fileno()
+        with self._inner, self._outer:
+            while True:
+                await trio.lowlevel.wait_readable(descriptor)
+                try:
+                    self._inner.recv(4096)
+                except BlockingIOError:
+                    continue
+                self._function()

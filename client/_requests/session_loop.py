@@ -372,11 +372,12 @@ class SessionLoop:
     def ready_for(self, count: int, session: Session) -> SessionConnection | None:
         """Return the connection if that many requests can leave together now, without a task."""
         connection = self._connection
-        if connection is None or connection.session is not session or self.instruments:
+        if connection is None or connection.session is not session or session.ended is not None:
             return None
-        if count > TOGETHER_MAX or count > connection.room or session.ended is not None:
+        if self.instruments or self._failure or self._refusal or os.getpid() != self._process:
             return None
-        return connection if self._failure is None and self.is_usable else None
+        is_here = current_trio_token() is self._trio_run
+        return connection if is_here and count <= min(TOGETHER_MAX, connection.room) else None
 
     def soon(self, function: Callable[[], None]) -> None:
         """Call a function once all replies and events that have arrived together are handled."""
@@ -459,12 +460,6 @@ class SessionLoop:
             raise ForeignUse(
                 "this client belongs to another trio.run(): call connect() again in this one"
             )
-
-    @property
-    def is_usable(self) -> bool:
-        """Whether `check_use` raises nothing."""
-        is_here = os.getpid() == self._process
-        return self._refusal is None and is_here and current_trio_token() is self._trio_run
 
     @property
     def is_forked(self) -> bool:

@@ -181,7 +181,7 @@ class BaseHold(Curated):
 
     def seconds_left(self) -> float:
         """Return how long the hold lasts if no server answers any more; 0 once lost or ended."""
-        return 0.0 if self._is_released else self._seconds_proved()
+        return 0.0 if self._place.is_unwanted else self._seconds_proved()
 
     @property
     def lost(self) -> str | None:
@@ -271,7 +271,7 @@ class BaseHold(Curated):
         return self._calls.loop.too_old()
 
     def _seconds_proved(self) -> float:
-        loop = self._calls.loop
+        loop = self._source.calls.loop
         if self._reason is not None or loop.is_forked:
             return 0.0  # a forked child has no connection that would tell it of a loss
         return max(0.0, self._deadline() - loop.clock())

@@ -36,7 +36,7 @@ import re
 from collections.abc import Iterable, Mapping
 from functools import partial
 from types import MappingProxyType
-from typing import Literal, NamedTuple, TypeVar
+from typing import Final, Literal, NamedTuple, TypeVar
 
 from coord.client.znodes import new_marker
 
@@ -54,7 +54,7 @@ _SESSION_BITS = (1 << 64) - 1
 
 _NUMBER = r"(-?\d{10,})$"
 
-SWEEPS = "c002d000"
+SWEEPS: Final = "c002d000"
 """Begins the markers of the layouts "coord" and "zk". go-zookeeper's lack it, as do those of older
 releases of this client."""
 
@@ -103,8 +103,8 @@ class Layout(NamedTuple):
     def names(self, kind: Kind, marker: str, session_id: int) -> list[str]:
         """Return the prefixes of a contender's znode and of its twins."""
         prefixes = (self.prefixes[kind], *self.twins.get(kind, ()))
-        session = session_id & _SESSION_BITS
-        return [prefix.format(marker=marker, session=session) for prefix in prefixes]
+        session = f"{session_id & _SESSION_BITS:016x}"
+        return [each.replace("{marker}", marker).replace("{session}", session) for each in prefixes]
 
     def marker(self) -> str:
         """Return a new unique marker."""
@@ -140,7 +140,7 @@ _CURATOR_TAGS: dict[str, Kind] = {
 _SORTED_BY = {"lock-": ("lock-",), "latch-": ("latch-",), "__WRIT__": ("__WRIT__", "__READ__")}
 """A tag in a twin -> the tags of Curator's contenders that sort the twin by it."""
 
-_KINDS: dict[str, Kind] = {
+_KINDS: Final[dict[str, Kind]] = {
     **_CURATOR_TAGS,
     "__lock__": "write",
     "__rlock__": "read",
@@ -150,8 +150,10 @@ _KINDS: dict[str, Kind] = {
     "upgrade-": "upgrade",
 }
 
-_OUR_LINE = re.compile(rf"\n({_OURS}-(|read-|upgrade-)(-?\d{{10,}}))(?=\n)")
-_OTHER_LINE = re.compile(rf"\n(?!{_OURS})(.+)")
+_OUR_NAME: Final = re.compile(rf"{_OURS}(?:-(|read-|upgrade-)(-?\d{{10,}})\Z)?")
+_OURS_LETTERS: Final = 49
+_TWINS: Final = ("__", "-__", "-l")
+"""How the name of a twin goes on behind the marker and the session."""
 _THEIRS = re.compile("(up__lock__|up-__WRIT__|__r?lock__|__WRIT__|__READ__|lock-|latch-)" + _NUMBER)
 _DOUBTFUL = re.compile(r"(?!_c_).*(lock|latch)-\d+")
 _LEAVES_NOTHING = re.compile(f"{_OURS}|(_c_)?({SWEEPS}|{_PLAIN})")
@@ -162,11 +164,16 @@ def sort_names(names: Iterable[str]) -> tuple[list[Contender], list[Contender], 
 
     Twins are left out.
     """
-    lines = "\n".join(("", *names, ""))  # no name has a line break; one search beats many
-    queue = [Contender(int(at), name, _KINDS[tag]) for name, tag, at in _OUR_LINE.findall(lines)]
-    foreign, others = [], set()
-    for name in _OTHER_LINE.findall(lines):
-        if found := _THEIRS.search(name):
+    queue: list[Contender] = []
+    foreign: list[Contender] = []
+    others: set[str] = set()
+    for name in names:
+        if name.startswith(SWEEPS) and name[_OURS_LETTERS:].startswith(_TWINS):
+            continue  # two of three names: spare them the patterns
+        if found := _OUR_NAME.match(name):
+            if found[2]:
+                queue.append(Contender(int(found[2]), name, _KINDS[found[1]]))
+        elif found := _THEIRS.search(name):
             foreign.append(Contender(int(found[2]), name, _KINDS[found[1]]))
         else:
             others.add(name)
@@ -185,9 +192,9 @@ def leaves_nothing(contender: Contender) -> bool:
 
 _COORD = Layout(
     {
-        "write": "{marker}-{session:016x}-",
-        "read": "{marker}-{session:016x}-read-",
-        "upgrade": "{marker}-{session:016x}-upgrade-",
+        "write": "{marker}-{session}-",
+        "read": "{marker}-{session}-read-",
+        "upgrade": "{marker}-{session}-upgrade-",
     },
     re.compile(f"^{_OURS}-(|read-|upgrade-)" + _NUMBER),
     {"": "write", "read-": "read", "upgrade-": "upgrade"},
@@ -198,7 +205,7 @@ _COORD = Layout(
 
 def _known_as(endings: Mapping[Kind, tuple[str, ...]]) -> Layout:
     """Return our own layout with twins, which end as the names of kazoo and of Curator do."""
-    begin = "{marker}-{session:016x}"
+    begin = "{marker}-{session}"
     twins = {kind: tuple(begin + ending for ending in each) for kind, each in endings.items()}
     # Curator sorts a name that it does not know against the bare numbers of its own contenders. Our
     # twins must come last there, so they begin with a letter. A name such as "00a..." would come

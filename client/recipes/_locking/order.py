@@ -27,6 +27,16 @@ class Listing:
         self._writers: list[Contender] | None = None
         self._sorted: list[str] | None = None
 
+    @property
+    def is_all_ours(self) -> bool:
+        """Whether all names are in our own layout."""
+        return not (self.foreign or self.others)
+
+    def has_all(self, parent: str, path: str, twins: tuple[str, ...]) -> bool:
+        """Whether it shows a child of `parent` and all its twins."""
+        skip = len(parent) + 1
+        return path[skip:] in self.names and all(each[skip:] in self.names for each in twins)
+
     def marked(self, marker: str) -> Iterator[str]:
         """Yield the names with this marker. Many contenders may search one listing."""
         names = self._sorted = self._sorted or sorted(self.names)

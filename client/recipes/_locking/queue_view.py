@@ -41,7 +41,7 @@ PAUSE_SECONDS: Final = 0.1
 """The patrol waits this long before it watches an heir, and after a long listing or a sweep."""
 
 REST_SECONDS: Final = 1.0
-"""A holder that has an heir begins its patrol within this time. Most holds have ended by then."""
+"""A holder that has an heir begins its patrol after this time. Most holds have ended by then."""
 
 PATROLLED_PER_SECOND: Final = 100
 """The patrol pauses longer in a long queue, so that it lists this many contenders a second."""
@@ -85,8 +85,7 @@ class QueuePlace(Place):
 
     def is_in(self, listing: Listing) -> bool:
         """Whether a listing has its znode and all its twins."""
-        skip = len(self.parent) + 1
-        return listing.names.issuperset([path[skip:] for path in self.paths])
+        return listing.has_all(self.parent, self.path, self.twins)
 
     def usual_delete(self) -> Pending | None:
         """Return the delete of a contender that need not sweep, or that has an heir (rule 4)."""
@@ -192,6 +191,8 @@ class QueueView:
         self._czxid = 0
         self._next_number: int | None = None
         self._patrolling: trio.CancelScope | None = None
+        self._is_resting = False
+        """Whether a timer will start the patrol."""
         self._lock: trio.Lock | None = None
 
     @property
@@ -306,6 +307,8 @@ class QueueView:
             self._calls.watches.forget(self._changes)
             self._changes.then = None  # or only the garbage collector would free the view
             self._queues.forget(self)
+            if self._is_resting:
+                self.janitor.timers.discard(self._start_patrol)
 
     def _on_listing(self, is_busy: bool, reply: Reply) -> None:  # noqa: FBT001
         if reply.error in (0, NoNode.code):
@@ -336,10 +339,13 @@ class QueueView:
             listing = self._latest = Listing(names)
             if not reply.error:
                 listing.zxid = pzxid
-            is_suspect = self.sweeps and go_strays.are_possible(listing)
-            if not (is_suspect or any(map(is_doubtful, listing.foreign))):
+            if listing.is_all_ours or not self._needs_cleaning(listing):
                 self._cleaned = listing
         return self._latest
+
+    def _needs_cleaning(self, listing: Listing) -> bool:
+        is_suspect = self.sweeps and go_strays.are_possible(listing)
+        return is_suspect or any(map(is_doubtful, listing.foreign))
 
     async def _clean(self, listing: Listing) -> bool:
         """Take all that is no contender out of a listing; return False if it is outdated."""
@@ -356,13 +362,15 @@ class QueueView:
 
     def _plan_patrol(self) -> None:
         if self._needs_patrol:
-            if self.staying and self.heir_of(next(reversed(self.staying))):
-                self._queues.patrol_later(self)
-            else:
-                self.start_patrol()
+            if not (self.staying and self.heir_of(next(reversed(self.staying)))):
+                self._start_patrol()
+            elif not self._is_resting:
+                self._is_resting = True
+                self.janitor.timers.add(trio.current_time() + REST_SECONDS, self._start_patrol)
 
-    def start_patrol(self) -> None:
+    def _start_patrol(self) -> None:
         """Start the patrol, if this client still has to look out for strays."""
+        self._is_resting = False
         if self._needs_patrol:
             self._patrolling = trio.CancelScope()
             self._queues.nursery.start_soon(self._patrol, self._patrolling)
@@ -408,8 +416,6 @@ class Queues:
         self._views: dict[tuple[Session, str, bool], QueueView] = {}
         self._known: set[str] = set()
         self._known_until = 0.0
-        self._resting: dict[QueueView, None] | None = None
-        """The views whose patrol begins soon; None while no task waits for that."""
         self.busy: str | None = None
         """The queue in which this client's latest join has found a long wait."""
 
@@ -432,19 +438,6 @@ class Queues:
         """Return how many places this client has in a queue."""
         view = self._views.get((session, parent, sweeps))
         return 0 if view is None else len(view.places)
-
-    def patrol_later(self, view: QueueView) -> None:
-        """Start the patrol of a view within REST_SECONDS. One task waits for all views."""
-        if self._resting is None:
-            self._resting = {}
-            self.nursery.start_soon(self._end_rest, self._resting)
-        self._resting[view] = None
-
-    async def _end_rest(self, views: dict[QueueView, None]) -> None:
-        await trio.sleep(REST_SECONDS)
-        self._resting = None
-        for view in views:
-            view.start_patrol()
 
     def may_be_missing(self, parent: str) -> bool:
         """Whether a join should bring the create of its parent along. Records the join."""

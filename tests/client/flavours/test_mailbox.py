@@ -10,7 +10,7 @@ from coord.client._flavours import bridge
 from coord.client._flavours.mailbox import Mailbox
 
 
-def test_an_interrupt_after_any_call_into_c_leaves_no_lock_of_trio_held(without_collector):
+def test_an_interrupt_after_any_call_into_c_keeps_no_other_thread_out(without_collector):
     def interrupt(_frame, event, _called):
         if event == "c_return" and next(left, None) is None:
             raise KeyboardInterrupt

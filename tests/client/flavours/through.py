@@ -20,6 +20,7 @@ import trio
 from coord import client
 from coord.client._flavours.asyncio_tasks import ASYNCIO
 from coord.client._flavours.bridge import HOME, Body, Errand, TrioThread, Visit
+from coord.client._flavours.mailbox import Mailbox
 from coord.client._flavours.proxies import Flavour, Remote
 from coord.client.threads import THREADS
 
@@ -97,7 +98,7 @@ class Through:
 async def way(kind: str) -> AsyncIterator[Detour]:
     """Have what it takes for clients of a kind: "threads" or "asyncio". Use `beside_threads`."""
     async with trio.open_nursery() as nursery:
-        thread = ThisThread(trio.lowlevel.current_trio_token(), nursery)
+        thread = ThisThread(Mailbox(trio.lowlevel.current_trio_token().run_sync_soon), nursery)
         if kind == "threads":
             yield Detour(THREADS, thread, KeyboardInterrupt, lambda call: call())
         else:

@@ -19,6 +19,7 @@ import trio
 
 from coord.client import Client
 from coord.client._flavours import bridge
+from coord.client._flavours.mailbox import Mailbox
 from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import ClientStream
 from coord.consensus.log import EntryKind, LogEntry
@@ -299,7 +300,7 @@ class LibraryRun(Run):
         world.start_all()
         with clock.scope, trio.move_on_after((self.plan.faulty_ms + RECOVERY_MS) / 1000) as limit:
             async with trio.open_nursery() as errands:
-                patch.setattr(bridge, "_thread", SameThread(clock, errands))
+                patch.setattr(bridge, "_thread", SameThread(Mailbox(clock.run_sync_soon), errands))
                 await self._use_under_faults()
                 await self._use(LibraryUser(0, ClientLine(world), TrioFlavour()), self._audit)
         if limit.cancelled_caught:
