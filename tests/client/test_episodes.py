@@ -154,7 +154,7 @@ async def test_a_client_is_as_new_after(fake, episode):
         await zk.sync()
         await trio.sleep(2)  # a shorter connection would count as a failure
         tasks = task_names(zk._nursery)
-        counters = {"Instruments.<list>": "counters"}
+        counters = {"instruments": "counters"}
         await twice_async(zk, until_idle, may_differ=MAY_DIFFER | counters, may_grow=MAY_GROW)
 
 
