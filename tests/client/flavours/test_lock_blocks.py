@@ -15,6 +15,7 @@ from coord import client
 from coord.client._diagnosis.self_deadlock import TrioAsker
 from coord.client._flavours.bridge import LOOK_SECONDS, Abandoned, Body, awaited_by, is_abandoned
 from coord.client._flavours.lock_blocks import new_block
+from coord.client._flavours.mailbox import Mailbox
 from coord.wire.numbers import OpCode
 from tests.client import conftest
 from tests.client.cancelling import ephemerals
@@ -28,7 +29,8 @@ class Caller:
     """Begins a block as `with` does in another thread, and keeps what it is told."""
 
     def __init__(self, nursery, method, *, within=(), is_gone=None, **options):
-        self.thread = ThisThread(trio.lowlevel.current_trio_token(), nursery, ident=0)
+        mailbox = Mailbox(trio.lowlevel.current_trio_token().run_sync_soon)
+        self.thread = ThisThread(mailbox, nursery, ident=0)
         self.entered, self.ended, self.alarms = [], [], []
         self.body = Body(self.thread, partial(self.alarms.append, "end"), is_gone=is_gone)
         enter = partial(method.__func__, method.__self__, options.pop("path", "/x"), **options)
