@@ -1,8 +1,6 @@
 """One connection: how requests share it, what is seen of them, and what their replies prove."""
 
 import logging
-import os
-from types import SimpleNamespace
 
 import pytest
 import trio
@@ -10,19 +8,17 @@ import trio.testing
 from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
 from coord import client, jute
-from coord.client._pipeline import OUTBOX_BYTES_MAX, XID_MAX, ConnectionBroken, Pending
+from coord.client._pipeline import ConnectionBroken, Pending
 from coord.client.config import ClientConfig
 from coord.client.connection import SessionConnection, attach, attach_read_only, log_in
-from coord.client.errors import ReplyLost
 from coord.client.session import Proofs, Session
 from coord.client.znodes import read_stat, read_znode
-from coord.wire.connection import ClientState, Reply, ServerConnection
+from coord.wire.connection import Reply, ServerConnection
 from coord.wire.digest_md5 import REALM
 from coord.wire.frames import encode_frame, encode_notification, encode_reply
-from coord.wire.numbers import OpCode, Xid
+from coord.wire.numbers import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse
 from coord.wire.requests import (
-    DeleteRequest,
     GetDataRequest,
     GetEphemeralsReply,
     SaslReply,
@@ -31,22 +27,6 @@ from coord.wire.requests import (
 )
 from tests.client.test_session import Rest
 from tests.client.waiting import leave, until_quiet
-
-
-@pytest.fixture
-async def ends():
-    """An open connection, and the socket at which its bytes arrive."""
-    ours, theirs = trio.socket.socketpair()
-    with ours, theirs:
-        stream = trio.SocketStream(ours)
-        connection = SessionConnection(stream, 0, 10, trio.current_time, print, list)
-        connection._wire._state = ClientState.OPEN
-        yield connection, theirs
-
-
-def write(data):
-    return Pending(OpCode.SET_DATA, SetDataRequest("/a", data, -1))
-
 
 # On their way.
 
@@ -61,39 +41,6 @@ async def test_requests_in_flight_are_bounded(fake):
         fake.mute = set()
         fake.cut()  # they are repeated, and the rest follows
     assert fake.requests[OpCode.EXISTS] == 20 + 30
-
-
-async def test_a_cancelled_request_does_not_disturb_the_next(fake, zk):
-    with trio.CancelScope() as scope:
-        scope.cancel()
-        await zk.create("/never")  # is not even sent
-    with trio.CancelScope() as scope:
-        scope.cancel()
-        async with zk.batch() as batch:
-            batch.create("/never")
-    with trio.CancelScope() as scope:
-        fake.before(OpCode.CREATE2, scope.cancel)
-        await zk.create("/a", b"1")
-    assert scope.cancelled_caught
-    assert (await zk.get("/a")).data == b"1"
-    assert await zk.exists("/never") is None
-
-
-async def test_a_reply_out_of_turn_breaks_the_connection_and_nothing_else(fake, zk):
-    (connection,) = fake.connections
-    connection.send(b"\0\0\0\x10" + (77).to_bytes(4) + bytes(12))
-    await trio.sleep(0.1)
-    assert await zk.exists("/") is not None
-    assert fake.requests[OpCode.CREATE_SESSION] == 2
-
-
-async def test_a_reply_out_of_turn_is_not_taken_for_that_of_another_request(attached):
-    connection, theirs = attached
-    connection.post(first := Pending(OpCode.SYNC, SyncRequest("/")))
-    await theirs.send_all(encode_reply(2, 7, 0))
-    await connection.run()
-    assert "out of order" in connection.lost
-    assert first.error != 0
 
 
 # As they are seen.
@@ -180,77 +127,6 @@ async def attached(autojump_clock):
     return connection, theirs
 
 
-async def test_a_lost_request_is_ordered_after_all_replies_except_pings(attached):
-    """A server may answer a ping before a write that it has carried out already."""
-    connection, theirs = attached
-    answered, lost = (Pending(OpCode.DELETE, DeleteRequest("/a", -1)) for _ in range(2))
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(connection.run)
-        connection.post(answered)
-        connection.post(lost)
-        connection.post_ping()
-        await wait_all_tasks_blocked()
-        await theirs.send_all(encode_reply(1, 7, 0) + encode_reply(Xid.PING, 8, 0))
-        await theirs.aclose()
-    with pytest.raises(ReplyLost) as caught:
-        _ = lost.reply
-    assert answered.reply.zxid == caught.value.zxid == 7
-    assert connection.zxid == 8
-
-
-async def test_a_lost_request_came_after_a_ping_that_was_answered_before_it(attached, nursery):
-    """The reply to a credential has no zxid, and changes nothing."""
-    connection, theirs = attached
-    nursery.start_soon(connection.run)
-    connection.post_ping()
-    connection.post_auth("digest", b"ann:secret")
-    assert [each.operation for each in connection.unanswered()] == ["auth"]
-    await theirs.send_all(encode_reply(Xid.PING, 8, 0) + encode_reply(Xid.AUTH, 0, 0))
-    await wait_all_tasks_blocked()
-    connection.post(lost := Pending(OpCode.DELETE, DeleteRequest("/a", -1), then=pytest.fail))
-    await wait_all_tasks_blocked()
-    connection.drop("cut")
-    assert lost.loss.zxid == 8
-
-
-async def test_a_lost_request_of_a_new_session_is_not_compared_with_older_zxids(attached, nursery):
-    """The session may be in a new ensemble, where the write has got a lower zxid."""
-    connection, _theirs = attached
-    connection.post(lost := Pending(OpCode.DELETE, DeleteRequest("/a", -1)))
-    nursery.start_soon(connection.run)
-    await wait_all_tasks_blocked()
-    connection.drop("cut")
-    assert lost.loss.zxid == 0
-
-
-async def test_a_request_counts_as_sent_as_soon_as_the_writer_has_taken_it(attached, nursery):
-    connection, _theirs = attached
-    connection.stream.send_stream.send_all_hook = trio.sleep_forever
-    taken, waiting = (Pending(OpCode.DELETE, DeleteRequest("/a", -1)) for _ in range(2))
-    nursery.start_soon(connection.run)
-    for each in (taken, waiting):
-        connection.post(each)
-        await wait_all_tasks_blocked()
-    connection.drop("cut")
-    assert (taken.is_lost, waiting.is_unsent) == (True, True)
-
-
-async def test_a_reply_proves_the_session_as_of_when_its_request_was_sent(attached, nursery):
-    """The server may have heard it then, and the reply may have been on its way since."""
-    connection, theirs = attached
-    proofs = connection.session.proofs
-    nursery.start_soon(connection.run)
-    await trio.sleep(1)
-    connection.post_ping()
-    await trio.sleep(1)
-    connection.post(Pending(OpCode.SYNC, SyncRequest("/")))
-    await trio.sleep(1)
-    for xid, expected in ((Xid.PING, (1.0, 0.0)), (1, (2.0, 2.0))):
-        await theirs.send_all(encode_reply(xid, 7, 0))
-        await wait_all_tasks_blocked()
-        assert (proofs.heard, proofs.ordered) == expected
-
-
 @pytest.mark.parametrize("is_new", [True, False])
 async def test_a_handshake_proves_the_session_as_of_when_it_began(autojump_clock, is_new):
     async def answer_later():
@@ -307,13 +183,6 @@ async def test_a_server_with_a_quorum_is_not_used_as_a_read_only_one():
         await attach_read_only(connection, ClientConfig("one:1"), trio.current_time)
 
 
-async def test_a_write_that_meets_a_moved_session_runs_on_the_next_connection(fake, zk):
-    session = zk.session
-    fake.refuse_next(OpCode.CREATE2, client.SessionMoved.code)
-    assert await zk.create("/a") == "/a"
-    assert (zk.session, session.ended, fake.requests[OpCode.CREATE_SESSION]) == (session, None, 2)
-
-
 @pytest.mark.parametrize("replies", [1, 10], ids=["a long reply", "many replies"])
 @pytest.mark.parametrize(
     ("prove", "why"), [("ping", "stopped answering"), ("sync", "from its leader")]
@@ -340,19 +209,6 @@ async def test_replies_ahead_of_a_proof_extend_the_wait_while_they_keep_arriving
         assert reads[-1].reply.body == bytes(1000)
     assert why in connection.lost
     assert rest.lost_at is None
-
-
-async def test_a_server_that_does_not_read_is_sent_no_more_bytes_than_fit(attached, nursery):
-    connection, _theirs = attached
-    large = SetDataRequest("/a", bytes(OUTBOX_BYTES_MAX // 5), -1)
-    while connection.room:
-        connection.post(Pending(OpCode.SET_DATA, large))
-    assert len(list(connection.unanswered())) == 5  # of ten, if only their number counted
-    told = []
-    connection._on_room = lambda: told.append(connection.room)
-    nursery.start_soon(connection.run)
-    await wait_all_tasks_blocked()
-    assert told == [5]  # the waiting tasks are woken without any reply
 
 
 @pytest.mark.parametrize(("size", "least", "most"), [(1, 5, 6), (500_000, 20, 21)])
@@ -397,27 +253,6 @@ async def test_replies_excuse_an_overdue_ping_only_while_earlier_ones_arrive(
     assert connection._is_overdue(patience=2)
 
 
-async def test_a_write_is_not_repeated_because_a_ping_has_overtaken_its_reply(fake, zk):
-    await zk.create("/a")
-    fake.mute = {OpCode.SET_DATA}
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(zk.set, "/a", b"1")
-        await until_quiet()
-        fake.tree.put("/a", b"1")  # the write is done, and the next ping has its zxid
-        await trio.sleep(6)
-        fake.mute = set()
-        fake.cut()
-    assert (await zk.exists("/a")).version == 1
-
-
-async def test_xids_wrap_around_on_the_same_connection(fake, zk):
-    connection = zk._calls.loop._connection
-    connection._xid = XID_MAX - 2
-    async with zk.batch() as batch:
-        answers = [batch.exists("/none") for _ in range(5)]
-    assert ([each.result() for each in answers], connection.lost) == ([None] * 5, None)
-
-
 async def test_a_resumed_session_has_the_timeout_that_the_new_server_gives(fake, zk):
     fake.sessions[zk.session.id].timeout_ms = 4000
     fake.cut()
@@ -449,69 +284,10 @@ async def test_a_login_refuses_a_server_that_does_not_know_the_password():
     assert b'username="ann",' in sent[-1]
 
 
-async def test_a_credential_whose_reply_is_lost_is_sent_again(fake, zk):
-    fake.drop_request(OpCode.AUTH)
-    with trio.fail_after(5):
-        await zk.add_auth("digest", "ann:secret")
-    assert ("digest", "ann") in await zk.who_am_i()
-
-
 async def test_a_reply_in_two_parts_does_not_excuse_a_later_silence(fake, zk):
     await zk.create("/large", bytes(200_000))
     await zk.get("/large")
     assert not zk._calls.loop._connection._is_amid_reply
-
-
-async def test_a_request_that_cannot_be_encoded_does_not_disturb_those_in_flight(fake, zk):
-    loop = zk._calls.loop
-    connection = loop._connection
-    loop.post(OpCode.SYNC, SyncRequest("/"))
-    with pytest.raises(ValueError, match="must be bytes"):
-        await zk.set("/", "text")
-    await zk.sync()
-    assert connection.lost is None
-
-
-@pytest.mark.parametrize("obstacle", [None, "outbox", "closed"])
-async def test_a_request_bypasses_the_writer_only_if_no_bytes_are_before_it(obstacle):
-    ours, theirs = trio.socket.socketpair()
-    with ours, theirs:
-        stream = trio.SocketStream(ours)
-        connection = SessionConnection(stream, 0, 10, trio.current_time, print, print)
-        connection._wire = SimpleNamespace(encode_request=lambda *request: b"frame")
-        if obstacle == "outbox":
-            connection.post_ping()
-        if obstacle == "closed":
-            ours.close()
-        connection.post(Pending(OpCode.SYNC, SyncRequest("/")))
-        assert connection._unsent == (obstacle is not None)
-
-
-async def test_a_request_does_not_cut_into_a_frame_that_is_half_written(nursery):
-    ours, theirs = trio.socket.socketpair()
-    with ours, theirs:
-        stream, large = trio.SocketStream(ours), bytes(4_000_000)
-        connection = SessionConnection(stream, 0, 10, trio.current_time, print, list)
-        frames = [large, b"small"]
-        connection._wire = SimpleNamespace(encode_request=lambda *request: frames.pop(0))
-        nursery.start_soon(connection._write)
-        connection.post_ping()
-        await until_quiet()
-        received = os.read(theirs.fileno(), len(large))  # makes room, and the writer does not run
-        connection.post(Pending(OpCode.SYNC, SyncRequest("/")))
-        while len(received) < len(large + b"small"):
-            received += await theirs.recv(len(large))
-        assert received.index(b"small") == len(large)
-        await until_quiet()
-        assert connection._write_now(b"next") == b""  # nothing is before it any longer
-        nursery.cancel_scope.cancel()
-
-
-async def test_a_refused_ping_proves_nothing(fake, zk):
-    await trio.sleep(1)
-    fake.refuse_next(OpCode.PING, client.ThrottledOp.code)
-    await zk._calls.loop._connection.post_ping().settled()
-    assert zk.session.proofs.heard == 0
 
 
 @pytest.mark.parametrize("alone", [set(), {1, 2, 3}], ids=["with a quorum", "read-only"])
@@ -544,32 +320,3 @@ async def test_a_login_refuses_a_challenge_of_another_mechanism():
 
     with pytest.raises(client.AuthFailed, match="does not support password logins"):
         await log_in(KerberosServer(), b"ann:secret")
-
-
-async def test_requests_that_are_posted_together_leave_at_once_except_an_invalid_one(ends):
-    connection, theirs = ends
-    connection.post_together([write(b"first"), invalid := write("text"), write(b"last")])
-    received = os.read(theirs.fileno(), 1000)
-    assert 0 < received.index(b"first") < received.index(b"last")
-    with pytest.raises(ValueError, match="must be bytes"):
-        invalid.decoded(None, str)
-
-
-async def test_requests_that_were_written_in_part_count_as_sent(ends):
-    connection, _ = ends
-    connection.post_together([first := write(b""), *(write(bytes(900_000)) for _ in range(8))])
-    assert connection._outbox
-    connection.drop("the test says so")
-    assert first.is_lost
-
-
-async def test_a_request_that_counts_as_unsent_is_never_written(ends, nursery):
-    connection, theirs = ends
-    nursery.start_soon(connection._write)
-    await until_quiet()
-    connection.post(write(b"first"))
-    connection.post(second := write(b"second"))  # wakes the writer
-    connection.drop("the test says so")
-    await until_quiet()
-    assert second.is_unsent
-    assert b"second" not in os.read(theirs.fileno(), 1000)

@@ -5,8 +5,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client._requests.listeners import EVENTS_MAX, Change, EventQueue
-from coord.wire.connection import Reply
+from coord.client._requests.listeners import EVENTS_MAX, Change
 from coord.wire.numbers import EventType, OpCode
 from tests.client.conftest import at_real_servers
 from tests.client.fake import FakeConnection
@@ -27,13 +26,6 @@ async def told(events, count):
         word = f"{WORDS[event.kind]} {event.path}"
         words.append(f"({word})" if event.is_synthetic else word)
     return " ".join(words)
-
-
-def test_a_gap_is_queued_behind_the_events_that_were_not_taken_yet():
-    queue, change = EventQueue("/a", recursive=False), object()
-    queue.push(change)
-    queue.on_added(Reply(1, 0, 0, b""))
-    assert [queue.take(), queue.take()] == [change, None]
 
 
 async def test_an_event_without_a_zxid_is_not_repeated_after_a_gap(fake, zk, monkeypatch):
@@ -74,13 +66,6 @@ async def test_a_deletion_from_before_a_gap_is_not_repeated_after_it(fake, zk):
             async for event in events:
                 seen.append(getattr(event, "kind", "gap"))  # noqa: PERF401  (it is cancelled)
     assert (seen.count(client.EventType.NODE_DELETED), seen.count("gap")) == (1, 1)
-
-
-def test_gaps_in_a_row_are_one_gap():
-    queue = EventQueue("/a", recursive=False)
-    for _ in range(2):
-        queue.on_added(Reply(1, 0, 0, b""))
-    assert (queue.take(), queue.is_empty) == (None, True)
 
 
 async def test_events_come_in_order_once_the_watch_is_set(fake, zk):

@@ -12,10 +12,10 @@ from coord.cli.version import outdated
 from tests.support.commands import ROOT, run_python
 
 OF_SOME = {
-    "client": "connection events watches",
+    "client": "connection events pipeline watches",
     "client/recipes": "locks election",
     "client/recipes/locking": "acquiring contender_requests layouts order",
-    "client/requests": "watch_registry",
+    "client/requests": "listeners watch_registry watch_set",
     "consensus": "checks messages",
     "replica": "disk_reserve",
     "replica/clients": "admission back_pressure connections replies requests",

@@ -9,14 +9,13 @@ import trio.testing
 from coord import client, jute
 from coord.client._requests.listeners import EventQueue
 from coord.client._requests.watch_registry import WatchRegistry
-from coord.client._requests.watch_set import WatchSet
 from coord.client.watches import Iteration
-from coord.wire.connection import ClientConnection, Reply
+from coord.wire.connection import ClientConnection
 from coord.wire.frames import encode_frame, encode_notification
 from coord.wire.numbers import EventType, OpCode, WatcherType
 from coord.wire.records import ConnectRequest, ConnectResponse
 from tests.client.test_cache import grow
-from tests.client.waiting import says_nothing, until_quiet
+from tests.client.waiting import says_nothing
 
 CREATED, DELETED = EventType.NODE_CREATED, EventType.NODE_DELETED
 SET, CHILDREN = EventType.NODE_DATA_CHANGED, EventType.NODE_CHILDREN_CHANGED
@@ -74,11 +73,6 @@ async def test_a_watch_that_went_with_its_connection_is_not_removed_again(fake, 
     assert fake.requests[OpCode.REMOVE_WATCHES] == 0
 
 
-def test_a_listener_covers_its_subtree_and_no_sibling_with_a_longer_name():
-    listener = EventQueue("/a", recursive=True)
-    assert [listener.covers(path) for path in ("/a", "/a/b", "/ab")] == [True, True, False]
-
-
 async def test_a_watch_outlives_the_events_whose_watch_it_has_shared(zk):
     await zk.create("/a", b"1")
     async with zk.watch("/a") as states:
@@ -89,18 +83,6 @@ async def test_a_watch_outlives_the_events_whose_watch_it_has_shared(zk):
         await zk.set("/a", b"2")
         with trio.fail_after(1):
             assert (await anext(states)).data == b"2"
-
-
-async def test_a_watch_set_drops_the_znodes_that_it_no_longer_reads(autojump_clock):
-    registry = WatchRegistry()
-    with WatchSet(registry) as watches:
-        for path in ("/a", "/b"):
-            watches.begin()
-            watches.expect(path, client.WatcherType.DATA)
-            assert registry.arms(path, client.WatcherType.DATA)
-        with trio.move_on_after(1):
-            await watches.wait()
-        assert list(registry.sweep()) == [("/a", client.WatcherType.DATA)]
 
 
 async def test_a_watch_stays_while_another_reader_of_the_znode_needs_it(zk):
@@ -132,31 +114,6 @@ def test_a_one_time_watch_of_a_closed_listener_is_removed_once():
         registry.listen(listener)
         registry.leave(listener)
         assert list(registry.sweep()) == removed
-
-
-def test_a_read_sets_its_own_watch_as_soon_as_that_of_a_listener_is_refused():
-    registry, listener = WatchRegistry(), EventQueue("/a", recursive=True)
-    registry.listen(listener)
-    with registry.asking(listener) as on_added:
-        on_added(Reply(1, 0, client.NoAuth.code, b""))
-        assert registry.arms("/a", WatcherType.DATA)
-
-
-def test_a_read_that_set_no_watch_is_repeated_if_the_listener_gives_up():
-    registry, listener = WatchRegistry(), EventQueue("/a", recursive=False)
-    waiter = registry.wait_for("/a", WatcherType.DATA)
-    with registry.asking(listener):
-        waiter.lower_flag()
-    assert waiter.is_raised
-
-
-def test_a_read_sets_no_watch_that_would_replace_one_that_is_being_added():
-    registry, listener = WatchRegistry(), EventQueue("/a", recursive=True)
-    registry.listen(listener)
-    with registry.asking(listener):
-        assert not registry.arms("/a", WatcherType.DATA)
-        assert registry.arms("/a", WatcherType.CHILDREN)  # a recursive watch has no such events
-    assert registry.arms("/a", WatcherType.DATA)
 
 
 @pytest.mark.parametrize("method", ["add_watch", "remove_watches"])
@@ -227,29 +184,3 @@ async def test_one_time_watches_of_a_tree_are_set_again_after_the_program_remove
         await zk.remove_watches("/a/b")
         fake.tree.put("/a/b", b"new")
         assert (await anext(states))["/b"].data == b"new"
-
-
-async def test_cancelling_one_request_for_a_watch_leaves_the_other_readers_theirs(fake, zk):
-    async with zk.watch("/a") as states, zk.events("/a") as events:
-        fake.mute = {OpCode.ADD_WATCH}
-        assert await says_nothing(events, 1)
-        assert await anext(states) is None
-        fake.tree.put("/a", b"1")
-        assert (await anext(states)).data == b"1"
-
-
-@pytest.mark.parametrize("unknown", [set(), {OpCode.ADD_WATCH}])
-async def test_removing_a_watch_while_it_is_being_added_ends_no_iterator(
-    fake, zk, nursery, unknown
-):
-    fake.unknown = unknown
-    async with zk.watch_tree("/a") as states:
-        with trio.CancelScope() as scope:
-            fake.before(OpCode.ADD_WATCH, scope.cancel)
-            nursery.start_soon(states.__anext__)
-            for _ in range(2):  # it is asked for, and not answered yet
-                await trio.lowlevel.checkpoint()
-            await zk.remove_watches("/a")
-        await until_quiet()
-        fake.tree.put("/a", b"1")
-        assert (await anext(states))["/"].data == b"1"
