@@ -118,7 +118,7 @@ async def test_resuming_an_expired_session_opens_a_new_one(fake, silently):
 
 
 # Until when it is known to live. That a reply counts from when its request was sent is in
-# `test_connection.py`.
+# `test_pipeline.py`.
 
 
 def test_the_deadline_counts_from_the_latest_answered_request():

@@ -134,6 +134,19 @@ async def test_a_caller_that_gives_up_leaves_the_queue(fake, zk, other, call):
         assert len(contenders(fake, "/x")) == 1
 
 
+async def test_no_body_begins_between_a_cancellation_and_the_start_of_its_task(zk, other, call):
+    async with other.lock("/x"):
+        caller = call(zk.lock)
+        await until_quiet()
+        caller.thread._mailbox._is_woken = True  # the task has to wait for its start
+        caller.block.life.stop()
+    await until_quiet()
+    assert caller.entered == []
+    caller.thread._mailbox._run()
+    await until_quiet()
+    assert is_abandoned(*caller.ended)
+
+
 async def test_the_loss_of_an_outer_lock_ends_the_wait_for_an_inner_one(fake, zk, other, call):
     outer = call(zk.lock, path="/outer")
     held = await outer.held()
@@ -222,10 +235,13 @@ async def test_a_long_body_of_asyncio_keeps_its_lock(fake, zk, call):
 # A task takes over on the way out.
 
 
-async def test_a_loss_that_the_release_finds_is_the_error_of_the_block(fake, zk, call):
-    caller = call(zk.lock)
+@pytest.mark.parametrize(("layout", "delete"), [("coord", OpCode.MULTI), ("kazoo", OpCode.DELETE)])
+async def test_a_loss_that_the_release_finds_is_the_error_of_the_block(
+    fake, zk, call, layout, delete
+):
+    caller = call(zk.lock, layout=layout)
     held = await caller.held()
-    fake.before(OpCode.MULTI, partial(fake.tree.delete, held.guard().path))
+    fake.before(delete, partial(fake.tree.delete, held.guard().path))
     assert "already gone at the release" in str(await caller.leave())
     assert ephemerals(fake) == []
 

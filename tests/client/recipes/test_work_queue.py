@@ -290,7 +290,8 @@ async def test_an_entry_that_another_has_finished_was_not_finished_with_our_effe
     assert await zk.exists("/result") is None
 
 
-async def test_a_claim_is_watched_again_when_its_finish_has_failed(fake, queue):
+@pytest.mark.parametrize("is_heard", [True, False])
+async def test_a_claim_is_watched_again_when_its_finish_has_failed(fake, queue, is_heard):
     await queue.put(b"1")
     with pytest.raises(client.LockLost, match=r"deleted$"):
         async with queue.claim() as claim:
@@ -298,6 +299,8 @@ async def test_a_claim_is_watched_again_when_its_finish_has_failed(fake, queue):
                 async with claim.finish() as both:
                     both.set_data("/none", b"")
             await until_quiet()
+            if not is_heard:
+                fake.cut()
             fake.tree.delete(path := f"/q/taken/{taken(fake)[0]}")
             fake.tree.put(path, b"another's", owner=99)  # who is not taken for us
             await trio.sleep_forever()

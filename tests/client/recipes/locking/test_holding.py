@@ -20,10 +20,10 @@ from coord import client
 from coord.client._process.exit_and_fork import ProcessClients
 from coord.client._requests.waiting import with_wait_limit
 from coord.wire.numbers import OpCode
-from tests.client.cancelling import leaving_soon, left_by_holds
+from tests.client.cancelling import CancelAt, leaving_soon, left_by_holds
 from tests.client.recipes.holds import KINDS, PROVED, Take, held_once, zk
 from tests.client.recipes.test_cancellation import OURS
-from tests.client.waiting import compute_until, is_taken, leave, until_quiet
+from tests.client.waiting import compute_until, is_taken, is_waited_for, leave, until_quiet
 
 __all__ = ["zk"]
 
@@ -495,3 +495,24 @@ async def test_ctrl_c_at_any_call_of_the_library_leaves_no_lock_held(fake, zk):
                 sys.settrace(tracer)
         await until_quiet()
         assert (left_by_holds(fake), zk.session.holds) == ([], set()), number
+
+
+@pytest.mark.parametrize("name", ["lock", "double_barrier"])
+async def test_no_body_begins_in_a_task_that_is_cancelled_as_the_last_reply_comes(zk, name):
+    number, has_begun = 0, False
+    while not has_begun:
+        number += 1
+        with trio.CancelScope() as scope:
+            trio.lowlevel.add_instrument(instrument := CancelAt(number, scope, None))
+            async with PROVED[name](zk):
+                assert not scope.cancel_called, number
+                has_begun = True
+        trio.lowlevel.remove_instrument(instrument)
+        await until_quiet()
+
+
+@holds
+async def test_a_task_that_gives_up_keeps_no_other_task_of_its_client_waiting(zk, other, take):
+    async with take(other):
+        assert await is_waited_for(take(zk))
+    assert not await is_waited_for(take(zk))

@@ -114,3 +114,12 @@ async def test_a_lock_goes_on_as_soon_as_its_session_is_no_longer_inherited(zk, 
     zk._calls.loop.own(zk.session)
     await until_quiet()
     assert await zk.exists("/x") is not None
+
+
+@pytest.mark.parametrize("is_exported", [True, False])
+async def test_a_closing_client_names_the_znodes_that_outlive_it(fake, caplog, is_exported):
+    async with fake.connect(close_timeout=1) as zk, zk.lock("/x"):
+        if is_exported:
+            zk.export_session()
+        leave(fake)
+    assert ("stays behind" in caplog.text) is is_exported

@@ -5,8 +5,10 @@ from functools import partial
 import pytest
 import trio
 
+from coord import client
 from coord.client import LockLost
 from coord.client.recipes._locking import queue_view
+from coord.client.recipes._locking.layouts import SWEEPS
 from coord.wire.numbers import OpCode
 from tests.client.fake import FakeConnection
 from tests.client.waiting import is_taken, is_waited_for, until_quiet
@@ -98,3 +100,12 @@ async def test_one_of_many_readers_waits_for_a_writer_at_a_path_that_was_made_ag
             pass
     async with other.write_lock("/x"):
         assert await is_waited_for(zk.read_lock("/x"))
+
+
+async def test_a_reader_leaves_although_its_heir_has_left_and_its_listing_is_refused(fake, zk):
+    async with zk.read_lock("/x"):
+        fake.tree.put(heir := f"/x/{SWEEPS:0<32}-{99:016x}-{9:010d}", b"", owner=99)
+        await until_quiet()
+        fake.before(OpCode.MULTI, lambda: fake.tree.delete(heir))
+        fake.refuse_next(OpCode.GET_CHILDREN2, client.NoAuth.code)
+    assert fake.tree.names("/x") == []

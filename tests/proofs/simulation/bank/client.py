@@ -24,8 +24,10 @@ from coord.wire.requests import ALL_OF_ZXID
 
 
 def a_lease_counts_from_the_reply(patch: pytest.MonkeyPatch) -> None:
-    slot = LeaseTerm.sent_at
-    now = property(slot.__get__, lambda term, _sent_at: slot.__set__(term, trio.current_time()))
+    now = property(
+        lambda term: vars(term).get("sent_at", 0.0),
+        lambda term, _sent_at: vars(term).update(sent_at=trio.current_time()),
+    )
     patch.setattr(LeaseTerm, "sent_at", now)
 
 
