@@ -108,4 +108,5 @@ async def test_a_reader_leaves_although_its_heir_has_left_and_its_listing_is_ref
         await until_quiet()
         fake.before(OpCode.MULTI, lambda: fake.tree.delete(heir))
         fake.refuse_next(OpCode.GET_CHILDREN2, client.NoAuth.code)
+    await until_quiet()
     assert fake.tree.names("/x") == []
