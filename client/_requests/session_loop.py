@@ -520,9 +520,8 @@ class SessionLoop:
     def attached_now(self) -> Session | None:
         """What `attached` would return without waiting, if anything."""
         session = self.session
-        return (
-            session if session and not session.is_inherited and self.ready_for(1, session) else None
-        )
+        is_ready = session and not session.is_inherited and self.ready_for(1, session)
+        return session if is_ready else None
 
     async def attached(self) -> Session:
         """Return the session once it has a connection.

@@ -181,8 +181,7 @@ class Queue(Acquirer):
     def _join(self, place: QueuePlace, layout: Layout) -> Steps[Listing]:
         """Create the znodes of a place; return a listing with all contenders ahead of them."""
         calls, view = self.calls, place.view
-        names = layout.names(self.kind, place.marker, place.session.id)
-        paths = [f"{self.parent}/{name}" for name in names]
+        paths = layout.paths(self.parent, self.kind, place.marker, place.session.id)
         is_one_of_many = self.kind == "read" and len(view.places) > FEW
         is_listed = False
         while not place.path:
@@ -204,9 +203,10 @@ class Queue(Acquirer):
                 is_listed = behind.error == 0 and (
                     not is_one_of_many or view.follows_on(place, read_stat(behind.reply.body).czxid)
                 )
-        if len(place.paths) < len(paths):
+        if 1 + len(place.twins) < len(paths):
             raise Displaced  # the reply was lost, and somebody has deleted a part since
-        listing = yield from view.listed(again=not is_listed)
+        clean = view.clean_listing() if is_listed else None
+        listing = clean or (yield from view.listed(again=not is_listed))
         is_older = is_one_of_many and is_listed and listing.zxid < place.token
         if not (is_older or place.is_in(listing)):
             raise Displaced

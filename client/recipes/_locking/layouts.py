@@ -62,6 +62,13 @@ _PLAIN = "c002d001"
 """Begins our markers in the layouts of kazoo and Curator."""
 
 
+def number_of(name: str) -> int:
+    """Return the sequence number with which a name or a path ends."""
+    stem = name.rstrip("0123456789")
+    number = int(name[len(stem) :])
+    return -number if stem.endswith(("--", "_-")) else number
+
+
 class Contender(NamedTuple):
     """One znode of a queue, parsed from its name."""
 
@@ -72,9 +79,7 @@ class Contender(NamedTuple):
     @classmethod
     def named(cls, name: str, kind: Kind) -> "Contender":
         """Return the contender of a name that ends with a sequence number."""
-        stem = name.rstrip("0123456789")
-        number = int(name[len(stem) :])
-        return cls(-number if stem.endswith(("--", "_-")) else number, name, kind)
+        return cls(number_of(name), name, kind)
 
 
 class Layout(NamedTuple):
@@ -105,6 +110,10 @@ class Layout(NamedTuple):
         prefixes = (self.prefixes[kind], *self.twins.get(kind, ()))
         session = f"{session_id & _SESSION_BITS:016x}"
         return [each.replace("{marker}", marker).replace("{session}", session) for each in prefixes]
+
+    def paths(self, parent: str, kind: Kind, marker: str, session_id: int) -> list[str]:
+        """Return the same below a parent."""
+        return [f"{parent}/{name}" for name in self.names(kind, marker, session_id)]
 
     def marker(self) -> str:
         """Return a new unique marker."""

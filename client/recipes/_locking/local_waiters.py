@@ -119,7 +119,8 @@ class Turn:
     def joined(self) -> None:
         """Record that it has its place at the servers, and admit the readers behind it."""
         self.has_joined = True
-        self._lines[self._path].move_up()
+        if (line := self._lines[self._path]).waiting:
+            line.move_up()
 
     def __enter__(self) -> "Turn":
         return self
@@ -162,7 +163,8 @@ class Lines:
         """Take the steps of `take`."""
         asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
         line = self._lines[path] = self._lines.get(path) or _Line()
-        if wait and any(asker.stops(each.asker) for each in line.by_asker.get(asker.key, ())):
+        own = line.by_asker.get(asker.key)
+        if wait and own and any(asker.stops(each.asker) for each in own):
             raise RuntimeError(
                 f"this thread or task already holds {path} and would wait for itself. Locks are"
                 " not reentrant: use the hold that it has"

@@ -76,9 +76,9 @@ class Listing:
             )
         return [each for each in ahead if each.name != base]
 
-    def behind(self, own: Contender) -> Iterator[Contender]:
-        """Yield the contenders that have joined after `own`."""
-        first = bisect_left(self.queue, (own.number + 1,))
+    def behind(self, number: int) -> Iterator[Contender]:
+        """Yield the contenders that have joined after the one with this number."""
+        first = bisect_left(self.queue, (number + 1,))
         return (self.queue[at] for at in range(first, len(self.queue)))
 
 
