@@ -16,6 +16,7 @@ import math
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import suppress
 from functools import partial
+from heapq import heappop, heappush
 from typing import Any, Generic, TypeVar
 
 import trio
@@ -169,14 +170,21 @@ class Timers:
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self._nursery = nursery
-        self._due: dict[Callable[[], object], float] = {}
+        self._count = 0
+        self._number_of: dict[Callable[[], object], int] = {}
+        self._functions: dict[int, Callable[[], object]] = {}
+        self._heap: list[tuple[float, int]] = []
+        """The times and numbers, also of discarded functions until their time has come."""
         self._sleep: trio.CancelScope | None = None
         """The scope in which the task waits; None without a task."""
         self._next = math.inf
 
     def add(self, at: float, function: Callable[[], object]) -> None:
         """Call a function at a time of Trio's clock, unless the nursery ends before."""
-        self._due[function] = at
+        self.discard(function)
+        number = self._number_of[function] = self._count = self._count + 1
+        self._functions[number] = function
+        heappush(self._heap, (at, number))
         if self._sleep is None:
             self._sleep = trio.CancelScope()
             with suppress(RuntimeError):
@@ -186,15 +194,20 @@ class Timers:
 
     def discard(self, function: Callable[[], object]) -> None:
         """Do not call a function."""
-        self._due.pop(function, None)
+        if (number := self._number_of.pop(function, None)) is not None:
+            del self._functions[number]
+            if not self._functions:
+                self._heap.clear()
+                self._count = 0
 
     async def _run(self) -> None:
         while self._sleep is not None:
             with self._sleep:
                 await trio.sleep_forever()
-            now = trio.current_time()
-            for function in [each for each, at in self._due.items() if at <= now]:
-                if self._due.pop(function, None) is not None:
+            now, heap = trio.current_time(), self._heap
+            while heap and (heap[0][0] <= now or heap[0][1] not in self._functions):
+                if (function := self._functions.get(heappop(heap)[1])) is not None:
+                    self.discard(function)
                     function()
-            self._next = min(self._due.values(), default=math.inf)
-            self._sleep = trio.CancelScope(deadline=self._next) if self._due else None
+            self._next = heap[0][0] if heap else math.inf
+            self._sleep = trio.CancelScope(deadline=self._next) if heap else None
