@@ -30,7 +30,8 @@ def extensions() -> list[Extension]:
 
         # The group names the library that all modules share: coord/shared__mypyc.
         # Above level 1, C compilers take twice as long, and what they make is no faster.
-        sources = list(json.loads(DIGESTS.read_text()))
+        # Modules that are only imported may need optional packages: their errors do not count.
+        sources = ["--follow-imports=silent", *json.loads(DIGESTS.read_text())]
         found = mypycify(sources, group_name="coord.shared", opt_level="1", debug_level="0")
     except (Exception, SystemExit) as failure:
         raise SystemExit(f"mypyc failed: {failure!r}") from failure

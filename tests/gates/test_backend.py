@@ -143,6 +143,17 @@ def test_an_editable_installation_puts_its_compiled_modules_beside_their_sources
     assert "coord/two.py" in (project / "coord" / "compiled.json").read_text()
 
 
+@pytest.mark.skipif(not shutil.which("cc"), reason="there is no C compiler")
+def test_a_module_of_the_client_is_compiled_although_an_optional_package_is_missing(project):
+    (project / "pyproject.toml").write_text(PROJECT.replace("coord/two", "coord/client/errors"))
+    (project / "client" / "errors.py").write_text("def late() -> None:\n    import coord.optional")
+    (project / "coord" / "optional.py").write_text("import a_package_that_is_not_installed")
+    build(project, "build_editable", COORD_PURE="", CFLAGS="-O0")
+    assert (project / "client" / f"errors{SUFFIX}").exists()
+    build(project, "build_editable", COORD_PURE="1")
+    assert not (project / "client" / f"errors{SUFFIX}").exists()
+
+
 def test_a_module_that_mypyc_refuses_leaves_a_pure_wheel_with_the_reason(project):
     (project / "coord" / "one.py").write_text("NAME: str = 1")
     assert reason_in(project, COORD_PURE="", CC=str(project / "cc")).startswith("mypyc failed")
