@@ -6,7 +6,7 @@ task. A *body* is the program's code inside a `with` block, or a callback; it ru
 
 1. An object that was made in the Trio thread stays there. Callers send functions to that thread.
 2. A Trio context manager must end in the task that entered it. So one task keeps each block open,
-   and waits while the body runs in the caller.
+   and waits while the body runs in the caller. A lock usually needs no task: see `lock_blocks`.
 3. A caller that stops waiting cancels its errand and waits for the cleanup, so no znode of the
    errand stays on the servers.
 4. A lost hold is released only after its body has ended, as in Trio: no other holder enters early.

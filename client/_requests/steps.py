@@ -4,12 +4,12 @@ Starting and waking a task costs more than a request. So the way into and out of
 as a generator, which yields whatever it has to wait for:
 
 * a `Pending` that it has sent, or a `Flag`. A callback can wait for these.
-* a *chore*: an async function without arguments. It needs a task, and its result or error comes
-  out of the `yield`. All that is rare is a chore, such as a retry or the wait for a connection.
+* a *detour*: an async function without arguments. It needs a task, and its result or error comes
+  out of the `yield`. All that is rare is a detour, such as a retry or the wait for a connection.
 * None: a point at which a cancelled task stops.
 
 A Trio program runs the steps in its own task. For a thread or an asyncio task, callbacks run them
-up to the first chore or cancellation, and a task runs the rest. The logic is the same either way.
+up to the first detour or cancellation, and a task runs the rest. The logic is the same either way.
 """
 
 import math
@@ -64,8 +64,8 @@ class Flag:
         return trio.lowlevel.Abort.SUCCEEDED
 
 
-Chore = Callable[[], Awaitable[Any]]
-Step = Pending | Flag | Chore | None
+Detour = Callable[[], Awaitable[Any]]
+Step = Pending | Flag | Detour | None
 Steps = Generator[Step, Any, Result]
 Soon = Callable[[Callable[[], None]], object]
 

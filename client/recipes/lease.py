@@ -39,7 +39,7 @@ import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
-from coord.client._requests.steps import Chore
+from coord.client._requests.steps import Detour
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
@@ -131,7 +131,7 @@ class Lease(BaseHold):
         self._source.nursery.start_soon(self._watch_deadline)
         self._calls.loop.leases.add(self)
 
-    def _stop_watching(self) -> Chore | None:
+    def _stop_watching(self) -> Detour | None:
         if self not in self._calls.loop.leases:  # the tasks could not be started
             return None
         self._calls.loop.leases.remove(self)

@@ -147,7 +147,7 @@ def _decode_parts(
         if at + _HEADER.size > len(data):
             raise jute.DecodeError(
                 "the other side has sent a multi request or reply that is cut off, and is refused:"
-                " its closing header is missing"
+                " its closing header is missing. Check the program that sent it"
             )
         number, is_done, _error = _HEADER.unpack_from(data, at)
         at += _HEADER.size
@@ -156,7 +156,7 @@ def _decode_parts(
         if number not in classes:
             raise jute.DecodeError(
                 "the other side has sent a malformed multi request or reply, which is refused: op"
-                f" code {number} is not allowed in it"
+                f" code {number} is not allowed in it. Check the program that sent it"
             )
         opcode, body = _OPCODES[number], None
         if classes[opcode] is not None:

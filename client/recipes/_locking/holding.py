@@ -29,7 +29,7 @@ from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.standstill import watch_end
 from coord.client._diagnosis.usage_errors import OF_A_HOLD
 from coord.client._requests.calls import Calls
-from coord.client._requests.steps import Chore, Run, Steps
+from coord.client._requests.steps import Detour, Run, Steps
 from coord.client.errors import (
     BLOCK_ENDED,
     CLOSED,
@@ -256,7 +256,7 @@ class BaseHold(Curated):
         """Start the tasks that move the deadline, and that call `_lose`."""
         raise NotImplementedError
 
-    def _stop_watching(self) -> Chore | None:
+    def _stop_watching(self) -> Detour | None:
         """End those tasks; return a wait for their end that cannot be cancelled, if needed."""
         raise NotImplementedError
 

@@ -35,7 +35,7 @@ def at_once(function):
 # Run.
 
 
-async def test_a_task_waits_for_flags_and_passes_on_the_results_of_chores(nursery):
+async def test_a_task_waits_for_flags_and_passes_on_the_results_of_detours(nursery):
     async def set_soon():
         flag.set()
 
@@ -44,7 +44,7 @@ async def test_a_task_waits_for_flags_and_passes_on_the_results_of_chores(nurser
     assert await Run(taking(flag, None, seven)).finish() == [None, None, 7]
 
 
-async def test_the_steps_get_the_error_of_a_chore_and_can_go_on():
+async def test_the_steps_get_the_error_of_a_detour_and_can_go_on():
     def recovering():
         try:
             yield failing
@@ -54,7 +54,7 @@ async def test_the_steps_get_the_error_of_a_chore_and_can_go_on():
     assert await Run(recovering()).finish() == 7
 
 
-@pytest.mark.parametrize("step", [None, Flag(), seven], ids=["none", "flag", "chore"])
+@pytest.mark.parametrize("step", [None, Flag(), seven], ids=["none", "flag", "detour"])
 async def test_a_cancelled_task_stops_at_a_step(step):
     log = []
     with trio.CancelScope() as scope:
@@ -63,7 +63,7 @@ async def test_a_cancelled_task_stops_at_a_step(step):
     assert (scope.cancelled_caught, log) == (True, [])
 
 
-def test_callbacks_take_all_steps_but_chores():
+def test_callbacks_take_all_steps_but_detours():
     flag, calls = Flag(), []
     run = Run(taking(None, flag, None))
     run.start(at_once, lambda: calls.append(run.result))
@@ -81,7 +81,7 @@ def test_callbacks_go_on_only_after_all_news_that_came_together():
     assert run.has_ended
 
 
-async def test_a_task_goes_on_at_the_first_chore():
+async def test_a_task_goes_on_at_the_first_detour():
     calls, log = [], []
     (run := Run(taking(None, seven, log=log))).start(at_once, lambda: calls.append(run.has_ended))
     assert (calls, log) == ([False], [None])
