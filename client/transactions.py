@@ -17,6 +17,7 @@ from coord.client._pipeline import Decode, Pending
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
 from coord.client._requests.session_loop import new_sync
 from coord.client._requests.versions import explain_version, version_reasons
+from coord.client.connection import seen
 from coord.client.errors import MultiFailed, OutcomeUnknown, ReplyLost, refusal
 from coord.client.session import Session
 from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_of
@@ -363,7 +364,8 @@ class Answer(Pending, Curated, Generic[Result]):
     """
 
     __slots__ = ("__weakref__", "_decode", "_own", "_reason")
-    _hidden = " ".join({*vars(Pending)} - {"path", *dir(Curated)})
+    _hidden = " ".join({*vars(Pending), "seen"} - {"path", *dir(Curated)})
+    seen = seen  # a released name
 
     def __init__(
         self, opcode: OpCode, request: object, decode: Decode | None, own: Callable[[str], str]

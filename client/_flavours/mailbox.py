@@ -79,4 +79,6 @@ class Bell:
                     self._inner.recv(4096)
                 except BlockingIOError:
                     continue
+                # Readers go first: a release must know the events that came before its body ended.
+                await trio.lowlevel.checkpoint()
                 self._function()

@@ -1,13 +1,16 @@
 """A signal handler that raises in one thread leaves the clients' thread within reach of all."""
 
+import socket
 import sys
 import threading
 from contextlib import suppress
 
 import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
 
 from coord.client._flavours import bridge
-from coord.client._flavours.mailbox import Mailbox
+from coord.client._flavours.mailbox import Bell, Mailbox
 
 
 def test_an_interrupt_after_any_call_into_c_keeps_no_other_thread_out(without_collector):
@@ -49,3 +52,23 @@ def test_a_call_that_counts_on_an_interrupted_wake_up_still_runs():
     with pytest.raises(KeyboardInterrupt):
         mailbox.put(int)
     assert called == ["of another thread"]
+
+
+async def test_bytes_that_came_before_a_call_are_read_before_it(nursery):
+    async def read():
+        while True:
+            await trio.lowlevel.wait_readable(ours)
+            order.append(ours.recv(9))
+
+    order, bell = [], Bell()
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        nursery.start_soon(bell.answer)
+        nursery.start_soon(read)
+        for _ in range(20):  # Trio runs the tasks of one turn in a random order
+            await wait_all_tasks_blocked()
+            theirs.send(b"event")
+            Mailbox(bell.ring).put(order.append, "call")
+        await wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
+    assert order == [b"event", "call"] * 20

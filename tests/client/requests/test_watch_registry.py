@@ -1,7 +1,5 @@
 """Readers share the watches of one client: none loses its watch, and none is left at the server."""
 
-from types import SimpleNamespace
-
 import pytest
 import trio
 import trio.testing
@@ -10,10 +8,10 @@ from coord import client, jute
 from coord.client._requests.listeners import EventQueue
 from coord.client._requests.watch_registry import WatchRegistry
 from coord.client.watches import Iteration
-from coord.wire.connection import ClientConnection
+from coord.wire.connection import ClientConnection, Notification
 from coord.wire.frames import encode_frame, encode_notification
 from coord.wire.numbers import EventType, OpCode, WatcherType
-from coord.wire.records import ConnectRequest, ConnectResponse
+from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
 from tests.client.test_cache import grow
 from tests.client.waiting import says_nothing
 
@@ -99,8 +97,7 @@ def test_a_watch_that_has_fired_is_not_removed_again():
     registry = WatchRegistry()
     waiter = registry.wait_for("/a", WatcherType.DATA)
     assert registry.arms("/a", WatcherType.DATA)
-    event = SimpleNamespace(event_type=client.EventType.NODE_DELETED, path="/a")
-    registry.notify(SimpleNamespace(event=event, zxid=7))
+    registry.notify(Notification(7, WatcherEvent(client.EventType.NODE_DELETED, 3, "/a")))
     registry.leave(waiter)
     assert list(registry.sweep()) == []
 
