@@ -17,7 +17,7 @@ from coord.client._pipeline import Decode, Pending
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
 from coord.client._requests.session_loop import new_sync
 from coord.client._requests.versions import explain_version, version_reasons
-from coord.client.connection import seen
+from coord.client.connection import PendingRequest, seen
 from coord.client.errors import MultiFailed, OutcomeUnknown, ReplyLost, refusal
 from coord.client.session import Session
 from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_of
@@ -365,7 +365,6 @@ class Answer(Pending, Curated, Generic[Result]):
 
     __slots__ = ("__weakref__", "_decode", "_own", "_reason")
     _hidden = " ".join({*vars(Pending), "seen"} - {"path", *dir(Curated)})
-    seen = seen  # a released name
 
     def __init__(
         self, opcode: OpCode, request: object, decode: Decode | None, own: Callable[[str], str]
@@ -374,6 +373,16 @@ class Answer(Pending, Curated, Generic[Result]):
         self._decode = decode
         self._own = own
         self._reason = ""
+
+    def __copy__(self) -> "Answer[Result]":
+        """Copy the slots of this class too: a compiled base class knows only its own."""
+        twin: Answer[Result] = Answer(self.opcode, self.request, self._decode, self._own)
+        twin._outcome, twin._reason = self._outcome, self._reason
+        return twin
+
+    def seen(self, seconds: float, session: Session | None, *, is_sent: bool) -> PendingRequest:
+        """Return the request as `zk.pending()` shows it."""
+        return seen(self, seconds, session, is_sent=is_sent)
 
     def __str__(self) -> str:
         return f"{self.opcode.name.lower()} {self._own(self.path)}"
