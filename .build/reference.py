@@ -6,10 +6,14 @@ python .build/reference.py
 import ast
 import inspect
 import re
+import runpy
 import textwrap
 from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
+
+if __name__ == "__main__":  # compiled modules have no docstrings
+    runpy.run_path(str(Path(__file__).parents[1] / "tests/support/pure.py"))["run_sources"]()
 
 from documentation import Named, is_example, names, paragraphs
 from stub import find

@@ -321,8 +321,8 @@ class Pipeline:
         """Send a ping."""
         return self._post_aside(self._pings, Xid.PING, Pending(OpCode.PING, PingRequest()))
 
-    def post_auth(self, scheme: str, credential: bytes) -> Pending:
-        """Send a credential."""
+    def post_auth(self, scheme: Any, credential: Any) -> Pending:
+        """Send a credential. The encoder judges the user's arguments: mypyc would be stricter."""
         request = AuthRequest(0, scheme, credential)
         return self._post_aside(self._auths, Xid.AUTH, Pending(OpCode.AUTH, request))
 

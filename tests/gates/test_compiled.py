@@ -12,7 +12,7 @@ from coord.cli.version import outdated
 from tests.support.commands import ROOT, run_python
 
 OF_SOME = {
-    "client": "transactions connection events pipeline watches",
+    "client": "session transactions connection events pipeline watches",
     "client/recipes": "locks election",
     "client/recipes/locking": "acquiring contender_requests layouts order",
     "client/requests": "listeners watch_registry watch_set",
