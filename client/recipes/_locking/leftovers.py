@@ -118,7 +118,7 @@ class Place:
             return
         paths = (path, *self.twins)
         try:
-            await multi.delete_all(calls, paths, self.session)
+            await multi.apply(calls, *map(multi.delete, paths), session=self.session)
         except NoNode:
             for each in paths:  # somebody has deleted one of them
                 with suppress(NoNode):

@@ -4,7 +4,6 @@ Unlike `Transaction`, they take full paths (with the chroot), can be restricted 
 report which write failed, so that a recipe can decide what to do next.
 """
 
-from collections.abc import Sequence
 from typing import Any
 
 from coord.client._pipeline import Pending
@@ -50,11 +49,6 @@ async def apply(
         return await commit(calls, *operations, session=session)
     except MultiFailed as failed:
         raise failed.error from None
-
-
-async def delete_all(calls: Calls, paths: Sequence[str], session: Session) -> None:
-    """Like `apply` for deletes."""
-    await apply(calls, *map(delete, paths), session=session)
 
 
 def pending(*operations: MultiOperation) -> Pending:
