@@ -123,7 +123,7 @@ class LockBlock(Block):
             self.hand_over()
             return
         self._held, held._on_cancel, body.then = held, self._on_cancel, self._leave
-        if body.can_vanish:  # only a task looks for that
+        if body.can_vanish:  # only a task notices that the loop was closed
             at = trio.current_time() + bridge.LOOK_SECONDS
             held._source.janitor.timers.add(at, self.hand_over)
         self._begin_body(held)

@@ -5,7 +5,7 @@ as a generator, which yields whatever it has to wait for:
 
 * a `Pending` that it has sent, or a `Flag`. A callback can wait for these.
 * a *detour*: an async function without arguments. It needs a task, and its result or error comes
-  out of the `yield`. All that is rare is a detour, such as a retry or the wait for a connection.
+  out of the `yield`. Rare work, such as a retry or the wait for a connection, is a detour.
 * None: a point at which a cancelled task stops.
 
 A Trio program runs the steps in its own task. For a thread or an asyncio task, callbacks run them
