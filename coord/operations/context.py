@@ -31,7 +31,8 @@ class Audience:
 
     The order for each operation is: every `changed`, then `ended`, `swept` or `session_attached`,
     then `write_applied`. A client's write may first finish the end of another session: then those
-    deletions and their `swept` come before its own changes.
+    deletions and their `swept` come before its own changes. `entry_applied` follows the last
+    operation.
     """
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
@@ -53,6 +54,9 @@ class Audience:
         self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes
     ) -> None:
         """A replica's write `n` of this `start` is applied; `body` is the reply if `error` is 0."""
+
+    def entry_applied(self) -> None:
+        """All writes of the entry are applied."""
 
 
 SILENCE: Final = Audience()

@@ -155,6 +155,7 @@ class StateMachine:
             if first is not None:
                 self._apply_bundle(payload, bundle, first)
         tree.save()
+        audience.entry_applied()
 
     def skip_to(self, zxid: int) -> None:
         """Count the writes up to this zxid as applied: for `coord.history`, never for a replica."""

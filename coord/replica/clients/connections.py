@@ -1,9 +1,9 @@
 """One client's connection: its session, and the queue of its unanswered requests.
 
 Replies leave in the order of the requests. A write or a sync is queued as an `InFlightRequest`. A
-read that follows such a request is queued as raw bytes (its *frame*), and is answered right after
-that request, before the next write is applied. Pings are not queued. A request that cannot begin
-yet is *parked* in a second queue: see `back_pressure`.
+read that follows such a request is queued as raw bytes (its *frame*), and is answered after that
+request, before the connection's next write is applied. Pings are not queued. A request that cannot
+begin yet is *parked* in a second queue: see `back_pressure`.
 
 Only a connection's own methods change its fields.
 """
@@ -233,6 +233,11 @@ class Connection(Outbox):
             if item.opcode == CLOSE_SESSION:
                 self.finish()
         return False
+
+    @property
+    def has_only_reads(self) -> bool:
+        """Whether no write and no sync is queued."""
+        return all(isinstance(item, bytes) for item in self.queue)
 
     def take_read(self) -> bytes:
         """Remove and return the read that is first in the queue."""

@@ -9,7 +9,7 @@ from typing import Final
 
 from coord.operations.context import Audience
 from coord.replica.clients.admission import ATTACH
-from coord.replica.clients.connections import InFlightRequest
+from coord.replica.clients.connections import Connection, InFlightRequest
 from coord.replica.clients.outbox import Outbox
 from coord.replica.clients.requests import Clients
 from coord.wire.frames import encode_notification, encode_reply
@@ -37,6 +37,8 @@ class Replies(Audience):
         self.deletions: deque[tuple[bytes, int, int]] = deque(maxlen=deletions_kept)
         """Path, zxid and time of the newest deletes, which tell when a lock changed hands."""
         self._keeps_deletions = deletions_kept > 0
+        self._readers: list[Connection] = []
+        """The connections whose queued reads wait for the end of the entry (rule 2)."""
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
         """Notify the clients that watch a znode and may read it."""
@@ -120,7 +122,20 @@ class Replies(Audience):
             request.reply = encode_reply(request.xid, zxid, error, body)
             clients.latency.add(clients.now_ms - request.since_ms)
             if connection.queue[0] is request and connection.send_replies(zxid):
-                clients.drain(connection, zxid)
+                self._answer_reads(connection, zxid)
+
+    def _answer_reads(self, connection: Connection, zxid: int) -> None:
+        if connection.has_only_reads:
+            self._readers.append(connection)
+        else:
+            self._clients.drain(connection, zxid)
+
+    def entry_applied(self) -> None:
+        """Answer the reads that have waited for the end of the entry (rule 2)."""
+        if self._readers:
+            readers, self._readers = self._readers, []
+            for connection in readers:
+                self._clients.drain(connection, self._clients.machine.zxid)
 
     def _holds_back(self, request: InFlightRequest, error: int) -> bool:
         """Keep news of a session's end from its client while the session has znodes."""

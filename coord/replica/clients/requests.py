@@ -8,8 +8,10 @@ Rules (the code refers to their numbers):
    of the state when it leaves, so zxids never decrease. A write that follows an unanswered sync is
    not sent yet: a read between the two is answered after the sync, and must not see that write.
    Pings, events and auth replies may overtake.
-2. Applying an operation sends its watch events, then its reply, then the replies to the reads that
-   are queued behind it. Only then is the next operation applied.
+2. Applying an operation sends its watch events, then its reply. Reads between it and the client's
+   next write are answered before the next operation is applied. Reads behind the client's last
+   write are answered after the whole entry: else a later write of that entry, such as the release
+   of a lock, would outdate the reply before it is sent, and the client would have to read again.
 3. Connecting is a logged write (ATTACH), and the connection's requests wait until this replica has
    applied it. So a client never sees an older state than it saw at another replica.
 4. Every queue is bounded: see `connections`, `back_pressure` and `memory_budget`.

@@ -1,5 +1,7 @@
 """The reply to an applied write reaches its own connection, and no other."""
 
+from struct import unpack_from
+
 
 def test_a_write_is_applied_whose_connection_is_gone_and_its_reply_dropped(served, client, other):
     client.create("/a")
@@ -22,3 +24,35 @@ def test_writes_of_an_earlier_process_of_this_replica_answer_nobody(served, clie
     origin = served.clients.origin
     served.replies.write_applied(origin.replica, origin.start - 1, origin.first_pending, 9, 0, b"")
     assert (client.xids(), len(origin.pending)) == ([], 1)
+
+
+def test_reads_behind_a_clients_last_write_see_the_whole_entry(served, client, other):
+    """So a contender finds a lock free that the same entry has released."""
+    client.create("/mine")
+    client.exists("/other", watch=True)
+    client.get("/other")
+    other.create("/other")
+    served.commit()
+    last = served.machine.zxid
+    heads = [unpack_from(">iqi", frame) for frame in client.received_frames()]
+    assert heads == [(1, last - 1, 0), (2, last, 0), (3, last, 0)]
+
+
+def test_a_read_between_a_clients_writes_does_not_see_the_later_one(served, client):
+    client.create("/a")
+    client.exists("/b")
+    client.create("/b")
+    client.exists("/b")
+    served.commit()
+    errors = [(xid, error) for xid, error, _body in client.replies()]
+    assert errors == [(1, 0), (2, -101), (3, 0), (4, 0)]
+
+
+def test_an_event_of_the_entry_comes_before_the_read_that_shows_its_change(served, client, other):
+    client.exists("/other", watch=True)
+    client.create("/mine")
+    client.exists("/other")
+    other.create("/other")
+    served.commit()
+    errors = [(xid, error) for xid, error, _body in client.replies()]
+    assert errors == [(1, -101), (2, 0), (-1, 0), (3, 0)]
