@@ -39,6 +39,7 @@ from coord.driver.monitoring import Monitoring
 from coord.driver.net.listeners import Listeners
 from coord.driver.net.poller import Poller
 from coord.driver.net.sockets import ListenError, listen
+from coord.driver.other_tasks import watching_other_tasks
 from coord.driver.replica_loop import ReplicaLoop, clock_ms, wall_clock_ms
 from coord.driver.reporting import Reporter
 from coord.driver.service_manager import ServiceManager
@@ -195,7 +196,8 @@ class Server:
             *console_chores,
             *self._keep_history(nursery),
         )
-        await self.loop.run(self._started, chores)
+        with watching_other_tasks(self.loop.share_thread):
+            await self.loop.run(self._started, chores)
         self._end_writes()
         with suppress(StorageError):  # as on a full disk; no acknowledged write depends on it
             self.loop.write_last()

@@ -26,12 +26,18 @@ BUSY_MS: Final = 10
 LINGER_S: Final = 0.003
 """After work, the loop blocks in the kernel this long for more. Suspending and waking a Trio task
 costs more than a small request, and peers and disks usually answer within this time."""
+SHARED_MS: Final = 100
+"""BUSY_MS and LINGER_S apply for this long after another task had work; then the next two do."""
+ALONE_BUSY_MS: Final = 40
+ALONE_LINGER_MS: Final = 10
+"""The loop lingers for one tick at most, so it misses no deadline of the replica."""
 GROUP_COMMIT_LINGER_S: Final = 0.001
 """Replaces LINGER_S while a batch waits for more writes, which it does for milliseconds only."""
 CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # type: ignore[attr-defined,unused-ignore]
 """A clock that runs on while the machine sleeps. Otherwise a replica would wake up trusting a lease
 that has expired. On macOS CLOCK_MONOTONIC runs on, unlike `time.monotonic`."""
 _read_clock: Final[Callable[[int], int]] = time.clock_gettime_ns  # type: ignore[attr-defined,unused-ignore]
+_monotonic: Final[Callable[[], float]] = time.monotonic
 
 
 class ReplicaLoop:
@@ -54,6 +60,7 @@ class ReplicaLoop:
 
         self._last_round_ms = 0
         self._was_ready = False
+        self._shared_until_ms = 0
         self._alarm = trio.CancelScope()
         self._unwritten: list[Persist] = []
         self._handed_out = 0
@@ -70,25 +77,32 @@ class ReplicaLoop:
 
     async def run(self, started: Callable[[], None], chores: Chores) -> None:
         """Run until `stop`. Calls `started` after the first round."""
+        self.share_thread()  # the other tasks are starting
         self.round(0.0)
         started()
         replica, linger_s, yielded_ms = self._replica, 0.0, clock_ms()
+        alone_linger_s = min(ALONE_LINGER_MS, replica.tick_every_ms) / 1000
         while not self._is_stopping:
             has_more = self.round(linger_s)
             is_idle = replica.idleness.is_idle
             chores.do(self._last_round_ms, is_idle=is_idle)
+            is_shared = self._last_round_ms < self._shared_until_ms
             if has_more:
                 linger_s = 0.0
             elif replica.awaits_more_writes:
                 linger_s = GROUP_COMMIT_LINGER_S
             elif not is_idle and (self._was_ready or not linger_s):
-                linger_s = LINGER_S
+                linger_s = LINGER_S if is_shared else alone_linger_s
             else:
                 await self._sleep()
                 linger_s, yielded_ms = 0.0, clock_ms()
-            if self._last_round_ms - yielded_ms > BUSY_MS:
+            if self._last_round_ms - yielded_ms > (BUSY_MS if is_shared else ALONE_BUSY_MS):
                 await trio.lowlevel.checkpoint()
                 yielded_ms = clock_ms()
+
+    def share_thread(self) -> None:
+        """Note that another task has work, and let other tasks run more often for SHARED_MS."""
+        self._shared_until_ms = clock_ms() + SHARED_MS
 
     async def _sleep(self) -> None:
         """Let other tasks run until a socket is ready, or the next round is due."""
@@ -123,7 +137,7 @@ class ReplicaLoop:
         self._last_round_ms = now_ms = clock_ms()
         self._was_ready = bool(ready)
         if ready and self._under_way and not self._wanted_since:
-            self._wanted_since = time.monotonic()
+            self._wanted_since = _monotonic()
         replica = self._replica
         replica.take_time(now_ms)
         self._poller.serve(ready)
@@ -169,7 +183,7 @@ class ReplicaLoop:
             self._is_held = True
             return
         self._unwritten = []
-        begun = time.monotonic()
+        begun = _monotonic()
         is_alone = not self._under_way
         group_commit = self._replica.writes.group_commit
         self._under_way.append((persists[-1].number, begun))
@@ -180,7 +194,7 @@ class ReplicaLoop:
         if is_alone and self._disk_waits.is_for_loop(size):
             group_commit.writes_at_once = 1
             log.commit()
-            now = time.monotonic()
+            now = _monotonic()
             free_ms = (begun - self._waited_until) * 1000
             self._disk_waits.written_in_loop((now - begun) * 1000, free_ms)
             self._waited_until = now
@@ -193,7 +207,7 @@ class ReplicaLoop:
         writer.submit(log.commit, lambda _none: self._written_in_thread(begun))
 
     def _written_in_thread(self, begun: float) -> None:
-        now = time.monotonic()
+        now = _monotonic()
         awaited_since = max(begun, self._wanted_since or now)
         self._disk_waits.written_in_thread((now - begun) * 1000, (now - awaited_since) * 1000)
         self._report_durable()
@@ -204,7 +218,7 @@ class ReplicaLoop:
         while len(self._under_way) > self._log.under_way:
             number, begun = self._under_way.popleft()
             self._is_held = False
-            self._replica.measurements.log_syncs.add((time.monotonic() - begun) * 1000)
+            self._replica.measurements.log_syncs.add((_monotonic() - begun) * 1000)
             self._replica.stored(number)
             self._checkpointer.log_is_durable(number)
 

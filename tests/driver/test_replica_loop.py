@@ -1,6 +1,5 @@
 """The rounds of a replica's loop, with a poller and a replica that do nothing by themselves."""
 
-import time
 from types import SimpleNamespace
 from typing import Any
 
@@ -23,6 +22,7 @@ class GatheringReplica:
     applied = None
     can_go_on = is_behind = False
     configuration = b""
+    tick_every_ms = TICK_MS
     idleness = SimpleNamespace(is_idle=False)
 
     def __init__(self):
@@ -62,6 +62,37 @@ async def test_output_of_a_tick_is_sent_before_the_next_tick():
     loop._sleep = sleep
     await loop.run(lambda: None, Chores(lambda: 1.0))
     assert replica.rounds == 4
+
+
+@pytest.mark.parametrize(
+    ("has_work", "tick_ms", "linger_s", "busy_ms"),
+    [(True, 25, 0.003, 10), (False, 25, 0.010, 40), (False, 5, 0.005, 40)],
+)
+async def test_a_busy_loop_pauses_more_often_while_another_task_has_work(
+    monkeypatch, has_work, tick_ms, linger_s, busy_ms
+):
+    """Each round takes 1 ms and finds input. The first 100 ms belong to the start."""
+    replica, paused, lingered = GatheringReplica(), [], []
+    replica.tick_every_ms, replica.due_ms = tick_ms, 0
+    loop = loop_of(replica)
+    monkeypatch.setattr("coord.driver.replica_loop.clock_ms", lambda: replica.rounds)
+
+    def wait(seconds):
+        lingered.append(seconds)
+        if has_work:
+            loop.share_thread()
+        if replica.rounds == 300:
+            loop.stop()
+        return [(0, 0)]
+
+    async def pause():
+        paused.append(replica.rounds)
+
+    loop._poller.wait = wait
+    monkeypatch.setattr(trio.lowlevel, "checkpoint", pause)
+    await loop.run(lambda: None, Chores(lambda: 1.0))
+    assert lingered[-1] == linger_s
+    assert busy_ms < paused[-1] - paused[-2] <= busy_ms + 2
 
 
 def test_a_thread_gets_no_write_before_it_has_told_of_its_last_job():
@@ -111,7 +142,7 @@ class SlowLog:
 def slow(monkeypatch):
     """A loop with a slow log, the jobs of its threads, and a function that writes once."""
     log, jobs, stored, inbox = SlowLog(), [], [], []
-    monkeypatch.setattr(time, "monotonic", lambda: log.now_s)
+    monkeypatch.setattr("coord.driver.replica_loop._monotonic", lambda: log.now_s)
     monkeypatch.setattr("coord.driver.replica_loop._read_clock", lambda _clock: log.now_s * 10**9)
     replica = GatheringReplica()
     replica.round = lambda *_arguments: (inbox.pop(),) if inbox else ()
