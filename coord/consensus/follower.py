@@ -66,6 +66,7 @@ class FollowerRole(Role):
         self.leader = None
         self._heard_ms = node.now_ms - node.settings.election_ms
         self._election_ms = node.settings.election_ms
+        self._unstored_bytes_max: int = 2 * node.settings.limits.in_flight
         self._patience_ms = node.draw_patience_ms()
         self._pre_vote: PreVotePoll | None = None
         self._asked_ms = self._heard_ms
@@ -107,15 +108,15 @@ class FollowerRole(Role):
         match message:
             case Propose():
                 self._take_proposal(sender, message)
-            case Commit():
-                self.leader = sender
-                self._learn_commit(message.index)
             case Ack() if checks.owns_epoch(sender, message.epoch):
                 self._leaders_stored = (sender, message.disk_id), message.stored
                 self._count()
             case Ack():
                 self._others_stored[sender, message.disk_id] = message.stored
                 self._count()
+            case Commit():
+                self.leader = sender
+                self._learn_commit(message.index)
             case Heartbeat():
                 self._answer_heartbeat(sender, message)
             case Prepare() if not self._is_adopted:
@@ -133,7 +134,7 @@ class FollowerRole(Role):
     def _take_proposal(self, sender: int, message: Propose) -> None:
         self.leader = sender
         self._initial = message.initial
-        if self._log.unstored_bytes > 2 * self._node.settings.limits.in_flight:
+        if self._log.unstored_bytes > self._unstored_bytes_max:
             return  # the disk is slow; the leader will send these entries again
         if self._is_adopted:
             self._append(message)
@@ -312,7 +313,7 @@ class FollowerRole(Role):
         tells_all, self._needs_ack, self._acks_to_all = self._acks_to_all, False, False
         if self.leader is None:
             return
-        disk_id = self._node.settings.disk_id
+        disk_id = self._node.disk[1]
         gathered = self._gathered_index
         if self._is_adopted:
             ack = Ack(self.epoch, disk_id, self._log.last.index, gathered)

@@ -86,6 +86,7 @@ class LeaderRole(Role):
         self._is_founding = self._journal.commit_index == 0
         self._uncommitted: deque[tuple[int, int]] = deque()
         self._uncommitted_bytes = 0
+        self._uncommitted_bytes_max: int = node.settings.limits.uncommitted
         self._last_beat = 0  # the number of the last heartbeat
         self._beat_ms = self._idle_ms = node.now_ms
         """When the last periodic heartbeat left; until when `pace` may have slowed them."""
@@ -175,7 +176,7 @@ class LeaderRole(Role):
     @property
     def has_room(self) -> bool:
         """Whether memory allows more proposals. Entries stay there until committed and stored."""
-        limit = self._node.settings.limits.uncommitted
+        limit = self._uncommitted_bytes_max
         return self._uncommitted_bytes < limit and self._log.unstored_bytes < limit
 
     def propose(self, payload: bytes) -> int:
@@ -360,7 +361,7 @@ class LeaderRole(Role):
         index = self._log.durable_index
         if not self._is_established or index <= self._journal.commit_index:
             return
-        message = Ack(self.epoch, self._node.settings.disk_id, stored=index, gathered=index)
+        message = Ack(self.epoch, self._node.disk[1], stored=index, gathered=index)
         is_awaited = self._announced_until > self._journal.commit_index
         for progress in self.progress.values():
             completes = self._commits_with(progress.peer)

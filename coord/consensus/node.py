@@ -81,6 +81,8 @@ class Node:
     ) -> None:
         """`draw(low, high)` returns a random number in that range, both ends included."""
         self._settings = settings
+        self._pause_ms: int = settings.election_ms // 2
+        self._apply_bytes_max: int = settings.limits.apply
         self._started_ms = now_ms
         self._journal = Journal(recovered, log, settings.limits.tail)
         self._log = self._journal.log
@@ -323,7 +325,7 @@ class Node:
         state = self._state
         passed_ms = now_ms - state.now_ms
         state.now_ms = now_ms
-        if passed_ms > self._settings.election_ms // 2:
+        if passed_ms > self._pause_ms:
             self._role.forgive_pause()
         self._repair.tick()
         self._change(self._role.tick())
@@ -558,7 +560,7 @@ class Node:
         first = self._applied_index + 1
         if first > journal.commit_index or journal.log.is_installing:
             return ()
-        entries = journal.log.entries(first, journal.commit_index, self._settings.limits.apply)
+        entries = journal.log.entries(first, journal.commit_index, self._apply_bytes_max)
         require(entries[0].index == first, "N3: entries must be applied in order, each once")
         self._applied_index = entries[-1].index
         if self._role.is_established:

@@ -14,7 +14,6 @@ from coord.state.permissions import SUPER, identities_of, permits
 from coord.state.recent_changes import CHANGES_BYTES_MAX, RecentChanges
 from coord.state.record import OPEN_ACL
 from coord.state.sessions import SessionTable
-from coord.state.store import Store
 from coord.state.tree import DataTree
 from coord.state.watches import WatchTable
 from coord.wire.errors import NoAuth, Unimplemented
@@ -126,17 +125,20 @@ class ReplicaAccess:
 NO_ACCESS: Final = ReplicaAccess()
 
 
-@define(eq=False)
 class ReadView:
     """What a read sees: one replica between two operations."""
 
-    store: Store
-    tree: DataTree
-    sessions: SessionTable
-    watches: WatchTable
-    settings: Settings
-    access: ReplicaAccess
-    recent: RecentChanges
+    def __init__(
+        self,
+        tree: DataTree,
+        sessions: SessionTable,
+        watches: WatchTable,
+        settings: Settings,
+        access: ReplicaAccess,
+        recent: RecentChanges,
+    ) -> None:
+        self.store, self.tree, self.sessions, self.watches = tree.store, tree, sessions, watches
+        self.settings, self.access, self.recent = settings, access, recent
 
 
 class Change:

@@ -99,7 +99,7 @@ class StateMachine:
         settings = genesis.settings_of(tree)
         quotas.begin(tree, settings.format_level)
         self.recent = recent = RecentChanges(tree.zxid, access.changes_bytes_max)
-        self._view = ReadView(store, tree, self._sessions, self.watches, settings, access, recent)
+        self._view = ReadView(tree, self._sessions, self.watches, settings, access, recent)
         self._context = Context(tree, self._sessions, settings, budget, recent)
 
     def known(self, shown: tuple[Id, ...]) -> tuple[Id, ...]:

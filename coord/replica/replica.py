@@ -134,6 +134,7 @@ class Replica:
         self._init_rounds()
 
     def _init_rounds(self) -> None:
+        self._send, self._note_applied = self._driver.send, self._driver.applied  # saves look-ups
         self.now_ms = self._reported_ms = 0
         self._ticked_ms = NEVER
         self.tick_every_ms: int = max(TICK_MS_MIN, self.settings.node.heartbeat_ms // 4)
@@ -363,7 +364,7 @@ class Replica:
         if effects.persist:
             self._persists += effects.persist
         if effects.apply:
-            self._driver.send()  # so that the peers apply the entries at the same time
+            self._send()  # so that the peers apply the entries at the same time
         if effects.install is not None:
             self._install(effects.install)
         if (effects.apply or effects.install or self._unapplied) and not self.reload.is_needed:
@@ -372,7 +373,7 @@ class Replica:
         for token, index in effects.confirmed:
             self._tell(token & 0xFF, BarrierReply(token >> 8, index))
         if effects.apply:
-            self._driver.send()  # the replies need not wait for the rest of the round
+            self._send()  # the replies need not wait for the rest of the round
         for snapshot in effects.snapshots:
             self.transfers.send(snapshot.peer, snapshot.epoch)
         for name in effects.discard:
@@ -408,7 +409,7 @@ class Replica:
             machine.configure(entry.payload, 0, self.replies)
         self.applied = position_after(entry)
         self.writes.peer_latency.committed(entry.index, self.now_ms, len(entry.payload))
-        self._driver.applied(entry.index, len(entry.payload), machine.data_bytes)
+        self._note_applied(entry.index, len(entry.payload), machine.data_bytes)
         self.measurements.applied(machine)
         self.sessions.applied(entry.index, machine, self.now_ms)
         if entry.kind == _CONFIGURATION:

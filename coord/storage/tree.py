@@ -77,7 +77,7 @@ class TreeStore(Store):
         self._path_key: bytes | None = None
         self._limits = limits
         self._flush: CheckpointWriter | None = None
-        self._flushed = Checkpoint()
+        self._reach(Checkpoint())
         self._read_state()
 
     @classmethod
@@ -137,15 +137,12 @@ class TreeStore(Store):
                 self.file.scrub = None
         return self.file.scrub is not None
 
-    @property
-    def point(self) -> LogPosition:
+    def _reach(self, checkpoint: Checkpoint) -> None:
+        self._flushed = checkpoint
+        self.point: LogPosition = checkpoint.position
         """The log position of the last checkpoint."""
-        return self._flushed.position
-
-    @property
-    def configuration(self) -> bytes:
+        self.configuration: bytes = checkpoint.configuration
         """The encoded configuration of the last checkpoint; b"" at first."""
-        return self._flushed.configuration
 
     @property
     def overlay_bytes(self) -> int:
@@ -338,7 +335,7 @@ class TreeStore(Store):
         self._view.drop()
         self._view = TreeView(self.file)
         self._bounds = NameBounds(self._view.transaction, self.file.nodes)
-        self._flushed = writer.checkpoint
+        self._reach(writer.checkpoint)
         self._frozen = None
         self._frozen_records = _NOTHING
         self._flush = None
@@ -366,7 +363,7 @@ class TreeStore(Store):
             self.file.scrub.check_all(b"journal")
         with reading("tree", DamagedTree):
             stored = self.file.get_state(self._view.transaction, b"point")
-            self._flushed = Checkpoint() if stored is None else Checkpoint.decode(stored)
+            self._reach(Checkpoint() if stored is None else Checkpoint.decode(stored))
             self._frozen = read_journal(self.file, self._view.transaction)
         self._frozen_records = _NOTHING if self._frozen is None else self._frozen.records
         path_key = self.row(Table.META, PATH_KEY)

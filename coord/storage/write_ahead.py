@@ -57,7 +57,6 @@ index of the first entry, length of the hard state. The hard state and the entri
 _HEAD_BYTES: Final[int] = _HEAD.size
 _CHECKSUM_BYTES: Final = 4
 _LENGTH_BYTES: Final = 4
-_BLANK: Final = bytes(PAGE_BYTES)
 
 
 @record
@@ -98,7 +97,7 @@ def encode_frame(
         frame.write(entry.payload)
     checked, checksum = frame.getvalue(), BytesWriter()
     write_i32_be(checksum, signed_i32(crc32(checked)))
-    return b"".join((checksum.getvalue(), checked, _BLANK[: -size % PAGE_BYTES]))
+    return (checksum.getvalue() + checked).ljust(size + -size % PAGE_BYTES, b"\0")
 
 
 def _bytes_of(entries: Sequence[LogEntry]) -> int:

@@ -12,6 +12,7 @@ RECEIVE_BYTES: Final = 256 << 10
 SEND_BYTES: Final = 64 << 10
 """Parts are joined up to this size, because copying costs less than separate sends."""
 LENGTH_BYTES: Final = 4
+_PLAIN: Final = socket.socket
 _buffer: Final = bytearray(RECEIVE_BYTES)
 _view: Final = memoryview(_buffer)
 
@@ -24,7 +25,7 @@ def receive(sock: Stream, size: int = RECEIVE_BYTES) -> bytes | None:
     """
     begun = b""
     try:
-        if isinstance(sock, socket.socket):
+        if isinstance(sock, _PLAIN):
             begun = sock.recv(SHORT_BYTES)
             if len(begun) < SHORT_BYTES:
                 return begun

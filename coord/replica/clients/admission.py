@@ -250,7 +250,8 @@ class Admission:
                 self.abandoned.remove(session_id)
         if self.crashes.waiting:
             self.crashes.tick(state, now_ms)
-        waiting, self.waiting = self.waiting, []
+        waiting = self.waiting.copy()
+        self.waiting.clear()  # `Clients` has the same list
         return waiting
 
     def suspend(self, now_ms: int) -> None:

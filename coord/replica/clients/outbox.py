@@ -18,6 +18,7 @@ from typing import Any, Final, Protocol
 
 from coord.operations.slices import Slices
 from coord.state.permissions import may_read
+from coord.state.record import OPEN_ACL
 from coord.wire.errors import ZooKeeperError
 from coord.wire.frames import encode_notification, encode_reply, encode_reply_header
 from coord.wire.records import Id
@@ -174,7 +175,7 @@ class Outbox:
         """Write an event if the client may read the znode; once, even if several watches match."""
         if event.number > self.notified:
             self.notified = event.number
-            if may_read(event.acl, self.identities):
+            if event.acl == OPEN_ACL or may_read(event.acl, self.identities):
                 self.write(event.frame)
 
     def follow(self, feed: EventFeed) -> None:

@@ -132,7 +132,7 @@ class Clients:
         self.activity = SessionActivity()
         self.refusal_log = refusals = RefusalLog(warn, clock)
         self.admission = Admission(limits, tick_ms, lease, origin, self.activity, refusals)
-        self._crashed = self.admission.crashes.waiting
+        self._unadmitted, self._crashed = self.admission.waiting, self.admission.crashes.waiting
         self.back_pressure = BackPressure(limits, origin, watches, refusals)
         self.memory = MemoryBudget(limits.memory_bytes_max, self.connections, watches, refusals)
         self.long_requests = LongRequests(origin, refusals)
@@ -478,7 +478,7 @@ class Clients:
     @property
     def are_waiting(self) -> bool:
         """Whether a client waits for its session or for its turn, or a dead one for its expiry."""
-        return bool(self.back_pressure.waiting or self.admission.waiting or self._crashed)
+        return bool(self.back_pressure.waiting or self._unadmitted or self._crashed)
 
     @property
     def have_work(self) -> bool:
