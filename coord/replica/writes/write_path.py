@@ -13,7 +13,9 @@ would split its clients into two groups that take turns, and double the number o
    plus those that were waiting already. A single client therefore never waits. A leader waits
    longer for many clients at several replicas, because their writes have waited at their origins.
 3. A wait that times out shows that the clients do not write back to back. The replica then skips
-   the wait for one entry, and for twice as many after each further timeout, up to PAUSE_MAX.
+   the wait for one entry, and for twice as many after each further timeout, up to PAUSE_MAX. A
+   follower that has waited in vain for a HANDFUL skips PAUSE_MAX at once: its wait could save only
+   a message, and it also makes the leader's wait time out. The contenders of a lock cause this.
 4. While an entry is uncommitted, new writes wait for its commit. If the other replicas are FAR_MS
    away or more, they wait for PATIENCE_MS only.
 5. On a disk so slow that the log has several flushes in flight, a few writes do not wait at all:
@@ -40,6 +42,7 @@ hold up all others. Up to this many are "a few" in rule 5."""
 SHARE: Final = 0.9
 """This share of the expected writes is enough."""
 PAUSE_MAX: Final = 64
+HANDFUL: Final = 3
 PLENTY: Final = 200
 """This many writes are always enough: one more entry then costs next to nothing."""
 FAR_MS: Final = 5
@@ -151,8 +154,9 @@ class WritePath:
     def answered(self, total: int, own: int, now_ms: int) -> None:
         """Note that an entry of `total` writes was applied, `own` of them from this replica."""
         waiting = self._origin.unsent + min(self._waited_before, self.proposals.operations)
-        count = total if self._leader == self._origin.replica else own
-        self.group_commit.answered(count, waiting, now_ms, foreign=count - own)
+        leads = self._leader == self._origin.replica
+        count, forwards = total if leads else own, not (leads or self._window)
+        self.group_commit.answered(count, waiting, now_ms, count - own, forwards=forwards)
 
     def are_lost(self, now_ms: int, after_ms: int) -> bool:
         """Whether the oldest write has been pending for `after_ms`, though the link is not busy."""
@@ -203,15 +207,23 @@ class GroupCommit:
         self._patience_ends_ms = 0
         self._pause, self._next_pause = 0, 1
         """How many more entries skip the wait; how many will after the next timeout (rule 3)."""
+        self._gains_little = False
+        """Whether a follower waits for no more than a HANDFUL (rule 3)."""
         self._waiting_since_ms = -1
         """Since when writes have waited behind an uncommitted entry; -1: none do."""
 
-    def answered(self, count: int, waiting: int, now_ms: int, foreign: int = 0) -> None:
-        """Note that `count` writes were answered, `foreign` of them by other replicas."""
+    def answered(
+        self, count: int, waiting: int, now_ms: int, foreign: int = 0, *, forwards: bool = False
+    ) -> None:
+        """Note that `count` writes were answered, `foreign` of them by other replicas.
+
+        `forwards` says that this replica sends its writes to the leader, and makes no entries.
+        """
         if self._pause:
             self._pause -= 1
             return
         self._expected = SHARE * (count + waiting)
+        self._gains_little = forwards and count + waiting <= HANDFUL
         is_crowd = foreign > 0 and count >= CROWD
         self._patience_ends_ms = now_ms + (LEADER_PATIENCE_MS if is_crowd else PATIENCE_MS)
 
@@ -225,7 +237,7 @@ class GroupCommit:
         if now_ms <= self._patience_ends_ms:
             return False
         self._expected = 0.0
-        self._pause = self._next_pause
+        self._pause = PAUSE_MAX if self._gains_little else self._next_pause
         self._next_pause = min(2 * self._next_pause, PAUSE_MAX)
         return True
 

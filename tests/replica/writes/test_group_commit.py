@@ -3,7 +3,14 @@
 import pytest
 
 from coord.replica.writes import write_path
-from coord.replica.writes.write_path import CROWD, LEADER_PATIENCE_MS, PATIENCE_MS, GroupCommit
+from coord.replica.writes.write_path import (
+    CROWD,
+    HANDFUL,
+    LEADER_PATIENCE_MS,
+    PATIENCE_MS,
+    PAUSE_MAX,
+    GroupCommit,
+)
 from tests.proofs.simulation.plan import Faults
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.peers.test_reconfiguration import founded_by_the_first_release
@@ -37,8 +44,22 @@ def test_waits_that_gather_nothing_become_rare():
         if not batching.suffices(1, 10 * entry):
             waits.append(entry)
             assert batching.suffices(1, 10 * entry + PATIENCE_MS + 1)
-    assert waits[-1] - waits[-2] == write_path.PAUSE_MAX + 1
+    assert waits[-1] - waits[-2] == PAUSE_MAX + 1
     assert len(waits) < 25
+
+
+@pytest.mark.parametrize(
+    ("count", "forwards", "skipped"),
+    [(HANDFUL, True, PAUSE_MAX), (HANDFUL + 1, True, 1), (HANDFUL, False, 1)],
+)
+def test_a_follower_that_has_waited_in_vain_for_a_handful_pauses_long(count, forwards, skipped):
+    batching, waits = GroupCommit(), []
+    for entry in range(100):
+        batching.answered(count, 0, 10 * entry, forwards=forwards)
+        if not batching.suffices(1, 10 * entry):
+            waits.append(entry)
+            assert batching.suffices(1, 10 * entry + PATIENCE_MS + 1)
+    assert waits[:2] == [0, 1 + skipped]
 
 
 def test_a_successful_wait_makes_the_next_ones_likely_again():
