@@ -2,6 +2,9 @@
 
 Servers answer in the order of the requests, so a reply belongs to the oldest one that has none.
 `connection` has the tasks that move the bytes.
+
+Compiled code looks a method of `self` up by name if the class has an interpreted subclass. So the
+frequent calls here name the class.
 """
 
 import os
@@ -17,6 +20,7 @@ from coord import jute
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._inputs.arguments import refuse_odd_request
 from coord.client._parking import park
+from coord.client._proofs import Proofs
 from coord.client.errors import ReplyLost, refusal
 from coord.client.session import Clock, Session
 from coord.jute import EncodeError
@@ -51,10 +55,18 @@ _log = LibraryLog("pending")
 OUTBOX_BYTES_MAX: Final = 4 * 1024 * 1024
 """The limit of unwritten bytes: room for a few of the largest requests."""
 
+UNBATCHED_MAX: Final = 2
+"""So many requests in flight are written at once. Later ones are batched, as by Nagle's rule."""
+
+EARLY_BYTES: Final = 8 * 1024
+"""So many bytes leave without waiting for the writer task. The servers then work on them while the
+client's other tasks make the next ones."""
+
 REPLY_BYTES_MAX: Final = 65 * 1024 * 1024
 """A longer reply breaks the connection. coord sends lists of names of up to 64 MiB; ZooKeeper has
 no limit."""
 
+RECEIVE_BYTES: Final = 64 * 1024
 XID_MAX: Final = 0x7FFFFFFF
 ORDERED: Final = frozenset(
     {OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.CREATE_TTL, OpCode.DELETE}
@@ -211,6 +223,7 @@ class Pipeline:
         in_flight: int,
         clock: Clock,
         on_event: Callable[[Notification], None],
+        on_room: Callable[[], None],
     ) -> None:
         self.zxid = zxid
         """The last zxid seen; 0: none since the session began."""
@@ -221,7 +234,10 @@ class Pipeline:
         self.stream = stream
         self._in_flight = in_flight
         self._clock = clock
-        self._on_event = on_event
+        self._now: Callable[[], float] = trio.lowlevel.current_clock().current_time
+        self.heard_at = self._now()
+        """When the server was last heard, by Trio's clock."""
+        self._on_event, self._on_room = on_event, on_room
         self._wire = ClientConnection(REPLY_BYTES_MAX)
         self._xid = 0
         self._last_ordered_zxid = zxid
@@ -233,7 +249,10 @@ class Pipeline:
         self._outbox_bytes = 0
         self._unsent = 0
         self._wake_writer = trio.Event()
+        self._is_woken = False
         self._is_writing = False
+        self._is_amid_reply = False
+        """Whether a long reply is arriving. No other reply can come before its end."""
         self._is_taking = False
         self._afterwards: deque[Callable[[], None]] = deque()
         self.refused = ""
@@ -278,23 +297,23 @@ class Pipeline:
 
         Raises EncodeError, with nothing sent, if the request cannot be encoded.
         """
-        frame = self._enqueue(pending)
-        if len(self._pending) == 1:  # as in Nagle's algorithm: later requests are batched
-            frame = self._write_now(frame)
+        frame = Pipeline._enqueue(self, pending)
+        if len(self._pending) <= UNBATCHED_MAX:
+            frame = Pipeline._write_now(self, frame)
         if frame:
             self._unsent += 1
             self._send(frame)
 
     def post_together(self, requests: Sequence[Pending]) -> None:
         """Send a few requests with one write. One that cannot be encoded gets that error."""
-        is_idle, frames = not self._pending, []
+        is_idle, frames = len(self._pending) < UNBATCHED_MAX, []
         for each in requests:
             try:
-                frames.append(self._enqueue(each))
+                frames.append(Pipeline._enqueue(self, each))
             except EncodeError as error:
                 each.settle(EncodeError(*error.args))
         data = b"".join(frames)
-        if left := self._write_now(data) if is_idle else data:
+        if left := Pipeline._write_now(self, data) if is_idle else data:
             if len(left) == len(data):  # else any of them may have been sent
                 self._unsent += len(frames)
             self._send(left)
@@ -348,20 +367,48 @@ class Pipeline:
     def _send(self, frame: bytes) -> None:
         self._outbox.append(frame)
         self._outbox_bytes += len(frame)
-        self._wake_writer.set()
+        if self._outbox_bytes - len(frame) < EARLY_BYTES <= self._outbox_bytes:
+            self._write_early()
+        if not self._is_woken:
+            self._is_woken = True
+            self._wake_writer.set()
 
-    def _take_all(self, data: bytes) -> bool:
-        """Handle bytes that have arrived; return whether they complete a reply or an event."""
+    def _write_early(self) -> None:
+        data = b"".join(self._outbox)
+        self._outbox.clear()
+        if len(left := self._write_now(data)) < len(data):
+            self._unsent = 0
+        self._outbox_bytes = len(left)
+        if left:
+            self._outbox.append(left)
+
+    def _read_now(self, descriptor: int) -> None:
+        """Handle what has arrived on a plain socket."""
+        try:
+            data = os.read(descriptor, RECEIVE_BYTES)
+        except BlockingIOError:
+            return
+        except OSError as error:
+            raise ConnectionBroken(
+                f"the connection to the server broke, so the client reconnects: {error}"
+            ) from None
+        Pipeline._hear(self, data)
+
+    def _hear(self, data: bytes) -> None:
+        """Handle bytes that have arrived."""
+        if not data:
+            raise ConnectionBroken("the server closed the connection, so the client reconnects")
+        self.heard_at = self._now()
         items, functions = self._wire.receive(data), self._afterwards
-        self._is_taking = True
+        self._is_amid_reply, self._is_taking = not items, True
         try:
             for item in items:
-                self._take(item)
+                Pipeline._take(self, item)
         finally:
             self._is_taking = False
             while functions:
                 functions.popleft()()
-        return len(items) > 0
+        self._on_room()
 
     def afterwards(self, function: Callable[[], None]) -> bool:
         """Call a function after the items that are being handled; return False if none are."""
@@ -378,7 +425,8 @@ class Pipeline:
         queue = self._pending
         if xid < 0:
             queue = self._pings if xid == Xid.PING else self._auths
-        if not queue or (queue is self._pending and xid != self._oldest_xid()):
+        oldest = (self._xid - len(self._pending)) % XID_MAX + 1
+        if not queue or (queue is self._pending and xid != oldest):
             raise ConnectionBroken(
                 f"the server broke the protocol: it sent a reply out of order (xid {xid}). The"
                 " client reconnects; if this repeats, check any proxy between the two"
@@ -391,18 +439,16 @@ class Pipeline:
             if xid >= 0:
                 self._last_ordered_zxid = item.zxid
         if pending.opcode in _PROVING:
-            self._prove(pending, error)
+            Pipeline._prove(self, pending, error)
         if not error and self.session is not None and self.session.doubts:
             self.session.doubt_beside(pending.ephemerals)
         pending.settle(item)
 
-    def _oldest_xid(self) -> int:
-        return (self._xid - len(self._pending)) % XID_MAX + 1
-
     def _prove(self, pending: Pending, error: int) -> None:
-        is_ordered = pending.opcode != OpCode.PING
+        is_ordered = pending.opcode in ORDERED
         if self.session is not None and (error in DECIDED if is_ordered else not error):
-            self.session.proofs.add(pending.sent_at, ordered=is_ordered)
+            proofs: Proofs = self.session.proofs
+            proofs.add(pending.sent_at, ordered=is_ordered)
 
     def _refused(self, reply: Reply, pending: Pending) -> NoReturn:
         """Drop the connection: the session has expired or moved, and the request did not run.

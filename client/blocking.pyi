@@ -117,7 +117,7 @@ from coord.client import ZooKeeperError as ZooKeeperError
 from coord.client import strict_converter as strict_converter
 from coord.client.client import ConnectOptions
 from coord.client.config import Overrides
-from coord.client.threads import Ended as Ended
+from coord.client.errors import Ended as Ended
 from coord.client.threads import fail_after as fail_after
 from coord.wire.numbers import OpCode
 from os import PathLike

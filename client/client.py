@@ -37,7 +37,6 @@ from coord.client.errors import Away
 from coord.client.events import Event, Events, FilledEvents, Resynced
 from coord.client.instruments import ClientStanding, Instrument, Instruments, State
 from coord.client.operations import Operations
-from coord.client.recipes._locking.acquiring import Queue
 from coord.client.recipes._locking.layouts import (
     ELECTIONS,
     LEASE_DOOR,
@@ -51,6 +50,7 @@ from coord.client.recipes._locking.layouts import (
 )
 from coord.client.recipes._locking.leftovers import Janitor
 from coord.client.recipes._locking.local_waiters import Lines
+from coord.client.recipes._locking.lock_queue import Queue
 from coord.client.recipes._locking.queue_view import Queues
 from coord.client.recipes.barriers import Barrier, DoubleBarrier, Round, entered
 from coord.client.recipes.description import LockDescription, describe

@@ -1,24 +1,27 @@
 """One connection to a server: its handshake, its pings, and the tasks that move its bytes.
 
-A reader task handles replies and watch events in wire order. It never waits for the tasks that it
-wakes, so user tasks cannot delay pings or each other.
+The reader, a task or a callback of `_poller`, handles replies and watch events in wire order. It
+never waits for the tasks that it wakes, so user tasks cannot delay pings or each other.
 
 Some replies are *proofs*: they show that the session was alive when the request was sent. The
-client keeps its locks only while it has a recent proof; see `client.session`.
+client keeps its locks only while it has a recent proof; see `_proofs`.
 """
 
 import os
 import sys
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
 import trio
 
 from coord import jute
 from coord.client._network.release_on_crash import Lifeline
-from coord.client._pipeline import ConnectionBroken, Pending, Pipeline
+from coord.client._pipeline import RECEIVE_BYTES, ConnectionBroken, Pending, Pipeline
+from coord.client._poller import POLLER
+from coord.client._proofs import Proofs
 from coord.client.config import ClientConfig
-from coord.client.session import Clock, Proofs, Session
+from coord.client.session import Clock, Session
 from coord.frozen import frozen
 from coord.jute import DecodeError
 from coord.wire.connection import Notification, Reply
@@ -74,8 +77,6 @@ def seen(
     return PendingRequest(pending.opcode.name.lower(), pending.path, seconds, is_sent, session)
 
 
-RECEIVE_BYTES = 64 * 1024
-
 UNANSWERED_SECONDS = 2.5
 """The client pings a server that owes a reply and is silent for this long. After as long again it
 drops the connection, whatever the session timeout: a proxy may stay open for a dead server."""
@@ -109,16 +110,13 @@ class SessionConnection(Pipeline):
         on_event: Callable[[Notification], None],
         on_room: Callable[[], None],
     ) -> None:
-        super().__init__(stream, zxid, in_flight, clock, on_event)
+        super().__init__(stream, zxid, in_flight, clock, on_event, on_room)
         self.lifeline: Lifeline | None = None
         """Set before the handshake if the connection offers `release_on_crash`."""
-        self._on_room = on_room
+        self.needs_task = False
+        """Whether replies and events must be handled in a task, as instruments may expect."""
         self._early: list[Any] = []
-        self._is_amid_reply = False
-        """Whether a long reply is arriving. No other reply can come before its end."""
         self._scope = trio.CancelScope()
-        self.heard_at = trio.current_time()
-        """When the server was last heard, by Trio's clock."""
 
     async def greet(
         self, session: Session | None, config: ClientConfig, *, read_only: bool = False
@@ -213,7 +211,7 @@ class SessionConnection(Pipeline):
             await self._wake_writer.wait()
             if self.lost is not None:
                 return  # the unsent requests now belong to the next connection
-            self._wake_writer = trio.Event()
+            self._wake_writer, self._is_woken = trio.Event(), False
             data = b"".join(self._outbox)
             self._outbox.clear()
             self._outbox_bytes = self._unsent = 0
@@ -227,28 +225,16 @@ class SessionConnection(Pipeline):
     async def _read(self) -> None:
         for item in self._early:
             self._take(item)
-        while True:
-            data = await self._receive()
-            if not data:
-                raise ConnectionBroken("the server closed the connection, so the client reconnects")
-            self.heard_at = trio.current_time()
-            self._is_amid_reply = not self._take_all(bytes(data))
-            self._on_room()
-
-    async def _receive(self) -> bytes | bytearray:
-        """Wait for bytes. `receive_some` first tries a read, which is nearly always too early."""
         stream = self.stream
-        if type(stream) is trio.SocketStream and sys.platform != "win32":
+        if type(stream) is not trio.SocketStream or sys.platform == "win32":
+            while True:
+                self._hear(bytes(await stream.receive_some(RECEIVE_BYTES)))
+        poller = None if self.needs_task else POLLER.get()
+        if poller is not None and (descriptor := stream.socket.fileno()) >= 0:
+            await poller.serve(descriptor, partial(self._read_now, descriptor))
+        while True:  # `receive_some` would first try a read, which is nearly always too early
             await trio.lowlevel.wait_readable(stream.socket)
-            try:
-                return os.read(stream.socket.fileno(), RECEIVE_BYTES)
-            except BlockingIOError:
-                pass
-            except OSError as error:
-                raise ConnectionBroken(
-                    f"the connection to the server broke, so the client reconnects: {error}"
-                ) from None
-        return await stream.receive_some(RECEIVE_BYTES)
+            self._read_now(stream.socket.fileno())
 
     async def _ping(self) -> None:
         """Ask for proofs that the session lives, and drop a server that gives none.

@@ -397,3 +397,12 @@ def refused_identity(scheme: str) -> AuthFailed:
         ' scheme is "digest", as in COORD_AUTH=digest:USER:PASSWORD'
     )
     return error
+
+
+class Ended(Exception):
+    """The body had to end although no hold was lost, as after `term.resign()`.
+
+    with zk.lead("/service") as term:
+        term.resign()
+        zk.sync()  # raises it, and the block ends without an error
+    """

@@ -1,25 +1,4 @@
-"""One session, and how long the client may rely on it and on its *holds*, such as locks.
-
-A server expires a session after the timeout T without a request. A reply is a *proof* that the
-session was alive no earlier than `sent_at`, when the request was sent. From the latest proof, the
-client relies on the session until
-
-    sent_at + T * (1 - DRIFT - MARGIN)
-
-Which replies are proofs depends on the server, and the setting `prove` chooses:
-
-* "ping": a coord server answers pings only while it is sure that the leader hears of them. So the
-  replies to pings, writes, sync and the handshake are all proofs.
-* "sync": a ZooKeeper server answers pings even when it is cut off from its leader, which then
-  expires the session. So only replies that passed through the leader are proofs: writes, sync and
-  the handshake. Even these do not renew the session at the leader; a follower reports its active
-  sessions twice a tick. T is at least two ticks, so reports are at most T/4 apart. The client
-  syncs every T/6, so the leader has at least heard of the sync that was sent T/3 before `sent_at`.
-  The deadline is therefore T/3 earlier.
-
-The clock counts the time since boot, sleep included, if the system has such a clock. Other clocks
-stand still while a laptop or a virtual machine sleeps, and sessions expire meanwhile.
-"""
+"""One session, and the watchdog that ends its *holds*, such as locks, by the rules of `_proofs`."""
 
 import math
 from collections import Counter
@@ -31,6 +10,7 @@ import trio
 
 from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.standstill import Lookout
+from coord.client._proofs import Proofs
 from coord.frozen import define, frozen
 from coord.host.clock import boottime as boottime
 
@@ -48,41 +28,6 @@ Clock = Callable[[], float]
     async with connect("host:2181", clock=clock) as zk:
         ...
 """
-
-DRIFT = 0.01
-"""The share of the timeout allowed for drift between two clocks: far more than good clocks need."""
-
-MARGIN = 0.05
-"""Share of the timeout that is left to cancel tasks before the session can expire."""
-
-UNHEARD = {"ping": 0.0, "sync": 1 / 3}
-"""The share of the timeout by which the leader's last news of a session may precede a proof."""
-
-
-@define
-class Proofs:
-    """When the latest proofs of one session were requested."""
-
-    timeout: float
-    """The timeout T of the session in seconds, as the server gave it."""
-    heard: float
-    """When the latest answered ping, write, sync or handshake was sent."""
-    ordered: float
-    """When the latest answered write, sync or handshake was sent. These pass through the leader."""
-
-    def add(self, sent_at: float, *, ordered: bool) -> None:
-        """Record an answered request."""
-        self.heard = max(self.heard, sent_at)
-        if ordered:
-            self.ordered = max(self.ordered, sent_at)
-
-    def latest(self, prove: Prove) -> float:
-        """Return when the latest request that counts was sent."""
-        return self.heard if prove == "ping" else self.ordered
-
-    def deadline(self, prove: Prove) -> float:
-        """Return the time until which the session certainly lives."""
-        return self.latest(prove) + self.timeout * (1 - DRIFT - MARGIN - UNHEARD[prove])
 
 
 class Hold(Protocol):
@@ -196,6 +141,8 @@ class Watchdog:
         self._news = trio.Event()
         self._due = math.inf
         """When `run` looks next, at the latest."""
+        self._has_held = False
+        """Whether a hold has begun since its last look."""
         self.lookout = Lookout()
 
     def hold(self, hold: Hold, session: Session) -> None:
@@ -204,7 +151,7 @@ class Watchdog:
             hold._lose(session.ended)
             return
         session.holds.add(hold)
-        self._session = session
+        self._session, self._has_held = session, True
         if session.proofs.deadline(hold.prove) < self._due:  # each look visits all holds
             self._news.set()
 
@@ -212,10 +159,10 @@ class Watchdog:
         """Watch until cancelled."""
         try:
             while True:
-                was_woken, self._news = self._news.is_set(), trio.Event()
+                has_held, self._has_held, self._news = self._has_held, False, trio.Event()
                 seconds = self._lose_overdue_holds()
                 self.lookout.switch(is_needed=self.lookout.is_needed and seconds < math.inf)
-                if was_woken:  # else each of many short holds would wake this task
+                if has_held:  # else each of many short holds would wake this task
                     seconds = min(seconds, WATCH_SECONDS)
                 self._due = self._clock() + seconds
                 with trio.move_on_after(seconds):

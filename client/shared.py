@@ -17,12 +17,13 @@ from coord.client import Away, Client, ClientConfig, connect
 from coord.client._diagnosis.usage_errors import refuse_block
 from coord.client._flavours.bridge import TrioThread, trio_thread
 from coord.client._flavours.proxies import Flavour
+from coord.client._flavours.thread_calls import ThreadBlock, seconds_left
 from coord.client._network.dev_addresses import config_of
 from coord.client._process import exit_and_fork
 from coord.client._process.exit_and_fork import FORGETTERS, notice_fork
 from coord.client.client import running
 from coord.client.config import Overrides
-from coord.client.threads import THREADS, ThreadScope, seconds_left
+from coord.client.threads import THREADS
 
 LASTING = (Client.barrier, Client.counter, Client.fence, Client.queue, Client.typed, Client.value)
 """The methods whose results may be module globals. A shared client does not connect for these."""
@@ -92,7 +93,7 @@ class Sharing:
     def forget(self) -> None:
         """Start without a connection. A fork calls this: the connection belongs to the parent."""
         self._opening = threading.Lock()
-        self._opened: tuple[ThreadScope, Client] | None = None
+        self._opened: tuple[ThreadBlock, Client] | None = None
 
     __repr__ = object.__repr__  # a proxy's repr would connect
 
@@ -105,7 +106,7 @@ class Sharing:
         notice_fork()
         return (self._opened or self._open())[1]
 
-    def _open(self) -> tuple[ThreadScope, Client]:
+    def _open(self) -> tuple[ThreadBlock, Client]:
         left = seconds_left()
         if not self._opening.acquire(timeout=-1 if left is None else left):
             raise TimeoutError(
@@ -114,10 +115,9 @@ class Sharing:
             )
         try:
             if (opened := self._opened) is None:
-                scope = ThreadScope(trio_thread(), self._connect)
-                scope.use()
+                block = ThreadBlock(trio_thread(), THREADS, self._connect)
                 # The client's tasks outlive the caller, so they get an empty context.
-                self._opened = opened = scope, scope.open(Context())
+                self._opened = opened = block, block.open(context=Context())
             return opened
         finally:
             self._opening.release()
@@ -128,11 +128,11 @@ class Sharing:
     def close(self) -> None:
         """Close the session, unless it holds a lock or leadership."""
         if (opened := self._opened) is not None:
-            scope, client = opened
+            block, client = opened
             with suppress(Away):  # only read-only servers were found
                 if client.session.holds:
                     return
-            scope.__exit__(None, None, None)
+            block.leave(None, None)
 
 
 class EarlySharing(Sharing):

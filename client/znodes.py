@@ -143,12 +143,14 @@ def is_mark(path: str) -> bool:
     return MARK in path and _MARK_NAME.fullmatch(path.rpartition("/")[2]) is not None
 
 
+_VARIANT = dict(zip("0123456789abcdef", "89ab" * 4, strict=True))
+
+
 def new_marker(*, dashes: bool = False) -> str:
     """Return a random UUID as text, for a unique name. The module `uuid` is slow to import."""
     digits = os.urandom(16).hex()
-    variant = "89ab"[int(digits[16], 16) % 4]
-    parts = digits[:8], digits[8:12], "4" + digits[13:16], variant + digits[17:20], digits[20:]
-    return ("-" if dashes else "").join(parts)
+    it = f"{digits[:12]}4{digits[13:16]}{_VARIANT[digits[16]]}{digits[17:]}"
+    return f"{it[:8]}-{it[8:12]}-{it[12:16]}-{it[16:20]}-{it[20:]}" if dashes else it
 
 
 class Nodes:

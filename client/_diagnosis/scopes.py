@@ -205,6 +205,14 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
         return inside
 
 
+async def run_inside(
+    block: AbstractAsyncContextManager[Value], body: Callable[[Value], Awaitable[None]]
+) -> None:
+    """Be the `async with` statement of a compiled module, which cannot have one."""
+    async with block as value:
+        await body(value)
+
+
 def scope(
     function: Callable[Parameters, AsyncIterator[Value]],
 ) -> Callable[Parameters, Scope[Value]]:

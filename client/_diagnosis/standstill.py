@@ -31,12 +31,9 @@ _STDLIB = f"{Path(threading.__file__).parent}{os.sep}"
 _LOOPS = (f"{Path(trio.__file__).parent}{os.sep}", f"{_STDLIB}asyncio{os.sep}")
 _INSTALLED = {"site-packages", "dist-packages"}
 _CLIENT = f"{Path(__file__).parents[1]}{os.sep}"
-_PATIENT = (
-    str(Path(_CLIENT, "_flavours", "bridge.py")),
-    str(Path(_CLIENT, "recipes", "_locking", "leftovers.py")),
-)
-"""A lost lock's task may wait in these files without a warning: it waits for a body in another
-thread, or for the lock's release."""
+_LOCKING = f"{Path(_CLIENT, 'recipes', '_locking')}{os.sep}"
+_RELEASES = {"__aexit__", "release", "remove", "_remove_by"}
+"""The functions in that folder in which a task waits, briefly, for the release of another hold."""
 
 _log = LibraryLog("standstill")
 
@@ -111,13 +108,15 @@ def watch_end(path: str, body: trio.lowlevel.Task, has_ended: Callable[[], bool]
         await trio.sleep(PATIENCE_SECONDS)
         while not has_ended():
             stack = traceback.StackSummary.extract(body.iter_await_frames())
-            if not any(each.filename in _PATIENT for each in stack):
+            line = _line_in(reversed(stack))  # None: the body runs in another thread or loop
+            releases = [each for each in stack if each.name in _RELEASES]
+            if line and not any(each.filename.startswith(_LOCKING) for each in releases):
                 _log.warning(
                     "%s is no longer held, but the code in its block goes on, because it waits"
                     " for a thread or is shielded from cancellation, at %s: call held.check()"
                     " before each side effect there",
                     path,
-                    _line_in(reversed(stack)),
+                    line,
                 )
                 return
             await trio.sleep(PATIENCE_SECONDS)

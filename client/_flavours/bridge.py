@@ -15,31 +15,33 @@ task. A *body* is the program's code inside a `with` block, or a callback; it ru
 6. A forked child starts its own Trio thread at first use. It cannot use the parent's objects.
 """
 
-import os
 import select
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, suppress
 from contextvars import Context, ContextVar, copy_context
+from os import getpid
 from queue import SimpleQueue
-from typing import Any, ClassVar, TypeVar
+from threading import get_ident
+from typing import Any, Final, TypeVar
 
-import attrs
 import trio
+from mypy_extensions import mypyc_attr
 from outcome import Error, Outcome, Value, capture
 
 from coord.client import Answer, Held, Lease
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.logs import LibraryLog
+from coord.client._diagnosis.scopes import run_inside
 from coord.client._diagnosis.self_deadlock import ASKER, Asker
-from coord.client._flavours.mailbox import Bell, Mailbox
-from coord.client._process.exit_and_fork import FORGETTERS, PROCESS, THREAD_NAME, notice_fork
+from coord.client._flavours.mailbox import Mailbox
+from coord.client._flavours.thread_start import start_thread
+from coord.client._process.exit_and_fork import FORGETTERS, PROCESS, notice_fork
 from coord.client.errors import FORKED, ClientClosed, ForeignUse, LockLost
 from coord.client.session import UNCONFIRMED
 from coord.client.watches import Iteration
-from coord.frozen import define, frozen
-from coord.host.clock import boottime, steady_trio
+from coord.host.clock import boottime
 
 Result = TypeVar("Result")
 
@@ -48,11 +50,11 @@ Tell = Callable[["Outcome[Any] | Visit"], object]
 
 _log = LibraryLog("bridge")
 
-HOME: ContextVar[Tell] = ContextVar("HOME")
+HOME: Final[ContextVar[Tell]] = ContextVar("HOME")
 """Sends a `Visit` to the caller for which the current Trio task works."""
 
 
-_HOLDS = (Held, Lease)
+_HOLDS: Final = (Held, Lease)
 
 LOOK_SECONDS = 5.0
 """The interval of the check whether a body's loop was closed."""
@@ -62,8 +64,8 @@ class Abandoned(BaseException):
     """The outcome of a cancelled errand or body. Its arguments say what the errand waited for."""
 
 
-def _nothing(*_arguments: object) -> None:
-    pass
+def nothing(*_arguments: object) -> None:
+    """Stand in for a callback that is not needed."""
 
 
 def is_abandoned(outcome: Outcome[Any]) -> bool:
@@ -95,57 +97,32 @@ def refuse_green(module: str) -> None:
     )
 
 
-@frozen(eq=False)
+@mypyc_attr(allow_interpreted_subclasses=True)  # for the simulation
 class TrioThread:
     """A thread that runs Trio until the process ends."""
 
-    _mailbox: Mailbox
-    _nursery: trio.Nursery
-    _ident: int = attrs.field(factory=threading.get_ident)
-    _process: int = attrs.field(factory=os.getpid)
+    def __init__(self, mailbox: Mailbox, nursery: trio.Nursery) -> None:
+        """Call this in that thread."""
+        self._mailbox, self._nursery = mailbox, nursery
+        self._ident, self._process = get_ident(), getpid()
 
-    @classmethod
-    def begin(cls) -> "TrioThread":
+    @staticmethod
+    def begin() -> "TrioThread":
         """Start the thread; return when it runs, or raise why it cannot."""
-        begun: SimpleQueue[Outcome[TrioThread]] = SimpleQueue()
-        is_running = False
-
-        async def live() -> None:
-            nonlocal is_running
-            steady_trio(as_monotonic=True)  # for `stale_since`
-            bell = Bell()
-            async with trio.open_nursery() as nursery:
-                begun.put(Value(cls(Mailbox(bell.ring), nursery)))
-                is_running = True
-                await bell.answer()
-
-        def run() -> None:
-            try:
-                trio.run(live)
-            except BaseException as error:  # for example, no free file descriptor
-                if is_running:
-                    raise
-                error.add_note(
-                    "coord's client could not start its background thread: check the limits on"
-                    " threads and open files (ulimit -u, ulimit -n)"
-                )
-                begun.put(Error(error))
-
         refuse_green("thread")
         if not hasattr(select, "epoll") and not hasattr(select, "kqueue"):
             refuse_green("select")
-        threading.Thread(target=run, name=THREAD_NAME, daemon=True).start()
-        return begun.get().unwrap()
+        return start_thread(TrioThread)
 
     @property
     def is_foreign(self) -> bool:
         """Whether the thread is gone: this process is a fork, or Python is finalizing."""
-        return os.getpid() != self._process or sys.is_finalizing()
+        return getpid() != self._process or sys.is_finalizing()
 
     @property
     def is_current(self) -> bool:
         """Whether the caller runs in this thread, and so must not wait for it."""
-        return threading.get_ident() == self._ident
+        return get_ident() == self._ident
 
     def soon(self, function: Callable[..., object], *arguments: object) -> None:
         """Schedule a synchronous function in the thread."""
@@ -154,7 +131,7 @@ class TrioThread:
                 "the client is closed, because Python is shutting down: make this call before the"
                 " program ends"
             )
-        if os.getpid() != self._process:
+        if getpid() != self._process:
             raise ForeignUse(FORKED)
         self._mailbox.put(function, *arguments)
 
@@ -250,27 +227,34 @@ def _forget() -> None:
 FORGETTERS.append(_forget)
 
 
-@define(eq=False)
 class Body:
     """The Trio thread's side of a body that runs in another thread or in an asyncio task."""
 
-    thread: TrioThread
-    _on_over: Callable[[], object]
-    """Called in the Trio thread when the body has to end, as after a lost lock."""
-    _line: Callable[[], str | None] = _nothing
-    """Finds the line at which an asyncio body waits. The thread's stack does not show it."""
-    _is_gone: Callable[[], bool] | None = None
-    """Whether the body's loop was closed. The body then counts as ended. None for a thread."""
-    is_over: bool = attrs.field(default=False, init=False)
-    runs_in: int = attrs.field(default=0, init=False)
-    """The id of the thread that runs the body or its loop."""
-    holds: Sequence[Held | Lease] = attrs.field(default=(), init=False)
-    errands: "set[Errand]" = attrs.field(factory=set, init=False)
-    """The body's running calls, which are cancelled when it has to end."""
-    _end: Outcome[Any] | None = attrs.field(default=None, init=False)
-    _ended: trio.Event = attrs.field(factory=trio.Event, init=False)
-    then: Callable[[], object] | None = attrs.field(default=None, init=False)
-    """Called in the Trio thread at the end of a body for which no task waits."""
+    def __init__(
+        self,
+        thread: TrioThread,
+        on_over: Callable[[], object],
+        line: Callable[[], str | None] = nothing,
+        is_gone: Callable[[], bool] | None = None,
+    ) -> None:
+        self.thread = thread
+        self._on_over = on_over
+        """Called in the Trio thread when the body has to end, as after a lost lock."""
+        self._line = line
+        """Finds the line at which an asyncio body waits. The thread's stack does not show it."""
+        self._is_gone = is_gone
+        """Whether the body's loop was closed. The body then counts as ended. None for a thread."""
+        self.is_over = False
+        self.runs_in = 0
+        """The id of the thread that runs the body or its loop."""
+        self.holds: list[Held | Lease] = []
+        self.errands: set[Errand] = set()
+        """The body's running calls, which are cancelled when it has to end."""
+        self._end: Outcome[Any] | None = None
+        self._is_heard = False
+        """Whether the Trio thread has heard of the end."""
+        self.then: Callable[[], object] | None = None
+        """Called in the Trio thread when it hears of the end."""
 
     @property
     def has_ended(self) -> bool:
@@ -279,7 +263,7 @@ class Body:
 
     def begin(self, value: Any) -> None:
         """Record that the body begins in the calling thread with this value."""
-        self.runs_in, self.holds = threading.get_ident(), holds_in(value)
+        self.runs_in, self.holds = get_ident(), holds_in(value)
         for each in self.holds:
             PROCESS.runs_in[each] = threading.current_thread()
 
@@ -290,7 +274,7 @@ class Body:
         self.thread.soon(self._hear_end)
 
     def _hear_end(self) -> None:
-        self._ended.set()
+        self._is_heard = True
         if self.then is not None:
             self.then()
 
@@ -311,11 +295,11 @@ class Body:
 
     def let_go(self) -> None:
         """Drop the references to the caller's side, so that no garbage collector is needed."""
-        self._on_over, self._line, self._is_gone = _nothing, _nothing, None
+        self._on_over, self._line, self._is_gone = nothing, nothing, None
 
     def must_end(self) -> None:
         """Tell a body that still runs that it has to end, and cancel its calls."""
-        if not (self.is_over or self._ended.is_set()):
+        if not (self.is_over or self._is_heard):
             self.is_over = True
             for errand in self.errands:
                 errand.cancel()
@@ -330,73 +314,82 @@ class Body:
 
     async def run(self) -> Any:
         """Wait for the body to end; return its result or raise its error."""
-        try:
-            await self._until_ended()
-        # the hold is lost or the block cancelled: wait for the body (rule 4)
-        except trio.Cancelled:
+        ended = trio.Event()
+        self.then = ended.set
+        with suppress(trio.Cancelled):  # the hold is lost or the block cancelled
+            await self._until(ended)
+        if not self._is_heard:  # wait for the body (rule 4)
             self.must_end()
             with trio.CancelScope(shield=True):
                 with trio.move_on_after(standstill.PATIENCE_SECONDS):
-                    await self._until_ended()
-                goes_on = not self._ended.is_set() and PROCESS.ended_by is None
+                    await self._until(ended)
+                goes_on = not self._is_heard and PROCESS.ended_by is None
                 if goes_on and (line := standstill.line_of(self.runs_in) or self._line()):
                     _log.warning(
                         "a lock or another hold is lost, but the code in its block goes on, at"
                         " %s: call held.check() before each side effect there",
                         line,
                     )
-                await self._until_ended()
+                await self._until(ended)
         assert self._end is not None
         self.let_go()
         if is_abandoned(self._end) and self.is_over:
             await trio.sleep_forever()  # raises the pending Cancelled
+        if isinstance(error := getattr(self._end, "error", None), StopIteration):
+            # Python would do this itself. In compiled code, the error would pass for a return.
+            wrapped = RuntimeError("coroutine raised StopIteration")
+            wrapped.__cause__ = error  # mypyc ignores `raise … from`
+            raise wrapped
         return self._end.unwrap()
 
-    async def _until_ended(self) -> None:
+    async def _until(self, ended: trio.Event) -> None:
         if self._is_gone is None:
-            if not self._ended.is_set():
-                await self._ended.wait()
+            if not self._is_heard:
+                await ended.wait()
             return
-        while not self._ended.is_set():
-            if self._is_gone():
+        while not self._is_heard:
+            if self.has_vanished:
                 self.end(Error(Abandoned()))
             with trio.move_on_after(LOOK_SECONDS):
-                await self._ended.wait()
+                await ended.wait()
 
 
-@frozen
 class Visit:
     """A callback of the program, sent from the Trio thread to the waiting caller to run there."""
 
-    run: Callable[[], Any]
-    _body: Body
+    def __init__(self, run: Callable[[], Any], body: Body) -> None:
+        self.run, self._body = run, body
 
     def refuse(self) -> None:
         """Skip the callback, because the caller has given up."""
         self._body.end(Error(Abandoned()))
 
 
-@define(eq=False)
 class Errand:
     """A function that runs as a task of the Trio thread, for a caller that waits elsewhere."""
 
-    thread: TrioThread
-    _function: Callable[[], Awaitable[Any]]
-    _tell: Tell
-    _asker: Asker
-    _within: Sequence[Body] = ()
-    """The bodies that the caller is in. If one has to end, the errand is cancelled."""
-    _context: Context = attrs.field(factory=copy_context, init=False)
-    _scope: trio.CancelScope | None = attrs.field(default=None, init=False)
-    _is_cancelled: bool = attrs.field(default=False, init=False)
-    _visit: Visit | None = attrs.field(default=None, init=False)
-    outcome: Outcome[Any] | None = attrs.field(default=None, init=False)
-    """The outcome. Ctrl-C may make the caller drop the copy that `_tell` gave it."""
+    def __init__(
+        self,
+        thread: TrioThread,
+        function: Callable[[], Awaitable[Any]],
+        tell: Tell,
+        asker: Asker,
+        within: Sequence[Body] = (),
+    ) -> None:
+        self.thread, self._function, self._tell, self._asker = thread, function, tell, asker
+        self._within = within
+        """The bodies that the caller is in. If one has to end, the errand is cancelled."""
+        self.context = copy_context()
+        self._scope: trio.CancelScope | None = None
+        self._is_cancelled = False
+        self._visit: Visit | None = None
+        self.outcome: Outcome[Any] | None = None
+        """The outcome. Ctrl-C may make the caller drop the copy that `_tell` gave it."""
 
     def start(self) -> None:
         """Start the task."""
         self.thread.check_caller()
-        self.thread.spawn(self._run, self._context)
+        self.thread.spawn(self._run, self.context)
 
     def cancel(self) -> None:
         """Cancel the errand from any thread. Unless it has ended, its outcome is Abandoned."""
@@ -431,10 +424,11 @@ class Errand:
         HOME.set(self._ask)
         outcome: Outcome[Any]
         try:
-            with trio.CancelScope() as self._scope:
+            with trio.CancelScope() as scope:
+                self._scope = scope
                 self._attach()
                 if self._is_cancelled:
-                    self._scope.cancel()
+                    scope.cancel()
                 try:
                     outcome = Value(await self._function())
                 except (trio.Cancelled, BaseExceptionGroup) as cancelled:
@@ -453,19 +447,29 @@ class Errand:
         self.detach()
         self.outcome = outcome
         # Without references back to its block, all is freed at once and not by the collector.
-        tell, self._tell = self._tell, _nothing
+        tell, self._tell = self._tell, nothing
         self._function, self._scope = trio.lowlevel.checkpoint, None
         tell(outcome)
 
 
-@define(eq=False)
 class ReadErrand(Errand):
     """An errand that is a single read. It needs no task if the request can be sent at once."""
 
-    _answer: Answer[Any] = attrs.field(kw_only=True)
-    _post: Callable[[Answer[Any]], bool] = attrs.field(kw_only=True)
-    """Sends the request if it can; returns whether it did."""
-    _is_posted: bool = attrs.field(default=False, init=False)
+    def __init__(  # noqa: PLR0913
+        self,
+        thread: TrioThread,
+        function: Callable[[], Awaitable[Any]],
+        tell: Tell,
+        asker: Asker,
+        within: Sequence[Body] = (),
+        *,
+        answer: Answer[Any],
+        post: Callable[[Answer[Any]], bool],
+    ) -> None:
+        """`post` sends the request if it can, and returns whether it did."""
+        super().__init__(thread, function, tell, asker, within)
+        self._answer, self._post = answer, post
+        self._is_posted = False
 
     def start(self) -> None:
         """Send the read from the Trio thread."""
@@ -482,12 +486,12 @@ class ReadErrand(Errand):
         if self._is_posted:
             self._answer.when_settled(self._settled)
         else:
-            self.thread.spawn(self._run, self._context)
+            self.thread.spawn(self._run, self.context)
 
     def _settled(self) -> None:
         self._is_posted = False
         if self._answer.error is None or self._answer.is_lost:  # after a loss a task retries
-            self.thread.spawn(self._run, self._context)
+            self.thread.spawn(self._run, self.context)
         else:
             self._end(capture(self._answer.result))
 
@@ -502,8 +506,6 @@ class ReadErrand(Errand):
 class Block:
     """A context manager that one Trio task enters and leaves while the body runs elsewhere."""
 
-    _new_life: ClassVar[type[Errand]] = Errand
-
     def __init__(
         self,
         body: Body,
@@ -517,8 +519,11 @@ class Block:
         self._enter = enter
         self._tell_entered, self._tell_ended = tells
         self._is_entered = False
-        self.life = self._new_life(body.thread, self._live, self._end, asker, within)
+        self.life = self._new_life(asker, within)
         """Enters and leaves the block. Cancelling it after the body cuts the exit short."""
+
+    def _new_life(self, asker: Asker, within: Sequence[Body]) -> Errand:
+        return Errand(self._body.thread, self._live, self._end, asker, within)
 
     def give_up(self) -> None:
         """Stop entering, and release whatever was acquired."""
@@ -526,9 +531,11 @@ class Block:
         self.life.cancel()
 
     async def _live(self) -> None:
-        async with self._enter() as value:
-            self._begin_body(value)
-            await self._body.run()
+        await run_inside(self._enter(), self._run_body)
+
+    async def _run_body(self, value: object) -> None:
+        self._begin_body(value)
+        await self._body.run()
 
     def _begin_body(self, value: object) -> None:
         if not self._is_entered:

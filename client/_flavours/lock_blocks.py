@@ -7,9 +7,8 @@ the point that the block has reached. From then on it is a `Block` like any othe
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Any
+from typing import Any, Final
 
-import attrs
 import trio
 from outcome import Error, Value
 
@@ -18,34 +17,33 @@ from coord.client._diagnosis.scopes import Scope
 from coord.client._diagnosis.self_deadlock import ASKER, Asker
 from coord.client._flavours import bridge
 from coord.client._flavours.bridge import Block, Body, Errand, Tell
-from coord.client._requests.steps import Run
+from coord.client._requests.steps import Run, Soon
 from coord.client.recipes._locking.holding import HoldBlock
-from coord.frozen import define
 
 Enter = Callable[[], AbstractAsyncContextManager[Any]]
 
-_LOCKS = frozenset({Client.lock, Client.write_lock, Client.read_lock, Client.lead})
+_LOCKS: Final = frozenset({Client.lock, Client.write_lock, Client.read_lock, Client.lead})
 
 
 def new_block(
     body: Body, enter: Enter, tells: tuple[Tell, Tell], asker: Asker, within: Sequence[Body]
 ) -> Block:
     """Return the block of a call, not yet started."""
-    cls = LockBlock if getattr(enter, "func", None) in _LOCKS else Block
-    return cls(body, enter, tells, asker, within)
+    if getattr(enter, "func", None) in _LOCKS:
+        return LockBlock(body, enter, tells, asker, within)
+    return Block(body, enter, tells, asker, within)
 
 
-@define(eq=False)
 class _Life(Errand):
     """An errand that begins without a task."""
 
-    block: "LockBlock | None" = attrs.field(default=None, init=False)
+    block: "LockBlock | None" = None
     """The block, until a task takes over or the errand ends."""
 
     def start(self) -> None:
         """Begin the block in the Trio thread."""
         self.thread.check_caller()
-        self.thread.soon(self._context.run, self._begin)
+        self.thread.soon(self.context.run, self._begin)
 
     def stop(self) -> None:
         """Have a task cancel the block."""
@@ -56,7 +54,7 @@ class _Life(Errand):
     def go_on(self, function: Callable[[], Awaitable[Any]]) -> None:
         """Run the rest of the errand as a task."""
         self.block, self._function = None, function
-        self.thread.spawn(self._run, self._context)
+        self.thread.spawn(self._run, self.context)
 
     def end(self, outcome: Value[None] | Error) -> None:
         """End the errand without a task."""
@@ -73,23 +71,17 @@ class _Life(Errand):
 class LockBlock(Block):
     """The block of a lock or a leadership."""
 
-    _new_life = _Life  # type: ignore[mutable-override]
-    life: _Life  # type: ignore[mutable-override]
+    _life: _Life
+    _soon: Soon
     _run: Run[Any] | None = None
     """The steps into the lock, and later those out of it."""
     _held: Held | None = None
     """The hold, while its body runs."""
 
-    def __init__(
-        self,
-        body: Body,
-        enter: Enter,
-        tells: tuple[Tell, Tell],
-        asker: Asker,
-        within: Sequence[Body],
-    ) -> None:
-        Block.__init__(self, body, enter, tells, asker, within)
-        self.life.block = self
+    def _new_life(self, asker: Asker, within: Sequence[Body]) -> Errand:
+        life = self._life = _Life(self._body.thread, self._live, self._end, asker, within)
+        life.block = self
+        return life
 
     def begin(self) -> None:
         """Take the steps into the lock."""
@@ -98,7 +90,7 @@ class LockBlock(Block):
             made = enter()
             block = made.unwrap() if isinstance(made, Scope) else made
         except Exception as error:  # noqa: BLE001  (the caller raises it)
-            self.life.end(Error(error))
+            self._life.end(Error(error))
             return
         self._enter = lambda: block
         if type(block) is not HoldBlock:  # it has a time limit
@@ -114,12 +106,12 @@ class LockBlock(Block):
             run.pause()
         is_leaving = self._is_entered and self._held is None
         self._stop_waiting()
-        self.life.go_on(run.finish if run is not None and is_leaving else self._live)
+        self._life.go_on(run.finish if run is not None and is_leaving else self._live)
 
     def _on_entered(self) -> None:
         assert self._run is not None
         held, body = self._run.result, self._body
-        if held is None or held._scope.cancel_called or body.has_ended or body.has_vanished:
+        if held is None or held._must_end or body.has_ended or body.has_vanished:
             self.hand_over()
             return
         self._held, held._on_cancel, body.then = held, self._on_cancel, self._leave
@@ -135,7 +127,8 @@ class LockBlock(Block):
     def _stop_waiting(self) -> None:
         if (held := self._held) is not None:
             self._held = held._on_cancel = self._body.then = None
-            held._source.janitor.timers.discard(self.hand_over)
+            if self._body.can_vanish:
+                held._source.janitor.timers.discard(self.hand_over)
 
     def _leave(self) -> None:
         held = self._held
@@ -150,6 +143,6 @@ class LockBlock(Block):
     def _on_left(self) -> None:
         assert self._run is not None
         if self._run.has_returned:
-            self.life.end(Value(None))
+            self._life.end(Value(None))
         else:
             self.hand_over()

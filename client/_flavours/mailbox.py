@@ -48,7 +48,7 @@ class Mailbox:
 
 
 class Bell:
-    """Wakes a Trio task for one mailbox.
+    """Wakes a Trio task for one mailbox, where there is no `ThreadPoller`.
 
     Trio's `run_sync_soon` costs twice as much, and takes a lock that Ctrl-C can leave taken.
     """

@@ -118,10 +118,10 @@ class Flavour(ABC):
     names: ClassVar[dict[str, str]] = {}
     """The special methods that have another name in this flavour."""
 
-    def __init__(self, block: type, inside: type) -> None:
+    def __init__(self, block: type, inside: Callable[[TrioThread], Any]) -> None:
         self._block = block
         self._inside = inside
-        """The class that runs the program's callbacks in the caller: `ThreadBody` or `TaskBody`."""
+        """Makes what runs the program's callbacks in the caller: a `ThreadBody` or `TaskBody`."""
         self._classes: dict[type, type[Remote] | None] = {}
 
     @abstractmethod

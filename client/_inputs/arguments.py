@@ -17,6 +17,8 @@ else:
 
 def refuse_odd_data(data: object) -> None:
     """Raise ValueError unless `data` is bytes-like or None. The data may be secret."""
+    if type(data) is bytes:
+        return
     if isinstance(data, str):
         raise ValueError('data must be bytes, not str: write text.encode(), or b"…"')  # noqa: TRY004
     if not isinstance(data, bytes | bytearray | memoryview | None):

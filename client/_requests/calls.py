@@ -19,7 +19,6 @@ from coord.client._inputs.arguments import refuse_no_number, refuse_odd_flags
 from coord.client._pipeline import Decode, Pending
 from coord.client._requests.listeners import EventListener
 from coord.client._requests.session_loop import SessionLoop
-from coord.client._requests.steps import Steps
 from coord.client._requests.waiting import note_request, note_wait, waiting_for
 from coord.client._requests.watch_registry import WatchRegistry
 from coord.client.errors import ClientClosed, ReplyLost
@@ -45,7 +44,7 @@ Result = TypeVar("Result")
 PAUSE_SECONDS = 0.5
 """The pause before a retry at a server that is throttling or read-only."""
 
-_ANSWERS: Final = (0, NoNode.code)
+ANSWERS: Final = (0, NoNode.code)
 """The codes with which a read is answered."""
 
 MANY_LEVELS = 8
@@ -162,11 +161,11 @@ class Calls:
         """Send reads in one round trip, until all are answered. Raise any error but NoNode."""
         if reads:
             await self.exchange_all(reads, session)
-            await self._read_again(reads, session)
+            await self.read_again(reads, session)
 
-    async def _read_again(self, reads: Sequence[Pending], session: Session | None) -> None:
+    async def read_again(self, reads: Sequence[Pending], session: Session | None) -> None:
         """Repeat reads that were sent, from the first one on that has no answer."""
-        while reads := [*dropwhile(lambda each: each.error in _ANSWERS, reads)]:
+        while reads := [*dropwhile(lambda each: each.error in ANSWERS, reads)]:
             if reads[0].error == ThrottledOp.code:
                 await trio.sleep(PAUSE_SECONDS)
             elif not reads[0].is_lost:
@@ -174,32 +173,6 @@ class Calls:
             for each in reads:
                 each.renew()
             await self.exchange_all(reads, session)
-
-    def exchanging(self, requests: list[Pending], session: Session) -> Steps[None]:
-        """Take the steps of `exchange_all`."""
-        if (connection := self.loop.ready_for(len(requests), session)) is not None:
-            connection.post_together(requests)
-            try:
-                for each in requests[::-1]:  # replies come in order, so one wait suffices
-                    if not each.is_settled:
-                        yield each
-            except trio.Cancelled as cancelled:
-                note_wait(cancelled, f"a server to answer {len(requests)} requests", self.loop)
-                raise
-            if requests[-1].error is not None and not requests[-1].is_lost:
-                return
-            # A request that the server has refused counts as unsent, even before lost ones.
-            requests = [each for each in requests if each.is_unsent]
-            for each in requests:
-                each.renew()
-        if requests:
-            yield partial(self.exchange_all, requests, session)
-
-    def reading(self, reads: list[Pending], session: Session) -> Steps[None]:
-        """Take the steps of `read_all`."""
-        yield from self.exchanging(reads, session)
-        if not all(each.error in _ANSWERS for each in reads):
-            yield partial(self._read_again, reads, session)
 
     async def sync(self, session: Session | None = None) -> None:
         """Wait until the server has applied all earlier writes."""

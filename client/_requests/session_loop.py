@@ -3,7 +3,7 @@
 All requests pass through here. They wait until the connection has *room*, which means fewer than
 `in_flight` unanswered requests. A request may be *pinned* to a session: it then fails instead of
 running in a later one. Locks and other *holds* need a recent reply as proof that their session
-lives (see `client.session`).
+lives (see `client._proofs`).
 
 With `read_only`, while no server gives a session, a server without a quorum may answer reads in a
 temporary session, which can hold no lock. The client keeps trying the other servers, and moves all
@@ -11,7 +11,6 @@ requests to the first one that gives a real session.
 """
 
 import math
-import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from copy import copy
@@ -20,13 +19,12 @@ from itertools import chain, count
 from typing import Any
 
 import trio
-from trio.lowlevel import current_trio_token
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, Unreachable
 from coord.client._pipeline import ConnectionBroken, Decode, NotSent, Pending
-from coord.client._requests.watch_registry import WatchRegistry
+from coord.client._requests.sender import TOGETHER_MAX, Sender, Waiting
 from coord.client.config import Auth, ClientConfig
 from coord.client.connection import (
     FAILURES,
@@ -41,21 +39,18 @@ from coord.client.connection import (
 )
 from coord.client.errors import (
     CLOSED,
-    FORKED,
     Away,
     ClientClosed,
-    ForeignUse,
     ReplyLost,
     SessionChanged,
     refused_identity,
 )
 from coord.client.instruments import Call, Instrument, Instruments, State
 from coord.client.session import UNCONFIRMED, Clock, ExportedSession, Prove, Session, Watchdog
-from coord.frozen import frozen
 from coord.jute import EncodeError
-from coord.wire.connection import Notification, Reply
+from coord.wire.connection import Reply
 from coord.wire.errors import AuthFailed, NotReadOnly, ThrottledOp, error_for
-from coord.wire.numbers import EventType, OpCode
+from coord.wire.numbers import OpCode
 from coord.wire.requests import (
     CloseSessionRequest,
     DeleteRequest,
@@ -69,22 +64,9 @@ LASTING_SECONDS = 1.0
 DISCARDED_MAX = 1000
 _PASSING = (NotReadOnly.code, ThrottledOp.code)
 
-TOGETHER_MAX = 8
-"""A pipeline of at most this many requests leaves with one write, such as a create and the listing
-behind it. The server then answers them with one, too."""
-
 LOGGED = 10
 _UNOBSERVED = nullcontext()
 _log = LibraryLog("keeper")
-
-
-@frozen(eq=False)
-class Waiting:
-    """A task that waits for a connection with room."""
-
-    since: float
-    requests: Sequence[Pending]
-    session: Session | None
 
 
 def new_sync() -> Pending:
@@ -97,7 +79,7 @@ def _unless_throttled(then: Callable[[Reply], None], reply: Reply) -> None:
         then(reply)
 
 
-class SessionLoop:
+class SessionLoop(Sender[SessionConnection]):
     """Owns the connection and the session, one of each at a time."""
 
     _was_connected = False
@@ -112,14 +94,10 @@ class SessionLoop:
         instruments: Instruments,
         given: ExportedSession | None,
     ) -> None:
+        Sender.__init__(self, None if given is None else given._resumable(), clock, instruments)
         self.config = config
         self.servers = servers
-        self.clock = clock
-        self.instruments = instruments
-        self.watches = WatchRegistry()
         self.user_path = config.hosts.user_path
-        self.session: Session | None = None if given is None else given._resumable()
-        """The latest session, even if it has ended; None before the first."""
         self.lifelines = Lifelines(self.session, is_wanted=config.release_on_crash)
         self._identities = list(config.auth)
         """Sent on every connection; `add_auth` appends to it."""
@@ -129,23 +107,9 @@ class SessionLoop:
         self.since = trio.current_time()
         """When the client last connected or disconnected, by Trio's clock."""
         self.leases: set[Any] = set()  # the held leases, for `client._process.exit_and_fork`
-        self.is_ending = False
-        """Whether the close has begun. No new hold can be acquired then."""
-        self._connection: SessionConnection | None = None
-        self._refusal: Exception | None = None
-        """Set at the close: the error for new requests. Requests that already wait go on."""
-        self._failure: Exception | None = None
-        """The error for all requests, waiting ones too, once the client cannot go on."""
-        self._lot = trio.lowlevel.ParkingLot()
-        self._waiting: dict[Waiting, None] = {}
-        """The tasks that wait for room, in order. A woken task stays here until it runs."""
-        self._idle: trio.Event | None = None
-        """Wakes `close` when a request may have finished; None before the close."""
         self._discarded: set[str] = set()
         """The znodes whose `discard` has had no reply."""
         self._numbers = count(1)
-        self._process = os.getpid()
-        self._trio_run = current_trio_token()
 
     @property
     def stream(self) -> trio.abc.Stream | None:
@@ -328,14 +292,6 @@ class SessionLoop:
             except EncodeError as error:
                 each.settle(EncodeError(*error.args))
 
-    def _ready(self, session: Session | None) -> SessionConnection | None:
-        """Return the connection if a request can be sent at once; else `room` must decide."""
-        connection = self._connection
-        if connection is None or connection.room <= 0 or self._failure is not None:
-            return None
-        is_right = session is None or (session is connection.session and session.ended is None)
-        return connection if is_right else None
-
     def post(self, opcode: OpCode, request: object) -> None:
         """Send a request whose outcome nobody waits for, if there is a connection with room."""
         if self._connection is not None and self._connection.room > 0:
@@ -358,31 +314,6 @@ class SessionLoop:
             getattr(each.request, "watch", False) and each.path == path
             for each in chain(sent, *(waiting.requests for waiting in self._waiting))
         )
-
-    def post_now(self, pending: Pending) -> bool:
-        """Send a request unless it must wait or instruments exist; return whether it was sent."""
-        connection = self._connection
-        if connection is None or connection.room <= 0 or self.instruments:
-            return False
-        if self._refusal is not None or self._failure is not None:
-            return False
-        connection.post(pending)
-        return True
-
-    def ready_for(self, count: int, session: Session) -> SessionConnection | None:
-        """Return the connection if that many requests can leave together now, without a task."""
-        connection = self._connection
-        if connection is None or connection.session is not session or session.ended is not None:
-            return None
-        if self.instruments or self._failure or self._refusal or os.getpid() != self._process:
-            return None
-        is_here = current_trio_token() is self._trio_run
-        return connection if is_here and count <= min(TOGETHER_MAX, connection.room) else None
-
-    def soon(self, function: Callable[[], None]) -> None:
-        """Call a function once all replies and events that have arrived together are handled."""
-        if self._connection is None or not self._connection.afterwards(function):
-            self._trio_run.run_sync_soon(function)
 
     def tidy(self) -> None:
         """Remove the watches that nobody needs any longer."""
@@ -450,22 +381,6 @@ class SessionLoop:
             if not pending.is_unsent:
                 return pending.reply
 
-    def check_use(self) -> None:
-        """Raise ClientClosed after the close, and ForeignUse in a fork or another Trio run."""
-        if self._refusal is not None:
-            raise copy(self._refusal)
-        if self.is_forked:
-            raise ForeignUse(FORKED)
-        if current_trio_token() is not self._trio_run:
-            raise ForeignUse(
-                "this client belongs to another trio.run(): call connect() again in this one"
-            )
-
-    @property
-    def is_forked(self) -> bool:
-        """Whether this process is a fork of the one that connected."""
-        return os.getpid() != self._process
-
     @contextmanager
     def _observed(self, requests: Sequence[Pending]) -> Iterator[None]:
         began = trio.current_time()
@@ -490,13 +405,6 @@ class SessionLoop:
         if self._idle is not None:
             self._idle.set()
 
-    def _on_room(self) -> None:
-        room = 0 if self._connection is None else self._connection.room
-        if self._lot and room > 0:
-            self._lot.unpark(count=room)
-        if self._idle is not None:
-            self._idle.set()
-
     # The life of the client.
 
     async def connected(self) -> None:
@@ -515,13 +423,6 @@ class SessionLoop:
     def begin_away(self) -> None:
         """Let `when_away` apply before the first connection too: nobody waits in `connected`."""
         self._was_connected = True
-
-    @property
-    def attached_now(self) -> Session | None:
-        """What `attached` would return without waiting, if anything."""
-        session = self.session
-        is_ready = session and not session.is_inherited and self.ready_for(1, session)
-        return session if is_ready else None
 
     async def attached(self) -> Session:
         """Return the session once it has a connection.
@@ -592,12 +493,6 @@ class SessionLoop:
             self.session.end(reason)
         self._fail(self._refusal)
 
-    def _on_event(self, notification: Notification) -> None:
-        event = notification.event
-        if self.instruments and event.event_type > 0:
-            self.instruments.tell(Instrument.watch, EventType(event.event_type), event.path or "")
-        self.watches.notify(notification)
-
     def _tell_state(self) -> None:
         state = self.state
         if state is not self._told_state:
@@ -625,6 +520,7 @@ class SessionLoop:
             nursery.cancel_scope.cancel()
 
     async def _serve(self, connection: SessionConnection) -> None:
+        connection.needs_task = bool(self.instruments)
         try:
             async with trio.open_nursery() as tasks:
                 tasks.start_soon(self._tidy, connection)

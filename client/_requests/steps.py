@@ -10,6 +10,8 @@ as a generator, which yields whatever it has to wait for:
 
 A Trio program runs the steps in its own task. For a thread or an asyncio task, callbacks run them
 up to the first detour or cancellation, and a task runs the rest. The logic is the same either way.
+
+Most steps are compiled, and so must not wait inside an `except` or `finally` block.
 """
 
 import math

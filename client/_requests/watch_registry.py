@@ -28,6 +28,7 @@ CHECKS_PER_SECOND = 20
 
 EVENT_TYPES: Final = {int(each): each for each in EventType}
 
+_DATA: Final = WatcherType.DATA
 _EXISTENCE: Final = {EventType.NODE_CREATED, EventType.NODE_DELETED}
 _TOLD: Final = {
     WatcherType.DATA: {*_EXISTENCE, EventType.NODE_DATA_CHANGED},
@@ -144,7 +145,8 @@ class WatchRegistry:
     def forget(self, waiter: Waiter) -> None:
         """Remove a waiter at once, so that the waiters of a busy path do not pile up."""
         self._remove(self._waiters, waiter)
-        self._left.append(waiter)
+        if (waiter.path, waiter.kind) in self._armed or (waiter.path, _DATA) in self._armed:
+            self._left.append(waiter)
 
     def arms(self, path: str, kind: WatcherType) -> bool:
         """Return whether a read should set a watch, and record the watch if so.

@@ -49,15 +49,15 @@ from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import ReplyLost, WouldBlock
-from coord.client.recipes._locking.acquiring import Displaced, create, join, wait_until_gone
 from coord.client.recipes._locking.holding import Acquirer
+from coord.client.recipes._locking.joining import Displaced, create, join, wait_until_gone
 from coord.client.recipes._locking.layouts import BARE_KAZOO
 from coord.client.recipes._locking.leftovers import Janitor, Place, SharedName
 from coord.client.recipes._writes import multi
 from coord.client.recipes.locks import Held
 from coord.client.session import Session
 from coord.client.znodes import Znode, new_marker
-from coord.frozen import define, frozen
+from coord.frozen import define, frozen, record
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
 from coord.wire.numbers import CreateFlag, WatcherType
 from coord.wire.requests import CreateRequest
@@ -190,7 +190,7 @@ class Round(Held):
     """How many members the round has."""
 
 
-@frozen
+@record
 class DoubleBarrier(Acquirer):
     """Enters and leaves one double barrier."""
 

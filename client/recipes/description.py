@@ -2,8 +2,8 @@
 
 import datetime
 
-from coord.client.recipes._locking.acquiring import Queue
 from coord.client.recipes._locking.layouts import Kind
+from coord.client.recipes._locking.lock_queue import Queue
 from coord.client.recipes._locking.order import holder_count
 from coord.frozen import frozen
 from coord.host.clock import time_of_day

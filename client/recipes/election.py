@@ -19,8 +19,8 @@ from attrs.validators import ge, gt
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._requests.calls import until_answered
 from coord.client.errors import DELETED, ClientClosed, LockLost, MultiFailed, ReplyLost, TimedOut
-from coord.client.recipes._locking.acquiring import Queue
 from coord.client.recipes._locking.layouts import ELECTIONS
+from coord.client.recipes._locking.lock_queue import Queue
 from coord.client.recipes._writes import multi
 from coord.client.recipes.locks import Held
 from coord.client.watches import ZnodeWatch

@@ -38,18 +38,18 @@ import attrs
 import trio
 
 from coord.client._diagnosis.scopes import scope
+from coord.client._proofs import DRIFT, MARGIN
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.steps import Detour
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
-from coord.client.recipes._locking.acquiring import Queue
 from coord.client.recipes._locking.holding import Acquirer, BaseHold
 from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.lock_queue import Queue
 from coord.client.recipes._writes import multi
-from coord.client.session import DRIFT, MARGIN
 from coord.client.znodes import Znode, new_marker
-from coord.frozen import define, frozen
+from coord.frozen import define, record
 from coord.wire.errors import BadVersion, NodeExists, NoNode, ZooKeeperError
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import WatcherType
@@ -193,7 +193,7 @@ class Lease(BaseHold):
         return False
 
 
-@frozen
+@record
 class LeaseContender(Acquirer):
     """Takes one lease."""
 
@@ -220,7 +220,13 @@ class LeaseContender(Acquirer):
     async def acquire(self, *, wait: bool) -> LeaseTerm:
         """Begin a term once no other term is running."""
         turn = await self.lines.take(f"{self.parent} (lease)", alone=True, wait=wait)
-        return await self._in_turn(turn, self._acquire(wait=wait))
+        try:
+            term = await self._acquire(wait=wait)
+        except BaseException:
+            turn.leave()
+            raise
+        term.turn = turn
+        return term
 
     async def _acquire(self, *, wait: bool) -> LeaseTerm:
         self._ends.clear()  # a decorated function reuses this object for each call

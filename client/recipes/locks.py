@@ -19,8 +19,8 @@ from coord.client._requests.waiting import note_wait, with_wait_limit
 from coord.client.errors import DELETED, ClientClosed
 from coord.client.instruments import Instrument
 from coord.client.operations import Operations
-from coord.client.recipes._locking.acquiring import Queue
 from coord.client.recipes._locking.holding import Acquirer, BaseHold, HoldBlock
+from coord.client.recipes._locking.lock_queue import Queue
 from coord.client.recipes._locking.pinned_client import PinnedCalls
 from coord.client.recipes.description import Contending, LockDescription
 from coord.client.recipes.fence import Fence, StoredFence
@@ -128,7 +128,7 @@ class Held(BaseHold):
 
     def _stop_watching(self) -> None:
         self._ignore_presence()
-        self.session.holds.discard(self)
+        self._place.session.holds.discard(self)
 
     def _ignore_presence(self) -> None:
         self._place.presence.then = None
@@ -140,7 +140,7 @@ class Held(BaseHold):
     def _released(self, *, was_missing: bool) -> None:
         if was_missing:
             self._lose("the holder's znode was already gone at the release")
-        if self._reason is None and (loop := self._calls.loop).instruments:
+        if self._reason is None and (loop := self._source.calls.loop).instruments:
             seconds = loop.clock() - self._since
             loop.instruments.tell(Instrument.lock_held, self.path, self.token, seconds)
 

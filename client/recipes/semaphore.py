@@ -27,16 +27,17 @@ from coord.client._pipeline import Pending
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import rivals
-from coord.client.recipes._locking.acquiring import Displaced, Queue, create, join, parent_create
 from coord.client.recipes._locking.holding import Acquirer
+from coord.client.recipes._locking.joining import Displaced, create, join, parent_create
 from coord.client.recipes._locking.layouts import BARE_KAZOO, SemaphoreLayout
 from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.lock_queue import Queue
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_view import persistent_among
 from coord.client.recipes._writes import multi
 from coord.client.session import Session
 from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_ending
-from coord.frozen import frozen
+from coord.frozen import record
 from coord.wire.errors import BadVersion, NoNode, SessionExpired
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import (
@@ -69,7 +70,7 @@ def _children_ever(stat: Stat) -> int:
     return (stat.cversion + stat.num_children) // 2
 
 
-@frozen
+@record
 class Semaphore(Acquirer):
     """Takes permits of one semaphore."""
 

@@ -49,7 +49,7 @@ from coord.client.recipes.locks import Held
 from coord.client.session import Session
 from coord.client.transactions import Guard, Paths, Standing, Transaction, demanded
 from coord.client.znodes import Znode, new_marker
-from coord.frozen import define, frozen
+from coord.frozen import define, frozen, record
 from coord.wire.errors import (
     BadVersion,
     NodeExists,
@@ -259,7 +259,7 @@ class Claim(Held):
                 self._source.warn_of_dead(f"{folder}/{self._place.name}", self.attempt)
 
 
-@frozen
+@record
 class Claims(Acquirer):
     """Claims entries of one queue."""
 

@@ -6,6 +6,8 @@ every module that has imported them. So these clocks use a second instance of `t
 """
 
 import sys
+from collections.abc import Callable
+from functools import partial
 from importlib.machinery import BuiltinImporter, ModuleSpec
 from typing import Any, Final
 
@@ -22,10 +24,10 @@ def monotonic() -> float:
     return seconds
 
 
-def boottime() -> float:
-    """Return the seconds since boot, including sleep where the system counts it."""
-    seconds: float = _time.monotonic() if _BOOT is None else _time.clock_gettime(_BOOT)
-    return seconds
+boottime: Final[Callable[[], float]] = (
+    _time.monotonic if _BOOT is None else partial(_time.clock_gettime, _BOOT)
+)
+"""Returns the seconds since boot, including sleep where the system counts it."""
 
 
 def time_of_day() -> float:

@@ -14,17 +14,18 @@ Source: org/apache/zookeeper/server/NIOServerCnxn.java, ZooKeeperServer.java
 
 import enum
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 import attr
 import attrs
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be
 
 from coord import jute
-from coord.frozen import frozen, record
+from coord.frozen import frozen
 from coord.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_frame
 from coord.wire.numbers import Xid
 from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
+from coord.wire.requests import ExistsRequest, GetChildren2Request, GetDataRequest
 
 COMMANDS: Final = frozenset(
     b"conf cons crst dirs dump envi gtmk hash isro "
@@ -40,6 +41,8 @@ KEPT_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
 
 PASSWORD_BYTES: Final = 16
 
+_READS: Final = frozenset({ExistsRequest, GetChildren2Request, GetDataRequest})
+_NOTIFICATION: Final[int] = int(Xid.NOTIFICATION)
 _REQUEST_HEADER_BYTES: Final = 8
 _REPLY_HEADER_BYTES: Final = 16
 
@@ -277,7 +280,7 @@ class Reply:
         self.body = body
 
 
-@record
+@attr.s(auto_attribs=True, init=False, order=False, unsafe_hash=True)
 class Notification:
     """A watch event."""
 
@@ -285,6 +288,9 @@ class Notification:
     """The change's zxid; -1 from ZooKeeper up to 3.8, and for an event missed while
     disconnected."""
     event: WatcherEvent
+
+    def __init__(self, zxid: int, event: WatcherEvent) -> None:
+        self.zxid, self.event = zxid, event
 
 
 ClientEvent = ConnectResponse | Reply | Notification
@@ -323,9 +329,7 @@ class ClientConnection:
         """
         if self._state is not ClientState.OPEN:  # a send changes no state here: save the lookup
             self._go(ClientStep.SEND)
-        body = (
-            record if isinstance(record, bytes) else b"" if record is None else jute.encode(record)
-        )
+        body = record if isinstance(record, bytes) else _encode(record)
         length = _REQUEST_HEADER_BYTES + len(body)
         if length > FRAME_BYTES_MAX:
             raise jute.EncodeError(
@@ -378,6 +382,20 @@ class ClientConnection:
             ) from None
 
 
+def _encode(record: Any) -> bytes:
+    """Return the bytes of a request's record. The frequent reads need no interpreter."""
+    if type(record) in _READS:
+        path: object = record.path
+        watch: object = record.watch
+        if isinstance(path, str) and isinstance(watch, bool) and path.isascii():
+            body = BytesWriter()
+            write_i32_be(body, len(path))
+            body.write(path.encode())
+            body.append(1 if watch else 0)
+            return body.getvalue()
+    return b"" if record is None else jute.encode(record)
+
+
 def _reply_or_notification(frame: bytes) -> Reply | Notification:
     if len(frame) < _REPLY_HEADER_BYTES:
         raise FrameError(
@@ -386,9 +404,18 @@ def _reply_or_notification(frame: bytes) -> Reply | Notification:
             " that of coord or ZooKeeper"
         )
     xid, zxid, error = read_i32_be(frame, 0), read_i64_be(frame, 4), read_i32_be(frame, 12)
-    if xid == Xid.NOTIFICATION:
-        return Notification(zxid, _decode(WatcherEvent, frame, _REPLY_HEADER_BYTES))
+    if xid == _NOTIFICATION:
+        return Notification(zxid, _event_in(frame))
     return Reply(xid, zxid, error, frame[_REPLY_HEADER_BYTES:])
+
+
+def _event_in(frame: bytes) -> WatcherEvent:
+    at = _REPLY_HEADER_BYTES
+    if len(frame) > at + 12 and read_i32_be(frame, at + 8) == len(frame) - at - 12:
+        path = frame[at + 12 :]
+        if path.isascii():  # as in `_encode`
+            return WatcherEvent(read_i32_be(frame, at), read_i32_be(frame, at + 4), path.decode())
+    return _decode(WatcherEvent, frame, at)
 
 
 def _decode_greeting(cls: type[Record], frame: bytes) -> tuple[Record, bytes]:

@@ -9,9 +9,10 @@ from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
 from coord import client, jute
 from coord.client._pipeline import ConnectionBroken, Pending
+from coord.client._proofs import Proofs
 from coord.client.config import ClientConfig
 from coord.client.connection import SessionConnection, attach, attach_read_only, log_in
-from coord.client.session import Proofs, Session
+from coord.client.session import Session
 from coord.client.znodes import read_stat, read_znode
 from coord.wire.connection import Reply, ServerConnection
 from coord.wire.digest_md5 import REALM

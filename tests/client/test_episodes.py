@@ -9,8 +9,8 @@ import trio
 from outcome import Value
 
 from coord import client
-from coord.client import blocking, testing, threads
-from coord.client._flavours import asyncio_tasks
+from coord.client import blocking, testing
+from coord.client._flavours import asyncio_tasks, thread_calls
 from coord.client._flavours.bridge import Body
 from coord.client._process.exit_and_fork import PROCESS
 from coord.wire.errors import ThrottledOp
@@ -170,8 +170,8 @@ def servers():
 def bridge_state(servers):
     """What the bridge keeps outside of any client."""
     tasks = servers._thread.ask(lambda: len(servers._thread._nursery.child_tasks))
-    inside = threads._inside.get(), dict(asyncio_tasks._inside)
-    return tasks, inside, threads.seconds_left(), len(PROCESS._clients)
+    inside = thread_calls._inside.get(), dict(asyncio_tasks._inside)
+    return tasks, inside, thread_calls.seconds_left(), len(PROCESS._clients)
 
 
 def in_a_thread(servers):
@@ -212,7 +212,7 @@ def test_a_block_keeps_none_of_its_finished_calls(servers):
     with servers.connect() as zk:
         zk.sync()
         zk.get("/")
-        assert [each.body.errands for each in threads._inside.get()] == [set(), set()]
+        assert [each.body.errands for each in thread_calls._inside.get()] == [set(), set()]
 
 
 def test_an_item_that_arrives_as_its_task_is_cancelled_comes_again(servers):

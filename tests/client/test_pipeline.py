@@ -8,7 +8,7 @@ import trio.testing
 from trio.testing import wait_all_tasks_blocked
 
 from coord import client
-from coord.client._pipeline import OUTBOX_BYTES_MAX, XID_MAX, Pending
+from coord.client._pipeline import EARLY_BYTES, OUTBOX_BYTES_MAX, UNBATCHED_MAX, XID_MAX, Pending
 from coord.client.connection import SessionConnection
 from coord.client.errors import ReplyLost
 from coord.wire.connection import ClientState
@@ -255,7 +255,8 @@ async def test_a_request_that_counts_as_unsent_is_never_written(ends, nursery):
     connection, theirs = ends
     nursery.start_soon(connection._write)
     await until_quiet()
-    connection.post(write(b"first"))
+    for _ in range(UNBATCHED_MAX):
+        connection.post(write(b"first"))
     connection.post(second := write(b"second"))  # wakes the writer
     connection.drop("the test says so")
     await until_quiet()
@@ -263,11 +264,24 @@ async def test_a_request_that_counts_as_unsent_is_never_written(ends, nursery):
     assert b"second" not in os.read(theirs.fileno(), 1000)
 
 
+@pytest.mark.parametrize("size", [EARLY_BYTES, 1_000_000], ids=["whole", "in part"])
+async def test_requests_that_leave_without_the_writer_count_as_sent(ends, size):
+    connection, theirs = ends
+    early = [*(write(b"small") for _ in range(UNBATCHED_MAX + 1)), write(bytes(size))]
+    for each in (*early, late := write(b"late")):
+        connection.post(each)
+    connection.drop("the test says so")
+    assert all(each.is_lost for each in early)
+    assert late.is_unsent
+    arrived = os.read(theirs.fileno(), 2_000_000)
+    assert (arrived.count(b"small"), b"late" in arrived) == (UNBATCHED_MAX + 1, False)
+
+
 async def test_a_function_for_afterwards_runs_behind_all_replies_that_came_together(attached):
     connection, _theirs = attached
     first, second, seen = write(b""), write(b""), []
     first.when_settled(lambda: connection.afterwards(lambda: seen.append(second.is_settled)))
     connection.post_together([first, second])
-    connection._take_all(encode_reply(1, 7, 0) + encode_reply(2, 8, 0))
+    connection._hear(encode_reply(1, 7, 0) + encode_reply(2, 8, 0))
     assert seen == [True]
     assert not connection.afterwards(pytest.fail)  # no reply is being handled now

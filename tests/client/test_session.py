@@ -1,6 +1,8 @@
 """Sessions: resumed, expired, kept by pings, exported; until when a client believes in them."""
 
+import copy
 import inspect
+import pickle
 import time
 from contextlib import nullcontext
 
@@ -10,7 +12,8 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client.session import DRIFT, MARGIN, Proofs, Prove, Session, Watchdog, boottime
+from coord.client._proofs import DRIFT, MARGIN, Proofs
+from coord.client.session import Prove, Session, Watchdog, boottime
 from coord.host import clock
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
@@ -235,3 +238,9 @@ async def test_a_lock_of_a_later_session_is_lost_in_time_too(fake, zk):
                 leave(fake, 2 * zk.session.timeout)
                 await trio.sleep(zk.session.timeout)
                 pytest.fail("the session has expired, and the body goes on")
+
+
+def test_a_session_can_be_copied_and_pickled():
+    session = Session(1, b"", Proofs(10.0, 2.0, 1.0))
+    assert copy.deepcopy(session).proofs == pickle.loads(pickle.dumps(session)).proofs
+    assert "heard=2.0" in repr(copy.deepcopy(session))

@@ -12,10 +12,6 @@ from coord.cli.version import outdated
 from tests.support.commands import ROOT, run_python
 
 OF_SOME = {
-    "client": "session transactions connection events pipeline watches",
-    "client/recipes": "locks election",
-    "client/recipes/locking": "acquiring contender_requests layouts order",
-    "client/requests": "listeners watch_registry watch_set",
     "consensus": "checks messages",
     "replica": "disk_reserve",
     "replica/clients": "admission back_pressure connections replies requests",
@@ -37,6 +33,24 @@ SOURCES_ONLY = (
     "tests/replica/clients/test_back_pressure.py::test_when_all_have_parked_too_much_only_clients",
 )
 """These list an object's fields, or replace a method or a constant. Compiled code permits none."""
+CLIENT_FILES_OF_SOURCES = (
+    "flavours/test_stubs.py",
+    "inputs/test_acls.py",
+    "test_documentation.py",
+    "test_documented_errors.py",
+)
+CLIENT_TESTS_OF_SOURCES = (
+    "flavours/test_blocking.py::test_the_lock_is_free_after_an_interrupt_at_any_point",
+    "flavours/test_blocking.py::test_an_entry_is_not_done_when_an_interrupt_comes_around_its_body",
+    "flavours/test_exit_and_fork.py::test_a_fork_connects_while_another_thread",
+    "flavours/test_exit_and_fork.py::test_a_thread_that_has_paused_at_exit_begins_no_body",
+    "flavours/test_exit_and_fork.py::test_on_lost_runs_in_the_ending_thread",
+    "flavours/test_lock_blocks.py::test_a_block_is_freed_without_the_garbage_collector",
+    "flavours/test_threads.py::test_a_lock_leaves_nothing_to_the_garbage_collector",
+    "test_episodes.py::test_a_client_is_as_new_after",
+)
+"""The same, or they need sources, frames or weak references."""
+WAITS = (ast.Await, ast.Yield, ast.YieldFrom, ast.AsyncFor)
 
 
 def compiled_sources():
@@ -68,18 +82,43 @@ def test_every_module_is_compiled_from_its_present_source():
     assert not stale, f"compile again with `pip install -e '.[dev]'`: {', '.join(stale)}"
 
 
-def test_no_error_can_be_thrown_into_compiled_code_of_the_client():
-    """mypyc miscounts references there, which would crash the user's process."""
-    for source in compiled_sources():
-        nodes = (
-            list(ast.walk(ast.parse(source.read_text())))
-            if source.is_relative_to(ROOT / "coord/client")
-            else []
-        )
-        assert not any(isinstance(each, ast.AsyncFunctionDef) for each in nodes), source
-        guarded = [each for each in nodes if isinstance(each, ast.Try | ast.With)]
-        inside = [node for each in guarded for node in ast.walk(each)]
-        assert not any(isinstance(each, ast.Yield | ast.YieldFrom) for each in inside), source
+def miscompiled(text):
+    """Yield the lines at which mypyc would do something else than Python."""
+    for node in ast.walk(ast.parse(text)):
+        match node:
+            case ast.AsyncWith():  # it awaits `__aexit__` in a handler
+                yield node.lineno
+            case ast.Try(handlers=handlers, finalbody=last):
+                inside = (each for part in (*handlers, *last) for each in ast.walk(part))
+                yield from (each.lineno for each in inside if isinstance(each, WAITS))
+            case ast.Call(func=ast.Attribute(value=ast.Call(func=ast.Name(id="super")))):
+                yield from (each.lineno for each in node.args if isinstance(each, ast.Starred))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "async with a: pass",
+        "try: a\nexcept E: yield",
+        "try: a\nfinally: await b",
+        "super().__init__(*a)",
+    ],
+)
+def test_the_gate_finds_what_mypyc_gets_wrong(text):
+    assert len(list(miscompiled(text))) == 1
+
+
+def test_the_compiled_modules_of_the_client_have_nothing_of_that():
+    ours = [each for each in compiled_sources() if each.is_relative_to(ROOT / "coord/client")]
+    assert not [(each.name, line) for each in ours for line in miscompiled(each.read_text())]
+
+
+def test_the_compiled_client_passes_the_tests_of_its_sources():
+    """Its code runs in users' processes, on their values and errors."""
+    chosen = [f"--ignore=tests/client/{each}" for each in CLIENT_FILES_OF_SOURCES]
+    chosen += [f"--deselect=tests/client/{each}" for each in CLIENT_TESTS_OF_SOURCES]
+    options = "-n0", "--quick", "--assert=plain"
+    run_python("-m", "pytest", *options, "tests/client", *chosen, COORD_TEST_COMPILED="1")
 
 
 def test_the_compiled_modules_pass_the_tests_of_their_sources():

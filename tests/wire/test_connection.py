@@ -16,7 +16,7 @@ from coord.wire.connection import ClientConnection, ClientState, ServerConnectio
 from coord.wire.frames import FrameError, encode_frame, encode_reply
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
-from coord.wire.requests import SetDataRequest
+from coord.wire.requests import ExistsRequest, GetChildren2Request, GetDataRequest, SetDataRequest
 from tests.support.episodes import twice
 from tests.wire.recorded import RECORDED
 
@@ -299,3 +299,16 @@ def test_a_released_end_keeps_no_part_of_a_handshake():
     assert server.kept_bytes == 2
     server.let_go()
     assert server.kept_bytes == 0
+
+
+@pytest.mark.parametrize("path", ["/a", "/größe", ""])
+def test_reads_and_events_have_the_bytes_of_their_records(path):
+    client = ClientConnection()
+    client.connect_frame(CONNECT)
+    client.receive(_frame(RESPONSE))
+    for cls in (ExistsRequest, GetChildren2Request, GetDataRequest):
+        for read in (cls(path, watch=False), cls(path, watch=True)):
+            assert client.encode_request(1, OpCode.EXISTS, read)[12:] == jute.encode(read)
+    event = WatcherEvent(2, 3, path)
+    (heard,) = client.receive(encode_reply(-1, 7, 0, jute.encode(event)))
+    assert heard == connection.Notification(7, event)

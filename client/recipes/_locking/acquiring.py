@@ -22,201 +22,180 @@ round trip, because the listing travels behind the create. These rules keep the 
 """
 
 import math
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import chain
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from coord import jute
 from coord.client._pipeline import Pending
-from coord.client._requests.calls import PAUSE_SECONDS, Calls
-from coord.client._requests.steps import Flag, Run, Steps
-from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
+from coord.client._requests.sender import AnySender
+from coord.client._requests.steps import Flag, Steps
+from coord.client._requests.watch_registry import WatchRegistry
+from coord.client.errors import WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
-from coord.client.recipes._locking.contender_requests import created, creates
-from coord.client.recipes._locking.holding import Acquirer
+from coord.client.recipes._locking.contender_requests import created
+from coord.client.recipes._locking.joining import (
+    SETBACKS,
+    Displaced,
+    Misread,
+    parent_create,
+    recover,
+)
 from coord.client.recipes._locking.layouts import Contender, Kind, Layout, leaves_nothing
 from coord.client.recipes._locking.leftovers import Place
-from coord.client.recipes._locking.local_waiters import Turn
+from coord.client.recipes._locking.local_waiters import Lines, Turn
 from coord.client.recipes._locking.order import Listing, nearest_turns
 from coord.client.recipes._locking.presence import Presence
-from coord.client.recipes._locking.queue_view import FEW, QueuePlace, persistent_among
-from coord.client.recipes._writes import multi
+from coord.client.recipes._locking.queue_view import FEW, QueuePlace, Queues, persistent_among
 from coord.client.session import Session
-from coord.client.transactions import replies_of
 from coord.client.znodes import read_stat
-from coord.frozen import frozen
-from coord.wire.errors import NodeExists, NoNode, NotReadOnly, SessionExpired, ThrottledOp
-from coord.wire.multi import MultiOperation
-from coord.wire.numbers import CreateFlag, OpCode, WatcherType
-from coord.wire.requests import (
-    Create2Reply,
-    CreateRequest,
-    ExistsRequest,
-    GetChildren2Reply,
-    GetChildren2Request,
-    SyncRequest,
-)
+from coord.wire.errors import SessionExpired
+from coord.wire.numbers import OpCode
+from coord.wire.requests import ExistsRequest, GetChildren2Reply, GetChildren2Request, SyncRequest
 
-_LAST = 1 << 62
+if TYPE_CHECKING:
+    from coord.client.recipes._locking.lock_queue import Queue
+
+_LAST: Final = 1 << 62
 """The number of a contender that has not joined yet: above every real one."""
 
-_SETBACKS = (NoNode, NodeExists, ReplyLost, ThrottledOp, NotReadOnly)
-"""The errors of a create after which a contender can go on."""
 
+class Acquisition:
+    """One call's way to the head of a queue."""
 
-class Displaced(Exception):  # noqa: N818  (nobody's error)
-    """Our znode is gone, or must go. The caller joins the queue again, at the end."""
+    def __init__(self, queue: "Queue", wait: bool, until: float) -> None:  # noqa: FBT001
+        self._queue, self._waits = queue, wait
+        self._until = until if wait else -math.inf
+        self._queues: Queues = queue.queues
+        self._sender: AnySender = self._queues.sender
+        self._parent: str = queue.parent
+        self._kind: Kind = queue.kind
+        self._layout: Layout = queue.layout
+        self._base: Place | None = queue.base
 
-
-class _Misread(Displaced):
-    """A contender of Curator's ahead takes our twin for an earlier one: see `layouts`."""
-
-
-@frozen
-class Queue(Acquirer):
-    """Joins the contenders under one znode."""
-
-    parent: str
-    layout: Layout
-    data: bytes
-    """The data of our znodes, which tell others who we are."""
-    kind: Kind = "write"
-    base: Place | None = None
-    """For an upgrade: the znode of the read lock."""
-    purpose: str = "a lock"
-    """What the user has asked for: "a lock", "a lease", or "" for the door of a semaphore."""
-
-    async def acquire(self, *, wait: bool, until: float = math.inf) -> Place:
-        """Join and wait for the lock. Without `wait`, list first: a failed try costs no write.
-
-        One of many readers joins at once even so: a listing for each would cost their square.
-
-        until: when, by Trio's clock, to stop waiting for others and raise WouldBlock.
-        """
-        return await Run(self.acquiring(wait=wait, until=until)).finish()
-
-    def acquiring(self, *, wait: bool, until: float = math.inf) -> Steps[Place]:
-        """Take the steps of `acquire`."""
-        if self.base is not None:
-            return (yield from self._acquire(None, wait=wait, until=until))
-        alone = self.kind == "write"
-        turn = yield from self.lines.taking(self.parent, alone=alone, wait=wait, until=until)
+    def steps(self) -> Steps[Place]:
+        """Wait for this client's other tasks, and then for the other clients."""
+        if self._base is not None:
+            self._sender.check_use()
+            return (yield from self._acquire(None))
+        lines: Lines = self._queue.lines
+        alone = self._kind == "write"
+        turn = yield from lines.taking(
+            self._parent, alone=alone, wait=self._waits, until=self._until
+        )
         try:
-            place = yield from self._acquire(turn, wait=wait, until=until)
+            place = yield from self._acquire(turn)
         except BaseException:
             turn.leave()
             raise
         place.turn = turn
         return place
 
-    def releasing(self, place: Place) -> Steps[bool]:
-        """Give a place up. The create of this client's next task travels behind the delete."""
-        place.end_turn()
-        return self.janitor.removing(place)
-
-    async def contenders(self, session: Session | None = None) -> list[Contender]:
-        """Return the contenders in their order: those that the layout's own library sees."""
-        return await self.contenders_among(await self.calls.names(self.parent, session), session)
-
-    async def contenders_among(
-        self, names: Sequence[str], session: Session | None = None
-    ) -> list[Contender]:
-        """Return what `contenders` would, for children that are listed already."""
-        unreal = await persistent_among(self.calls, self.parent, Listing(names), session)
-        return [each for each in self.layout.contenders(names) if each.name not in unreal]
-
-    def _acquire(self, turn: Turn | None, *, wait: bool, until: float) -> Steps[Place]:
-        loop, layout, sweeps = self.calls.loop, self.layout, bool(self.layout.twins)
+    def _acquire(self, turn: Turn | None) -> Steps[Place]:
+        queues, base, sweeps = self._queues, self._base, bool(self._layout.twins)
         while True:
-            session = self.base.session if self.base else loop.attached_now or (yield loop.attached)
-            is_one_of_many = self.kind == "read" and (
-                self.queues.count(session, self.parent, sweeps=sweeps) >= FEW
-            )
-            if not (wait or is_one_of_many):
+            session = base.session if base else self._sender.attached_now
+            if session is None:
+                session = yield queues.calls.loop.attached
+            if not (self._waits or self._is_one_of_many(session, sweeps=sweeps)):
                 yield partial(self._refuse_if_held, session)
             yield None  # a cancelled task sends nothing
-            place = self.queues.new_place(
-                session, self.parent, layout.marker(), self.kind, sweeps=sweeps
-            )
+            marker = self._layout.marker()
+            place = queues.new_place(session, self._parent, marker, self._kind, sweeps=sweeps)
+            failure: BaseException | None = None
             try:
-                listing = yield from self._join(place, layout)
+                listing = yield from self._join(place)
                 if turn is not None:
                     turn.joined()
-                yield from self._wait_for_turn(place, layout, listing, until if wait else -math.inf)
-            except BaseException as error:
-                yield from self.janitor.removing(place)
-                is_over = self.base is not None and session.ended is not None  # nothing to upgrade
-                if is_over or not isinstance(error, SessionExpired | Displaced):
-                    raise
-                layout = layout.exact() if isinstance(error, _Misread) else layout
-                yield trio.lowlevel.checkpoint
-            else:
+                yield from self._wait_for_turn(place, listing)
+            except BaseException as error:  # noqa: BLE001  (no step may wait in here)
+                failure = error
+            if failure is None:
                 return place
+            try:
+                yield from queues.janitor.removing(place)
+                is_over = base is not None and session.ended is not None  # nothing to upgrade
+                if is_over or not isinstance(failure, (SessionExpired, Displaced)):
+                    raise failure
+                if isinstance(failure, Misread):
+                    self._layout = self._layout.exact()
+            finally:
+                failure = None  # its traceback refers to this frame
+            yield trio.lowlevel.checkpoint
+
+    def _is_one_of_many(self, session: Session, *, sweeps: bool) -> bool:
+        is_reader = self._kind == "read"
+        return is_reader and self._queues.count(session, self._parent, sweeps=sweeps) >= FEW
 
     async def _refuse_if_held(self, session: Session) -> None:
+        calls, parent = self._queues.calls, self._parent
         with suppress(SessionExpired):  # joining meets the same error, and starts over
-            asked = Pending(OpCode.GET_CHILDREN2, GetChildren2Request(self.parent, watch=False))
-            await self.calls.read_all([Pending(OpCode.SYNC, SyncRequest("/")), asked], session)
+            asked = Pending(OpCode.GET_CHILDREN2, GetChildren2Request(parent, watch=False))
+            await calls.read_all([Pending(OpCode.SYNC, SyncRequest("/")), asked], session)
             if asked.error:
                 return
             listing = Listing(jute.decode(GetChildren2Reply, asked.reply.body)[0].children)
-            listing.leave_out(await persistent_among(self.calls, self.parent, listing, session))
-            if self.layout.twins:
+            listing.leave_out(await persistent_among(calls, parent, listing, session))
+            if self._layout.twins:
                 listing.leave_out(go_strays.suspects(listing))
-            if self._blockers(listing, Contender(_LAST, "", self.kind)):
+            if self._blockers(listing, Contender(_LAST, "", self._kind)):
                 raise self._would_block()
 
     def _blockers(self, listing: Listing, own: Contender) -> list[Contender]:
-        return listing.blockers(own, None if self.base is None else self.base.name)
+        return listing.blockers(own, None if self._base is None else self._base.name)
 
     def _would_block(self) -> WouldBlock:
         return WouldBlock(
-            f"{self.calls.user_path(self.parent)} is held by another client: try later, or pass a"
-            " longer timeout"
+            f"{self._queues.calls.user_path(self._parent)} is held by another client: try later, or"
+            " pass a longer timeout"
         )
 
-    def _join(self, place: QueuePlace, layout: Layout) -> Steps[Listing]:
+    def _join(self, place: QueuePlace) -> Steps[Listing]:
         """Create the znodes of a place; return a listing with all contenders ahead of them."""
-        calls, view = self.calls, place.view
-        paths = layout.paths(self.parent, self.kind, place.marker, place.session.id)
-        is_one_of_many = self.kind == "read" and len(view.places) > FEW
+        queues, view, parent, layout = self._queues, place.view, self._parent, self._layout
+        calls = queues.calls
+        paths = layout.paths(parent, self._kind, place.marker, place.session.id)
+        is_one_of_many = self._kind == "read" and len(view.places) > FEW
         is_listed = False
         while not place.path:
             if is_one_of_many:
-                behind = Pending(OpCode.EXISTS, ExistsRequest(self.parent, watch=False))
+                behind = Pending(OpCode.EXISTS, ExistsRequest(parent, watch=False))
             else:
-                behind = view.question(is_busy=self.queues.busy == self.parent)
-            write = creates(calls, paths, self.data)
+                behind = view.question(is_busy=queues.busy == parent)
+            write = queues.creates.of(paths, self._queue.data)
             requests = [write, behind]
-            if self.queues.may_be_missing(self.parent):
-                requests.insert(0, parent_create(calls, self.parent, container=layout.container))
+            if queues.may_be_missing(parent):
+                requests.insert(0, parent_create(calls, parent, container=layout.container))
+            setback: type[Exception] | None = None
             try:
-                yield from calls.exchanging(requests, place.session)
+                yield from view.exchanging(requests)
                 made, place.token = created(calls, write, paths)
-            except _SETBACKS as error:
-                yield partial(_recover, calls, place, type(error), container=layout.container)
-            else:
                 place.path, place.twins = made[0], tuple(made[1:])
-                is_listed = behind.error == 0 and (
-                    not is_one_of_many or view.follows_on(place, read_stat(behind.reply.body).czxid)
+            except SETBACKS as error:
+                setback = type(error)
+            if setback is not None:
+                yield partial(recover, calls, place, setback, container=layout.container)
+            elif behind.error == 0:
+                is_listed = not is_one_of_many or view.follows_on(
+                    place, read_stat(behind.reply.body).czxid
                 )
         if 1 + len(place.twins) < len(paths):
             raise Displaced  # the reply was lost, and somebody has deleted a part since
-        clean = view.clean_listing() if is_listed else None
-        listing = clean or (yield from view.listed(again=not is_listed))
+        listing = view.clean_listing() if is_listed else None
+        if listing is None:
+            listing = yield from view.listed(again=not is_listed)
         is_older = is_one_of_many and is_listed and listing.zxid < place.token
         if not (is_older or place.is_in(listing)):
             raise Displaced
         return listing
 
-    def _wait_for_turn(
-        self, place: QueuePlace, layout: Layout, listing: Listing, until: float
-    ) -> Steps[None]:
+    def _wait_for_turn(self, place: QueuePlace, listing: Listing) -> Steps[None]:
         """Return when the place holds the lock, and its session has a recent proof."""
-        view, wait = place.view, None
+        view, queues, prove = place.view, self._queues, self._queue.prove
+        wait: _Wait | None = None
         try:
             while True:
                 view.stay(place)
@@ -225,18 +204,20 @@ class Queue(Acquirer):
                 blockers = self._blockers(listing, place.contender)
                 is_busy = len(blockers) > 2
                 if wait is None:
-                    self.queues.busy = self.parent if is_busy else None
+                    queues.busy = self._parent if is_busy else None
                 if not blockers:
                     break
-                is_late = trio.current_time() >= until
+                is_late = self._sender.now() >= self._until
                 if is_late and place.is_in(listing):  # rule 7: else the listing is an older one
                     raise self._would_block()
-                if listing.foreign and layout.misleads(self.kind, blockers):
-                    raise _Misread
+                if listing.foreign and self._layout.misleads(self._kind, blockers):
+                    raise Misread
                 # A sole blocker has probably left already. One listing costs less than its watches.
                 is_outdated = wait is None and len(blockers) == 1 and place.has_seen_change
-                wait = wait or _Wait(self.calls, place, is_syncing=self.prove == "sync")
-                if not (is_late or is_outdated) and (yield from wait.for_all(blockers, until)):
+                wait = wait or _Wait(self._sender.watches, place, is_syncing=prove == "sync")
+                if not (is_late or is_outdated) and (
+                    yield from wait.for_all(blockers, self._until)
+                ):
                     break
                 listing = yield from view.listed(again=True, is_busy=is_busy)
                 if not place.is_in(listing):
@@ -249,8 +230,8 @@ class Queue(Acquirer):
         self._enter(place)
 
     def _proving(self, session: Session) -> Steps[None]:
-        if not self._is_proved(session):
-            yield partial(self._prove, session, is_kept=True)
+        if not self._sender.is_proved(session, self._queue.prove):
+            yield partial(self._queue._prove, session, is_kept=True)  # noqa: SLF001
         yield None  # a cancelled task does not begin the body
 
     def _enter(self, place: QueuePlace) -> None:
@@ -261,25 +242,26 @@ class Queue(Acquirer):
 
     async def _check(self, place: Place, listing: Listing) -> None:
         """Raise ValueError if this queue cannot give the exclusion that the user wants."""
-        calls, path, others = self.calls, self.parent, listing.others
+        calls, path, others = self._queues.calls, self._parent, listing.others
+        purpose = self._queue.purpose
         if not listing.has_order:
             raise ValueError(
                 f"ZooKeeper's sequence numbers for {calls.user_path(path)} have overflowed, so its"
                 " contenders cannot be ordered: use another path, or delete this one while nobody"
                 " uses it"
             )
-        if others and self.purpose:
+        if others and purpose:
             if await rivals.semaphore_at(calls, path, others, place.session):
-                raise rivals.refusal(calls, path, "a semaphore", self.purpose)
-            if self.purpose != "a lease" and await rivals.has_lease(calls, path, others, place):
-                raise rivals.refusal(calls, path, "a lease", self.purpose)
+                raise rivals.refusal(calls, path, "a semaphore", purpose)
+            if purpose != "a lease" and await rivals.has_lease(calls, path, others, place):
+                raise rivals.refusal(calls, path, "a lease", purpose)
 
 
 class _Wait:
     """The wait of one place for its blockers (rules 5 and 6)."""
 
-    def __init__(self, calls: Calls, place: QueuePlace, *, is_syncing: bool) -> None:
-        self._calls, self._place = calls, place
+    def __init__(self, watches: WatchRegistry, place: QueuePlace, *, is_syncing: bool) -> None:
+        self._watches, self._place = watches, place
         self._ahead = Presence()
         self._ahead.then, place.presence.then = self._on_blocker, self._on_own
         self._turns: list[set[str]] = []
@@ -300,15 +282,15 @@ class _Wait:
         self._news = Flag()
         if self._sees_all:
             place.view.come_to_front()
-        questions = own.questions(self._calls.watches, place.paths)
-        questions += ahead.questions(self._calls.watches, chain.from_iterable(paths))
+        questions = own.questions(self._watches, place.paths)
+        questions += ahead.questions(self._watches, [path for turn in paths for path in turn])
         if questions:
-            yield from self._calls.reading(questions, place.session)
+            yield from place.view.reading(questions)
         if not (self._is_over or own.gone or own.is_blind or ahead.is_blind):
             yield self._news.until(until)
         if own.gone:
             raise Displaced
-        is_sure = self._sees_all and not own.is_blind and all(map(leaves_nothing, blockers))
+        is_sure = self._sees_all and not own.is_blind and all(leaves_nothing(it) for it in blockers)
         return is_sure and self._is_over
 
     def close(self) -> None:
@@ -331,83 +313,3 @@ class _Wait:
             self._place.view.excuse_change()
         if not path or self._is_over:
             self._news.set()
-
-
-async def wait_until_gone(calls: Calls, path: str, session: Session | None) -> None:
-    """Wait until a znode is deleted."""
-    waiter = calls.watches.wait_for(path, WatcherType.DATA)
-    try:
-        waiter.lower_flag()
-        while await calls.find(path, watch=True, session=session):
-            await waiter.wait()
-            waiter.lower_flag()
-    finally:
-        calls.watches.forget(waiter)
-
-
-def parent_create(calls: Calls, parent: str, *, container: bool) -> Pending:
-    """Return the create of a place's parent, to be sent ahead in case it is missing."""
-    opcode = OpCode.CREATE_CONTAINER if container else OpCode.CREATE
-    flag = CreateFlag.CONTAINER if container else CreateFlag.PERSISTENT
-    return Pending(opcode, CreateRequest(parent, b"", calls.default_acl, flag))
-
-
-async def create(
-    calls: Calls,
-    place: Place,
-    requests: Sequence[CreateRequest],
-    *,
-    also: Sequence[MultiOperation] = (),
-    before: Sequence[Pending] = (),
-    behind: Pending | None = None,
-) -> None:
-    """Create the znode of a place and its twins atomically, and note their paths and the token.
-
-    also: further writes of the same multi. If one of them fails, this raises MultiFailed.
-    before, behind: requests that travel along. Their errors are ignored.
-    """
-    main, *twins = requests
-    writes = [MultiOperation(OpCode.CREATE2, main)]
-    writes += [MultiOperation(OpCode.CREATE, each) for each in twins]
-    writes += also
-    is_multi = len(writes) > 1
-    write = multi.pending(*writes) if is_multi else Pending(OpCode.CREATE2, main)
-    await calls.exchange_all(
-        [*before, write, behind] if behind else [*before, write], place.session
-    )
-    answer = write.decoded(None, calls.user_path)
-    try:
-        made, *others = replies_of(answer, writes, calls) if is_multi else [answer]
-    except MultiFailed as failed:
-        if failed.place < len(requests):
-            raise failed.error from None
-        raise
-    place.path, place.twins = made.path, tuple([each.path for each in others[: len(twins)]])
-    # In a multi, ZooKeeper before 3.8.3 returns no Stat (ZOOKEEPER-4026). A write's reply has the
-    # write's own zxid.
-    place.token = made.stat.czxid if isinstance(made, Create2Reply) else write.reply.zxid
-
-
-async def join(
-    calls: Calls, place: Place, create: Callable[[], Awaitable[None]], *, container: bool = False
-) -> None:
-    """Create the znode of a place exactly once, even if replies are lost (rules 1 and 2)."""
-    while not place.path:
-        try:
-            await create()
-        except _SETBACKS as error:
-            await _recover(calls, place, type(error), container=container)
-
-
-async def _recover(calls: Calls, place: Place, error: type[Exception], *, container: bool) -> None:
-    """Prepare the next try of a create, or note the znode if the create was applied after all."""
-    if issubclass(error, ThrottledOp | NotReadOnly):
-        await trio.sleep(PAUSE_SECONDS)
-    elif issubclass(error, NoNode):
-        await calls.ensure(place.parent, container=container)
-    elif (path := await place.find(calls)) and (
-        stat := await calls.exists(path, session=place.session)
-    ):
-        if stat.ephemeral_owner != place.session.id:
-            raise Displaced from None
-        place.path, place.token = path, stat.czxid

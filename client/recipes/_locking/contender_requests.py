@@ -5,6 +5,7 @@ are those of `coord.wire.multi` and `coord.wire.requests`; anything but a succes
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be
@@ -22,34 +23,51 @@ from coord.wire.requests import CreateRequest
 _HEADER_BYTES: Final = 9
 _STAT_BYTES: Final = 68
 _END: Final = encode_multi(())
+_FAILED: Final = OpCode.ERROR.to_bytes(4, signed=True)
+"""The reply to a multi that has failed begins with an error."""
 _CREATE: Final[int] = int(OpCode.CREATE)
 _CREATE2: Final[int] = int(OpCode.CREATE2)
 _DELETE: Final[int] = int(OpCode.DELETE)
 _CHECK: Final[int] = int(OpCode.CHECK)
 
 
-def creates(calls: Calls, paths: list[str], data: bytes) -> Pending:
-    """Return the write that creates ephemeral sequential znodes atomically."""
-    request = CreateRequest(paths[0], data, calls.default_acl, CreateFlag.EPHEMERAL_SEQUENTIAL)
-    if len(paths) == 1:
-        return Pending(OpCode.CREATE2, request)
-    try:
-        first = jute.encode(request)
-    except jute.EncodeError:
-        return Pending(OpCode.CREATE2, request)  # sending fails too, and names the argument
-    body = BytesWriter()
-    behind_path = first[4 + read_i32_be(first, 0) :]
-    for number, path in enumerate(paths):
-        _begin(body, _CREATE if number else _CREATE2, path)
-        body.write(behind_path)
-    body.write(_END)
-    return Pending(OpCode.MULTI, body.getvalue())
+class Creates:
+    """Makes the writes with which the contenders of one client join."""
+
+    def __init__(self, calls: Calls) -> None:
+        self._acl = calls.default_acl
+        self._ending = b""
+        """The bytes of each create behind its data; empty if the ACL cannot be encoded."""
+        with suppress(jute.EncodeError):
+            self._ending = jute.encode(self._request("", b""))[8:]
+
+    def of(self, paths: list[str], data: bytes) -> Pending:
+        """Return the write that creates ephemeral sequential znodes atomically."""
+        if len(paths) > 1 and self._ending:
+            try:
+                return Pending(OpCode.MULTI, self._multi(paths, data))
+            except UnicodeEncodeError:
+                pass  # sending a single create fails too, and names the argument
+        return Pending(OpCode.CREATE2, self._request(paths[0], data))
+
+    def _request(self, path: str, data: bytes) -> CreateRequest:
+        return CreateRequest(path, data, self._acl, CreateFlag.EPHEMERAL_SEQUENTIAL)
+
+    def _multi(self, paths: list[str], data: bytes) -> bytes:
+        body = BytesWriter()
+        for number, path in enumerate(paths):
+            _begin(body, _CREATE if number else _CREATE2, path)
+            write_i32_be(body, len(data))
+            body.write(data)
+            body.write(self._ending)
+        body.write(_END)
+        return body.getvalue()
 
 
 def created(calls: Calls, write: Pending, paths: list[str]) -> tuple[list[str], int]:
     """Return the paths that a write of `creates` has made, and its zxid; else raise its error."""
     reply, is_multi = write.reply, len(paths) > 1
-    if reply.error or (is_multi and not multi.is_applied(write)):
+    if reply.error or (is_multi and not is_applied(write)):
         answer = write.decoded(None, calls.user_path)
         try:
             replies_of(answer, [multi.create(calls, path) for path in paths], calls)
@@ -82,6 +100,12 @@ def deletes(paths: Sequence[str], witness: str = "") -> Pending:
         write_i32_be(body, -1)
     body.write(_END)
     return Pending(OpCode.MULTI, body.getvalue())
+
+
+def is_applied(sent: Pending) -> bool:
+    """Whether a write, which may be a multi, has succeeded. Raises ReplyLost if that is unknown."""
+    reply = sent.reply
+    return not reply.error and not reply.body.startswith(_FAILED)
 
 
 def read_children(body: bytes) -> tuple[list[str], int, int]:

@@ -16,7 +16,7 @@ should carry `held.token` for its receiver to check (`Fence`). A write to the sa
 go through `held.client` or `held.transaction()`, which add a *guard*: a check of the znode.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from types import TracebackType
@@ -39,16 +39,14 @@ from coord.client.errors import (
     SessionChanged,
 )
 from coord.client.recipes._locking.leftovers import Janitor, Place
-from coord.client.recipes._locking.local_waiters import Lines, Turn
+from coord.client.recipes._locking.local_waiters import Lines
 from coord.client.recipes._locking.queue_view import Queues
 from coord.client.session import Prove, Session
 from coord.client.transactions import Guard
-from coord.frozen import define, frozen
-
-AnyPlace = TypeVar("AnyPlace", bound=Place)
+from coord.frozen import define, record
 
 
-@frozen
+@record
 class Acquirer:
     """Takes places of one kind for a client, and releases them."""
 
@@ -83,19 +81,6 @@ class Acquirer:
         finally:
             place.end_turn()
 
-    async def _in_turn(self, turn: Turn, taking: Awaitable[AnyPlace]) -> AnyPlace:
-        """Await a place and store `turn` in it, or end the turn if that fails.
-
-        The turn keeps this client's other tasks away from the same lock until `release`.
-        """
-        try:
-            place = await taking
-        except BaseException:
-            turn.leave()
-            raise
-        place.turn = turn
-        return place
-
     @asynccontextmanager
     async def _attempt(self, place: Place) -> AsyncIterator[None]:
         """Take a place in the block, then prove its session. Delete the znode if either fails."""
@@ -106,12 +91,6 @@ class Acquirer:
             await self.janitor.remove(place)
             raise
 
-    def _is_proved(self, session: Session) -> bool:
-        """Whether `_prove` has nothing to do for a session whose proofs were kept fresh."""
-        loop = self.calls.loop
-        is_recent = session.proofs.deadline(self.prove) - loop.clock() > session.timeout / 4
-        return is_recent and not (session.ended is not None or loop.is_ending)
-
     async def _prove(self, session: Session, *, is_kept: bool = False) -> None:
         """Get a fresh proof unless there is a recent one, so that the deadline lies ahead.
 
@@ -121,7 +100,7 @@ class Acquirer:
         """
         loop, how = self.calls.loop, self.prove
         if is_kept:
-            is_recent = self._is_proved(session)
+            is_recent = loop.is_proved(session, how)
         else:
             is_recent = loop.clock() - session.proofs.latest(how) <= session.timeout / 6
         if not is_recent:
@@ -147,7 +126,8 @@ class BaseHold(Curated):
     """The fencing token: greater than that of every earlier holder that it excludes."""
     _source: Acquirer = attrs.field(kw_only=True, repr=False)
     _place: Place = attrs.field(kw_only=True, repr=False)
-    _scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
+    _must_end: bool = attrs.field(default=False, init=False, repr=False)
+    _made_scope: trio.CancelScope | None = attrs.field(default=None, init=False, repr=False)
     _body: trio.lowlevel.Task | None = attrs.field(default=None, init=False, repr=False)
     _on_cancel: Callable[[], object] | None = attrs.field(default=None, init=False, repr=False)
     """Called when the body has to end: it is in no scope if it runs in another thread."""
@@ -200,6 +180,7 @@ class BaseHold(Curated):
                 watch_end(self.path, self._body, lambda: self._is_released)
 
     def _cancel_body(self) -> None:
+        self._must_end = True
         self._scope.cancel()
         if self._on_cancel is not None:
             self._on_cancel()
@@ -275,6 +256,12 @@ class BaseHold(Curated):
         if self._reason is not None or loop.is_forked:
             return 0.0  # a forked child has no connection that would tell it of a loss
         return max(0.0, self._deadline() - loop.clock())
+
+    @property
+    def _scope(self) -> trio.CancelScope:
+        """The scope of the body. A thread's body usually needs none."""
+        scope = self._made_scope = self._made_scope or trio.CancelScope()
+        return scope
 
     @property
     def _calls(self) -> Calls:

@@ -36,7 +36,9 @@ import re
 from collections.abc import Iterable, Mapping
 from functools import partial
 from types import MappingProxyType
-from typing import Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple, TypeVar
+
+from mypy_extensions import i64
 
 from coord.client.znodes import new_marker
 
@@ -50,7 +52,7 @@ LayoutName = Literal["coord", "kazoo", "curator", "zk"]
 Kind = Literal["write", "read", "upgrade"]
 """What a contender wants: the lock alone, shared with readers, or an upgrade of its read lock."""
 
-_SESSION_BITS = (1 << 64) - 1
+_SESSION_BITS: Final = (1 << 64) - 1
 
 _NUMBER = r"(-?\d{10,})$"
 
@@ -64,9 +66,25 @@ _PLAIN = "c002d001"
 
 def number_of(name: str) -> int:
     """Return the sequence number with which a name or a path ends."""
+    if (usual := _usual_number(name)) >= 0:
+        return usual
     stem = name.rstrip("0123456789")
     number = int(name[len(stem) :])
     return -number if stem.endswith(("--", "_-")) else number
+
+
+def _usual_number(name: str) -> i64:
+    """Return the number of a name that ends with one dash and ten digits; else -1."""
+    end: i64 = len(name)
+    number: i64 = 0
+    if end < 12 or ord(name[end - 11]) != ord("-") or ord(name[end - 12]) in (ord("-"), ord("_")):
+        return -1
+    for at in range(end - 10, end):
+        digit: i64 = ord(name[at]) - ord("0")
+        if not 0 <= digit <= 9:
+            return -1
+        number = number * 10 + digit
+    return number
 
 
 class Contender(NamedTuple):
@@ -76,10 +94,15 @@ class Contender(NamedTuple):
     name: str
     kind: Kind
 
-    @classmethod
-    def named(cls, name: str, kind: Kind) -> "Contender":
-        """Return the contender of a name that ends with a sequence number."""
-        return cls(number_of(name), name, kind)
+
+def contender_named(name: str, kind: Kind) -> Contender:
+    """Return the contender of a name that ends with a sequence number."""
+    made: Contender = _new_tuple(Contender, (number_of(name), name, kind))
+    return made
+
+
+_new_tuple: Final[Any] = tuple.__new__
+"""The constructor of a NamedTuple is a Python function, which costs three times as much."""
 
 
 class Layout(NamedTuple):
@@ -94,7 +117,7 @@ class Layout(NamedTuple):
     container: bool
     """Whether the servers delete the parent once the last contender has gone."""
     twins: Mapping[Kind, tuple[str, ...]] = MappingProxyType({})
-    """The prefixes of the twins, by which other libraries see the contender."""
+    """The twins, by which other libraries see the contender: what follows marker and session."""
     sign: str = ""
     """The hexadecimal digits with which its markers begin."""
 
@@ -105,15 +128,14 @@ class Layout(NamedTuple):
         found = ((self.pattern.search(name), name) for name in names)
         return sorted(Contender(int(it[2]), name, self.tags[it[1]]) for it, name in found if it)
 
-    def names(self, kind: Kind, marker: str, session_id: int) -> list[str]:
-        """Return the prefixes of a contender's znode and of its twins."""
-        prefixes = (self.prefixes[kind], *self.twins.get(kind, ()))
-        session = f"{session_id & _SESSION_BITS:016x}"
-        return [each.replace("{marker}", marker).replace("{session}", session) for each in prefixes]
-
     def paths(self, parent: str, kind: Kind, marker: str, session_id: int) -> list[str]:
-        """Return the same below a parent."""
-        return [f"{parent}/{name}" for name in self.names(kind, marker, session_id)]
+        """Return the prefixes of the paths of a contender's znode and of its twins."""
+        before, _, after = self.prefixes[kind].partition("{marker}")
+        stem = f"{parent}/{before}{marker}"
+        if not after.startswith("-{session}"):
+            return [stem + after]
+        stem = f"{stem}-{(session_id & _SESSION_BITS).to_bytes(8).hex()}"
+        return [stem + each for each in (after[len("-{session}") :], *self.twins.get(kind, ()))]
 
     def marker(self) -> str:
         """Return a new unique marker."""
@@ -161,8 +183,8 @@ _KINDS: Final[dict[str, Kind]] = {
 
 _OUR_NAME: Final = re.compile(rf"{_OURS}(?:-(|read-|upgrade-)(-?\d{{10,}})\Z)?")
 _OURS_LETTERS: Final = 49
-_TWINS: Final = ("__", "-__", "-l")
-"""How the name of a twin goes on behind the marker and the session."""
+"""The length of the marker and the session."""
+_WRITER_LETTERS: Final = _OURS_LETTERS + 11
 _THEIRS = re.compile("(up__lock__|up-__WRIT__|__r?lock__|__WRIT__|__READ__|lock-|latch-)" + _NUMBER)
 _DOUBTFUL = re.compile(r"(?!_c_).*(lock|latch)-\d+")
 _LEAVES_NOTHING = re.compile(f"{_OURS}|(_c_)?({SWEEPS}|{_PLAIN})")
@@ -177,8 +199,13 @@ def sort_names(names: Iterable[str]) -> tuple[list[Contender], list[Contender], 
     foreign: list[Contender] = []
     others: set[str] = set()
     for name in names:
-        if name.startswith(SWEEPS) and name[_OURS_LETTERS:].startswith(_TWINS):
-            continue  # two of three names: spare them the patterns
+        if len(name) >= _WRITER_LETTERS and name.startswith(SWEEPS):  # spare these the patterns
+            first, second = ord(name[_OURS_LETTERS]), ord(name[_OURS_LETTERS + 1])
+            if second in (ord("_"), ord("l")) and first in (ord("_"), ord("-")):
+                continue  # a twin
+            if len(name) == _WRITER_LETTERS and _usual_number(name) >= 0:
+                queue.append(contender_named(name, "write"))
+                continue
         if found := _OUR_NAME.match(name):
             if found[2]:
                 queue.append(Contender(int(found[2]), name, _KINDS[found[1]]))
@@ -186,7 +213,9 @@ def sort_names(names: Iterable[str]) -> tuple[list[Contender], list[Contender], 
             foreign.append(Contender(int(found[2]), name, _KINDS[found[1]]))
         else:
             others.add(name)
-    return sorted(queue + foreign), foreign, others
+    queue += foreign
+    queue.sort()
+    return queue, foreign, others
 
 
 def is_doubtful(contender: Contender) -> bool:
@@ -196,7 +225,7 @@ def is_doubtful(contender: Contender) -> bool:
 
 def leaves_nothing(contender: Contender) -> bool:
     """Whether a contender is this library's, whose deletion leaves nothing that holds the lock."""
-    return _LEAVES_NOTHING.match(contender.name) is not None
+    return contender.name.startswith(SWEEPS) or _LEAVES_NOTHING.match(contender.name) is not None
 
 
 _COORD = Layout(
@@ -214,12 +243,10 @@ _COORD = Layout(
 
 def _known_as(endings: Mapping[Kind, tuple[str, ...]]) -> Layout:
     """Return our own layout with twins, which end as the names of kazoo and of Curator do."""
-    begin = "{marker}-{session}"
-    twins = {kind: tuple(begin + ending for ending in each) for kind, each in endings.items()}
     # Curator sorts a name that it does not know against the bare numbers of its own contenders. Our
     # twins must come last there, so they begin with a letter. A name such as "00a..." would come
     # before 0100000000, and two clients would wait for each other.
-    return _COORD._replace(twins=twins, sign=SWEEPS)
+    return _COORD._replace(twins=endings, sign=SWEEPS)
 
 
 def _theirs(prefix: str, tags: Mapping[str, Kind], *, is_curator: bool = False) -> Layout:

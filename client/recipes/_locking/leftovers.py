@@ -14,12 +14,15 @@ from functools import partial
 from typing import Final
 
 import trio
+from mypy_extensions import mypyc_attr
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._pipeline import Pending
 from coord.client._requests.calls import Calls, once_permitted
+from coord.client._requests.sender import AnySender
 from coord.client._requests.steps import Flag, Run, Steps, Timers
 from coord.client.errors import ClientClosed, ReplyLost
+from coord.client.recipes._locking.contender_requests import is_applied
 from coord.client.recipes._locking.layouts import is_of_a_hold
 from coord.client.recipes._locking.local_waiters import Turn
 from coord.client.recipes._locking.presence import Presence
@@ -43,6 +46,7 @@ PATIENCE_SECONDS: Final = 1.0
 _log = LibraryLog("recipes.leftovers")
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class Place:
     """A znode by which this client waits for something or holds it. It may not exist yet."""
 
@@ -138,6 +142,7 @@ class Place:
         return [name for name in names if self.marker in name]
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
 class SharedName(Place):
     """A place whose path other clients use too, so only its content shows whose it is."""
 
@@ -164,6 +169,7 @@ class Janitor:
 
     def __init__(self, calls: Calls, nursery: trio.Nursery) -> None:
         self._calls = calls
+        self._sender: AnySender = calls.loop
         self._nursery = nursery
         self.timers = Timers(nursery)
         self._leaving: dict[Place, None] = {}
@@ -187,12 +193,12 @@ class Janitor:
         if place.is_done or place in self._leaving:
             return place.is_done
         self._leaving[place] = None
-        loop, is_first = self._calls.loop, True
+        sender, is_first = self._sender, True
         try:
-            if self._is_stuck or loop.is_forked:
+            if self._is_stuck or sender.is_forked:
                 return False
-            until = trio.current_time() + min(PATIENCE_SECONDS, place.session.timeout / 3)
-            connection = loop.ready_for(1, place.session)
+            until = sender.now() + min(PATIENCE_SECONDS, place.session.proofs.timeout / 3)
+            connection = sender.ready_for(1, place.session)
             if connection is not None and (delete := place.usual_delete()) is not None:
                 is_first, ended = False, Flag(is_shielded=True)
                 connection.post(delete)
@@ -201,7 +207,7 @@ class Janitor:
                 yield ended
                 self.timers.discard(wake)
                 place.was_missing = delete.error == NoNode.code
-                if place.was_missing or (delete.error == 0 and multi.is_applied(delete)):
+                if place.was_missing or (delete.error == 0 and is_applied(delete)):
                     self._forget(place)
                     return True
                 if not delete.is_settled:

@@ -17,7 +17,6 @@ from functools import partial
 from typing import Final
 
 import trio
-from mypy_extensions import mypyc_attr
 
 from coord.client._pipeline import Pending
 from coord.client._requests.watch_registry import WatchRegistry
@@ -39,7 +38,6 @@ def _name_of(place: Place) -> str:
     return place.path.rpartition("/")[2]
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)
 class QueueKnowledge:
     """One queue, as one session sees it while it has contenders there. `QueueView` acts on it."""
 

@@ -3,6 +3,7 @@
 The numbered rules are those of `queue_knowledge`.
 """
 
+import math
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -10,13 +11,15 @@ from typing import Final
 import trio
 
 from coord.client._pipeline import Pending
-from coord.client._requests.calls import Calls
+from coord.client._requests.calls import ANSWERS, Calls
+from coord.client._requests.sender import AnySender
 from coord.client._requests.steps import Steps
+from coord.client._requests.waiting import note_wait
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import ClientClosed
 from coord.client.recipes._locking import go_strays
-from coord.client.recipes._locking.contender_requests import deletes
-from coord.client.recipes._locking.layouts import Contender, Kind, is_doubtful
+from coord.client.recipes._locking.contender_requests import Creates, deletes, is_applied
+from coord.client.recipes._locking.layouts import Contender, Kind, contender_named, is_doubtful
 from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_knowledge import QueueKnowledge
@@ -62,7 +65,7 @@ class QueuePlace(Place):
     @property
     def contender(self) -> Contender:
         """The contender as a listing shows it."""
-        return Contender.named(self.path.rpartition("/")[2], self.kind)
+        return contender_named(self.path[len(self.parent) + 1 :], self.kind)
 
     @property
     def has_seen_change(self) -> bool:
@@ -111,14 +114,15 @@ class QueuePlace(Place):
 
     async def _leave_strays(self, calls: Calls) -> bool:
         """Leave the strays to the heir, or sweep them. Return whether our znodes are deleted."""
-        view, before = self.view, []
+        view = self.view
+        before: list[Pending] = []
         if self._has_asked_heir:
             pass  # in vain: the heir has left
         elif heir := view.heir_of(self):
             before = [deletes(self.paths, heir)]
             if self.kind != "read":  # a reader's heir may be leaving at the same moment
                 await calls.exchange_all(before, self.session)
-                if multi.is_applied(before.pop()):
+                if is_applied(before.pop()):
                     return True
         elif not view.may_have_strays:
             return False
@@ -129,9 +133,9 @@ class QueuePlace(Place):
         after = [] if before else [view.question()]
         self.twins = (*twins, sentry)  # until the reply shows whether it exists
         await calls.exchange_all([*before, swap, *after], self.session)
-        if before and multi.is_applied(before[0]):
+        if before and is_applied(before[0]):
             return True
-        if multi.is_applied(swap):
+        if is_applied(swap):
             self.path = sentry
         self.twins = twins
         with suppress(ZooKeeperError):  # our znodes must go even if the sweep fails
@@ -158,8 +162,9 @@ class QueueView(QueueKnowledge):
     _lock: trio.Lock | None = None
 
     def __init__(self, queues: "Queues", session: Session, parent: str, *, sweeps: bool) -> None:
-        QueueKnowledge.__init__(self, queues.calls.watches, session, parent, sweeps=sweeps)
+        QueueKnowledge.__init__(self, queues.sender.watches, session, parent, sweeps=sweeps)
         self._queues, self._calls, self.janitor = queues, queues.calls, queues.janitor
+        self._sender = queues.sender
 
     @property
     def _looking(self) -> trio.Lock:
@@ -167,10 +172,38 @@ class QueueView(QueueKnowledge):
         self._lock = self._lock or trio.Lock()
         return self._lock
 
+    def exchanging(self, requests: list[Pending]) -> Steps[None]:
+        """Take the steps of `Calls.exchange_all`."""
+        if (connection := self._sender.ready_for(len(requests), self.session)) is not None:
+            connection.post_together(requests)
+            try:
+                for each in reversed(requests):  # replies come in order, so one wait suffices
+                    if not each.is_settled:
+                        yield each
+            except trio.Cancelled as cancelled:
+                note_wait(
+                    cancelled, f"a server to answer {len(requests)} requests", self._calls.loop
+                )
+                raise
+            if requests[-1].error is not None and not requests[-1].is_lost:
+                return
+            # A request that the server has refused counts as unsent, even before lost ones.
+            requests = [each for each in requests if each.is_unsent]
+            for each in requests:
+                each.renew()
+        if requests:
+            yield partial(self._calls.exchange_all, requests, self.session)
+
+    def reading(self, reads: list[Pending]) -> Steps[None]:
+        """Take the steps of `Calls.read_all`."""
+        yield from self.exchanging(reads)
+        if not all(each.error in ANSWERS for each in reads):
+            yield partial(self._calls.read_again, reads, self.session)
+
     def listed(self, *, again: bool, is_busy: bool = False) -> Steps[Listing]:
         """Take the steps of `listing`."""
         if again and len(self.places) == 1:  # no other contender could share the reply
-            yield from self._calls.reading([self.question(is_busy=is_busy)], self.session)
+            yield from self.reading([self.question(is_busy=is_busy)])
             again = False
         if not again and (clean := self.clean_listing()) is not None:
             return clean
@@ -180,7 +213,8 @@ class QueueView(QueueKnowledge):
     async def listing(self, *, again: bool, is_busy: bool = False) -> Listing:
         """Return the latest listing, without strays. again: it must arrive after this call."""
         answers = self._answers
-        async with self._looking:
+        await self._looking.acquire()
+        try:
             while True:
                 if again and self._answers == answers:
                     await self._calls.read_all([self.question(is_busy=is_busy)], self.session)
@@ -189,13 +223,18 @@ class QueueView(QueueKnowledge):
                     self._cleaned = listing
                     return listing
                 again, answers = True, self._answers
+        finally:
+            self._looking.release()
 
     async def marked(self, marker: str) -> list[str]:
         """Return the names with a marker, from a listing that arrives after this call."""
         answers = self._answers
-        async with self._looking:
+        await self._looking.acquire()
+        try:
             if self._answers == answers:
                 await self._calls.read_all([self.question()], self.session)
+        finally:
+            self._looking.release()
         return list(self._decoded().marked(marker))
 
     async def _clean(self, listing: Listing) -> bool:
@@ -218,7 +257,7 @@ class QueueView(QueueKnowledge):
             self._start_patrol()
         elif not self._is_resting:
             self._is_resting = True
-            self.janitor.timers.add(trio.current_time() + REST_SECONDS, self._start_patrol)
+            self.janitor.timers.add(self._sender.now() + REST_SECONDS, self._start_patrol)
 
     def _start_patrol(self) -> None:
         """Start the patrol, if this client still has to look out for strays."""
@@ -265,9 +304,12 @@ class Queues:
 
     def __init__(self, calls: Calls, nursery: trio.Nursery, janitor: Janitor) -> None:
         self.calls, self.nursery, self.janitor = calls, nursery, janitor
+        self.sender: AnySender = calls.loop
+        self.creates = Creates(calls)
         self._views: dict[tuple[Session, str, bool], QueueView] = {}
-        self._known: set[str] = set()
-        self._known_until = 0.0
+        self._joined: dict[str, float] = {}
+        """When the client last joined each queue, if that was recently."""
+        self._tidied_at = -math.inf
         self.busy: str | None = None
         """The queue in which this client's latest join has found a long wait."""
 
@@ -293,8 +335,10 @@ class Queues:
 
     def may_be_missing(self, parent: str) -> bool:
         """Whether a join should bring the create of its parent along. Records the join."""
-        if (now := trio.current_time()) > self._known_until:
-            self._known, self._known_until = set(), now + KNOWN_SECONDS
-        is_new = parent not in self._known
-        self._known.add(parent)
+        now, joined = self.sender.now(), self._joined
+        if now > self._tidied_at + KNOWN_SECONDS:
+            joined = {path: at for path, at in joined.items() if now - at < KNOWN_SECONDS}
+            self._joined, self._tidied_at = joined, now
+        is_new = now - joined.get(parent, -math.inf) > KNOWN_SECONDS
+        joined[parent] = now
         return is_new

@@ -15,9 +15,6 @@ from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetDataRequest
 
-_FAILED = OpCode.ERROR.to_bytes(4, signed=True)
-"""Begins the reply to a multi that has failed."""
-
 
 def create(
     calls: Calls, path: str, data: bytes = b"", flag: CreateFlag = CreateFlag.PERSISTENT
@@ -54,9 +51,3 @@ async def apply(
 def pending(*operations: MultiOperation) -> Pending:
     """Return a multi that can travel in a pipeline."""
     return Pending(OpCode.MULTI, MultiRequest(operations))
-
-
-def is_applied(sent: Pending) -> bool:
-    """Whether a multi from `pending` has succeeded. Raises ReplyLost if that is unknown."""
-    reply = sent.reply
-    return not reply.error and not reply.body.startswith(_FAILED)

@@ -17,6 +17,7 @@ from coord import client
 from coord.client import blocking, testing
 from coord.client._diagnosis import standstill
 from coord.client._flavours import bridge
+from coord.client._flavours.thread_calls import ThreadBlock
 from coord.client.threads import ThreadScope
 from tests.client.flavours import usage
 from tests.client.waiting import compute_until, until_contended, without_twins
@@ -106,15 +107,19 @@ def test_a_lost_lock_raises_at_the_next_call_and_again_at_the_end_of_its_block(s
     assert caught.value.path == "/lock"  # the other one has been left
 
 
-def test_a_body_that_goes_on_after_a_loss_is_named_and_writes_nothing(zk, caplog, monkeypatch):
+@pytest.mark.parametrize("timeout", [None, 60], ids=["without a task", "with one"])
+def test_a_body_that_goes_on_after_a_loss_is_named_and_writes_nothing(
+    zk, caplog, monkeypatch, timeout
+):
     monkeypatch.setattr(standstill, "PATIENCE_SECONDS", 0.01)
-    with pytest.raises(client.LockLost), zk.lock("/lock") as held:
+    with pytest.raises(client.LockLost), zk.lock("/lock", timeout=timeout) as held:
         held.lose("somebody says so")
         compute_until(lambda: "goes on" in caplog.text)
         for _ in "12":
             with pytest.raises(client.LockLost) as caught:
                 zk.create("/late")
     assert "compute_until" in caplog.text or "held.lose(" in caplog.text  # where it was then
+    assert "is no longer held" not in caplog.text  # that is about a body in a Trio task
     assert zk.exists("/late") is None
     assert len(set(map(str, caught.traceback))) == len(caught.traceback)  # only this use
 
@@ -209,7 +214,7 @@ def test_the_lock_is_free_after_an_interrupt_at_any_point(zk):
             raise KeyboardInterrupt
 
     def interrupt_who_leaves(frame, _event, _argument):
-        if frame.f_code is ThreadScope._until_left.__code__:
+        if frame.f_code is ThreadBlock._until_left.__code__:
             raise KeyboardInterrupt
 
     for number in range(9, 470, 7):
@@ -275,6 +280,6 @@ def test_a_session_that_outlives_its_caller_keeps_none_of_its_context_variables(
 
     request = ContextVar("request", default=None)
     request.set("first")
-    (scope := blocking.entered(look())).use()
-    assert scope.open(Context()) is None
-    scope.__exit__(None, None, None)
+    block = ThreadBlock(bridge.trio_thread(), blocking.THREADS, look)
+    assert block.open(context=Context()) is None
+    block.leave(None, None)

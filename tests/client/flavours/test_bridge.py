@@ -91,7 +91,7 @@ def test_a_call_from_the_clients_thread_does_not_wait_for_itself(zk):
         zk._thread.ask(zk.sync)
 
 
-@pytest.mark.parametrize("kind", [threads.ThreadBody, asyncio_tasks.TaskBody])
+@pytest.mark.parametrize("kind", [threads.THREADS._inside, asyncio_tasks.TaskBody])
 def test_a_callback_does_not_begin_with_a_hold_that_has_ended(zk, ended, kind):
     inside, given = kind(zk._thread), []
     if (running := inside.run(given.append, (ended,))) is not None:

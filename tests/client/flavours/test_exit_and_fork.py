@@ -15,27 +15,28 @@ import trio
 from outcome import Value
 
 from coord import client
-from coord.client import blocking, testing, threads
-from coord.client._flavours import asyncio_tasks, bridge
+from coord.client import blocking, testing
+from coord.client._flavours import asyncio_tasks, bridge, thread_calls
 from coord.client._flavours.bridge import Visit
 from coord.client._process import exit_and_fork
 from tests.support.processes import PATIENCE_S
 
 
-@pytest.mark.parametrize(
-    ("answer", "is_block"), [(Visit(pytest.fail, None), False), (Value("held"), True)]
-)
-def test_a_thread_that_has_paused_at_exit_begins_no_body(monkeypatch, answer, is_block):
-    monkeypatch.setattr(threads, "_pause_at_exit", lambda give_up: True)
-    (answers := threads.Answers()).put(answer)
+@pytest.mark.parametrize("is_block", [False, True])
+def test_a_thread_that_has_paused_at_exit_begins_no_body(monkeypatch, is_block):
+    body = bridge.Body(bridge.trio_thread(), list)
+    answer = Value("held") if is_block else Visit(pytest.fail, body)
+    monkeypatch.setattr(thread_calls, "_pause_at_exit", lambda give_up: True)
+    (answers := thread_calls.Answers()).put(answer)
     with pytest.raises(client.ClientClosed, match="the process ends"):
-        threads._wait(answers, list, list, is_block=is_block)
+        thread_calls._wait(answers, list, list, is_block=is_block)
 
 
-@pytest.mark.parametrize(
-    ("answer", "is_block"), [(Visit(pytest.fail, None), False), (Value("held"), True)]
-)
-def test_a_task_that_has_paused_at_exit_begins_no_body(monkeypatch, answer, is_block):
+@pytest.mark.parametrize("is_block", [False, True])
+def test_a_task_that_has_paused_at_exit_begins_no_body(monkeypatch, is_block):
+    body = bridge.Body(bridge.trio_thread(), list)
+    answer = Value("held") if is_block else Visit(pytest.fail, body)
+
     async def main():
         (answers := asyncio_tasks.Answers()).put(answer)
         await asyncio_tasks._wait(answers, list, answers, is_block=is_block)
@@ -84,10 +85,13 @@ def test_on_lost_runs_in_the_ending_thread_if_python_starts_no_other(monkeypatch
     def refuse(**options):
         raise RuntimeError("can't create new thread at interpreter shutdown")
 
-    process, inside = exit_and_fork.ProcessClients(), threads.ThreadBody(None)
+    process, inside = (
+        exit_and_fork.ProcessClients(),
+        thread_calls.ThreadBody(bridge.trio_thread(), None),
+    )
     process.ended_by, inside.body.is_over = ended_by, True
-    monkeypatch.setattr(threads, "PROCESS", process)
-    monkeypatch.setattr(threads, "threading", SimpleNamespace(Thread=refuse))
+    monkeypatch.setattr(thread_calls, "PROCESS", process)
+    monkeypatch.setattr(thread_calls, "threading", SimpleNamespace(Thread=refuse))
     with nullcontext() if ended_by else pytest.raises(RuntimeError):
         inside._tell(print)
     assert process.news.qsize() == (ended_by is not None)

@@ -30,7 +30,8 @@ class Caller:
 
     def __init__(self, nursery, method, *, within=(), is_gone=None, **options):
         mailbox = Mailbox(trio.lowlevel.current_trio_token().run_sync_soon)
-        self.thread = ThisThread(mailbox, nursery, ident=0)
+        self.thread = ThisThread(mailbox, nursery)
+        self.thread._ident = 0  # as if this were another thread
         self.entered, self.ended, self.alarms = [], [], []
         self.body = Body(self.thread, partial(self.alarms.append, "end"), is_gone=is_gone)
         enter = partial(method.__func__, method.__self__, options.pop("path", "/x"), **options)

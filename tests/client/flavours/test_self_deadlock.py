@@ -13,7 +13,7 @@ from coord import client
 from coord.client import blocking, testing
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.self_deadlock import PARENTS, PARENTS_MAX, note_parent
-from coord.client._flavours import bridge
+from coord.client._flavours import bridge, thread_calls
 from coord.host.clock import monotonic
 from tests.client.flavours.test_asyncio import in_asyncio
 from tests.client.waiting import compute_until
@@ -49,8 +49,8 @@ def named(monkeypatch, caplog):
 @pytest.fixture
 def until_named(monkeypatch, named):
     """The time limit of a thread passes as soon as a wait has been named."""
-    monkeypatch.setattr(client.threads, "LOOK_SECONDS", 0.01)
-    monkeypatch.setattr(client.threads, "monotonic", lambda: monotonic() + 60 * len(named()))
+    monkeypatch.setattr(thread_calls, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(thread_calls, "monotonic", lambda: monotonic() + 60 * len(named()))
 
 
 @contextmanager
@@ -125,7 +125,7 @@ def test_the_only_thread_is_refused_whatever_kind_of_block_it_has_open(zk, monke
 def test_a_time_limit_ends_with_its_block_in_whichever_thread(pool):
     pool.submit((limit := blocking.fail_after(0)).__enter__).result()
     limit.__exit__(None, None, None)
-    assert pool.submit(client.threads.seconds_left).result() is None
+    assert pool.submit(thread_calls.seconds_left).result() is None
 
 
 def test_a_block_that_was_passed_on_writes_nothing_after_a_loss(servers, zk, pool):

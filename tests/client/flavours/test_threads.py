@@ -11,8 +11,9 @@ import trio
 from outcome import Value
 
 from coord import client
-from coord.client import blocking, testing, threads
+from coord.client import blocking, testing
 from coord.client._diagnosis.self_deadlock import ThreadAsker
+from coord.client._flavours import thread_calls
 from coord.client._flavours.bridge import Block, Body
 
 
@@ -79,7 +80,7 @@ def test_the_loss_of_an_outer_hold_ends_the_wait_to_leave_a_block(zk, monkeypatc
         waited.append("to the end")
 
     waited = []
-    monkeypatch.setattr(threads, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(thread_calls, "LOOK_SECONDS", 0.01)
     with pytest.raises(client.LockLost), zk.lock("/lock") as held:
         with blocking.entered(slow_to_leave()):
             pass

@@ -25,11 +25,13 @@ from coord.client._flavours.proxies import Flavour, Remote
 from coord.client.threads import THREADS
 
 
-@attrs.frozen(eq=False)
 class ThisThread(TrioThread):
-    # for somebody elsewhere
-    errands: list[trio.lowlevel.Task] = attrs.field(factory=list, kw_only=True)
-    blocks: list[Errand] = attrs.field(factory=list, kw_only=True)  # that begin without a task
+    """The test's own Trio run, for a caller elsewhere."""
+
+    def __init__(self, mailbox: Mailbox, nursery: trio.Nursery) -> None:
+        super().__init__(mailbox, nursery)
+        self.errands: list[trio.lowlevel.Task] = []
+        self.blocks: list[Errand] = []  # that begin without a task
 
     def soon(self, function: Callable[..., object], *arguments: object) -> None:
         owners = [getattr(each, "__self__", None) for each in arguments[:1]]

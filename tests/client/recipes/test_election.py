@@ -142,7 +142,7 @@ async def test_a_leader_keeps_its_term_if_it_cannot_resign_to_the_successor(fake
 
 
 def test_both_of_curators_elections_recognise_our_candidates():
-    names = ELECTIONS["coord"].names("write", "marker", 1)
+    names = ELECTIONS["coord"].paths("", "write", "marker", 1)
     assert {"latch", "lock"} <= {name.split("-")[-2] for name in names}
 
 

@@ -12,9 +12,12 @@ from coord.wire.numbers import OpCode
 from tests.client.waiting import is_taken, is_waited_for, leave, until_quiet
 from tests.support.episodes import twice_async
 
-MAY_GROW = {"loop": "it leads to the test's servers; `as_new_after` checks what recipes put there"}
+MAY_GROW = dict.fromkeys(
+    ["loop", "sender", "Janitor.<Sender>"],
+    "it leads to the test's servers; `as_new_after` checks what recipes put there",
+)
 MAY_DIFFER = dict.fromkeys(
-    ["Queues.<set>", "Queues.<number>", "busy"], "the parents of the latest second's joins"
+    ["Queues.<dict>", "Queues.<number>", "busy"], "the parents of the latest second's joins"
 )
 
 HOLDS = {

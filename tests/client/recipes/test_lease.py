@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from coord import client
+from coord.client._proofs import DRIFT, MARGIN
 from coord.client.recipes._locking.kazoo_lease import SKEW_SECONDS
-from coord.client.session import DRIFT, MARGIN
 from coord.wire.numbers import OpCode
 from tests.client import mishaps
 from tests.client.waiting import is_taken, is_waited_for, leave

@@ -246,7 +246,7 @@ async def test_a_lock_is_refused_once_sequence_numbers_have_overflowed(
     """All that come then have the same one, or one below zero: the last may look like the first."""
     await zk.ensure_path("/x")
     for owner, number in enumerate(numbers):
-        name = LOCKS[layout].names("write", f"{owner:032x}", owner)[0]
+        name = LOCKS[layout].paths("", "write", f"{owner:032x}", owner)[0][1:]
         fake.tree.put(f"/x/{name}{number}", b"", owner=99)
     before = fake.tree.names("/x")
     if has_order:

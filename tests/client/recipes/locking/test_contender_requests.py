@@ -4,8 +4,8 @@ import pytest
 
 from coord import client, jute
 from coord.client.recipes._locking.contender_requests import (
+    Creates,
     created,
-    creates,
     deletes,
     read_children,
 )
@@ -37,8 +37,8 @@ async def test_the_creates_are_one_multi_whose_first_reply_has_a_stat(zk):
     opcodes = [OpCode.CREATE2, OpCode.CREATE, OpCode.CREATE]
     requests = [CreateRequest(path, b"me", acl, flag) for path in PATHS]
     records = MultiRequest(tuple(map(MultiOperation, opcodes, requests)))
-    assert creates(zk._calls, PATHS, b"me").request == jute.encode(records)
-    assert creates(zk._calls, PATHS[:1], b"me").request == requests[0]
+    assert Creates(zk._calls).of(PATHS, b"me").request == jute.encode(records)
+    assert Creates(zk._calls).of(PATHS[:1], b"me").request == requests[0]
 
 
 def test_the_deletes_are_one_multi_that_may_check_a_witness():
@@ -57,13 +57,13 @@ def test_the_deletes_are_one_multi_that_may_check_a_witness():
 )
 async def test_the_reply_gives_the_paths_and_the_token(zk, first, token):
     twins = [MultiResult(OpCode.CREATE, CreateReply(path)) for path in MADE[1:]]
-    write = answered(creates(zk._calls, PATHS, b""), MultiReply((first, *twins)))
+    write = answered(Creates(zk._calls).of(PATHS, b""), MultiReply((first, *twins)))
     assert created(zk._calls, write, PATHS) == (MADE, token)
 
 
 async def test_a_failed_multi_raises_the_error_of_its_create(zk):
     results = [MultiResult(OpCode.ERROR, ErrorReply(code)) for code in (0, client.NoAuth.code, -2)]
-    write = answered(creates(zk._calls, PATHS, b""), MultiReply(tuple(results)))
+    write = answered(Creates(zk._calls).of(PATHS, b""), MultiReply(tuple(results)))
     with pytest.raises(client.NoAuth, match="a__lock__"):
         created(zk._calls, write, PATHS)
 

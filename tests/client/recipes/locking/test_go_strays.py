@@ -404,7 +404,7 @@ async def test_a_long_queue_is_listed_at_most_once_for_each_that_moves_up(fake, 
 @pytest.mark.parametrize("table", [LOCKS, SHARED, ELECTIONS])
 def test_curator_sorts_the_names_that_it_does_not_know_behind_every_number(table):
     layout = table["coord"]
-    assert min(SHIELD, *layout.names("write", layout.marker(), 1)) > "2147483647"
+    assert min(f"/{SHIELD}", *layout.paths("", "write", layout.marker(), 1)) > "/2147483647"
 
 
 def test_no_library_takes_the_guard_for_a_contender():

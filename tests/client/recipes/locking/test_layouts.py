@@ -4,7 +4,14 @@ from uuid import UUID
 
 import pytest
 
-from coord.client.recipes._locking.layouts import ELECTIONS, LOCKS, SHARED, Contender, sort_names
+from coord.client.recipes._locking.layouts import (
+    ELECTIONS,
+    LOCKS,
+    SHARED,
+    Contender,
+    contender_named,
+    sort_names,
+)
 from coord.client.znodes import new_marker
 from tests.client.recipes.holds import CONTENDING
 
@@ -15,9 +22,9 @@ def test_each_contenders_name_is_parsed_by_its_layout(table):
         for kind in layout.prefixes:
             # ZooKeeper's servers with ids above 127 give sessions with negative ids.
             for session, number in ((1, 0), (-5, 12), (7, -2_147_483_648)):
-                name = layout.names(kind, layout.marker(), session)[0] + f"{number:010d}"
+                name = layout.paths("", kind, layout.marker(), session)[0][1:] + f"{number:010d}"
                 assert layout.contenders([name]) == [Contender(number, name, kind)]
-                assert sort_names([name])[0] == [Contender.named(name, kind)]
+                assert sort_names([name])[0] == [contender_named(name, kind)]
         assert layout.contenders(["something-else"]) == []
 
 
@@ -33,3 +40,19 @@ async def test_a_contender_has_its_data_and_its_layout(fake, zk, hold):
             (path.rpartition("/")[2][:3], it.data) for path, it in fake.tree.items() if it.owner
         }
     assert found == {("_c_", b"me")}
+
+
+@pytest.mark.parametrize(
+    ("name", "number"),
+    [
+        ("a-0000000007", 7),
+        ("a-9999999999", 9_999_999_999),
+        ("a-10000000000", 10_000_000_000),
+        ("a--2147483648", -2_147_483_648),
+        ("a__lock__-2147483648", -2_147_483_648),
+        ("a__lock__0000000007", 7),
+        ("0000000007", 7),
+    ],
+)
+def test_a_name_ends_with_its_number(name, number):
+    assert contender_named(name, "write").number == number

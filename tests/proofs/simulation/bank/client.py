@@ -10,12 +10,12 @@ import trio
 from coord import client
 from coord.client._mirror.mirror import Mirror
 from coord.client._network.release_on_crash import Lifeline, Lifelines
+from coord.client._proofs import Proofs
 from coord.client.changes import ChangeReader
 from coord.client.recipes._locking import acquiring
 from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._writes import exactly_once
 from coord.client.recipes.lease import LeaseTerm
-from coord.client.session import Proofs
 from coord.replica.clients import admission
 from coord.replica.clients.requests import Clients
 from coord.state.recent_changes import RecentChanges

@@ -1,0 +1,137 @@
+"""Decides whether a request can leave at once. `SessionLoop` adds all that has to wait."""
+
+from collections.abc import Callable, Sequence
+from copy import copy
+from os import getpid
+from typing import Any, Final, Generic, TypeVar
+
+import trio
+from mypy_extensions import mypyc_attr
+from trio.lowlevel import current_trio_token
+
+from coord.client._pipeline import Pending, Pipeline
+from coord.client._proofs import Proofs
+from coord.client._requests.watch_registry import WatchRegistry
+from coord.client.errors import FORKED, ForeignUse
+from coord.client.instruments import Instrument, Instruments
+from coord.client.session import Clock, Prove, Session
+from coord.wire.connection import Notification
+from coord.wire.numbers import EventType
+
+TOGETHER_MAX: Final = 8
+"""A pipeline of at most this many requests leaves with one write, such as a create and the listing
+behind it. The server then answers them with one, too."""
+
+Connection = TypeVar("Connection", bound=Pipeline)
+
+
+class Waiting:
+    """A task that waits for a connection with room."""
+
+    def __init__(self, since: float, requests: Sequence[Pending], session: Session | None) -> None:
+        self.since, self.requests, self.session = since, requests, session
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Sender(Generic[Connection]):
+    """The present session and connection of a client."""
+
+    def __init__(self, session: Session | None, clock: Clock, instruments: Instruments) -> None:
+        self.session = session
+        """The latest session, even if it has ended; None before the first."""
+        self.clock = clock
+        self.now: Callable[[], float] = trio.lowlevel.current_clock().current_time
+        """Trio's clock, without the search for the current run."""
+        self.instruments = instruments
+        self.watches = WatchRegistry()
+        self.is_ending = False
+        """Whether the close has begun. No new hold can be acquired then."""
+        self._connection: Connection | None = None
+        self._refusal: Exception | None = None
+        """Set at the close: the error for new requests. Requests that already wait go on."""
+        self._failure: Exception | None = None
+        """The error for all requests, waiting ones too, once the client cannot go on."""
+        self._lot = trio.lowlevel.ParkingLot()
+        self._waiting: dict[Waiting, None] = {}
+        """The tasks that wait for room, in order. A woken task stays here until it runs."""
+        self._idle: trio.Event | None = None
+        """Wakes `close` when a request may have finished; None before the close."""
+        self._process = getpid()
+        self._trio_run = current_trio_token()
+
+    def _ready(self, session: Session | None) -> Connection | None:
+        """Return the connection if a request can be sent at once; else `room` must decide."""
+        connection = self._connection
+        if connection is None or connection.room <= 0 or self._failure is not None:
+            return None
+        is_right = session is None or (session is connection.session and session.ended is None)
+        return connection if is_right else None
+
+    def post_now(self, pending: Pending) -> bool:
+        """Send a request unless it must wait or instruments exist; return whether it was sent."""
+        connection = self._connection
+        if connection is None or connection.room <= 0 or self.instruments:
+            return False
+        if self._refusal is not None or self._failure is not None:
+            return False
+        connection.post(pending)
+        return True
+
+    def ready_for(self, count: int, session: Session) -> Connection | None:
+        """Return the connection if that many requests can leave together now, without a task."""
+        connection = self._connection
+        if connection is None or connection.session is not session or session.ended is not None:
+            return None
+        if self.instruments or self._failure or self._refusal or getpid() != self._process:
+            return None
+        return connection if count <= min(TOGETHER_MAX, connection.room) else None
+
+    def soon(self, function: Callable[[], None]) -> None:
+        """Call a function once all replies and events that have arrived together are handled."""
+        if self._connection is None or not self._connection.afterwards(function):
+            self._trio_run.run_sync_soon(function)
+
+    def check_use(self) -> None:
+        """Raise ClientClosed after the close, and ForeignUse in a fork or another Trio run."""
+        if self._refusal is not None:
+            raise copy(self._refusal)
+        if self.is_forked:
+            raise ForeignUse(FORKED)
+        if current_trio_token() is not self._trio_run:
+            raise ForeignUse(
+                "this client belongs to another trio.run(): call connect() again in this one"
+            )
+
+    @property
+    def is_forked(self) -> bool:
+        """Whether this process is a fork of the one that connected."""
+        return getpid() != self._process
+
+    def _on_room(self) -> None:
+        if self._waiting and self._connection is not None and (room := self._connection.room) > 0:
+            self._lot.unpark(count=room)
+        if self._idle is not None:
+            self._idle.set()
+
+    @property
+    def attached_now(self) -> Session | None:
+        """What `attached` would return without waiting, if anything."""
+        session = self.session
+        if session is None or session.is_inherited or current_trio_token() is not self._trio_run:
+            return None
+        return None if self.ready_for(1, session) is None else session
+
+    def is_proved(self, session: Session, prove: Prove) -> bool:
+        """Whether a hold may begin in a session whose proofs were kept fresh, without a new one."""
+        proofs: Proofs = session.proofs
+        is_recent = proofs.deadline(prove) - self.clock() > proofs.timeout / 4
+        return is_recent and not (session.ended is not None or self.is_ending)
+
+    def _on_event(self, notification: Notification) -> None:
+        event = notification.event
+        if self.instruments and event.event_type > 0:
+            self.instruments.tell(Instrument.watch, EventType(event.event_type), event.path or "")
+        self.watches.notify(notification)
+
+
+AnySender = Sender[Any]

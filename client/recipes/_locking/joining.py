@@ -1,0 +1,108 @@
+"""Creates the znode of a place exactly once, by rules 1 and 2 of `acquiring`."""
+
+from collections.abc import Awaitable, Callable, Sequence
+
+import trio
+
+from coord.client._pipeline import Pending
+from coord.client._requests.calls import PAUSE_SECONDS, Calls
+from coord.client.errors import MultiFailed, ReplyLost
+from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._writes import multi
+from coord.client.session import Session
+from coord.client.transactions import replies_of
+from coord.wire.errors import NodeExists, NoNode, NotReadOnly, ThrottledOp
+from coord.wire.multi import MultiOperation
+from coord.wire.numbers import CreateFlag, OpCode, WatcherType
+from coord.wire.requests import Create2Reply, CreateRequest
+
+SETBACKS = (NoNode, NodeExists, ReplyLost, ThrottledOp, NotReadOnly)
+"""The errors of a create after which a contender can go on."""
+
+
+class Displaced(Exception):  # noqa: N818  (nobody's error)
+    """Our znode is gone, or must go. The caller joins the queue again, at the end."""
+
+
+class Misread(Displaced):
+    """A contender of Curator's ahead takes our twin for an earlier one: see `layouts`."""
+
+
+async def wait_until_gone(calls: Calls, path: str, session: Session | None) -> None:
+    """Wait until a znode is deleted."""
+    waiter = calls.watches.wait_for(path, WatcherType.DATA)
+    try:
+        waiter.lower_flag()
+        while await calls.find(path, watch=True, session=session):
+            await waiter.wait()
+            waiter.lower_flag()
+    finally:
+        calls.watches.forget(waiter)
+
+
+def parent_create(calls: Calls, parent: str, *, container: bool) -> Pending:
+    """Return the create of a place's parent, to be sent ahead in case it is missing."""
+    opcode = OpCode.CREATE_CONTAINER if container else OpCode.CREATE
+    flag = CreateFlag.CONTAINER if container else CreateFlag.PERSISTENT
+    return Pending(opcode, CreateRequest(parent, b"", calls.default_acl, flag))
+
+
+async def create(
+    calls: Calls,
+    place: Place,
+    requests: Sequence[CreateRequest],
+    *,
+    also: Sequence[MultiOperation] = (),
+    before: Sequence[Pending] = (),
+    behind: Pending | None = None,
+) -> None:
+    """Create the znode of a place and its twins atomically, and note their paths and the token.
+
+    also: further writes of the same multi. If one of them fails, this raises MultiFailed.
+    before, behind: requests that travel along. Their errors are ignored.
+    """
+    main, *twins = requests
+    writes = [MultiOperation(OpCode.CREATE2, main)]
+    writes += [MultiOperation(OpCode.CREATE, each) for each in twins]
+    writes += also
+    is_multi = len(writes) > 1
+    write = multi.pending(*writes) if is_multi else Pending(OpCode.CREATE2, main)
+    await calls.exchange_all(
+        [*before, write, behind] if behind else [*before, write], place.session
+    )
+    answer = write.decoded(None, calls.user_path)
+    try:
+        made, *others = replies_of(answer, writes, calls) if is_multi else [answer]
+    except MultiFailed as failed:
+        if failed.place < len(requests):
+            raise failed.error from None
+        raise
+    place.path, place.twins = made.path, tuple([each.path for each in others[: len(twins)]])
+    # In a multi, ZooKeeper before 3.8.3 returns no Stat (ZOOKEEPER-4026). A write's reply has the
+    # write's own zxid.
+    place.token = made.stat.czxid if isinstance(made, Create2Reply) else write.reply.zxid
+
+
+async def join(
+    calls: Calls, place: Place, create: Callable[[], Awaitable[None]], *, container: bool = False
+) -> None:
+    """Create the znode of a place exactly once, even if replies are lost."""
+    while not place.path:
+        try:
+            await create()
+        except SETBACKS as error:
+            await recover(calls, place, type(error), container=container)
+
+
+async def recover(calls: Calls, place: Place, error: type[Exception], *, container: bool) -> None:
+    """Prepare the next try of a create, or note the znode if the create was applied after all."""
+    if issubclass(error, ThrottledOp | NotReadOnly):
+        await trio.sleep(PAUSE_SECONDS)
+    elif issubclass(error, NoNode):
+        await calls.ensure(place.parent, container=container)
+    elif (path := await place.find(calls)) and (
+        stat := await calls.exists(path, session=place.session)
+    ):
+        if stat.ephemeral_owner != place.session.id:
+            raise Displaced from None
+        place.path, place.token = path, stat.czxid

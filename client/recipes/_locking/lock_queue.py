@@ -1,0 +1,58 @@
+"""What a call such as `zk.lock` asks for: a place of some kind in the queue at a path."""
+
+import math
+from collections.abc import Sequence
+
+from coord.client._requests.steps import Run, Steps
+from coord.client.recipes._locking.acquiring import Acquisition
+from coord.client.recipes._locking.holding import Acquirer
+from coord.client.recipes._locking.layouts import Contender, Kind, Layout
+from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.order import Listing
+from coord.client.recipes._locking.queue_view import persistent_among
+from coord.client.session import Session
+from coord.frozen import record
+
+
+@record
+class Queue(Acquirer):
+    """Joins the contenders under one znode."""
+
+    parent: str
+    layout: Layout
+    data: bytes
+    """The data of our znodes, which tell others who we are."""
+    kind: Kind = "write"
+    base: Place | None = None
+    """For an upgrade: the znode of the read lock."""
+    purpose: str = "a lock"
+    """What the user has asked for: "a lock", "a lease", or "" for the door of a semaphore."""
+
+    async def acquire(self, *, wait: bool, until: float = math.inf) -> Place:
+        """Join and wait for the lock. Without `wait`, list first: a failed try costs no write.
+
+        One of many readers joins at once even so: a listing for each would cost their square.
+
+        until: when, by Trio's clock, to stop waiting for others and raise WouldBlock.
+        """
+        return await Run(self.acquiring(wait=wait, until=until)).finish()
+
+    def acquiring(self, *, wait: bool, until: float = math.inf) -> Steps[Place]:
+        """Take the steps of `acquire`."""
+        return Acquisition(self, wait, until).steps()
+
+    def releasing(self, place: Place) -> Steps[bool]:
+        """Give a place up. The create of this client's next task travels behind the delete."""
+        place.end_turn()
+        return self.janitor.removing(place)
+
+    async def contenders(self, session: Session | None = None) -> list[Contender]:
+        """Return the contenders in their order: those that the layout's own library sees."""
+        return await self.contenders_among(await self.calls.names(self.parent, session), session)
+
+    async def contenders_among(
+        self, names: Sequence[str], session: Session | None = None
+    ) -> list[Contender]:
+        """Return what `contenders` would, for children that are listed already."""
+        unreal = await persistent_among(self.calls, self.parent, Listing(names), session)
+        return [each for each in self.layout.contenders(names) if each.name not in unreal]
