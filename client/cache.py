@@ -12,6 +12,7 @@ from coord.client._requests.waiting import seconds_to_wait, time_limit
 from coord.client.errors import CLOSED, ClientClosed, WouldBlock
 from coord.client.watches import Iteration
 from coord.client.znodes import Tree, Znode
+from coord.jute import EncodeError
 from coord.wire.errors import ZooKeeperError
 
 
@@ -175,7 +176,7 @@ class Cache(Mapping[str, Znode]):
                     await self._feed.work()
                     self._news.set()
                     self._news = trio.Event()
-        except (ClientClosed, ZooKeeperError) as error:
+        except (ClientClosed, EncodeError, ZooKeeperError) as error:
             self.failure = error
         finally:
             if not scope.cancel_called:

@@ -319,7 +319,9 @@ class SessionLoop(Sender[SessionConnection]):
         """Remove the watches that nobody needs any longer."""
         for path, kind in self.watches.sweep():
             if connection := self._live:
-                connection.post(Pending(OpCode.REMOVE_WATCHES, RemoveWatchesRequest(path, kind)))
+                request = RemoveWatchesRequest(path, kind)
+                with suppress(EncodeError):  # then the watch could not be set either
+                    connection.post(Pending(OpCode.REMOVE_WATCHES, request))
 
     def pending(self) -> list[PendingRequest]:
         """Return the requests that have no outcome: first those that were sent, in their order."""

@@ -29,6 +29,7 @@ from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._writes import multi
 from coord.client.session import Session
 from coord.client.znodes import Znode
+from coord.jute import EncodeError
 from coord.wire.errors import (
     AuthFailed,
     BadVersion,
@@ -307,6 +308,8 @@ class Janitor:
                 place.was_missing = True
             except ClientClosed:
                 pass  # the session is being closed, or will expire
+            except EncodeError:
+                pass  # its create could not be sent either
             except ZooKeeperError as error:
                 if isinstance(error, AuthFailed) and place.is_owned:
                     return  # the client has ended, and the znode goes with its session
