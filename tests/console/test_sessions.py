@@ -30,8 +30,8 @@ def test_a_hold_is_shown_once_whatever_its_aliases_and_a_wait_as_a_wait():
     stage = QueueStage()
     stage.create("/r")
     for marker, parent in (("a", "/q"), ("b", "/q"), ("c", "/r")):
-        for name in LOCKS["coord"].names("write", marker * 32, 1):
-            stage.join(name, parent)
+        for path in LOCKS["coord"].paths("", "write", marker * 32, 1):
+            stage.join(path[1:], parent)
     others = [stage.create(f"/q/{name}", flags=1) for name in (HEX, "web-1")]
     (session,) = stage.visitor.told("sessions")["sessions"]
     places = [(each["path"], each["holds"]) for each in session["places"]]

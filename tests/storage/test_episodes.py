@@ -31,7 +31,7 @@ LOG_MOVES_ON = {
     "<running>": "the numbers of transactions",
     "cycle": "names the last transaction",
 }
-TREE_MOVES_ON = {"TreeStore.<Checkpoint>": "the last checkpoint"}
+TREE_MOVES_ON = dict.fromkeys(["TreeStore.<Checkpoint>", "TreeStore.point"], "the last checkpoint")
 TREE_CACHES = {"<RecordCache>": "bounded in bytes", "keys": "bounded in bytes"}
 
 

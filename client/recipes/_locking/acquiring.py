@@ -25,7 +25,7 @@ import math
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -37,6 +37,7 @@ from coord.client._requests.watch_registry import WatchRegistry
 from coord.client.errors import WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
 from coord.client.recipes._locking.contender_requests import created
+from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.joining import (
     SETBACKS,
     Displaced,
@@ -56,32 +57,40 @@ from coord.wire.errors import SessionExpired
 from coord.wire.numbers import OpCode
 from coord.wire.requests import ExistsRequest, GetChildren2Reply, GetChildren2Request, SyncRequest
 
-if TYPE_CHECKING:
-    from coord.client.recipes._locking.lock_queue import Queue
-
 _LAST: Final = 1 << 62
 """The number of a contender that has not joined yet: above every real one."""
 
 
 class Acquisition:
-    """One call's way to the head of a queue."""
+    """One call's way to the head of a queue. See `Queue` for the arguments."""
 
-    def __init__(self, queue: "Queue", wait: bool, until: float) -> None:  # noqa: FBT001
-        self._queue, self._waits = queue, wait
-        self._until = until if wait else -math.inf
-        self._queues: Queues = queue.queues
+    _waits = True
+    _until = math.inf
+
+    def __init__(  # noqa: PLR0913
+        self,
+        source: Acquirer,
+        parent: str,
+        layout: Layout,
+        data: bytes,
+        kind: Kind,
+        base: Place | None,
+        purpose: str,
+    ) -> None:
+        self._source = source
+        self._queues: Queues = source.queues
         self._sender: AnySender = self._queues.sender
-        self._parent: str = queue.parent
-        self._kind: Kind = queue.kind
-        self._layout: Layout = queue.layout
-        self._base: Place | None = queue.base
+        self._parent, self._layout, self._data = parent, layout, data
+        self._kind: Kind = kind
+        self._base, self._purpose = base, purpose
 
-    def steps(self) -> Steps[Place]:
+    def steps(self, wait: bool, until: float) -> Steps[Place]:  # noqa: FBT001
         """Wait for this client's other tasks, and then for the other clients."""
+        self._waits, self._until = wait, until if wait else -math.inf
         if self._base is not None:
             self._sender.check_use()
             return (yield from self._acquire(None))
-        lines: Lines = self._queue.lines
+        lines: Lines = self._source.lines
         alone = self._kind == "write"
         turn = yield from lines.taking(
             self._parent, alone=alone, wait=self._waits, until=self._until
@@ -165,7 +174,7 @@ class Acquisition:
                 behind = Pending(OpCode.EXISTS, ExistsRequest(parent, watch=False))
             else:
                 behind = view.question(is_busy=queues.busy == parent)
-            write = queues.creates.of(paths, self._queue.data)
+            write = queues.creates.of(paths, self._data)
             requests = [write, behind]
             if queues.may_be_missing(parent):
                 requests.insert(0, parent_create(calls, parent, container=layout.container))
@@ -194,7 +203,7 @@ class Acquisition:
 
     def _wait_for_turn(self, place: QueuePlace, listing: Listing) -> Steps[None]:
         """Return when the place holds the lock, and its session has a recent proof."""
-        view, queues, prove = place.view, self._queues, self._queue.prove
+        view, queues, prove = place.view, self._queues, self._source.prove
         wait: _Wait | None = None
         try:
             while True:
@@ -230,8 +239,8 @@ class Acquisition:
         self._enter(place)
 
     def _proving(self, session: Session) -> Steps[None]:
-        if not self._sender.is_proved(session, self._queue.prove):
-            yield partial(self._queue._prove, session, is_kept=True)  # noqa: SLF001
+        if not self._sender.is_proved(session, self._source.prove):
+            yield partial(self._source._prove, session, is_kept=True)  # noqa: SLF001
         yield None  # a cancelled task does not begin the body
 
     def _enter(self, place: QueuePlace) -> None:
@@ -243,7 +252,7 @@ class Acquisition:
     async def _check(self, place: Place, listing: Listing) -> None:
         """Raise ValueError if this queue cannot give the exclusion that the user wants."""
         calls, path, others = self._queues.calls, self._parent, listing.others
-        purpose = self._queue.purpose
+        purpose = self._purpose
         if not listing.has_order:
             raise ValueError(
                 f"ZooKeeper's sequence numbers for {calls.user_path(path)} have overflowed, so its"

@@ -39,7 +39,9 @@ class Queue(Acquirer):
 
     def acquiring(self, *, wait: bool, until: float = math.inf) -> Steps[Place]:
         """Take the steps of `acquire`."""
-        return Acquisition(self, wait, until).steps()
+        return Acquisition(
+            self, self.parent, self.layout, self.data, self.kind, self.base, self.purpose
+        ).steps(wait, until)
 
     def releasing(self, place: Place) -> Steps[bool]:
         """Give a place up. The create of this client's next task travels behind the delete."""
