@@ -210,13 +210,16 @@ _thread: TrioThread | None = None
 
 def trio_thread() -> TrioThread:
     """Return the Trio thread of this process; start it if needed."""
-    global _thread
     notice_fork()
-    if _thread is None:
-        with _beginning:
-            if _thread is None:
-                _thread = TrioThread.begin()
-    return _thread
+    return _thread or _begin_once()
+
+
+def _begin_once() -> TrioThread:
+    """A function of its own: mypyc would insist that `_thread` is still None, as it was before."""
+    global _thread
+    with _beginning:
+        thread = _thread = _thread or TrioThread.begin()
+    return thread
 
 
 def _forget() -> None:

@@ -20,6 +20,7 @@ import trio
 
 from coord import client
 from coord.client._flavours import bridge
+from coord.client._poller import POLLER
 
 
 def say(*words):
@@ -43,6 +44,8 @@ def compute():
 
 def break_trio():
     trio._core._run.GLOBAL_RUN_CONTEXT.runner.io_manager._epoll.close()
+    if (poller := POLLER.get()) is not None:  # the loop then waits in this one
+        poller._epoll.close()
 
 
 def fork():

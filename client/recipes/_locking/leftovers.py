@@ -122,13 +122,13 @@ class Place:
             await calls.delete(path, session=self.session)
             return
         paths = (path, *self.twins)
-        try:
+        with suppress(NoNode):
             await multi.apply(calls, *map(multi.delete, paths), session=self.session)
-        except NoNode:
-            for each in paths:  # somebody has deleted one of them
-                with suppress(NoNode):
-                    await calls.delete(each, session=self.session)
-            raise
+            return
+        for each in paths:  # somebody has deleted one of them
+            with suppress(NoNode):
+                await calls.delete(each, session=self.session)
+        raise NoNode(path)
 
     async def find(self, calls: Calls) -> str:
         """Find the znode by its marker, and note its twins; return "" if it does not exist."""
