@@ -293,7 +293,8 @@ def _next(answers: Answers) -> Outcome[Any] | Visit:
 
 def _pause_at_exit(give_up: Callable[[], object] = bridge.nothing) -> bool:
     """At exit, pause a daemon thread unless it has a hold; return whether it paused."""
-    if not PROCESS.pauses_caller or any(each.body.holds for each in _around()):
+    pauses = PROCESS.pauses_caller  # not in the test: mypyc would take the loop for endless
+    if not pauses or any(each.body.holds for each in _around()):
         return False
     give_up()
     while PROCESS.pauses_caller:  # Python stops the thread soon, without a traceback

@@ -72,7 +72,6 @@ async def test_a_flood_holds_up_no_timer_thread_or_socket_of_trio(poller, nurser
 
 @polled
 async def test_a_deadline_that_a_callback_sets_is_kept(poller, nursery, ours, theirs):
-    await wait_all_tasks_blocked()
     with trio.CancelScope() as scope:
         Mailbox(poller.ring).put(setattr, scope, "deadline", trio.current_time() + 0.02)
         await trio.sleep_forever()
