@@ -249,7 +249,6 @@ class Pipeline:
         self._outbox_bytes = 0
         self._unsent = 0
         self._wake_writer = trio.Event()
-        self._is_woken = False
         self._is_writing = False
         self._is_amid_reply = False
         """Whether a long reply is arriving. No other reply can come before its end."""
@@ -369,9 +368,7 @@ class Pipeline:
         self._outbox_bytes += len(frame)
         if self._outbox_bytes - len(frame) < EARLY_BYTES <= self._outbox_bytes:
             self._write_early()
-        if not self._is_woken:
-            self._is_woken = True
-            self._wake_writer.set()
+        self._wake_writer.set()
 
     def _write_early(self) -> None:
         data = b"".join(self._outbox)

@@ -211,7 +211,7 @@ class SessionConnection(Pipeline):
             await self._wake_writer.wait()
             if self.lost is not None:
                 return  # the unsent requests now belong to the next connection
-            self._wake_writer, self._is_woken = trio.Event(), False
+            self._wake_writer = trio.Event()
             data = b"".join(self._outbox)
             self._outbox.clear()
             self._outbox_bytes = self._unsent = 0

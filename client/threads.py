@@ -1,10 +1,10 @@
 """The blocking flavour of the client: its `with` statement, its proxies and its time limit."""
 
 import re
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from inspect import currentframe
 from types import TracebackType
 from typing import Any, ClassVar
 from weakref import ref
@@ -71,7 +71,7 @@ class ThreadScope(Enterable):
     def __enter__(self) -> Any:
         self.use()  # outside `try`: a second entry must not end the first
         try:
-            return self._block.enter(sys._getframe().f_back)  # noqa: SLF001
+            return self._block.enter(getattr(currentframe(), "f_back", None))
         except BaseException:  # even Ctrl-C: `with` calls no `__exit__` if `__enter__` raises
             with suppress(Exception):  # the original error is the one to raise
                 self.__exit__(Abandoned, Abandoned(), None)  # so a transaction does not commit

@@ -62,10 +62,10 @@ _LAST: Final = 1 << 62
 
 
 class Acquisition:
-    """One call's way to the head of a queue. See `Queue` for the arguments."""
+    """One call's way to the head of a queue. See `Queue` for the arguments.
 
-    _waits = True
-    _until = math.inf
+    until: when to stop waiting for others; minus infinity for a single try.
+    """
 
     def __init__(  # noqa: PLR0913
         self,
@@ -76,6 +76,7 @@ class Acquisition:
         kind: Kind,
         base: Place | None,
         purpose: str,
+        until: float,
     ) -> None:
         self._source = source
         self._queues: Queues = source.queues
@@ -83,10 +84,10 @@ class Acquisition:
         self._parent, self._layout, self._data = parent, layout, data
         self._kind: Kind = kind
         self._base, self._purpose = base, purpose
+        self._until, self._waits = until, until > -math.inf
 
-    def steps(self, wait: bool, until: float) -> Steps[Place]:  # noqa: FBT001
+    def steps(self) -> Steps[Place]:
         """Wait for this client's other tasks, and then for the other clients."""
-        self._waits, self._until = wait, until if wait else -math.inf
         if self._base is not None:
             self._sender.check_use()
             return (yield from self._acquire(None))

@@ -126,7 +126,6 @@ class BaseHold(Curated):
     """The fencing token: greater than that of every earlier holder that it excludes."""
     _source: Acquirer = attrs.field(kw_only=True, repr=False)
     _place: Place = attrs.field(kw_only=True, repr=False)
-    _must_end: bool = attrs.field(default=False, init=False, repr=False)
     _made_scope: trio.CancelScope | None = attrs.field(default=None, init=False, repr=False)
     _body: trio.lowlevel.Task | None = attrs.field(default=None, init=False, repr=False)
     _on_cancel: Callable[[], object] | None = attrs.field(default=None, init=False, repr=False)
@@ -180,7 +179,6 @@ class BaseHold(Curated):
                 watch_end(self.path, self._body, lambda: self._is_released)
 
     def _cancel_body(self) -> None:
-        self._must_end = True
         self._scope.cancel()
         if self._on_cancel is not None:
             self._on_cancel()
@@ -262,6 +260,10 @@ class BaseHold(Curated):
         """The scope of the body. A thread's body usually needs none."""
         scope = self._made_scope = self._made_scope or trio.CancelScope()
         return scope
+
+    @property
+    def _must_end(self) -> bool:
+        return self._made_scope is not None and self._made_scope.cancel_called
 
     @property
     def _calls(self) -> Calls:

@@ -225,7 +225,7 @@ def is_doubtful(contender: Contender) -> bool:
 
 def leaves_nothing(contender: Contender) -> bool:
     """Whether a contender is this library's, whose deletion leaves nothing that holds the lock."""
-    return contender.name.startswith(SWEEPS) or _LEAVES_NOTHING.match(contender.name) is not None
+    return _LEAVES_NOTHING.match(contender.name) is not None
 
 
 _COORD = Layout(

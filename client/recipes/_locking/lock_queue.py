@@ -39,9 +39,10 @@ class Queue(Acquirer):
 
     def acquiring(self, *, wait: bool, until: float = math.inf) -> Steps[Place]:
         """Take the steps of `acquire`."""
+        until = until if wait else -math.inf
         return Acquisition(
-            self, self.parent, self.layout, self.data, self.kind, self.base, self.purpose
-        ).steps(wait, until)
+            self, self.parent, self.layout, self.data, self.kind, self.base, self.purpose, until
+        ).steps()
 
     def releasing(self, place: Place) -> Steps[bool]:
         """Give a place up. The create of this client's next task travels behind the delete."""
