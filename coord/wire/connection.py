@@ -21,7 +21,7 @@ import attrs
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be
 
 from coord import jute
-from coord.frozen import frozen
+from coord.frozen import frozen, record
 from coord.wire.frames import FRAME_BYTES_MAX, FrameBuffer, FrameError, encode_frame
 from coord.wire.numbers import Xid
 from coord.wire.records import ConnectRequest, ConnectResponse, WatcherEvent
@@ -280,7 +280,7 @@ class Reply:
         self.body = body
 
 
-@attr.s(auto_attribs=True, init=False, order=False, unsafe_hash=True)
+@record
 class Notification:
     """A watch event."""
 
@@ -288,9 +288,6 @@ class Notification:
     """The change's zxid; -1 from ZooKeeper up to 3.8, and for an event missed while
     disconnected."""
     event: WatcherEvent
-
-    def __init__(self, zxid: int, event: WatcherEvent) -> None:
-        self.zxid, self.event = zxid, event
 
 
 ClientEvent = ConnectResponse | Reply | Notification
