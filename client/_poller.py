@@ -80,12 +80,12 @@ class ThreadPoller:
         trios.__class__ = type("Polled", (type(trios),), {"__slots__": (), **members})
 
     def ring(self, function: Callable[[], None]) -> None:
-        """As `Bell.ring`."""
+        """Have the poller call the function, which must be the same each time."""
         self._callers.function = function
         self._write(self._bell, 1)
 
     async def answer(self) -> None:
-        """As `Bell.answer`."""
+        """Wait until that function fails, and raise its error."""
         await self._callers.wait()
 
     async def serve(self, descriptor: int, read: Callable[[], object]) -> None:

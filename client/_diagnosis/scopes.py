@@ -208,7 +208,7 @@ class Scope(Enterable, AbstractAsyncContextManager[Value]):
 async def run_inside(
     block: AbstractAsyncContextManager[Value], body: Callable[[Value], Awaitable[None]]
 ) -> None:
-    """Be the `async with` statement of a compiled module, which cannot have one."""
+    """Run a function inside a block. Compiled modules call this instead of `async with`."""
     async with block as value:
         await body(value)
 

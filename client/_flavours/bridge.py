@@ -215,7 +215,7 @@ def trio_thread() -> TrioThread:
 
 
 def _begin_once() -> TrioThread:
-    """A function of its own: mypyc would insist that `_thread` is still None, as it was before."""
+    """Start the thread. Inside `trio_thread`, mypyc would assume that `_thread` is still None."""
     global _thread
     with _beginning:
         thread = _thread = _thread or TrioThread.begin()

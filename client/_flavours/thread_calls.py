@@ -293,7 +293,7 @@ def _next(answers: Answers) -> Outcome[Any] | Visit:
 
 def _pause_at_exit(give_up: Callable[[], object] = bridge.nothing) -> bool:
     """At exit, pause a daemon thread unless it has a hold; return whether it paused."""
-    pauses = PROCESS.pauses_caller  # not in the test: mypyc would take the loop for endless
+    pauses = PROCESS.pauses_caller  # inside the `if`, mypyc would assume it never changes
     if not pauses or any(each.body.holds for each in _around()):
         return False
     give_up()

@@ -114,6 +114,13 @@ def test_the_compiled_modules_of_the_client_have_nothing_of_that():
     assert not [(each.name, line) for each in ours for line in miscompiled(each.read_text())]
 
 
+def test_mypy_takes_no_line_of_the_compiled_client_for_unreachable():
+    """mypyc puts an error there, although another thread or task may make the line reachable."""
+    ours = [str(each) for each in compiled_sources() if each.is_relative_to(ROOT / "coord/client")]
+    options = "--warn-unreachable", "--follow-imports=silent", f"--cache-dir={os.devnull}"
+    run_python("-m", "mypy", *options, *ours)
+
+
 def test_the_compiled_client_passes_the_tests_of_its_sources():
     """Its code runs in users' processes, on their values and errors."""
     chosen = [f"--ignore=tests/client/{each}" for each in CLIENT_FILES_OF_SOURCES]

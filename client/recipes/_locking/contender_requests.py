@@ -65,7 +65,7 @@ class Creates:
 
 
 def created(calls: Calls, write: Pending, paths: list[str]) -> tuple[list[str], int]:
-    """Return the paths that a write of `creates` has made, and its zxid; else raise its error."""
+    """Return the paths that a write of `Creates` has made, and its zxid; else raise its error."""
     reply, is_multi = write.reply, len(paths) > 1
     if reply.error or (is_multi and not is_applied(write)):
         answer = write.decoded(None, calls.user_path)

@@ -117,7 +117,7 @@ class Layout(NamedTuple):
     container: bool
     """Whether the servers delete the parent once the last contender has gone."""
     twins: Mapping[Kind, tuple[str, ...]] = MappingProxyType({})
-    """The twins, by which other libraries see the contender: what follows marker and session."""
+    """What follows marker and session in each twin. Other libraries see the contender by these."""
     sign: str = ""
     """The hexadecimal digits with which its markers begin."""
 
