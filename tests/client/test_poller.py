@@ -37,21 +37,17 @@ def polled(test):
 
 @polled
 async def test_a_whole_exchange_needs_no_turn_of_trio(poller, nursery, ours, theirs):
-    class Turns(trio.abc.Instrument):
-        def before_io_wait(self, timeout):
-            turns.append(timeout)
-
     def read():
         heard.append(ours.recv(1))
         mailbox.put(theirs.send, b"x") if len(heard) < 100 else done.set()
 
-    heard, turns, done, mailbox = [], [], trio.Event(), Mailbox(poller.ring)
+    heard, done, mailbox = [], trio.Event(), Mailbox(poller.ring)
     nursery.start_soon(poller.serve, ours.fileno(), read)
+    nursery.start_soon(done.wait)
     await wait_all_tasks_blocked()
-    trio.lowlevel.add_instrument(Turns())
     theirs.send(b"x")
-    await done.wait()
-    assert (len(heard), len(turns)) == (100, 1)
+    poller.get_events(PATIENCE_S)  # one wait of Trio's loop
+    assert len(heard) == 100
 
 
 @polled
@@ -72,10 +68,11 @@ async def test_a_flood_holds_up_no_timer_thread_or_socket_of_trio(poller, nurser
 
 @polled
 async def test_a_deadline_that_a_callback_sets_is_kept(poller, nursery, ours, theirs):
+    await wait_all_tasks_blocked()
     with trio.CancelScope() as scope:
         Mailbox(poller.ring).put(setattr, scope, "deadline", trio.current_time() + 0.02)
-        await trio.sleep_forever()
-    assert trio.current_time() < scope.deadline + PATIENCE_S / 2
+        poller.get_events(PATIENCE_S)  # in this suite, Trio itself never waits that long
+    assert scope.deadline <= trio.current_time() < scope.deadline + PATIENCE_S / 2
 
 
 @polled
