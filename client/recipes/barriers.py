@@ -50,7 +50,7 @@ from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import ReplyLost, WouldBlock
 from coord.client.recipes._locking.holding import Acquirer
-from coord.client.recipes._locking.joining import Displaced, create, join, wait_until_gone
+from coord.client.recipes._locking.joining import Displaced, create, join
 from coord.client.recipes._locking.layouts import BARE_KAZOO
 from coord.client.recipes._locking.leftovers import Janitor, Place, SharedName
 from coord.client.recipes._writes import multi
@@ -240,7 +240,7 @@ class DoubleBarrier(Acquirer):
             while left := left.intersection(await self.calls.names(self.members, session)):
                 # Whatever the order of leaving, half of them go before a random one.
                 name = random.choice(sorted(left))
-                await wait_until_gone(self.calls, f"{self.members}/{name}", session)
+                await _wait_until_gone(self.calls, f"{self.members}/{name}", session)
             with suppress(BadVersion, NoNode):
                 await until_answered(partial(self.calls.set, self.round, b"", begun.stat.version))
 
@@ -312,3 +312,15 @@ async def entered(barrier: DoubleBarrier, path: str, *, wait: bool) -> AsyncIter
         yield held
     with waiting_for(f"the others to leave the barrier {path}", barrier.calls.loop):
         await barrier.end_round(begun)
+
+
+async def _wait_until_gone(calls: Calls, path: str, session: Session | None) -> None:
+    """Wait until a znode is deleted."""
+    waiter = calls.watches.wait_for(path, WatcherType.DATA)
+    try:
+        waiter.lower_flag()
+        while await calls.find(path, watch=True, session=session):
+            await waiter.wait()
+            waiter.lower_flag()
+    finally:
+        calls.watches.forget(waiter)

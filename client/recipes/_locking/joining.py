@@ -9,11 +9,10 @@ from coord.client._requests.calls import PAUSE_SECONDS, Calls
 from coord.client.errors import MultiFailed, ReplyLost
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._writes import multi
-from coord.client.session import Session
 from coord.client.transactions import replies_of
 from coord.wire.errors import NodeExists, NoNode, NotReadOnly, ThrottledOp
 from coord.wire.multi import MultiOperation
-from coord.wire.numbers import CreateFlag, OpCode, WatcherType
+from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.requests import Create2Reply, CreateRequest
 
 SETBACKS = (NoNode, NodeExists, ReplyLost, ThrottledOp, NotReadOnly)
@@ -26,18 +25,6 @@ class Displaced(Exception):  # noqa: N818  (nobody's error)
 
 class Misread(Displaced):
     """A contender of Curator's ahead takes our twin for an earlier one: see `layouts`."""
-
-
-async def wait_until_gone(calls: Calls, path: str, session: Session | None) -> None:
-    """Wait until a znode is deleted."""
-    waiter = calls.watches.wait_for(path, WatcherType.DATA)
-    try:
-        waiter.lower_flag()
-        while await calls.find(path, watch=True, session=session):
-            await waiter.wait()
-            waiter.lower_flag()
-    finally:
-        calls.watches.forget(waiter)
 
 
 def parent_create(calls: Calls, parent: str, *, container: bool) -> Pending:
