@@ -72,6 +72,7 @@ async def test_a_deadline_that_a_callback_sets_is_kept(poller, nursery, ours, th
     with trio.CancelScope() as scope:
         Mailbox(poller.ring).put(setattr, scope, "deadline", trio.current_time() + 0.02)
         poller.get_events(PATIENCE_S)  # in this suite, Trio itself never waits that long
+        await trio.sleep_forever()
     assert scope.deadline <= trio.current_time() < scope.deadline + PATIENCE_S / 2
 
 
