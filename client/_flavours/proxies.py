@@ -151,8 +151,8 @@ class Flavour(ABC):
 
     def remote_class(self, cls: type) -> type[Remote] | None:
         """Return the proxy class of a class; None for values."""
-        if cls not in self._classes:
-            self._classes[cls] = self._make_class(cls) if is_remote(cls) else None
+        if cls not in self._classes:  # another thread may make it too: the first one counts
+            self._classes.setdefault(cls, self._make_class(cls) if is_remote(cls) else None)
         return self._classes[cls]
 
     def _make_class(self, cls: type) -> type[Remote]:

@@ -3,6 +3,7 @@
 import asyncio
 import pickle
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -64,3 +65,16 @@ def test_a_read_of_a_hold_that_has_ended_is_refused(zk):
     for read in (pinned.get, pinned.exists):
         with pytest.raises(client.LockLost):
             read("/")
+
+
+def test_threads_that_make_a_proxy_class_together_get_the_same():
+    class Meeting(threads.Threads):
+        def explain(self, text):
+            if text == client.Barrier.__doc__:
+                both.wait(60)  # each has begun to make the class
+            return text
+
+    flavour, both = Meeting(object, object), threading.Barrier(2)
+    with ThreadPoolExecutor(2) as pool:
+        first, second = pool.map(flavour.remote_class, [client.Barrier] * 2)
+    assert first is second is flavour.remote_class(client.Barrier)
