@@ -581,8 +581,9 @@ class ClientConfig:
     when_away: whether a request without a connection waits ("wait") or raises `Away` ("fail").
         Watches and locks always wait.
     read_only: whether to use a server without a quorum while no other is found.
-    in_flight: the limit of requests in flight, up to 100,000; further ones wait. The default is
-        1000, at which ZooKeeper stops reading from its clients.
+    in_flight: the limit of requests in flight, up to 100,000; further ones wait, but the release
+        of a lock may pass them. The default is 1000, at which ZooKeeper stops reading from its
+        clients.
     prove: which replies prove that locks are held. "sync" is safe with every server. "ping" is safe
         with coord only, costs less and survives longer silences.
     close_timeout: the time limit for cleanups, requests in flight and closing the session, all

@@ -77,14 +77,19 @@ class Sender(Generic[Connection]):
         connection.post(pending)
         return True
 
-    def ready_for(self, count: int, session: Session) -> Connection | None:
-        """Return the connection if that many requests can leave together now, without a task."""
+    def connection_of(self, session: Session) -> Connection | None:
+        """Return the session's connection, with or without room, if sending needs no task."""
         connection = self._connection
         if connection is None or connection.session is not session or session.ended is not None:
             return None
         if self.instruments or self._failure or self._refusal or getpid() != self._process:
             return None
-        return connection if count <= min(TOGETHER_MAX, connection.room) else None
+        return connection if connection.lost is None else None
+
+    def ready_for(self, count: int, session: Session) -> Connection | None:
+        """Return the connection if that many requests can leave together now, without a task."""
+        connection = Sender.connection_of(self, session)
+        return connection if connection and count <= min(TOGETHER_MAX, connection.room) else None
 
     def soon(self, function: Callable[[], None]) -> None:
         """Call a function once all replies and events that have arrived together are handled."""

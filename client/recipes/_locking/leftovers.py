@@ -199,7 +199,8 @@ class Janitor:
             if self._is_stuck or sender.is_forked:
                 return False
             until = sender.now() + min(PATIENCE_SECONDS, place.session.proofs.timeout / 3)
-            connection = sender.ready_for(1, place.session)
+            # Other clients wait for this delete, so it does not queue for room.
+            connection = sender.connection_of(place.session)
             if connection is not None and (delete := place.usual_delete()) is not None:
                 is_first, ended = False, Flag(is_shielded=True)
                 connection.post(delete)

@@ -106,6 +106,17 @@ async def test_a_release_is_waited_for_again_after_an_outage(fake, zk):
     assert fake.tree.names("/x") == []
 
 
+async def test_a_release_passes_the_requests_that_wait_for_room(fake):
+    async with fake.connect(in_flight=2) as zk, trio.open_nursery() as writers:
+        async with zk.lock("/a"):
+            for _ in range(100):
+                writers.start_soon(zk.set, "/a", b"")
+            await trio.lowlevel.checkpoint()
+            await trio.lowlevel.checkpoint()
+            assert len(zk.pending()) > 90
+        assert fake.requests[OpCode.SET_DATA] < 10
+
+
 async def test_a_lock_goes_on_as_soon_as_its_session_is_no_longer_inherited(zk, nursery):
     zk.session.is_inherited = True
     nursery.start_soon(is_waited_for, zk.lock("/x"), 60)
