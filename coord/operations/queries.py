@@ -36,7 +36,8 @@ _DATA: Final = int(WatchKind.DATA)
 _CHILDREN: Final = int(WatchKind.CHILDREN)
 
 SURPRISING_BYTES: Final = 256 << 10
-"""The estimate for a reply whose size cannot be foreseen."""
+"""The estimate for a reply whose size cannot be foreseen, and the least for one that is built in
+slices. Back pressure then queues no more than `SLICED_MAX` of them between a client's writes."""
 NAME_BYTES: Final = 32
 _GET_DATA: Final = int(OpCode.GET_DATA)
 _EXISTS: Final = int(OpCode.EXISTS)
@@ -64,7 +65,8 @@ def foresee(view: ReadView, frame: bytes, written: int) -> int:
         return 0
     if opcode == _GET_DATA:
         return written if record is None else max(len(record), written)
-    return 0 if record is None else znode.children_of(record) * NAME_BYTES
+    count = 0 if record is None else znode.children_of(record)
+    return max(count * NAME_BYTES, SURPRISING_BYTES if count > SLICE_NAMES else 0)
 
 
 def exists(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:

@@ -247,6 +247,19 @@ def test_many_lists_behind_an_own_write_are_made_one_after_the_other(served, cli
     assert store.greatest == 1
 
 
+def test_lists_of_just_over_a_slice_between_own_writes_are_all_answered(served, client, store):
+    fill(served, store, "/longer", [str(number) for number in range(SLICE_NAMES + 1)])
+    expected = []
+    for _ in range(3 * SLICED_MAX):
+        expected += [client.set("/longer", b""), children(client, "/longer")]
+    xids: list[int] = []
+    while len(xids) < len(expected) and not client.is_cut:
+        served.commit()
+        finish(served)
+        xids += client.take()
+    assert xids == expected
+
+
 def test_a_client_is_cut_when_many_of_its_lists_grew_long_between_its_own_writes(served, store):
     client = served.attached()
     client.create("/grown")
