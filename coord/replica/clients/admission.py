@@ -118,7 +118,7 @@ class Admission:
         self.abandoned = AbandonedSessions(limits.abandoned_max)
         self.local = LocalSessions(origin, limits.local_sessions)
         self.crashes = Crashes(origin, refusals)
-        self.waiting: list[Greeting] = []
+        self.waiting: Final[list[Greeting]] = []
         """Clients that wait for the lease, or for their earlier writes at this replica."""
         self.is_read_only = False
         self.admits_readers = limits.read_only_mode

@@ -46,7 +46,7 @@ class Crashes:
     def __init__(self, origin: Origin, log: RefusalLog) -> None:
         self._origin = origin
         self._log = log
-        self.waiting: deque[tuple[int, ExpireRequest, str]] = deque()
+        self.waiting: Final[deque[tuple[int, ExpireRequest, str]]] = deque()
         """When each expiry is due, and the client's address. A connection adds one at most."""
 
     def closed_in_order(self, connection: Connection, now_ms: int) -> None:
