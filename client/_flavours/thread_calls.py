@@ -24,6 +24,7 @@ from outcome import Error, Outcome, Value, capture
 from coord.client._diagnosis.self_deadlock import Asker, ThreadAsker, note_parent
 from coord.client._flavours import bridge
 from coord.client._flavours.bridge import Abandoned, Body, Errand, TrioThread, Visit, is_abandoned
+from coord.client._flavours.interrupts import notice_interrupts
 from coord.client._flavours.lock_blocks import Enter, new_block
 from coord.client._flavours.proxies import Flavour, Remote, Work
 from coord.client._process.exit_and_fork import ENDS, PROCESS, UNWIND_SECONDS
@@ -257,6 +258,7 @@ class ThreadBlock(ThreadBody):
             try:
                 outcome = self._ended.get(timeout=LOOK_SECONDS)
             except Empty:
+                notice_interrupts()
                 if seconds_left() == 0 or any(each.body.is_over for each in _around()):
                     self._life.cancel()
             else:
@@ -281,13 +283,15 @@ def _end_of(errand: Errand, answers: Answers) -> Outcome[Any]:
 def _next(answers: Answers) -> Outcome[Any] | Visit:
     """Return the next answer, or raise Empty at the caller's deadline.
 
-    The thread wakes each second, because Python can miss an interrupt just before a thread sleeps.
+    The thread wakes each second, because some interrupts do not end its sleep: a signal that comes
+    just before or goes to another thread, and an exception that another thread sets.
     """
     while (left := seconds_left()) is None or left > LOOK_SECONDS:
         try:
             return answers.get(timeout=LOOK_SECONDS)
         except Empty:
-            continue
+            pass
+        notice_interrupts()
     return answers.get(timeout=left)
 
 

@@ -1,5 +1,6 @@
 """Blocks and holds in threads."""
 
+import ctypes
 import threading
 from contextlib import asynccontextmanager, nullcontext
 from functools import partial
@@ -85,6 +86,29 @@ def test_the_loss_of_an_outer_hold_ends_the_wait_to_leave_a_block(zk, monkeypatc
         with blocking.entered(slow_to_leave()):
             pass
     assert waited == []
+
+
+@pytest.mark.parametrize("moment", ["entry", "exit"])
+def test_a_waiting_thread_notices_an_interrupt_that_does_not_wake_it(zk, without_collector, moment):
+    async def interrupt_at(now):
+        if now == moment:
+            await zk._target.sync()  # meanwhile the caller begins to wait
+            ctypes.pythonapi.PyThreadState_SetAsyncExc(caller, ctypes.py_object(InterruptedError))
+            with trio.move_on_after(20) as limit:
+                await noticed.wait()
+            was_late.append(limit.cancelled_caught)
+
+    @asynccontextmanager
+    async def slow():
+        await interrupt_at("entry")
+        yield
+        await interrupt_at("exit")
+
+    caller, noticed, was_late = ctypes.c_ulong(threading.get_ident()), trio.Event(), []
+    with pytest.raises(InterruptedError), blocking.entered(slow()):
+        pass
+    zk._thread.ask(noticed.set)
+    assert not any(was_late)
 
 
 def test_a_block_reports_its_entry_once(zk):
