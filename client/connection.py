@@ -200,6 +200,7 @@ class SessionConnection(Pipeline):
         for pending in (*self._auths, *self._pending):
             yield seen(pending, now - pending.sent_at, self.session, is_sent=True)
 
+    @trio.lowlevel.enable_ki_protection  # or Ctrl-C would end the client before it releases locks
     async def _until_lost(self, work: Callable[[], Awaitable[None]]) -> None:
         try:
             await work()
