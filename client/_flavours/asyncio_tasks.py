@@ -384,7 +384,7 @@ class TaskScope(Enterable):
         if isinstance(outcome, Error) and not bridge.is_body_error(outcome, error):
             raise outcome.error
         if error is not None:
-            error.__traceback__ = trace  # omit the frames of the Trio thread
+            error.with_traceback(trace)  # omits the Trio thread's frames, also if it is frozen
         return isinstance(outcome, Value)
 
     def _hurry(self) -> None:

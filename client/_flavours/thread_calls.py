@@ -245,7 +245,7 @@ class ThreadBlock(ThreadBody):
             _demand_bodies()
             raise _too_late(outcome)
         if error is not None:
-            error.__traceback__ = trace  # omit the frames of the Trio thread
+            error.with_traceback(trace)  # omits the Trio thread's frames, also if it is frozen
         return isinstance(outcome, Value)
 
     def _until_left(self) -> Outcome[Any]:

@@ -13,6 +13,7 @@ from coord import client
 from coord.client import testing
 from coord.client._diagnosis import standstill
 from coord.client._flavours import bridge
+from tests.client.flavours.test_blocking import FrozenError
 from tests.client.waiting import compute_until, without_twins
 
 
@@ -53,6 +54,9 @@ async def test_an_exception_of_the_body_propagates_unchanged(servers, zk):
     with pytest.raises(StopIteration):
         async with zk.lock("/lock"):
             next(iter(()))
+    with pytest.raises(FrozenError):
+        async with zk.lock("/lock"):
+            raise FrozenError
 
 
 @in_asyncio

@@ -10,6 +10,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context, ContextVar, copy_context
+from dataclasses import dataclass
 
 import pytest
 
@@ -149,7 +150,12 @@ def test_a_generator_that_is_closed_in_the_clients_thread_releases_its_lock(serv
         pass
 
 
-@pytest.mark.parametrize("error", [KeyError("mine"), StopIteration("mine")])
+@dataclass(frozen=True)
+class FrozenError(Exception):
+    """It refuses all assignments, also that of its traceback."""
+
+
+@pytest.mark.parametrize("error", [KeyError("mine"), StopIteration("mine"), FrozenError()])
 def test_an_exception_of_the_body_propagates_unchanged(request, zk, error):
     with pytest.raises(type(error)) as caught, zk.lock("/lock"):
         raise error
