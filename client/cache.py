@@ -9,6 +9,7 @@ from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._mirror.feed import Feed
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit
+from coord.client._spawning import spawn
 from coord.client.errors import CLOSED, ClientClosed, WouldBlock
 from coord.client.watches import Iteration
 from coord.client.znodes import Tree, Znode
@@ -209,7 +210,7 @@ async def open_cache(calls: Calls, path: str, nursery: trio.Nursery) -> AsyncIte
     cache = Cache(calls, path)
     body = trio.CancelScope()
     following = trio.CancelScope()
-    nursery.start_soon(cache._follow, following, body)  # noqa: SLF001
+    spawn(nursery, cache._follow, following, body)  # noqa: SLF001
     try:
         with resting_on(lambda: cache.failure), body:
             await cache.wait_beyond(0)

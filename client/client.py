@@ -27,6 +27,7 @@ from coord.client._requests.calls import Calls
 from coord.client._requests.session_loop import SessionLoop
 from coord.client._requests.waiting import seconds_to_wait, waiting_for, with_wait_limit
 from coord.client._server_list_watch import follow
+from coord.client._spawning import spawn
 from coord.client.cache import Cache, open_cache
 from coord.client.changes import ChangeStream
 from coord.client.config import ClientConfig, OpenStream, Overrides, encrypted
@@ -881,9 +882,9 @@ async def running(
                 background = await nursery.start(_background, loop)
             janitor = Janitor(calls, background)
             if session is not None and loop.session is not None:
-                background.start_soon(janitor.inherit, loop.session, session.timeout)
+                spawn(background, janitor.inherit, loop.session, session.timeout)
             if config.follow_members:
-                background.start_soon(follow, calls, servers)
+                spawn(background, follow, calls, servers)
             try:
                 yield Client(calls, background, janitor)
             except BaseException as raised:
@@ -916,5 +917,5 @@ async def _background(
     with trio.CancelScope(shield=True), PROCESS.registered(loop):
         async with trio.open_nursery() as nursery:
             loop.nursery = nursery
-            nursery.start_soon(loop.run)
+            spawn(nursery, loop.run)
             task_status.started(nursery)

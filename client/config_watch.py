@@ -24,6 +24,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._process.worker_threads import run_blocking, run_users_code
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit
+from coord.client._spawning import spawn
 from coord.client.conversion import BadData, Codec
 from coord.client.errors import CLOSED, FORKED, Away, ClientClosed, ForeignUse, WouldBlock
 from coord.client.instruments import State
@@ -164,7 +165,7 @@ class ConfigReader:
             self.is_started = True
             try:
                 self._calls.loop.check_use()
-                self._calls.loop.nursery.start_soon(self._run)
+                spawn(self._calls.loop.nursery, self._run)
             except (ClientClosed, ForeignUse) as error:
                 self.failure = error
                 self.stop()
@@ -186,9 +187,9 @@ class ConfigReader:
             with self._scope:
                 async with trio.open_nursery() as tasks:
                     if self._reporter is not None:
-                        tasks.start_soon(self._reporter.run)
+                        spawn(tasks, self._reporter.run)
                     if self._file is not None:
-                        tasks.start_soon(self._start_without_servers)
+                        spawn(tasks, self._start_without_servers)
                     if self._options.on_change is not None:
                         tasks.start_soon(self._call_back, self._options.on_change)
                     await self._follow()

@@ -20,6 +20,7 @@ from coord.client._network.release_on_crash import Lifeline
 from coord.client._pipeline import RECEIVE_BYTES, ConnectionBroken, Pending, Pipeline
 from coord.client._poller import POLLER
 from coord.client._proofs import Proofs
+from coord.client._spawning import spawn
 from coord.client.config import ClientConfig
 from coord.client.session import Clock, Session
 from coord.frozen import frozen
@@ -179,10 +180,10 @@ class SessionConnection(Pipeline):
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._until_lost, self._read)
-                    nursery.start_soon(self._until_lost, self._write)
-                    nursery.start_soon(self._until_lost, self._ping)
-                    nursery.start_soon(self._until_lost, self._expect_replies)
+                    spawn(nursery, self._until_lost, self._read)
+                    spawn(nursery, self._until_lost, self._write)
+                    spawn(nursery, self._until_lost, self._ping)
+                    spawn(nursery, self._until_lost, self._expect_replies)
         finally:
             self.drop("the client closed the connection")
             await self.aclose()
@@ -200,7 +201,6 @@ class SessionConnection(Pipeline):
         for pending in (*self._auths, *self._pending):
             yield seen(pending, now - pending.sent_at, self.session, is_sent=True)
 
-    @trio.lowlevel.enable_ki_protection  # or Ctrl-C would end the client before it releases locks
     async def _until_lost(self, work: Callable[[], Awaitable[None]]) -> None:
         try:
             await work()

@@ -24,6 +24,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
 from coord.client._requests.parallel import for_each
+from coord.client._spawning import spawn
 from coord.client.errors import ClientClosed, ReplyLost, SessionChanged
 from coord.client.operations import Operations
 from coord.client.releases import REPORTS, Release, release_in, release_of
@@ -211,7 +212,7 @@ async def reporting(zk: Operations, path: str, name: str) -> AsyncIterator[Relea
         with running:
             await reporter.run()
 
-    zk._calls.loop.nursery.start_soon(run)  # noqa: SLF001
+    spawn(zk._calls.loop.nursery, run)  # noqa: SLF001
     try:
         yield reporter
     finally:

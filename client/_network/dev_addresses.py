@@ -12,6 +12,7 @@ from typing import Final
 import attrs
 import trio
 
+from coord.client._spawning import spawn
 from coord.client.config import ClientConfig, Hosts, Overrides, hosts_variable, overridden
 from coord.client.errors import Away
 from coord.frozen import frozen
@@ -89,7 +90,7 @@ async def _ask(addresses: Addresses) -> dict[tuple[str, int], bool]:
     with trio.move_on_after(ANSWER_SECONDS) as patience:
         async with trio.open_nursery() as nursery:
             for address in addresses:
-                nursery.start_soon(ask, address)
+                spawn(nursery, ask, address)
     return answers | {address: address in members for address in silent}
 
 

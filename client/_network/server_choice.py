@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
+from coord.client._spawning import spawn
 from coord.client.config import ClientConfigError, OpenStream, is_service
 from coord.host import dns
 from coord.host.pem import reason_of
@@ -97,7 +98,7 @@ async def await_names(addresses: Sequence[tuple[str, int]]) -> None:
 
     async with trio.open_nursery() as nursery:
         for host, _port in addresses:
-            nursery.start_soon(look_up, host)
+            spawn(nursery, look_up, host)
 
 
 async def _places(host: str, port: int) -> tuple[tuple[str, int], ...]:
@@ -198,7 +199,7 @@ class ServerList:
         try:
             async with trio.open_nursery() as nursery:
                 for address in self:
-                    nursery.start_soon(attempt, address, failed := trio.Event())
+                    spawn(nursery, attempt, address, failed := trio.Event())
                     with trio.move_on_after(STAGGER_SECONDS):
                         await failed.wait()
         except BaseException:

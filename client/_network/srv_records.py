@@ -11,6 +11,7 @@ import dns.resolver
 import trio
 from dns.rdtypes.IN.SRV import SRV
 
+from coord.client._spawning import spawn
 from coord.host.dns import FIRST_S, FRESH_S
 
 STAGGER_SECONDS = 0.5
@@ -64,7 +65,7 @@ class SrvRecords:
 
         if self._asked is None or self._asked.is_set():
             self._asked = trio.Event()
-            nursery.start_soon(ask, self._asked)
+            spawn(nursery, ask, self._asked)
             with trio.move_on_after(FRESH_S if self._known else math.inf):
                 await self._asked.wait()
         return list(self._known)
@@ -102,7 +103,7 @@ async def _first_answer(name: str) -> dns.resolver.Answer:
 
     async with trio.open_nursery() as nursery:
         for first in range(max(1, len(system.nameservers))):
-            nursery.start_soon(ask, first)
+            spawn(nursery, ask, first)
             await trio.sleep(STAGGER_SECONDS)
     if isinstance(outcomes[0], Exception):
         raise outcomes[0]

@@ -5,6 +5,8 @@ from typing import TypeVar
 
 import trio
 
+from coord.client._spawning import spawn
+
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
@@ -27,7 +29,7 @@ async def for_each(work: Callable[[Item], Awaitable[object]], items: Collection[
 
     async with trio.open_nursery() as nursery:
         for _ in range(min(AT_ONCE, len(items))):
-            nursery.start_soon(take)
+            spawn(nursery, take)
     if errors:
         raise errors[0]
 

@@ -25,6 +25,7 @@ from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, Unreachable
 from coord.client._pipeline import ConnectionBroken, Decode, NotSent, Pending
 from coord.client._requests.sender import TOGETHER_MAX, Sender, Waiting
+from coord.client._spawning import spawn
 from coord.client.config import Auth, ClientConfig
 from coord.client.connection import (
     FAILURES,
@@ -506,10 +507,10 @@ class SessionLoop(Sender[SessionConnection]):
     async def run(self) -> None:
         """Keep a session until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.watchdog.run)
+            spawn(nursery, self.watchdog.run)
             while self._failure is None:
                 search = trio.CancelScope()
-                nursery.start_soon(self.servers.complain, search)
+                spawn(nursery, self.servers.complain, search)
                 connection = await self._attach(nursery)
                 search.cancel()
                 began = trio.current_time()
@@ -525,7 +526,7 @@ class SessionLoop(Sender[SessionConnection]):
         connection.needs_task = bool(self.instruments)
         try:
             async with trio.open_nursery() as tasks:
-                tasks.start_soon(self._tidy, connection)
+                spawn(tasks, self._tidy, connection)
                 await connection.run()
                 tasks.cancel_scope.cancel()
         finally:
@@ -589,7 +590,7 @@ class SessionLoop(Sender[SessionConnection]):
                 if connection is not None and connection.session is None:
                     await connection.aclose()
             self._install(connection)
-            nursery.start_soon(self._serve, connection)
+            spawn(nursery, self._serve, connection)
             return
 
     def _new_connection(self, stream: trio.abc.Stream) -> SessionConnection:

@@ -25,6 +25,7 @@ import trio
 
 from coord.client._parking import park
 from coord.client._pipeline import Pending
+from coord.client._spawning import spawn
 
 Result = TypeVar("Result")
 
@@ -190,7 +191,7 @@ class Timers:
         if self._sleep is None:
             self._sleep = trio.CancelScope()
             with suppress(RuntimeError):
-                self._nursery.start_soon(self._run)
+                spawn(self._nursery, self._run)
         if at < self._next:
             self._sleep.deadline = self._next = at
 

@@ -5,6 +5,7 @@ from typing import Self
 import trio
 
 from coord.client._requests.watch_registry import Waiter, WatchRegistry
+from coord.client._spawning import spawn
 from coord.wire.numbers import WatcherType
 
 
@@ -43,7 +44,7 @@ class WatchSet:
                 nursery.cancel_scope.cancel()
 
             for waiter in self._waiters.values():
-                nursery.start_soon(wait_for, waiter)
+                spawn(nursery, wait_for, waiter)
 
     def __enter__(self) -> Self:
         return self

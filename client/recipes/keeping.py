@@ -20,6 +20,7 @@ import trio
 from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._requests.calls import Calls, once_permitted
 from coord.client._requests.puts import put
+from coord.client._spawning import spawn
 from coord.client.errors import BLOCK_ENDED, CLOSED, ClientClosed, LockLost
 from coord.client.recipes._locking.leftovers import Janitor, SharedName
 from coord.client.znodes import Znode
@@ -107,7 +108,7 @@ async def keeping(
     renewing = trio.CancelScope()
     try:
         await kept.update(data)
-        nursery.start_soon(kept._renew, renewing)  # noqa: SLF001
+        spawn(nursery, kept._renew, renewing)  # noqa: SLF001
         with resting_on(lambda: kept.failure), kept.scope:
             yield kept
     finally:

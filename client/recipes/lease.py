@@ -42,6 +42,7 @@ from coord.client._proofs import DRIFT, MARGIN
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.steps import Detour
 from coord.client._requests.watch_set import WatchSet
+from coord.client._spawning import spawn
 from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.holding import Acquirer, BaseHold
@@ -127,8 +128,8 @@ class Lease(BaseHold):
         )
 
     def _start_watching(self) -> None:
-        self._source.nursery.start_soon(self._renew)
-        self._source.nursery.start_soon(self._watch_deadline)
+        spawn(self._source.nursery, self._renew)
+        spawn(self._source.nursery, self._watch_deadline)
         self._calls.loop.leases.add(self)
 
     def _stop_watching(self) -> Detour | None:

@@ -16,6 +16,7 @@ import trio
 from coord.client._diagnosis.scopes import Scope, scope
 from coord.client._requests.steps import Steps
 from coord.client._requests.waiting import note_wait, with_wait_limit
+from coord.client._spawning import spawn
 from coord.client.errors import DELETED, ClientClosed
 from coord.client.instruments import Instrument
 from coord.client.operations import Operations
@@ -150,7 +151,7 @@ class Held(BaseHold):
             self._lose(DELETED)
         elif presence.is_blind and self._watching is None and self._reason is None:
             self._watching = trio.CancelScope()
-            self._source.nursery.start_soon(self._watch_znodes, self._watching)
+            spawn(self._source.nursery, self._watch_znodes, self._watching)
 
     async def _watch_znodes(self, watching: trio.CancelScope) -> None:
         calls, place = self._calls, self._place

@@ -29,6 +29,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
+from coord.client._spawning import spawn
 from coord.client.errors import (
     BLOCK_ENDED,
     CLOSED,
@@ -311,7 +312,7 @@ async def membership(
     if health is not None:
         member._is_out = True  # noqa: SLF001
         nursery.start_soon(member._be_checked, health, checking)
-    nursery.start_soon(member._keep_up)
+    spawn(nursery, member._keep_up)
     try:
         with resting_on(lambda: member.failure), member._left_by:
             if health is None:

@@ -26,7 +26,6 @@ from coord.wire.requests import (
     SetDataRequest,
     SyncRequest,
 )
-from tests.client.cancelling import ephemerals
 from tests.client.test_session import Rest
 from tests.client.waiting import leave, until_quiet
 
@@ -322,17 +321,3 @@ async def test_a_login_refuses_a_challenge_of_another_mechanism():
 
     with pytest.raises(client.AuthFailed, match="does not support password logins"):
         await log_in(KerberosServer(), b"ann:secret")
-
-
-async def test_ctrl_c_while_the_reader_runs_leaves_no_lock_held(fake):
-    class Interrupt(client.Instrument):
-        def watch(self, *_event):
-            if not trio.lowlevel.currently_ki_protected():
-                raise KeyboardInterrupt  # as Trio's signal handler does; else in the main task
-
-    with pytest.raises(KeyboardInterrupt):
-        async with fake.connect(instruments=[Interrupt()]) as zk, zk.lock("/lock"):
-            await zk.add_watch("/a")
-            await zk.create("/a")
-            raise KeyboardInterrupt
-    assert ephemerals(fake) == []

@@ -21,6 +21,7 @@ from coord.client._pipeline import Pending
 from coord.client._requests.calls import Calls, once_permitted
 from coord.client._requests.sender import AnySender
 from coord.client._requests.steps import Flag, Run, Steps, Timers
+from coord.client._spawning import spawn
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes._locking.contender_requests import is_applied
 from coord.client.recipes._locking.layouts import is_of_a_hold
@@ -228,7 +229,7 @@ class Janitor:
         """Have a znode deleted in the background. is_first: no delete has been sent yet."""
         self._leaving[place] = None
         with suppress(RuntimeError):  # the client has ended
-            self._nursery.start_soon(partial(self._remove, place, is_first=is_first))
+            spawn(self._nursery, partial(self._remove, place, is_first=is_first))
 
     async def finish(self) -> None:
         """Wait for the deletes. Warn of znodes that stay and outlive the client's session."""

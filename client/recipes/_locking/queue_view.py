@@ -16,6 +16,7 @@ from coord.client._requests.sender import AnySender
 from coord.client._requests.steps import Steps
 from coord.client._requests.waiting import note_wait
 from coord.client._requests.watch_set import WatchSet
+from coord.client._spawning import spawn
 from coord.client.errors import ClientClosed
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import Creates, deletes, is_applied
@@ -264,7 +265,7 @@ class QueueView(QueueKnowledge):
         self._is_resting = False
         if self._needs_patrol:
             self._patrolling = trio.CancelScope()
-            self._queues.nursery.start_soon(self._patrol, self._patrolling)
+            spawn(self._queues.nursery, self._patrol, self._patrolling)
 
     async def _patrol(self, scope: trio.CancelScope) -> None:
         """Delete strays as they come: a holder that is killed cannot do it at its release."""

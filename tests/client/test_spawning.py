@@ -1,0 +1,35 @@
+"""Ctrl-C in a Trio program ends its main task, and never a task that the client needs."""
+
+import re
+
+import pytest
+import trio
+
+from coord import client
+from tests.client.cancelling import ephemerals
+from tests.support.pages import ROOT
+
+
+async def test_ctrl_c_while_the_reader_runs_leaves_no_lock_held(fake):
+    class Interrupt(client.Instrument):
+        def watch(self, *_event):
+            if not trio.lowlevel.currently_ki_protected():
+                raise KeyboardInterrupt  # as Trio's signal handler does; else in the main task
+
+    with pytest.raises(KeyboardInterrupt):
+        async with fake.connect(instruments=[Interrupt()]) as zk, zk.lock("/lock"):
+            await zk.add_watch("/a")
+            await zk.create("/a")
+            raise KeyboardInterrupt
+    assert ephemerals(fake) == []
+
+
+def test_no_task_is_started_plainly_unless_it_runs_the_users_code():
+    in_other_threads = ("_flavours/", "shared.py", "testing/")
+    plain = {
+        started
+        for path in (ROOT / "client").rglob("*.py")
+        if not path.relative_to(ROOT / "client").as_posix().startswith(in_other_threads)
+        for started in re.findall(r"\.start_soon\(([\w.]+)", path.read_text(encoding="utf-8"))
+    }
+    assert plain == {"_protected", "self._call_back", "member._be_checked"}
