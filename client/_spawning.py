@@ -4,7 +4,9 @@ Trio raises KeyboardInterrupt in whichever task is running. In a background task
 would end the connection before the program has released its locks. While a task from here runs,
 Trio raises the interrupt in the main task instead.
 
-A task that runs the user's code is started plainly, so that Ctrl-C can end an endless loop in it.
+Ctrl-C must be able to end an endless loop in the user's code. So a task that runs a callback is
+started plainly, and `run_users_code` lifts the protection. Instruments, clocks and `open_stream`
+are part of the connection, and stay protected.
 """
 
 from collections.abc import Awaitable, Callable

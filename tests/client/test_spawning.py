@@ -1,6 +1,7 @@
 """Ctrl-C in a Trio program ends its main task, and never a task that the client needs."""
 
 import re
+from dataclasses import dataclass
 
 import pytest
 import trio
@@ -22,6 +23,20 @@ async def test_ctrl_c_while_the_reader_runs_leaves_no_lock_held(fake):
             await zk.create("/a")
             raise KeyboardInterrupt
     assert ephemerals(fake) == []
+
+
+async def test_ctrl_c_can_end_an_endless_loop_in_a_validator(fake):
+    @dataclass
+    class Settings:
+        rate: int
+
+        def __post_init__(self):
+            self.is_interruptible = not trio.lowlevel.currently_ki_protected()
+
+    async with fake.connect() as zk, zk.config("/settings", Settings) as config:
+        await zk.put("/settings", b'{"rate": 1}')
+        await config.ready()
+        assert config.current.is_interruptible
 
 
 def test_no_task_is_started_plainly_unless_it_runs_the_users_code():
