@@ -255,16 +255,12 @@ class ThreadBlock(ThreadBody):
         """
         assert self._life is not None
         while True:
-            try:
-                outcome = self._ended.get(timeout=LOOK_SECONDS)
-            except Empty:
-                notice_interrupts()
-                if seconds_left() == 0 or any(each.body.is_over for each in _around()):
-                    self._life.cancel()
-            else:
-                if not isinstance(outcome, Visit):
-                    return outcome
-                outcome.refuse()
+            if isinstance(answer := _look(self._ended), Visit):
+                answer.refuse()
+            elif answer is not None:
+                return answer
+            elif seconds_left() == 0 or any(each.body.is_over for each in _around()):
+                self._life.cancel()
 
 
 def _too_late(outcome: Outcome[Any]) -> TimeoutError:
@@ -272,26 +268,32 @@ def _too_late(outcome: Outcome[Any]) -> TimeoutError:
     return TimeoutError(f"the time limit of fail_after() has passed: {waits}".removesuffix(": "))
 
 
+def _look(answers: Answers) -> Outcome[Any] | Visit | None:
+    """Return the next answer, or None after a second.
+
+    The thread must wake, because some interrupts do not end its sleep: a signal that comes just
+    before or goes to another thread, and an exception that another thread sets.
+    """
+    try:
+        return answers.get(timeout=LOOK_SECONDS)
+    except Empty:
+        pass
+    notice_interrupts()
+    return None
+
+
 def _end_of(errand: Errand, answers: Answers) -> Outcome[Any]:
     while errand.outcome is None:
-        with suppress(Empty):
-            if isinstance(answer := answers.get(timeout=LOOK_SECONDS), Visit):
-                answer.refuse()
+        if isinstance(answer := _look(answers), Visit):
+            answer.refuse()
     return errand.outcome
 
 
 def _next(answers: Answers) -> Outcome[Any] | Visit:
-    """Return the next answer, or raise Empty at the caller's deadline.
-
-    The thread wakes each second, because some interrupts do not end its sleep: a signal that comes
-    just before or goes to another thread, and an exception that another thread sets.
-    """
+    """Return the next answer, or raise Empty at the caller's deadline."""
     while (left := seconds_left()) is None or left > LOOK_SECONDS:
-        try:
-            return answers.get(timeout=LOOK_SECONDS)
-        except Empty:
-            pass
-        notice_interrupts()
+        if (answer := _look(answers)) is not None:
+            return answer
     return answers.get(timeout=left)
 
 

@@ -105,10 +105,11 @@ def test_a_waiting_thread_notices_an_interrupt_that_does_not_wake_it(zk, without
         await interrupt_at("exit")
 
     caller, noticed, was_late = ctypes.c_ulong(threading.get_ident()), trio.Event(), []
-    with pytest.raises(InterruptedError), blocking.entered(slow()):
+    with pytest.raises(InterruptedError) as caught, blocking.entered(slow()):
         pass
     zk._thread.ask(noticed.set)
     assert not any(was_late)
+    assert caught.value.__context__ is None
 
 
 def test_a_block_reports_its_entry_once(zk):
