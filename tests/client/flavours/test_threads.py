@@ -88,12 +88,15 @@ def test_the_loss_of_an_outer_hold_ends_the_wait_to_leave_a_block(zk, monkeypatc
     assert waited == []
 
 
-@pytest.mark.parametrize("moment", ["entry", "exit"])
+@pytest.mark.parametrize("moment", ["entry", "cleanup", "exit"])
 def test_a_waiting_thread_notices_an_interrupt_that_does_not_wake_it(zk, without_collector, moment):
+    def interrupt(error):
+        ctypes.pythonapi.PyThreadState_SetAsyncExc(caller, ctypes.py_object(error))
+
     async def interrupt_at(now):
         if now == moment:
             await zk._target.sync()  # meanwhile the caller begins to wait
-            ctypes.pythonapi.PyThreadState_SetAsyncExc(caller, ctypes.py_object(InterruptedError))
+            interrupt(InterruptedError)
             with trio.move_on_after(20) as limit:
                 await noticed.wait()
             was_late.append(limit.cancelled_caught)
@@ -101,6 +104,14 @@ def test_a_waiting_thread_notices_an_interrupt_that_does_not_wake_it(zk, without
     @asynccontextmanager
     async def slow():
         await interrupt_at("entry")
+        if moment == "cleanup":  # a first interrupt makes the caller cancel the entry
+            try:
+                await zk._target.sync()
+                interrupt(TimeoutError)
+                await trio.sleep_forever()
+            finally:
+                with trio.CancelScope(shield=True):
+                    await interrupt_at("cleanup")
         yield
         await interrupt_at("exit")
 
@@ -109,7 +120,7 @@ def test_a_waiting_thread_notices_an_interrupt_that_does_not_wake_it(zk, without
         pass
     zk._thread.ask(noticed.set)
     assert not any(was_late)
-    assert caught.value.__context__ is None
+    assert type(caught.value.__context__) is (TimeoutError if moment == "cleanup" else type(None))
 
 
 def test_a_block_reports_its_entry_once(zk):
