@@ -255,7 +255,7 @@ class ThreadBlock(ThreadBody):
         """
         assert self._life is not None
         while True:
-            if isinstance(answer := _look(self._ended), Visit):
+            if isinstance(answer := _next_or_none(self._ended), Visit):
                 answer.refuse()
             elif answer is not None:
                 return answer
@@ -268,8 +268,8 @@ def _too_late(outcome: Outcome[Any]) -> TimeoutError:
     return TimeoutError(f"the time limit of fail_after() has passed: {waits}".removesuffix(": "))
 
 
-def _look(answers: Answers) -> Outcome[Any] | Visit | None:
-    """Return the next answer, or None after a second.
+def _next_or_none(answers: Answers) -> Outcome[Any] | Visit | None:
+    """Return the next answer, or None if none arrives within 1 s.
 
     The thread must wake, because some interrupts do not end its sleep: a signal that comes just
     before or goes to another thread, and an exception that another thread sets.
@@ -278,13 +278,13 @@ def _look(answers: Answers) -> Outcome[Any] | Visit | None:
         return answers.get(timeout=LOOK_SECONDS)
     except Empty:
         pass
-    notice_interrupts()
+    notice_interrupts()  # outside the handler, or Empty would be the interrupt's context
     return None
 
 
 def _end_of(errand: Errand, answers: Answers) -> Outcome[Any]:
     while errand.outcome is None:
-        if isinstance(answer := _look(answers), Visit):
+        if isinstance(answer := _next_or_none(answers), Visit):
             answer.refuse()
     return errand.outcome
 
@@ -292,7 +292,7 @@ def _end_of(errand: Errand, answers: Answers) -> Outcome[Any]:
 def _next(answers: Answers) -> Outcome[Any] | Visit:
     """Return the next answer, or raise Empty at the caller's deadline."""
     while (left := seconds_left()) is None or left > LOOK_SECONDS:
-        if (answer := _look(answers)) is not None:
+        if (answer := _next_or_none(answers)) is not None:
             return answer
     return answers.get(timeout=left)
 

@@ -29,7 +29,7 @@ async def run_blocking(
     )
 
 
-@trio.lowlevel.disable_ki_protection  # so that Ctrl-C can end an endless loop in it
+@trio.lowlevel.disable_ki_protection  # so that Ctrl-C can end an endless loop in `function`
 async def run_users_code(
     function: Callable[[*Arguments], Result], *arguments: *Arguments
 ) -> Result:
