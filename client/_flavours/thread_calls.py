@@ -11,7 +11,6 @@ thread. So once a call has gone to the Trio thread, every exception here must ca
 
 import threading
 from collections.abc import Callable
-from contextlib import suppress
 from contextvars import Context, ContextVar
 from functools import partial
 from queue import Empty, SimpleQueue
@@ -212,8 +211,7 @@ class ThreadBlock(ThreadBody):
                 self.body.end(Error(Abandoned()))
                 hurry()
                 if not self._is_left:
-                    with suppress(Empty):
-                        self._left.get(timeout=LOOK_SECONDS)
+                    _next_or_none(self._left)
             finally:
                 if not self._is_left:
                     _disown()
