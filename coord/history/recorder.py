@@ -149,6 +149,7 @@ class ChangeRecorder:
             scope.cover(fields)
         elif (
             opcode == OpCode.PLACE  # a migration's copy of a znode, which can raise the zxid
+            or opcode == OpCode.CHANGE_USER  # a grant creates znodes
             or (opcode == Internal.SWEEP and fields[0] in self._ended)
             or (opcode == Internal.COUNTED and not scope.skips(fields[0] + b"/"))
         ):

@@ -7,14 +7,18 @@ from coord.operations.context import Caller, ReadView
 from coord.operations.queries import readable
 from coord.operations.request_fields import BODY_AT, RequestLayout, decoded
 from coord.state import record as znode
+from coord.state.access import AccessTable
+from coord.state.passwords import proof_of
 from coord.state.permissions import (
     SASL,
+    SUPER,
     authenticate,
     digests_among,
     gathered,
     masked_acl,
     permits,
     user_name,
+    with_login,
 )
 from coord.state.record import OPEN_ACL, STAT_SIZE
 from coord.wire.errors import AuthFailed
@@ -38,15 +42,50 @@ def get_acl(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Add identities to the caller. After AuthFailed, the replica closes the connection."""
     request = decoded(AuthRequest, frame)
-    caller.identities = authenticate(
-        request.scheme,
-        request.auth,
-        caller.identities,
-        view.settings.super_digest or view.access.local_super,
-        *digests_among(view.access.super_users),
-        algorithms=view.settings.digest_algorithms,
+    algorithms, access = view.settings.digest_algorithms, view.access_table
+    is_password = request.scheme == "digest"
+    before = () if is_password else caller.identities
+    shown = authenticate(
+        request.scheme, request.auth, before, *_supers(view), algorithms=algorithms
     )
+    if not is_password:
+        return b""
+    proof = proof_of(request.auth or b"")
+    if (proven := access.prove(proof)) is not None:
+        is_super = [SUPER] if SUPER in shown else []
+        caller.identities = gathered(with_login(caller.identities, proven), *is_super)
+        return b""
+    if access.is_used and SUPER not in shown:
+        view.refusals.unproven_logins += 1
+        if knows_name(view, proof.name):
+            caller.wrong_name = proof.name
+            view.refusals.wrong_password(proof.name, caller.identities, is_refused=access.is_closed)
+            if access.is_closed:
+                raise AuthFailed
+    caller.identities = gathered(caller.identities, *shown)
+    caller.unproven = tuple(dict.fromkeys((*caller.unproven, proof)))
     return b""
+
+
+def _supers(view: ReadView) -> list[str | None]:
+    own = view.settings.super_digest or view.access.local_super
+    return [own, *digests_among(view.access.super_users)]
+
+
+def knows_name(view: ReadView, name: str) -> bool:
+    """Tell whether a user or a super user logs in with this name."""
+    supers = (each.partition(":")[0] for each in _supers(view) if each)
+    return name in view.access_table.passwords or name in supers
+
+
+def prove_again(access: AccessTable, caller: Caller) -> bool:
+    """Judge a caller's unproven passwords by the present users; tell whether one is proven now."""
+    before = caller.identities
+    for proof in caller.unproven:
+        if (proven := access.prove(proof)) is not None:
+            caller.identities = with_login(caller.identities, proven)
+            caller.unproven = tuple(each for each in caller.unproven if each != proof)
+    return caller.identities is not before
 
 
 def sasl(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:

@@ -7,9 +7,12 @@ from typing import Final
 from mypy_extensions import mypyc_attr
 
 from coord.frozen import define, frozen
+from coord.operations.refusals import Refusals
 from coord.operations.request_fields import Fields
 from coord.operations.slices import Budget, Slices
+from coord.state.access import AccessTable, Rights
 from coord.state.genesis import Settings
+from coord.state.passwords import Proof
 from coord.state.permissions import SUPER, identities_of, permits
 from coord.state.recent_changes import CHANGES_BYTES_MAX, RecentChanges
 from coord.state.record import OPEN_ACL
@@ -47,7 +50,7 @@ class Audience:
         """An ended session that needed several entries has lost its last ephemeral znode."""
 
     def session_attached(self, session_id: int, attachment: int) -> None:
-        """A session began or was resumed. Its older connections must close."""
+        """A session began, was resumed, or was barred. Its older connections must close."""
 
     def write_applied(
         self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes
@@ -82,6 +85,12 @@ class Caller:
     deliver: Callable[[int, bytes, int], None]
     """Queues an event for the client: event type, path, zxid (-1 for a missed event)."""
     login: Login | None = None
+    unproven: tuple[Proof, ...] = ()
+    """Its passwords that match no user. A user may still be given one of them."""
+    wrong_name: str = ""
+    """The known name for which its last login had a wrong password."""
+    rights: Rights | None = None
+    """A cache for `grant_checks.rights_of`."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -116,6 +125,7 @@ class ReplicaAccess:
     """Starts a SASL login from its first token. None if SASL is not set up."""
     super_users: frozenset[Id] = frozenset()
     changes_bytes_max: int = CHANGES_BYTES_MAX
+    replica: int = 0
 
     def known(self, *shown: Id) -> tuple[Id, ...]:
         """Return the proven identities, with `SUPER` if one of them is a super user."""
@@ -130,15 +140,14 @@ class ReadView:
 
     def __init__(
         self,
-        tree: DataTree,
-        sessions: SessionTable,
+        context: "Context",
         watches: WatchTable,
-        settings: Settings,
         access: ReplicaAccess,
-        recent: RecentChanges,
     ) -> None:
-        self.store, self.tree, self.sessions, self.watches = tree.store, tree, sessions, watches
-        self.settings, self.access, self.recent = settings, access, recent
+        self.tree, self.store, self.sessions = context.tree, context.tree.store, context.sessions
+        self.settings, self.recent = context.settings, context.recent
+        self.access_table, self.refusals = context.access, context.refusals
+        self.watches, self.access = watches, access
 
 
 class Change:
@@ -158,7 +167,12 @@ class Context:
         settings: Settings,
         budget: Budget,
         recent: RecentChanges,
+        replica: int = 0,
     ) -> None:
+        self.access = AccessTable(tree, settings.access)
+        self.refusals = Refusals(replica)
+        self.origin = 0
+        """The replica that has proposed the current operation."""
         self.recent = recent
         self.tree = tree
         """Its zxid and time are those of the current operation."""

@@ -6,9 +6,11 @@ from typing import Final
 from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
 from coord.operations.context import Caller, ReadView
+from coord.operations.grant_checks import require_grant, rights_of
 from coord.operations.queries import readable
-from coord.operations.reconfiguration import is_readable, usual_election_port
+from coord.operations.reconfiguration import is_readable, sets_any, usual_election_port
 from coord.operations.request_fields import BODY_AT, RequestLayout, decoded
+from coord.state.access import TO_WRITE
 from coord.state.genesis import CONFIG_PATH, ELECTION_PORTS_LEVEL, Settings, configuration_version
 from coord.state.permissions import SUPER, masked_acl, permits
 from coord.wire.errors import BadArguments, BadVersion, NoAuth, NoNode, Unimplemented
@@ -48,7 +50,7 @@ def reconfig(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     """
     request = decoded(ReconfigRequest, frame)
     try:
-        readable(view, caller, needs, CONFIG_PATH)
+        _require_right_to_change(view, caller, needs, request)
     except NoAuth:
         if request.config_id not in (-1, configuration_version(view.tree)):
             raise BadVersion from None
@@ -60,22 +62,36 @@ def reconfig(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 
 def alter(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     """Check and return coord's own form of reconfig. A dry run needs no permission."""
-    if not decoded(AlterRequest, frame).is_trial:
-        readable(view, caller, needs, CONFIG_PATH)
+    request = decoded(AlterRequest, frame)
+    if not request.is_trial:
+        _require_right_to_change(view, caller, needs, request.wanted)
     return frame[BODY_AT:]
+
+
+def _require_right_to_change(
+    view: ReadView, caller: Caller, needs: int, wanted: ReconfigRequest
+) -> None:
+    require_grant(view, caller, CONFIG_PATH, TO_WRITE)
+    readable(view, caller, needs, CONFIG_PATH)
+    needs_super = ("access", "super_digest") if view.access_table.is_used else ("access",)
+    if SUPER not in caller.identities and sets_any(wanted, needs_super):
+        raise NoAuth
 
 
 def backup(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Answer with the next piece of a backup.
 
-    If the ensemble has a super user, only that user may ask. Otherwise, any client may that can
-    read every znode and every ACL in full.
+    If the ensemble has a super user, or access is closed, only a super user may ask. Otherwise, any
+    client may that can read every znode and every ACL in full.
     """
     request = decoded(BackupRequest, frame)
     if view.access.backups is None:
         raise Unimplemented
     is_super = SUPER in caller.identities
-    if view.settings.super_digest and not is_super:
+    access = view.access_table
+    if not (is_super or access.is_open):
+        view.refusals.needs_super(access, rights_of(access, caller), "take a backup")
+    if not is_super and (view.settings.super_digest or access.is_closed):
         raise NoAuth
     piece = view.access.backups.piece(caller, request.number, is_super=is_super)
     return jute.encode(BackupReply(piece))

@@ -23,16 +23,19 @@ from typing import Final
 from coord import jute
 from coord.consensus.configuration import Configuration
 from coord.operations import batch, quotas
+from coord.operations.acls import knows_name
 from coord.operations.context import NO_ACCESS, Audience, Caller, Context, ReadView, ReplicaAccess
 from coord.operations.ensemble import configuration_text
+from coord.operations.grant_checks import check_read, check_write
 from coord.operations.nodes import DEFERRABLE
 from coord.operations.queries import foresee, next_slice
 from coord.operations.request_fields import BODY_AT, MultiLayout, PairLayout, RequestLayout
 from coord.operations.sessions import finish_touched
 from coord.operations.slices import BUDGET, Budget, Slices
-from coord.operations.table import ANSWERS, APPLIES, LAYOUTS, NEED_NO_SESSION
+from coord.operations.table import ANSWERS, APPLIES, GRANTS, LAYOUTS, NEED_NO_SESSION
 from coord.state import genesis, ttl_and_containers
 from coord.state.genesis import (
+    ACCESS_LEVEL,
     LEADERS_TIME_LEVEL,
     LOCAL_SESSIONS_LEVEL,
     LONG_WRITES_LEVEL,
@@ -64,6 +67,12 @@ LONG_MULTI_PARTS_MAX: Final = 20_000
 """A multi is one step. With more parts, a longer one could outlast the election timeout."""
 _ORIGIN: Final = Struct(">IQ")
 _PLACE: Final = int(OpCode.PLACE)
+_LEVELS: Final = {
+    _PLACE: PLACE_LEVEL,
+    int(OpCode.INTRODUCE): ACCESS_LEVEL,
+    int(OpCode.CHANGE_USER): ACCESS_LEVEL,
+}
+"""coord's own writes, and the format level from which all members can apply each."""
 _CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
 _TARGET: Final = PairLayout(DeleteRequest)
 """Reads the path of a delete or a setACL: both begin with a path and a number."""
@@ -71,6 +80,7 @@ _TARGET: Final = PairLayout(DeleteRequest)
 _DEFERRABLE: Final = DEFERRABLE
 _ANSWERS: Final = ANSWERS
 _APPLIES: Final = APPLIES
+_GRANTS: Final = GRANTS
 _LAYOUTS: Final = LAYOUTS
 _NEED_NO_SESSION: Final = NEED_NO_SESSION
 
@@ -99,12 +109,17 @@ class StateMachine:
         settings = genesis.settings_of(tree)
         quotas.begin(tree, settings.format_level)
         self.recent = recent = RecentChanges(tree.zxid, access.changes_bytes_max)
-        self._view = ReadView(tree, self._sessions, self.watches, settings, access, recent)
-        self._context = Context(tree, self._sessions, settings, budget, recent)
+        self._context = Context(tree, self._sessions, settings, budget, recent, access.replica)
+        self._view = ReadView(self._context, self.watches, access)
+        self.access, self.refusals = self._context.access, self._context.refusals
 
     def known(self, shown: tuple[Id, ...]) -> tuple[Id, ...]:
         """Return the identities of a client whose certificate shows these."""
         return self._view.access.known(*shown)
+
+    def knows_name(self, name: str) -> bool:
+        """Tell whether a user or a super user logs in with this name."""
+        return knows_name(self._view, name)
 
     # Entries of the log.
 
@@ -126,6 +141,7 @@ class StateMachine:
             genesis.put_settings(tree, settings)
         before = self._view.settings.format_level
         self._view.settings = self._context.settings = genesis.settings_of(tree)
+        self.access.set_mode(settings.access)
         if before < QUOTAS_LEVEL:
             self._context.counted = 0
             quotas.count_all(self._context)
@@ -172,7 +188,7 @@ class StateMachine:
         tree, context = self._tree, self._context
         attachments, audience = self._sessions.attachments, context.audience
         replica, start, n = bundle.replica, bundle.start, bundle.first
-        end = bundle.at
+        end, context.origin = bundle.at, replica
         known, is_deferrable = -1, False  # caches the lookup: op codes mostly repeat
         while end < bundle.end:
             session, attachment, identities, opcode, at, end = batch.operation_at(payload, end)
@@ -191,6 +207,8 @@ class StateMachine:
                 if attachments.get(session) != attachment and opcode not in _NEED_NO_SESSION:
                     self._demand_local(session, attachment, opcode)
                 fields = layout.fields(payload, at)
+                if self.access.is_used and opcode not in _NEED_NO_SESSION:
+                    check_write(context, _GRANTS[opcode], opcode, fields)
                 if self.partly_deleted:
                     finish_touched(context, opcode, fields)
                 body, error = apply(context, needs, fields), 0
@@ -214,7 +232,7 @@ class StateMachine:
     def check(self, opcode: int, frame: bytes) -> None:
         """Raise the error of a write that must not be proposed (rule 2)."""
         layout = _LAYOUTS.get(opcode)
-        if layout is None or (opcode == _PLACE and self.settings.format_level < PLACE_LEVEL):
+        if layout is None or (opcode >= _PLACE and self.settings.format_level < _LEVELS[opcode]):
             raise Unimplemented
         if len(frame) > LONG_WRITE_BYTES:
             self._check_long(layout, frame)
@@ -241,6 +259,8 @@ class StateMachine:
         except KeyError:
             raise Unimplemented from None
         self._tree.write_deferred()  # the callback of a write may read in the middle of an entry
+        if self.access.is_used:
+            check_read(self._view, caller, _GRANTS[opcode], frame)
         return answer(self._view, caller, needs, frame)
 
     def foresee(self, frame: bytes, written: int) -> int:
@@ -299,6 +319,11 @@ class StateMachine:
     def data_bytes(self) -> int:
         """Bytes of all paths and data: ZooKeeper's approximate_data_size."""
         return self._tree.data_bytes
+
+    @property
+    def session_table(self) -> SessionTable:
+        """The sessions, for reading only."""
+        return self._sessions
 
     @property
     def session_count(self) -> int:

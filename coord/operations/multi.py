@@ -1,7 +1,7 @@
 """multi, which applies all its parts or none.
 
-`table` supplies the function and the permission of each allowed part. A header of 9 bytes (op code,
-done, error) precedes each part, and one more ends the request.
+`table` supplies the function, the permission and the grant of each allowed part. A header of 9
+bytes (op code, done, error) precedes each part, and one more ends the request.
 """
 
 from collections.abc import Mapping
@@ -9,6 +9,7 @@ from struct import Struct
 from typing import Final
 
 from coord.operations.context import Apply, Change, Context
+from coord.operations.grant_checks import check_write
 from coord.operations.nodes import DEFERRABLE
 from coord.operations.request_fields import Fields
 from coord.state.genesis import BOUNDED_ENTRIES_LEVEL
@@ -29,16 +30,17 @@ _RESULTS: Final = {OpCode.CREATE_CONTAINER: OpCode.CREATE2, OpCode.CREATE_TTL: O
 class _PartKind:
     """How the parts with one op code are applied and answered."""
 
-    def __init__(self, opcode: int, apply: Apply, needs: int) -> None:
+    def __init__(self, opcode: int, apply: Apply, needs: int, grant: int) -> None:
         self.apply = apply
         self.needs = needs
+        self.grant = grant
         self.is_deferrable = opcode in DEFERRABLE
         self.header = PART_HEADER.pack(_RESULTS.get(OpCode(opcode), opcode), 0, 0)
 
 
-def applying(parts: Mapping[int, tuple[Apply, int]]) -> Apply:
+def applying(parts: Mapping[int, tuple[Apply, int, int]]) -> Apply:
     """Return the function that applies a multi of these operations."""
-    kinds = {opcode: _PartKind(opcode, apply, needs) for opcode, (apply, needs) in parts.items()}
+    kinds = {opcode: _PartKind(opcode, *part) for opcode, part in parts.items()}
 
     def multi(context: Context, _needs: int, fields: Fields) -> bytes:
         """Apply all parts or none. A failure is in the results; the reply has no error."""
@@ -57,6 +59,8 @@ def applying(parts: Mapping[int, tuple[Apply, int]]) -> Apply:
                     )
                 if not kind.is_deferrable:
                     context.tree.write_deferred()
+                if context.access.is_used:
+                    check_write(context, kind.grant, opcode, part)
                 results.append(kind.header + kind.apply(context, kind.needs, part))
         except ZooKeeperError as error:
             context.tree.roll_back(undo_log)

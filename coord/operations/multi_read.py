@@ -12,6 +12,7 @@ from itertools import chain
 from typing import Final
 
 from coord.operations.context import Caller, ReadView, require
+from coord.operations.grant_checks import require_grant
 from coord.operations.multi import PART_ERROR, PART_HEADER, PARTS_END
 from coord.operations.queries import in_one_slice, next_slice, packed_texts
 from coord.operations.request_fields import BODY_AT, Fields, MultiLayout, RequestLayout
@@ -25,6 +26,7 @@ from coord.operations.slices import (
     work_of,
 )
 from coord.state import record as znode
+from coord.state.access import TO_READ
 from coord.state.paths import ROOT
 from coord.state.store import Store, TreeMoment
 from coord.wire.errors import BadArguments, NoAuth, NoNode
@@ -54,8 +56,7 @@ def multi_read(view: ReadView, caller: Caller, needs: int, frame: bytes) -> byte
     size = work = 0
     for part in parts:
         path: bytes = part[1][0] or ROOT
-        record = store.get(path) if path.startswith(ROOT) else None
-        result = _result_or_head(caller, needs, part[0], record)
+        record, result = _result_or_head(view, caller, needs, part, store)
         work += work_of(len(record or b""))
         is_whole = True
         if record is not None and result.startswith(_CHILDREN):
@@ -66,33 +67,39 @@ def multi_read(view: ReadView, caller: Caller, needs: int, frame: bytes) -> byte
             result += packed_texts(names or [])
         size += len(result)
         if not is_whole or work > SLICE_NAMES or size > SLICE_BYTES:
-            return _sliced(store, caller, needs, chain([part], parts), b"".join(results))
+            return _sliced(view, caller, needs, chain([part], parts), b"".join(results))
         results.append(result)
     results.append(PARTS_END)
     return b"".join(results)
 
 
-def _result_or_head(caller: Caller, needs: int, opcode: int, record: bytes | None) -> bytes:
-    """Return the result of a part, except for the names that follow their count."""
-    if record is None:
-        return _NO_NODE
+def _result_or_head(
+    view: ReadView, caller: Caller, needs: int, part: tuple[int, Fields], tree: Store | TreeMoment
+) -> tuple[bytes | None, bytes]:
+    """Return a part's record, and its result except for the names that follow their count."""
+    path: bytes = part[1][0] or ROOT
+    record = None
     try:
+        require_grant(view, caller, path, TO_READ)
+        record = tree.get(path) if path.startswith(ROOT) else None
+        if record is None:
+            return None, _NO_NODE
         require(needs, znode.acl_of(record), caller)
     except NoAuth:
-        return _NO_AUTH
-    if opcode == _GET_DATA:
-        return _DATA + znode.body_of(record)
-    return _CHILDREN + znode.children_of(record).to_bytes(4, "big")
+        return record, _NO_AUTH
+    if part[0] == _GET_DATA:
+        return record, _DATA + znode.body_of(record)
+    return record, _CHILDREN + znode.children_of(record).to_bytes(4, "big")
 
 
 def _few_names(store: Store, path: bytes, count: int) -> list[bytes] | None:
     return store.children(path) if count <= FEW_NAMES else in_one_slice(store.listing(path))
 
 
-def _sliced(store: Store, caller: Caller, needs: int, parts: _Parts, begun: bytes) -> Slices:
+def _sliced(view: ReadView, caller: Caller, needs: int, parts: _Parts, begun: bytes) -> Slices:
     """Answer the remaining parts; `begun` holds the results of the earlier ones."""
-    moment = store.moment()
-    pieces = _pieces(moment, caller, needs, parts)
+    moment = view.store.moment()
+    pieces = _pieces(view, moment, caller, needs, parts)
     reply, size = [begun], len(begun)
     try:
         yield size
@@ -126,13 +133,12 @@ def _next_pieces(pieces: Iterator[tuple[bytes, int]]) -> bytes:
 
 
 def _pieces(
-    moment: TreeMoment, caller: Caller, needs: int, parts: _Parts
+    view: ReadView, moment: TreeMoment, caller: Caller, needs: int, parts: _Parts
 ) -> Generator[tuple[bytes, int], None, None]:
     """Yield the results piece by piece, each with the work that it took, counted in names."""
-    for opcode, fields in parts:
-        path: bytes = fields[0] or ROOT
-        record = moment.get(path) if path.startswith(ROOT) else None
-        result = _result_or_head(caller, needs, opcode, record)
+    for part in parts:
+        path: bytes = part[1][0] or ROOT
+        record, result = _result_or_head(view, caller, needs, part, moment)
         yield result, _LOOKUP_NAMES * work_of(len(path) + len(record or b""))
         if record is not None and result.startswith(_CHILDREN) and znode.children_of(record):
             listing = moment.listing(path)

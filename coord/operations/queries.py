@@ -9,6 +9,7 @@ from typing import Final
 
 from librt.strings import BytesWriter, read_i32_be, write_i32_be
 
+from coord import jute
 from coord.operations.context import Caller, ReadView, require
 from coord.operations.request_fields import BODY_AT, PairLayout, RequestLayout
 from coord.operations.slices import (
@@ -23,14 +24,20 @@ from coord.operations.slices import (
     work_of,
 )
 from coord.state import record as znode
+from coord.state.genesis import ACCESS_LEVEL
 from coord.state.paths import ROOT
 from coord.state.record import ACL_LENGTH_AT, OPEN_ACL_PREFIXED, OPEN_BODY_AT, STAT_SIZE
-from coord.state.sessions import path_in
+from coord.state.sessions import Whereabouts, path_in
 from coord.state.store import Listing, Store
 from coord.state.watches import WatchKind
 from coord.wire.errors import BadArguments, MarshallingError, NoNode
-from coord.wire.numbers import ABILITIES, ABILITIES_PATH, OpCode
-from coord.wire.requests import GetAllChildrenNumberRequest, GetDataRequest, GetEphemeralsRequest
+from coord.wire.numbers import ABILITIES, ABILITIES_PATH, ACCESS, NEWER_ABILITIES, OpCode
+from coord.wire.requests import (
+    GetAllChildrenNumberRequest,
+    GetDataRequest,
+    GetEphemeralsRequest,
+    WhereaboutsReply,
+)
 
 _DATA: Final = int(WatchKind.DATA)
 _CHILDREN: Final = int(WatchKind.CHILDREN)
@@ -43,8 +50,6 @@ _GET_DATA: Final = int(OpCode.GET_DATA)
 _EXISTS: Final = int(OpCode.EXISTS)
 _LISTS: Final = frozenset({int(OpCode.GET_CHILDREN), int(OpCode.GET_CHILDREN2)})
 _ABILITIES_PATH: Final = ABILITIES_PATH.encode()
-_WORDS: Final = " ".join(ABILITIES).encode()
-_ABILITIES: Final = len(_WORDS).to_bytes(4, "big") + _WORDS + bytes(STAT_SIZE)
 
 _PATH_AND_WATCH: Final = PairLayout(GetDataRequest)
 """Fits exists, getData and getChildren."""
@@ -92,7 +97,7 @@ def get_data(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     record = view.store.get(path) if path[:1] == ROOT else view.tree.node(path or ROOT)
     if record is None:
         if path == _ABILITIES_PATH:
-            return _ABILITIES
+            return _abilities(view)
         raise NoNode
     if record[ACL_LENGTH_AT:OPEN_BODY_AT] == OPEN_ACL_PREFIXED:
         body = record[OPEN_BODY_AT:]
@@ -102,6 +107,21 @@ def get_data(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     if watch:
         view.watches.add(caller.watcher, path, _DATA)
     return body
+
+
+def _abilities(view: ReadView) -> bytes:
+    words = [*ABILITIES]
+    if view.settings.format_level >= ACCESS_LEVEL:
+        words += [*NEWER_ABILITIES, ACCESS + view.access_table.mode]
+    text = " ".join(words).encode()
+    return len(text).to_bytes(4, "big") + text + bytes(STAT_SIZE)
+
+
+def whereabouts(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
+    """Answer with where the owner of an ephemeral znode runs."""
+    record = readable(view, caller, needs, _PATH.fields(frame, BODY_AT)[0])
+    known = view.sessions.whereabouts(znode.owner_of(record)) or Whereabouts()
+    return jute.encode(WhereaboutsReply(known.address, known.host, known.pid))
 
 
 def get_children(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes | Slices:

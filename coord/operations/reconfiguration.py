@@ -8,6 +8,7 @@ coord also accepts these lines, which ZooKeeper does not know:
     ttl=true                    whether znodes may have a time to live
     super_digest=user:hash      the super user; empty: none
     digest_algorithm=SHA3-256   the hash algorithms for passwords, separated by commas
+    access=closed               whether a request needs a grant: open, warn or closed
 
 A new participant is a learner, which does not vote, until it has caught up: see
 `coord.replica.peers.reconfiguration`. A member that has already caught up becomes a voter at once.
@@ -16,7 +17,7 @@ Source: server/PrepRequestProcessor.java (reconfig), server/quorum/QuorumPeer.ja
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 import attrs
@@ -25,15 +26,24 @@ from coord import jute
 from coord.consensus.configuration import Configuration, EnsembleMember, MemberRole
 from coord.consensus.epochs import REPLICA_MAX
 from coord.quorums import QuorumError, parse
-from coord.state.genesis import ELECTION_PORTS_LEVEL, HASH_ALGORITHMS_LEVEL, Settings
+from coord.state.genesis import (
+    ACCESS_LEVEL,
+    ACCESS_MODES,
+    CLOSED,
+    ELECTION_PORTS_LEVEL,
+    HASH_ALGORITHMS_LEVEL,
+    OPEN,
+    Settings,
+)
 from coord.state.passwords import DEFAULT_ALGORITHMS, algorithms_in, guessed, hash_size
 from coord.wire.address import Address
 from coord.wire.requests import ReconfigRequest
 
 MEMBERS_MAX: Final = 100
 """More than any real ensemble has. A request could name thousands."""
+_SETTINGS: Final = ("ttl", "super_digest", "digest_algorithm", "access")
 _KEYS: Final = re.compile(
-    r"[,\n]\s*(?=server\.|quorums=|version=|group\.|weight\.|ttl=|super_digest=|digest_algorithm=)"
+    rf"[,\n]\s*(?=server\.|group\.|weight\.|(?:quorums|version|{'|'.join(_SETTINGS)})=)"
 )
 _SERVER: Final = re.compile(r"server\.(\d{1,3})\s*=\s*(\S+)")
 _DISK: Final = re.compile(r"server\.(\d{1,3})\.disk\s*=\s*new")
@@ -73,6 +83,8 @@ def next_configuration(
     changed = attrs.evolve(now.alone, members=tuple(kept.values()))
     for line in _wanted_lines(request):
         changed = _with_line(changed, line, now, disks)
+    if changed.settings != now.settings:
+        _require_super_user(now, changed)
     if len(changed.members) > MEMBERS_MAX:
         raise WrongChangeError(
             f"an ensemble may have at most {MEMBERS_MAX} members, not {len(changed.members)}:"
@@ -92,7 +104,7 @@ def _with_line(
     key, value = key.strip(), value.strip()
     if key == "quorums":
         return attrs.evolve(draft, quorums=value)
-    if key in ("ttl", "super_digest", "digest_algorithm"):
+    if key in _SETTINGS:
         return attrs.evolve(draft, settings=_settings(draft.settings, key, value))
     if not line or key == "version":
         return draft
@@ -170,6 +182,8 @@ def _settings(encoded: bytes, key: str, value: str) -> bytes:
         if value not in ("true", "false"):
             raise WrongChangeError(f"ttl must be true or false, not {value[:20]!r}")
         return jute.encode(attrs.evolve(settings, ttl_nodes=value == "true"))
+    if key == "access":
+        return jute.encode(_with_access(settings, value))
     if key == "digest_algorithm":
         try:
             algorithms = algorithms_in(value)
@@ -189,6 +203,31 @@ def _settings(encoded: bytes, key: str, value: str) -> bytes:
             f"{key}: older releases know only SHA-1; upgrade every replica first"
         )
     return jute.encode(changed)
+
+
+def _with_access(settings: Settings, mode: str) -> Settings:
+    if mode not in ACCESS_MODES:
+        raise WrongChangeError(f"access must be open, warn or closed, not {mode[:20]!r}")
+    if mode != OPEN and settings.format_level < ACCESS_LEVEL:
+        raise WrongChangeError(
+            "access: older releases know no grants; upgrade every replica first, and start those"
+            " that are down"
+        )
+    return settings.with_access(mode)
+
+
+def _require_super_user(now: Configuration, changed: Configuration) -> None:
+    before, after = (jute.decode_all(Settings, each.settings) for each in (now, changed))
+    if after.access == CLOSED and before.super_digest and not after.super_digest:
+        raise WrongChangeError(
+            "the super user cannot be removed while access is closed, because nobody else can"
+            " change users and grants: set another password, or open access first"
+        )
+
+
+def sets_any(request: ReconfigRequest, keys: Collection[str]) -> bool:
+    """Tell whether a request names one of these settings."""
+    return any(line.partition("=")[0].strip() in keys for line in _wanted_lines(request))
 
 
 def usual_election_port(peer_port: int) -> int:

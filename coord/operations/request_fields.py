@@ -197,6 +197,11 @@ def _end_of_acl(data: bytes, at: int) -> int:
     return at + len(_LAST_ACL[0])
 
 
+def first_path(data: bytes, at: int) -> bytes:
+    """Return the path with which the body at `at` begins."""
+    return data[at + 4 : _end(_NEVER_NULL, data, at)]
+
+
 def decoded(record: type[Record], frame: bytes) -> Record:
     """Decode a request that is too rare or too complex for a layout."""
     try:

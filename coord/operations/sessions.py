@@ -22,6 +22,8 @@ Rules for the end of a session
 
 import hmac
 from enum import IntEnum
+from functools import reduce
+from typing import Final
 
 from coord import jute
 from coord.frozen import frozen
@@ -31,14 +33,22 @@ from coord.operations.ephemeral_conflicts import write_touches
 from coord.operations.nodes import remove
 from coord.operations.request_fields import Fields
 from coord.operations.slices import UNBOUNDED, work_of
+from coord.state.access import grantee_of
 from coord.state.genesis import (
+    ACCESS_LEVEL,
     ATOMIC_SESSION_END_LEVEL,
     BOUNDED_ENTRIES_LEVEL,
     LOCAL_SESSIONS_LEVEL,
 )
+from coord.state.permissions import IDENTITIES_MAX, SUPER, IdList, identities_of, with_login
 from coord.state.sessions import BARRED, LOCAL_IDS, PASSWORD_SIZE, password_of, path_in
 from coord.state.undeleted_ephemerals import Remains
 from coord.wire.errors import SessionExpired
+from coord.wire.records import Id
+
+ADDRESS: Final = "address"
+"""The scheme of the identity in which an ATTACH or UPGRADE names its connection's host:port."""
+HOST_BYTES_MAX: Final = 255
 
 
 class Internal(IntEnum):
@@ -50,6 +60,8 @@ class Internal(IntEnum):
     UPGRADE = -103
     SWEEP = -104
     COUNTED = -105
+    LOG_IN = -106
+    BAR = -107
 
 
 @frozen
@@ -105,6 +117,13 @@ class SweepRequest:
 
 
 @frozen
+class SessionRequest:
+    """Record the operation's identities as a session's logins, or bar a session."""
+
+    session_id: Long
+
+
+@frozen
 class CountedRequest:
     """Add the znodes and bytes that a quota's usage lacks, unless it was recreated since."""
 
@@ -126,10 +145,57 @@ def attach(context: Context, _needs: int, fields: Fields) -> bytes:
             raise SessionExpired
         if session_id in LOCAL_IDS and session_id not in sessions.attachments:
             _bar(context, session_id, timeout_ms)
+        _bar_if_stale(context, session_id)
         attachment = sessions.resume(session_id, timeout_ms)
+    _record_address(context, session_id)
     context.audience.session_attached(session_id, attachment)
     password = password_of(key, session_id)
     return jute.encode(Attached(session_id, attachment, timeout_ms, password))
+
+
+def _record_address(context: Context, session_id: int) -> None:
+    if context.settings.format_level >= ACCESS_LEVEL:
+        # Not `identities_of`: each connection has another port, which would empty its cache.
+        for each in jute.decode_all(IdList, context.identities).ids or ():
+            if each.scheme == ADDRESS:
+                context.sessions.record(session_id, address=each.id)
+
+
+def introduce(context: Context, _needs: int, fields: Fields) -> bytes:
+    """Record the host and the process that a client names. A local session records nothing."""
+    if context.session_id in context.sessions.attachments:
+        host = fields[0][:HOST_BYTES_MAX].decode(errors="replace")
+        context.sessions.record(context.session_id, host=host, pid=fields[1])
+    return b""
+
+
+def verified_among(identities: tuple[Id, ...]) -> tuple[Id, ...]:
+    """Return the identities that can have rights."""
+    return tuple(each for each in identities if each == SUPER or grantee_of(each))
+
+
+def log_in(context: Context, _needs: int, fields: Fields) -> bytes:
+    """Add to a session's logins."""
+    session_id, sessions = fields[0], context.sessions
+    if sessions.is_living(session_id):
+        logins = reduce(with_login, identities_of(context.identities), sessions.logins(session_id))
+        sessions.record(session_id, logins=logins[-IDENTITIES_MAX:])
+        _bar_if_stale(context, session_id)
+    return b""
+
+
+def _bar_if_stale(context: Context, session_id: int) -> None:
+    access = context.access
+    if access.is_used and any(map(access.is_stale, context.sessions.logins(session_id))):
+        bar(context, 0, [session_id])
+
+
+def bar(context: Context, _needs: int, fields: Fields) -> bytes:
+    """Bar a session that has lost a right. Its ephemeral znodes stay until it expires."""
+    session = context.sessions.get(fields[0])
+    if session is not None and session.attachment != BARRED:
+        _bar(context, fields[0], session.timeout_ms)
+    return b""
 
 
 def _is_password(key: bytes, session_id: int, shown: bytes) -> bool:
@@ -145,7 +211,7 @@ def _is_password(key: bytes, session_id: int, shown: bytes) -> bool:
 
 
 def _bar(context: Context, session_id: int, timeout_ms: int) -> None:
-    """Refuse further writes of a local session, whose client is about to hear that it expired.
+    """Refuse further writes of a session whose client is about to hear that it expired.
 
     Writes from its old replica may still be in flight, and must fail.
     """
@@ -160,6 +226,7 @@ def upgrade(context: Context, _needs: int, fields: Fields) -> bytes:
     if session_id in context.sessions.attachments or session_id in context.sessions.ending:
         raise SessionExpired
     context.sessions.adopt(session_id, timeout_ms)
+    _record_address(context, session_id)
     context.audience.session_attached(session_id, 1)
     return b""
 

@@ -18,9 +18,11 @@ from coord.operations import (
     quotas,
     recent_changes,
     sessions,
+    users,
     watching,
 )
 from coord.operations.context import Answer, Apply
+from coord.operations.grant_checks import Grant
 from coord.operations.request_fields import BODY_AT, MultiLayout, RequestLayout
 from coord.operations.sessions import Internal
 from coord.wire.numbers import CreateFlag, OpCode, Permission
@@ -38,6 +40,7 @@ class Write:
 
     opcode: int
     """An `OpCode`, or an `Internal`."""
+    grant: Grant
     needs: Permission
     """What the ACL of the znode must permit; for create and delete, the ACL of its parent."""
     apply: Apply
@@ -54,60 +57,71 @@ class Read:
     """A request that the client's own replica answers."""
 
     opcode: OpCode
+    grant: Grant
     needs: Permission
     answer: Answer
 
 
+def _internal(opcode: Internal, apply: Apply, request: type) -> Write:
+    return Write(opcode, Grant.NONE, NOTHING, apply, internal=request)
+
+
 IN_MULTI: Final = (
-    Write(OpCode.CREATE, CREATE, nodes.create, takes_room=True),
-    Write(OpCode.CREATE2, CREATE, nodes.create2, takes_room=True),
-    Write(OpCode.CREATE_CONTAINER, CREATE, nodes.create_container, takes_room=True),
-    Write(OpCode.CREATE_TTL, CREATE, nodes.create_ttl, takes_room=True),
-    Write(OpCode.DELETE, DELETE, nodes.delete),
-    Write(OpCode.SET_DATA, WRITE, nodes.set_data, takes_room=True),
-    Write(OpCode.CHECK, READ, nodes.check, is_public=False),
+    Write(OpCode.CREATE, Grant.WRITE, CREATE, nodes.create, takes_room=True),
+    Write(OpCode.CREATE2, Grant.WRITE, CREATE, nodes.create2, takes_room=True),
+    Write(OpCode.CREATE_CONTAINER, Grant.WRITE, CREATE, nodes.create_container, takes_room=True),
+    Write(OpCode.CREATE_TTL, Grant.WRITE, CREATE, nodes.create_ttl, takes_room=True),
+    Write(OpCode.DELETE, Grant.WRITE, DELETE, nodes.delete),
+    Write(OpCode.SET_DATA, Grant.WRITE, WRITE, nodes.set_data, takes_room=True),
+    Write(OpCode.CHECK, Grant.READ, READ, nodes.check, is_public=False),
 )
 
-_MULTI: Final = multi.applying({r.opcode: (r.apply, int(r.needs)) for r in IN_MULTI})
+_MULTI: Final = multi.applying({r.opcode: (r.apply, int(r.needs), int(r.grant)) for r in IN_MULTI})
 
 WRITES: Final = (
     *IN_MULTI,
-    Write(OpCode.MULTI, NOTHING, _MULTI),
-    Write(OpCode.SET_ACL, ADMIN, nodes.set_acl, takes_room=True),
-    Write(OpCode.PLACE, NOTHING, placing.place, takes_room=True),
-    Write(OpCode.CLOSE_SESSION, NOTHING, sessions.close_session),
-    Write(Internal.ATTACH, NOTHING, sessions.attach, internal=sessions.AttachRequest),
-    Write(Internal.EXPIRE, NOTHING, sessions.expire, internal=sessions.ExpireRequest),
-    Write(Internal.REAP, NOTHING, nodes.reap, internal=sessions.ReapRequest),
-    Write(Internal.UPGRADE, NOTHING, sessions.upgrade, internal=sessions.UpgradeRequest),
-    Write(Internal.SWEEP, NOTHING, sessions.sweep, internal=sessions.SweepRequest),
-    Write(Internal.COUNTED, NOTHING, quotas.counted, internal=sessions.CountedRequest),
+    Write(OpCode.MULTI, Grant.EACH_PART, NOTHING, _MULTI),
+    Write(OpCode.SET_ACL, Grant.WRITE, ADMIN, nodes.set_acl, takes_room=True),
+    Write(OpCode.PLACE, Grant.SUPER, NOTHING, placing.place, takes_room=True),
+    Write(OpCode.CLOSE_SESSION, Grant.NONE, NOTHING, sessions.close_session),
+    Write(OpCode.INTRODUCE, Grant.NONE, NOTHING, sessions.introduce),
+    Write(OpCode.CHANGE_USER, Grant.SUPER, NOTHING, users.change_user),
+    _internal(Internal.ATTACH, sessions.attach, sessions.AttachRequest),
+    _internal(Internal.EXPIRE, sessions.expire, sessions.ExpireRequest),
+    _internal(Internal.REAP, nodes.reap, sessions.ReapRequest),
+    _internal(Internal.UPGRADE, sessions.upgrade, sessions.UpgradeRequest),
+    _internal(Internal.SWEEP, sessions.sweep, sessions.SweepRequest),
+    _internal(Internal.COUNTED, quotas.counted, sessions.CountedRequest),
+    _internal(Internal.LOG_IN, sessions.log_in, sessions.SessionRequest),
+    _internal(Internal.BAR, sessions.bar, sessions.SessionRequest),
 )
 READS: Final = (
-    Read(OpCode.GET_DATA, READ, queries.get_data),
-    Read(OpCode.GET_CHILDREN, READ, queries.get_children),
-    Read(OpCode.MULTI_READ, READ, multi_read.multi_read),
-    Read(OpCode.EXISTS, READ, queries.exists),
-    Read(OpCode.GET_CHILDREN2, READ, queries.get_children2),
-    Read(OpCode.GET_ALL_CHILDREN_NUMBER, READ, queries.get_all_children_number),
-    Read(OpCode.GET_EPHEMERALS, NOTHING, queries.get_ephemerals),
-    Read(OpCode.GET_ACL, READ | ADMIN, acls.get_acl),
-    Read(OpCode.AUTH, NOTHING, acls.auth),
-    Read(OpCode.SASL, NOTHING, acls.sasl),
-    Read(OpCode.WHO_AM_I, NOTHING, acls.who_am_i),
-    Read(OpCode.SET_WATCHES, NOTHING, watching.set_watches),
-    Read(OpCode.SET_WATCHES2, NOTHING, watching.set_watches2),
-    Read(OpCode.ADD_WATCH, NOTHING, watching.add_watch),
-    Read(OpCode.CHECK_WATCHES, NOTHING, watching.check_watches),
-    Read(OpCode.REMOVE_WATCHES, NOTHING, watching.remove_watches),
-    Read(OpCode.CHANGES, READ, recent_changes.changes),
-    Read(OpCode.SYNC, NOTHING, ensemble.sync),
-    Read(OpCode.PING, NOTHING, ensemble.ping),
-    Read(OpCode.RECONFIG, WRITE, ensemble.reconfig),
-    Read(OpCode.ALTER, WRITE, ensemble.alter),
-    Read(OpCode.BACKUP, READ | ADMIN, ensemble.backup),
-    Read(OpCode.HISTORY, READ, ensemble.history),
-    Read(OpCode.ENTRIES, READ | ADMIN, ensemble.entries),
+    Read(OpCode.GET_DATA, Grant.READ, READ, queries.get_data),
+    Read(OpCode.GET_CHILDREN, Grant.READ, READ, queries.get_children),
+    Read(OpCode.MULTI_READ, Grant.EACH_PART, READ, multi_read.multi_read),
+    Read(OpCode.EXISTS, Grant.EXIST, READ, queries.exists),
+    Read(OpCode.GET_CHILDREN2, Grant.READ, READ, queries.get_children2),
+    Read(OpCode.GET_ALL_CHILDREN_NUMBER, Grant.READ, READ, queries.get_all_children_number),
+    Read(OpCode.GET_EPHEMERALS, Grant.NONE, NOTHING, queries.get_ephemerals),
+    Read(OpCode.GET_ACL, Grant.READ, READ | ADMIN, acls.get_acl),
+    Read(OpCode.AUTH, Grant.NONE, NOTHING, acls.auth),
+    Read(OpCode.SASL, Grant.NONE, NOTHING, acls.sasl),
+    Read(OpCode.WHO_AM_I, Grant.NONE, NOTHING, acls.who_am_i),
+    Read(OpCode.SET_WATCHES, Grant.EACH_PART, NOTHING, watching.set_watches),
+    Read(OpCode.SET_WATCHES2, Grant.EACH_PART, NOTHING, watching.set_watches2),
+    Read(OpCode.ADD_WATCH, Grant.READ, NOTHING, watching.add_watch),
+    Read(OpCode.CHECK_WATCHES, Grant.NONE, NOTHING, watching.check_watches),
+    Read(OpCode.REMOVE_WATCHES, Grant.NONE, NOTHING, watching.remove_watches),
+    Read(OpCode.CHANGES, Grant.READ, READ, recent_changes.changes),
+    Read(OpCode.SYNC, Grant.NONE, NOTHING, ensemble.sync),
+    Read(OpCode.PING, Grant.NONE, NOTHING, ensemble.ping),
+    Read(OpCode.RECONFIG, Grant.ENSEMBLE, WRITE, ensemble.reconfig),
+    Read(OpCode.ALTER, Grant.ENSEMBLE, WRITE, ensemble.alter),
+    Read(OpCode.BACKUP, Grant.SUPER, READ | ADMIN, ensemble.backup),
+    Read(OpCode.HISTORY, Grant.READ, READ, ensemble.history),
+    Read(OpCode.ENTRIES, Grant.SUPER, READ | ADMIN, ensemble.entries),
+    Read(OpCode.WHEREABOUTS, Grant.READ, READ, queries.whereabouts),
+    Read(OpCode.USERS, Grant.SUPER, NOTHING, users.list_users),
 )
 
 
@@ -122,6 +136,7 @@ APPLIES: Final = {row.opcode: (row.apply, int(row.needs), _layout(row)) for row 
 LAYOUTS: Final = {r.opcode: APPLIES[r.opcode][2] for r in WRITES if r.is_public and not r.internal}
 """The writes that a client may send. An op code that is neither here nor in ANSWERS is answered
 with Unimplemented, and its connection is closed."""
+GRANTS: Final = {int(row.opcode): int(row.grant) for row in WRITES + READS}
 TAKE_ROOM: Final = frozenset(row.opcode for row in WRITES if row.takes_room)
 
 _FLAGS: Final = 3

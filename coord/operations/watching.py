@@ -7,6 +7,7 @@ from typing import Final
 from coord import jute
 from coord.frozen import frozen
 from coord.operations.context import Caller, ReadView
+from coord.operations.grant_checks import require_grant, right_to_watch
 from coord.operations.request_fields import BODY_AT, PairLayout
 from coord.operations.slices import SLICE_PATHS, Slices
 from coord.state import record as znode
@@ -147,6 +148,7 @@ def _setting(
     all missed events before any reply that shows a later state.
     """
     for place, (named_in, path) in enumerate(paths, 1):
+        require_grant(view, caller, *right_to_watch(path, _KINDS[named_in]))
         record = event = None
         if named_in in _ONE_SHOTS:
             record = view.tree.node(path or ROOT)

@@ -13,8 +13,9 @@ from coord.operations.request_fields import BODY_AT
 from coord.state.permissions import claimed_users, user_name
 from coord.wire.errors import ERRORS
 from coord.wire.multi import MultiReply, MultiRequest
+from coord.wire.numbers import UserAction
 from coord.wire.opcodes import EXCHANGES, OpCode
-from coord.wire.requests import AlterRequest, ErrorReply
+from coord.wire.requests import AlterRequest, ChangeUserRequest, ErrorReply
 
 Entry = dict[str, Any]
 Audit = Callable[[Entry], None]
@@ -32,6 +33,7 @@ OPERATIONS: Final = {
     OpCode.RECONFIG: "reconfig",
     OpCode.ALTER: "reconfig",
     OpCode.CLOSE_SESSION: "closeSession",
+    OpCode.CHANGE_USER: "changeUser",
 }
 """ZooKeeper's names, where it has one. Other requests change nothing."""
 PATH_CHARACTERS_MAX: Final = 1000
@@ -81,6 +83,11 @@ def _changes(
 
 
 def _told(request: Any, reply: Any) -> Entry:
+    if isinstance(request, ChangeUserRequest):
+        action = next((each.name.lower() for each in UserAction if each == request.action), "")
+        texts = {"user": request.name, "read": request.reads, "write": request.writes}
+        texts |= {"action": action, "refusal": getattr(reply, "refusal", "")}
+        return {key: text[:PATH_CHARACTERS_MAX] for key, text in texts.items() if text}
     path = getattr(reply, "path", None) or getattr(request, "path", None)
     told: Entry = {} if path is None else {"path": path[:PATH_CHARACTERS_MAX]}
     acl = getattr(request, "acl", None)

@@ -254,6 +254,8 @@ class Replica:
             raise RemovedError(self.id)
         self.origin.compare(*self.machine.origin(self.id))
         self.clients.tick()
+        if self.machine.access.is_used:
+            self.clients.barring.tick(self.machine, now_ms, leads=self._leader == self.id)
         self.sessions.tick(self.machine, now_ms)
         self.transfers.tick(now_ms, is_filling=self.disk_reserve.is_filling)
         level = self.machine.settings.format_level if self.applied.index else 0
@@ -425,6 +427,7 @@ class Replica:
         store = self._driver.install()
         self.machine = _machine_of(store, self.machine.watches, self.settings, self._driver)
         self.clients.machine = self.machine
+        self.clients.barring.begin_again()
         self.origin.forget(*self.machine.origin(self.id))
         self.applied = LogPosition(snapshot.index, snapshot.epoch, snapshot.chain)
         self.configuration = snapshot.configuration.encode()
@@ -448,6 +451,7 @@ class Replica:
         self.writes.led_by(leader)
         self._long_steps.stop()
         self.changes.forget()
+        self.clients.barring.led_by_another()
         self.clients.pending_changes.lose()
         self.sessions.led_by(leader, self.machine, self.now_ms)
         if leader:
@@ -531,6 +535,7 @@ def _machine_of(
         settings.begin_login,
         settings.super_users,
         settings.limits.changes_bytes_max,
+        settings.node.id,
     )
     return StateMachine(store, watches, settings.budget, access)
 

@@ -18,6 +18,8 @@ timeout, L is half a tick. A session's *home* is the replica that reported it la
    every silence by 2P: once for the pause, and once more because clients that failed meanwhile have
    backed off. After a long pause, every session has all of T again.
 5. Rule 4 also applies to the sessions of a home that was paused: its reports then have a gap.
+6. A session that is barred gets all of T again. Reports of its connection still count, because a
+   replica that lags goes on answering its pings.
 
 Rule 4 does not simply restart all timeouts: on a machine that often pauses briefly, the sessions of
 dead clients would live for ever.
@@ -78,6 +80,11 @@ class SessionExpiry:
         else:
             heapq.heappush(self._due, (look_ms, session))
         self._sessions[session] = _Watched(timeout_ms, 0, -1, now_ms, index, look_ms)
+
+    def barred(self, session: int, timeout_ms: int, now_ms: int, index: int) -> None:
+        """Restart the timeout of a session that entry `index` has barred (rule 6)."""
+        known = self._sessions.get(session)
+        self.attached(session, timeout_ms, now_ms, index if known is None else known.attached_index)
 
     def __contains__(self, session: int) -> bool:
         return session in self._sessions

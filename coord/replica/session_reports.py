@@ -21,6 +21,7 @@ from coord.replica.disk_reserve import DiskReserve
 from coord.replica.messages import Echo, Report
 from coord.replica.peers.divergence import DivergenceCheck, StateDiffersError
 from coord.replica.session_expiry import SessionExpiry, WriteAges
+from coord.state.sessions import BARRED
 
 REAP_EVERY_MS: Final = 1000
 REAPED_AT_ONCE: Final = 1000
@@ -85,10 +86,14 @@ class SessionTracker:
         if not self._activity.attached:
             return
         for session in self._activity.attached:
-            self._unechoed.pop(session, None)
             known = machine.session(session)
+            is_barred = known is not None and known.attachment == BARRED
+            if not is_barred:
+                self._unechoed.pop(session, None)
             if self._leadership is not None and known is not None:
-                self._leadership.expiry.attached(session, known.timeout_ms, now_ms, index)
+                expiry = self._leadership.expiry
+                restart = expiry.barred if is_barred else expiry.attached
+                restart(session, known.timeout_ms, now_ms, index)
         self._activity.attached.clear()
 
     def installed(self, index: int) -> None:

@@ -23,8 +23,8 @@ from coord.state.record import (
 from coord.state.store import PATH_KEY, Table
 from coord.state.tree import DataTree
 
-FORMAT_LEVEL: Final = 10
-"""The newest format level, the version of the rules for applying entries. There are 1 and 7 to 10.
+FORMAT_LEVEL: Final = 11
+"""The newest format level, the version of the rules for applying entries. There are 1 and 7 to 11.
 
 Replicas compare their states, so the whole ensemble changes its rules at one entry of the log. The
 leader appends that entry when all members know the new level: see
@@ -74,7 +74,17 @@ KEPT_CONTAINERS_LEVEL: Final = 10
 LONG_WRITES_LEVEL: Final = 10
 """A write may be longer than 4 MiB: older followers may depose their leader while it arrives."""
 
+ACCESS_LEVEL: Final = 11
+"""There are users and grants, and sessions record their whereabouts and logins."""
+
+OPEN: Final = "open"
+WARN: Final = "warn"
+CLOSED: Final = "closed"
+ACCESS_MODES: Final = (OPEN, WARN, CLOSED)
+"""A request without a grant is served; is served, logged and counted; or is refused."""
+
 _DIGEST: Final = "digest"
+_ACCESS: Final = "access"
 
 
 class NewerReleaseError(ValueError):
@@ -113,6 +123,15 @@ class Settings:
         """The hash algorithms for passwords."""
         named = self._added.get(_DIGEST)
         return tuple(named.split(",")) if named else DEFAULT_ALGORITHMS
+
+    @property
+    def access(self) -> str:
+        """One of `ACCESS_MODES`."""
+        return self._added.get(_ACCESS, OPEN)
+
+    def with_access(self, mode: str) -> "Settings":
+        """Return the settings with another of `ACCESS_MODES`. This needs `ACCESS_LEVEL`."""
+        return self._with(_ACCESS, "" if mode == OPEN else mode)
 
     def with_election_port(self, replica: int, port: int | None) -> "Settings":
         """Return the settings with a replica's election port; None: the usual one."""

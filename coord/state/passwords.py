@@ -1,8 +1,11 @@
-"""The hash algorithms for passwords of the scheme `digest`, under their Java names.
+"""Hashes the passwords of the scheme `digest`: as ZooKeeper does for ACLs, and salted for users.
 
 An ACL holds "user:hash" and does not name the algorithm. The hash's length does not identify it
 either: SHA-256 and SHA3-256 have the same. An ensemble may therefore have several algorithms, and a
-password gives a client one identity for each.
+password gives a client one identity for each. The algorithms have their Java names.
+
+A user's password gives the *proven* identity "user:#number" instead, so the log never holds its
+unsalted hash. No hash has a `#`, so no other login can give that identity.
 
 Source: server/auth/DigestAuthenticationProvider.java (digestAlg).
 """
@@ -11,7 +14,9 @@ import hashlib
 import re
 from base64 import b64encode
 from collections.abc import Collection, Iterable
-from typing import Final
+from typing import Final, NamedTuple
+
+from coord.wire.records import Id
 
 Algorithms = tuple[str, ...]
 
@@ -35,6 +40,11 @@ _HASHLIB_NAMES: Final = {
 }
 _NOT_IN_JAVA: Final = ("RIPEMD160", "SM3")
 """ZooKeeper has them only with Bouncy Castle installed, so they are never guessed."""
+SALT_BYTES: Final = 16
+SALTED_BYTES: Final = SALT_BYTES + 32
+ROUNDS: Final = 1000
+"""Of PBKDF2: 0.5 ms, in the replica's loop. Passwords that coord makes are too long to guess."""
+PROVEN: Final = ":#"
 _is_base64: Final = re.compile(r"[A-Za-z0-9+/]+={0,2}").fullmatch
 
 
@@ -102,3 +112,32 @@ def lockout(sizes: Iterable[int], algorithms: Algorithms) -> str:
         f" {' and '.join(algorithms)}: no password matches those entries. To accept them, run"
         f" `coord settings --digest-algorithm {','.join((*algorithms, *lacking))}`"
     )
+
+
+class Proof(NamedTuple):
+    """What a replica keeps in memory of "user:password"."""
+
+    name: str
+    secret: bytes
+
+
+def proof_of(credential: bytes) -> Proof:
+    """Return the proof of "user:password"."""
+    name = credential[:1000].partition(b":")[0].decode(errors="replace")
+    return Proof(name, hashlib.sha256(credential).digest())
+
+
+def salted(proof: Proof, salt: bytes) -> bytes:
+    """Return what is stored of a user's password: a salt of SALT_BYTES, and the slow hash."""
+    return salt + hashlib.pbkdf2_hmac("sha256", proof.secret, salt, ROUNDS)
+
+
+def proven_id(name: str, number: int) -> Id:
+    """Return the identity of a user who has shown the password with this number."""
+    return Id("digest", f"{name}{PROVEN}{number}")
+
+
+def proven_in(who: Id) -> tuple[str, int]:
+    """Return the user and the password's number in a client's identity; ("", 0) if not proven."""
+    name, mark, number = (who.id or "").partition(PROVEN)
+    return (name, int(number)) if mark and who.scheme == "digest" else ("", 0)

@@ -15,10 +15,12 @@ from coord.jute import Vector
 from coord.state.passwords import (
     ALGORITHMS,
     DEFAULT_ALGORITHMS,
+    PROVEN,
     Algorithms,
     algorithms_of,
     digest_id,
     hash_size,
+    proven_in,
 )
 from coord.state.record import OPEN_ACL
 from coord.wire.errors import AuthFailed, InvalidAcl, MarshallingError
@@ -101,6 +103,8 @@ def _matches(who: Id, granted: Id) -> bool:
         return False
     if who.scheme == "ip" and who.id and granted.id:
         return _is_within(who.id, granted.id)
+    if name := proven_in(who)[0]:  # a user is a name, whatever hash the ACL has
+        return name == user_name(granted)
     return who.id == granted.id or who == SASL_SUPER
 
 
@@ -141,7 +145,7 @@ def fixed_acl(acl: bytes, identities: tuple[Id, ...], *, knows_sasl: bool = True
                     "an ACL with the scheme 'auth' needs a client that has logged in: log in first,"
                     " or name the users in the ACL"
                 )
-            fixed += [Acl(each.perms, who) for who in known]
+            fixed += [Acl(each.perms, _without_number(who)) for who in known]
         elif each.id.scheme in schemes and _is_valid(each.id):
             fixed.append(each)
         else:
@@ -159,6 +163,11 @@ def fixed_acl(acl: bytes, identities: tuple[Id, ...], *, knows_sasl: bool = True
             f" {len(fixed)} entries in {len(encoded)} bytes"
         )
     return encoded
+
+
+def _without_number(who: Id) -> Id:
+    name = proven_in(who)[0]
+    return Id(who.scheme, name + PROVEN) if name else who
 
 
 def _is_valid(who: Id) -> bool:
@@ -272,11 +281,21 @@ def gathered(identities: tuple[Id, ...], *shown: Id) -> tuple[Id, ...]:
     return everybody
 
 
+def with_login(identities: tuple[Id, ...], new: Id) -> tuple[Id, ...]:
+    """Add a verified identity. A user's login replaces all earlier ones with its name."""
+    name = proven_in(new)[0]
+    is_replaced = (
+        who == new or (who.scheme, user_name(who)) == ("digest", name) for who in identities
+    )
+    kept = [who for who, is_gone in zip(identities, is_replaced, strict=True) if not is_gone]
+    return (*kept, new)
+
+
 def claimed_users(identities: tuple[Id, ...], acl: bytes = OPEN_ACL) -> tuple[str, ...]:
     """Return the logins, as `digest:name`, that nothing proves.
 
     A `digest` login succeeds with any name and password. Only a hash that was stored before proves
-    the name: in the ACL of the znode, or as that of the super user.
+    the name: in the ACL of the znode, or as that of a user or the super user.
     """
     logins = [who for who in identities if who.scheme == "digest"]
     names = dict.fromkeys(map(user_name, logins))
@@ -284,7 +303,7 @@ def claimed_users(identities: tuple[Id, ...], acl: bytes = OPEN_ACL) -> tuple[st
     if SUPER in identities and len(names) == 1 and not others:
         return ()
     named = {each.id for each in jute.decode_all(AclList, acl).acls or ()} if logins else set()
-    proven = {user_name(who) for who in logins if who in named}
+    proven = {user_name(who) for who in logins if who in named or proven_in(who)[0]}
     return tuple(f"digest:{name}" for name in names if name not in proven)
 
 

@@ -3,21 +3,27 @@
 A session's attachment starts at 1 and rises each time a client resumes the session. Every write
 names its attachment, so writes from an older connection are refused.
 
-A *local* session is known to one replica only. If its client tries to resume it at another, the
-session is *barred*: it is over, and gets a row only so that its late writes are refused.
+A *barred* session can neither write nor be resumed, and keeps its ephemeral znodes until it
+expires. A session is barred when it loses a right. So is a *local* session, which only one replica
+knows, if its client tries to resume it at another.
 """
 
 import hmac
 from collections.abc import Iterator
 from struct import Struct
-from typing import Final
+from typing import Any, Final
 
+import attrs
+
+from coord import jute
 from coord.frozen import frozen
+from coord.jute import Items, Long, Name
 from coord.state import rows
 from coord.state.store import Listing, Table
 from coord.state.tree import DataTree
 from coord.state.undeleted_ephemerals import Remains
 from coord.wire.errors import SessionExpired
+from coord.wire.records import Id
 
 PASSWORD_SIZE: Final = 16
 LOCAL_IDS: Final = range(1 << 61, 1 << 62)
@@ -34,6 +40,19 @@ class SessionRecord:
 
     attachment: int
     timeout_ms: int
+
+
+@frozen
+class Whereabouts:
+    """The rest of that row, from format level 11 on. What is not known is empty, or 0."""
+
+    address: Name = ""
+    """The host:port from which the session has connected last."""
+    host: Name = ""
+    pid: Long = 0
+    """These two are the client's own words."""
+    logins: Items[Id] = ()
+    """The verified identities that the session has shown since the first user or grant."""
 
 
 def password_of(password_key: bytes, session_id: int) -> bytes:
@@ -57,9 +76,12 @@ class SessionTable:
         self.attachments: dict[int, int] = {}
         self._timeouts_ms: dict[int, int] = {}
         self._barred: set[int] = set()
+        self._whereabouts: dict[int, bytes] = {}
         for key, value in tree.store.rows(Table.SESSIONS):
             session_id = rows.number_in(key)
-            attachment, self._timeouts_ms[session_id] = _VALUE.unpack(value[4:])
+            attachment, self._timeouts_ms[session_id] = _VALUE.unpack_from(value, 4)
+            if rest := value[4 + _VALUE.size :]:
+                self._whereabouts[session_id] = rest
             self.attachments[session_id] = attachment
             if attachment == BARRED:
                 self._barred.add(session_id)
@@ -92,6 +114,26 @@ class SessionTable:
             return None
         return SessionRecord(attachment, self._timeouts_ms[session_id])
 
+    def is_living(self, session_id: int) -> bool:
+        """Tell whether a session exists, and is not barred."""
+        return self.attachments.get(session_id, BARRED) != BARRED
+
+    def whereabouts(self, session_id: int) -> Whereabouts | None:
+        """Return what a session has recorded of itself, if anything."""
+        encoded = self._whereabouts.get(session_id)
+        return None if encoded is None else jute.decode_all(Whereabouts, encoded)
+
+    def logins(self, session_id: int) -> tuple[Id, ...]:
+        """Return the identities that a session has recorded."""
+        known = self.whereabouts(session_id)
+        return () if known is None else known.logins
+
+    def record(self, session_id: int, **changes: Any) -> None:
+        """Change fields of a session's `Whereabouts`."""
+        changed = attrs.evolve(self.whereabouts(session_id) or Whereabouts(), **changes)
+        self._whereabouts[session_id] = jute.encode(changed)
+        self._put(session_id, self.attachments[session_id], self._timeouts_ms[session_id])
+
     def open(self, timeout_ms: int) -> int:
         """Create a session and return its id."""
         self._tree.last_session += 1
@@ -103,7 +145,7 @@ class SessionTable:
         self._put(session_id, 1, timeout_ms)
 
     def bar(self, session_id: int, timeout_ms: int) -> None:
-        """Refuse further writes of a local session, until its row expires."""
+        """Refuse further writes and handshakes of a session, until it expires."""
         self._barred.add(session_id)
         self._put(session_id, BARRED, timeout_ms)
 
@@ -120,6 +162,7 @@ class SessionTable:
         del self.attachments[session_id]
         del self._timeouts_ms[session_id]
         self._barred.discard(session_id)
+        self._whereabouts.pop(session_id, None)
         self._tree.delete_row(Table.SESSIONS, rows.number_key(session_id))
 
     def ephemerals_left(self, session_id: int) -> Iterator[tuple[bytes, bytes]]:
@@ -155,4 +198,5 @@ class SessionTable:
         self.attachments[session_id] = attachment
         self._timeouts_ms[session_id] = timeout_ms
         key = rows.number_key(session_id)
-        self._tree.put_row(Table.SESSIONS, key, _VALUE.pack(attachment, timeout_ms))
+        value = _VALUE.pack(attachment, timeout_ms) + self._whereabouts.get(session_id, b"")
+        self._tree.put_row(Table.SESSIONS, key, value)

@@ -25,13 +25,14 @@ class Table(IntEnum):
     """The tables of rows beside the tree; keys have at most 204 bytes."""
 
     META = 0  # the state row, the genesis settings, the path key
-    SESSIONS = 1  # session id -> attachment, timeout
+    SESSIONS = 1  # session id -> attachment, timeout, whereabouts and logins
     EPHEMERALS = 2  # session id + hash of the parent + name -> path
     ORIGINS = 3  # replica id -> process start and number of its last applied write
     REAPABLE = 4  # due time + hash of the parent + name -> path
     DESCENDANTS = 5  # path (hashed when long) -> number of descendants below the children
     ENDING = 6  # id of an ended session -> key of its last deleted ephemeral znode
     UNCOUNTED = 7  # path of a quota still to be counted (hashed when long) -> its zxid, path
+    ACCESS = 8  # a user's name -> its passwords; hash of grantee and path -> a grant
 
 
 PATH_KEY: Final = b"path_key"

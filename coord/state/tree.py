@@ -265,6 +265,13 @@ class DataTree:
         self.replace(path, old, new)
         return new[-STAT_SIZE:]
 
+    def make_persistent(self, path: bytes, old: bytes) -> None:
+        """Keep a container or TTL node for good."""
+        if old[KIND_AT]:
+            self._unlist(path, old)
+            head = bytes(znode.CREATES_AT - KIND_AT)  # the kind and the time to live
+            self.replace(path, old, znode.sealed(path, head + old[znode.CREATES_AT :]))
+
     def replace(self, path: bytes, old: bytes, new: bytes) -> None:
         """Put a record and update the digest, but none of the counters."""
         undo = self._undo

@@ -46,12 +46,30 @@ class OpCode(enum.IntEnum):
     PLACE = 1003
     CHANGES = 1004
     HISTORY = 1005
+    INTRODUCE = 1006
+    WHEREABOUTS = 1007
+    CHANGE_USER = 1008
+    USERS = 1009
 
 
 ABILITIES_PATH = "/zookeeper/abilities/"
 """A replica answers a getData of this path with ABILITIES. No znode can have the path."""
 ABILITIES = ("changes", "history")
 """What a replica can do beyond ZooKeeper and the releases that answer NoNode there."""
+NEWER_ABILITIES = ("whereabouts", "users")
+"""It names these too once all members know them, and then ACCESS with its mode: "access=open"."""
+ACCESS = "access="
+
+
+class UserAction(enum.IntEnum):
+    """What a `ChangeUserRequest` does."""
+
+    ADD = 1
+    REMOVE = 2
+    GRANT = 3
+    REVOKE = 4
+    ADD_PASSWORD = 5
+    DROP_OLD_PASSWORDS = 6
 
 
 class Xid(enum.IntEnum):

@@ -46,6 +46,10 @@ EXCHANGES: dict[OpCode, tuple[type[Any], type[Any] | None]] = {
     OpCode.PLACE: (r.PlaceRequest, None),
     OpCode.CHANGES: (r.ChangesRequest, r.ChangesReply),
     OpCode.HISTORY: (r.HistoryRequest, r.BackupReply),
+    OpCode.INTRODUCE: (r.IntroduceRequest, None),
+    OpCode.WHEREABOUTS: (r.WhereaboutsRequest, r.WhereaboutsReply),
+    OpCode.CHANGE_USER: (r.ChangeUserRequest, r.ChangeUserReply),
+    OpCode.USERS: (r.UsersRequest, r.UsersReply),
 }
 """Op code -> (request, reply). The reply is None if it has no body."""
 

@@ -374,6 +374,79 @@ class CloseSessionRequest:
 
 
 @frozen
+class IntroduceRequest:
+    """Tell coord's replicas which process has this session."""
+
+    host: Name
+    pid: Long
+
+
+@frozen
+class WhereaboutsRequest:
+    """Ask a replica of coord where the owner of an ephemeral znode runs."""
+
+    path: Name
+
+
+@frozen
+class WhereaboutsReply:
+    """Answers `WhereaboutsRequest`. What is not known is empty, or 0."""
+
+    address: Name
+    """The host:port from which the session has connected last."""
+    host: Name
+    pid: Long
+    """These two are the client's own words."""
+
+
+@frozen
+class ChangeUserRequest:
+    """Change a user, or the grants of a user, an `x509:` or `sasl:` identity, or `anyone`."""
+
+    action: Int
+    """A `UserAction`."""
+    name: Name
+    hashed: Bytes
+    """A new password, as `coord.state.passwords.salted` returns it."""
+    reads: Name
+    writes: Name
+    """Paths, with a newline between two."""
+
+
+@frozen
+class ChangeUserReply:
+    """Answers `ChangeUserRequest`."""
+
+    refusal: Name
+    """Why the change was refused; "" if it was not."""
+
+
+@frozen
+class UsersRequest:
+    """Ask for all users and grants: no body."""
+
+
+@frozen
+class GranteeTold:
+    """A user, an identity or `anyone` in a `UsersReply`."""
+
+    name: Name
+    passwords: Int
+    """How many work; 0 if this is not a user."""
+    reads: Items[Name]
+    writes: Items[Name]
+
+
+@frozen
+class UsersReply:
+    """Answers `UsersRequest`."""
+
+    access: Name
+    """"open", "warn" or "closed"."""
+    grantees: Items[GranteeTold]
+
+
+@frozen
 class ReconfigRequest:
     """Change the members of the ensemble; answered with `GetDataReply`."""
 

@@ -37,7 +37,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from coord import jute
-from coord.operations.batch import encode_operation, encode_request, operation_head, overtaken
+from coord.operations.batch import overtaken
 from coord.operations.context import Caller
 from coord.operations.machine import StateMachine
 from coord.operations.request_fields import BODY_AT
@@ -45,7 +45,7 @@ from coord.operations.sessions import Attached, AttachRequest, ExpireRequest, In
 from coord.operations.table import LAYOUTS
 from coord.replica.clients.connections import Connection, InFlightRequest, SessionActivity, host_of
 from coord.replica.clients.leases import ReplicaLease
-from coord.replica.clients.local_sessions import LocalSessions, is_withdrawn
+from coord.replica.clients.local_sessions import LocalSessions, for_connection, is_withdrawn
 from coord.replica.clients.memory_budget import BACKLOG_BYTES
 from coord.replica.clients.origin import Origin, internal_operation
 from coord.replica.clients.refusal_log import RefusalLog
@@ -200,8 +200,7 @@ class Admission:
         attach = InFlightRequest(connection, 0, ATTACH, now_ms, 0)
         connection.add(attach)
         connection.resume(request.session_id)
-        head = operation_head(request.session_id, 0, ())
-        self._origin.add(encode_operation(head, encode_request(ATTACH, jute.encode(body))), attach)
+        self._origin.add(for_connection(connection, request.session_id, ATTACH, body), attach)
 
     def attach_applied(
         self, connection: Connection, zxid: int, error: int, body: bytes, now_ms: int

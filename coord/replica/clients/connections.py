@@ -15,7 +15,16 @@ from librt.strings import read_i32_be
 
 from coord.operations.batch import operation_head
 from coord.operations.context import Caller
-from coord.replica.clients.outbox import FINISH_MS, NOWHERE, Outbox, SlicedReply, Transport
+from coord.operations.grant_checks import rights_of
+from coord.replica.clients.outbox import (
+    FINISH_MS,
+    NOWHERE,
+    NeededGrant,
+    Outbox,
+    SlicedReply,
+    Transport,
+)
+from coord.state.sessions import BARRED
 from coord.wire.connection import ServerConnection, ServerEvent
 from coord.wire.frames import FRAME_BYTES_MAX, encode_reply
 from coord.wire.numbers import OpCode
@@ -37,6 +46,10 @@ KEPT_PAUSE_BYTES: Final = 64 << 10
 
 GREETING_MS: Final = 10_000
 """A connection that has not asked for a session by then is cut, as in ZooKeeper."""
+LOST_WATCH: Final = (
+    "its session is barred, because no grant allows one of its watches; `coord user list` shows the"
+    " grants"
+)
 CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
 _SET_WATCHES: Final = frozenset((int(OpCode.SET_WATCHES), int(OpCode.SET_WATCHES2)))
 
@@ -85,7 +98,7 @@ class Connection(Outbox):
         self.longest_write = 0
         """The longest queued write: a read behind it may find that much data."""
         self.sync: InFlightRequest | None = None
-        """The unanswered sync in the queue; all requests behind it are parked."""
+        """The unanswered sync in the queue, or a login that waits; later requests are parked."""
         self.parking = False
         self.parked: deque[bytes] = deque()
         """The parked requests; they count in `queue_bytes`."""
@@ -114,6 +127,10 @@ class Connection(Outbox):
         """Local: only this replica knows the session. For read-only service see `admission`."""
         self.releases_on_crash = False
         """Whether an orderly close by the client ends the session: see `release_on_crash`."""
+        self.is_barred = False
+        """Whether the session has lost a right, and is barred when the connection closes."""
+        self.introduction = b""
+        """The INTRODUCE of a local session, which counts only after its upgrade."""
         self.head = b""
         """The bytes that begin each of its writes in the log: session, attachment, identities."""
         self.lease_lost_ms = -1
@@ -154,6 +171,25 @@ class Connection(Outbox):
         self.catch_up()
         self.identities = self.caller.identities
         self.head = operation_head(self.session_id, self.attachment, self.identities)
+
+    def introduce(self, request: bytes) -> None:
+        """Keep the INTRODUCE of a local session."""
+        self.introduction = request
+
+    def keeps_right(self, grant: NeededGrant) -> bool:
+        """Tell whether the client may still get an event; if not, bar it: no watch stays silent."""
+        access = grant.access
+        if access.serves(rights_of(access, self.caller), grant.path, grant.right):
+            return True
+        self.bar()
+        return False
+
+    def bar(self, fault: str = LOST_WATCH) -> None:
+        """Answer nothing more, and close; the session is barred then (`barring`)."""
+        if not self.ending:
+            self.is_barred = True
+            self.drop_parked()
+            self.finish(fault)
 
     def admit_to_read(self, now_ms: int) -> None:
         """Serve the client read-only."""
@@ -210,6 +246,10 @@ class Connection(Outbox):
         """Set the reply of that request; the later ones need wait no longer."""
         request.answer = error, body
         self.sync = None
+
+    def await_login(self, login: InFlightRequest | None) -> None:
+        """Keep the parked requests parked while a login waits; None: the wait is over."""
+        self.sync = login
 
     def send_replies(self, zxid: int) -> bool:
         """Send the known replies at the head of the queue; return whether a read is next.
@@ -400,7 +440,8 @@ class SessionActivity:
     def attach(self, session_id: int, attachment: int) -> None:
         """Note a session's new attachment, and cut its older connection."""
         self.attached.add(session_id)
-        self.heard.discard(session_id)
+        if attachment != BARRED:  # else its last ping must still reach the leader
+            self.heard.discard(session_id)
         connection = self.connections.get(session_id)
         if connection is None:
             return

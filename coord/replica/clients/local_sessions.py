@@ -23,15 +23,17 @@ Source: org/apache/zookeeper/server/quorum: UpgradeableSessionTracker, QuorumZoo
 import hmac
 from typing import Final
 
+from coord import jute
 from coord.frozen import define
+from coord.operations.batch import encode_operation, encode_request, operation_head
 from coord.operations.machine import StateMachine
-from coord.operations.sessions import Attached, Internal, UpgradeRequest
+from coord.operations.sessions import ADDRESS, Attached, Internal, UpgradeRequest
 from coord.replica.clients.connections import Connection, InFlightRequest
 from coord.replica.clients.origin import Origin
 from coord.state.genesis import LOCAL_SESSIONS_LEVEL
 from coord.state.sessions import LOCAL_IDS, password_of
 from coord.wire.opcodes import OpCode
-from coord.wire.records import ConnectRequest
+from coord.wire.records import ConnectRequest, Id
 
 OFF: Final = "off"
 UPGRADE: Final = "upgrade"
@@ -39,6 +41,7 @@ KEEP: Final = "keep"
 MODES: Final = (OFF, UPGRADE, KEEP)
 """OFF: no session is local. UPGRADE: until it owns a znode. KEEP: for good; it may own nothing."""
 
+INTRODUCTION_BYTES_MAX: Final = 300
 LOOK_EVERY_MS: Final = 1000
 AWAY_MS: Final = 2 * LOOK_EVERY_MS
 """A longer gap between two checks means that the replica was paused or had no lease (rule 1)."""
@@ -116,8 +119,17 @@ class LocalSessions:
             return
         self.end(connection.session_id)
         request = UpgradeRequest(connection.session_id, connection.timeout_ms)
-        self._origin.submit(Internal.UPGRADE, request)
+        self._origin.add(for_connection(connection, 0, Internal.UPGRADE, request), None)
         connection.upgrade()
+        if connection.introduction:
+            self._origin.add(encode_operation(connection.head, connection.introduction), None)
+
+    def take(self, connection: Connection, opcode: int, frame: bytes) -> None:
+        """Carry out a closeSession or an INTRODUCE, for which a local session needs no write."""
+        if opcode == OpCode.CLOSE_SESSION:
+            self.end(connection.session_id)
+        elif len(frame) <= INTRODUCTION_BYTES_MAX:
+            connection.introduce(frame[4:])
 
     def closed(self, connection: Connection) -> None:
         """Forget a closed connection; its session lives until its timeout."""
@@ -148,6 +160,12 @@ class LocalSessions:
                 over.append(session_id)
         for session_id in over:
             self._known.pop(session_id).cut()
+
+
+def for_connection(connection: Connection, session_id: int, opcode: int, request: object) -> bytes:
+    """Encode an ATTACH or an UPGRADE, with the client's address."""
+    head = operation_head(session_id, 0, (Id(ADDRESS, connection.address),))
+    return encode_operation(head, encode_request(opcode, jute.encode(request)))
 
 
 def is_withdrawn(request: InFlightRequest) -> bool:

@@ -17,6 +17,7 @@ from operator import attrgetter
 from typing import Any, Final, Protocol
 
 from coord.operations.slices import Slices
+from coord.state.access import AccessTable
 from coord.state.permissions import may_read
 from coord.state.record import OPEN_ACL
 from coord.wire.errors import ZooKeeperError
@@ -87,10 +88,21 @@ class SlicedReply:
         self.parts: list[bytes] | None = None
 
 
+class NeededGrant:
+    """The right that an event needs."""
+
+    def __init__(self, access: AccessTable, path: bytes, right: int) -> None:
+        self.access, self.path, self.right = access, path, right
+
+
 class WatchEvent:
     """The notification of one change, and the ACL that says who may get it."""
 
-    def __init__(self, number: int, frame: bytes, acl: bytes) -> None:
+    def __init__(
+        self, number: int, frame: bytes, acl: bytes, grant: NeededGrant | None = None
+    ) -> None:
+        self.grant = grant
+        """None while there are no users and grants."""
         self.number = number
         self.frame = frame
         self.acl = acl
@@ -175,8 +187,14 @@ class Outbox:
         """Write an event if the client may read the znode; once, even if several watches match."""
         if event.number > self.notified:
             self.notified = event.number
+            if event.grant is not None and not self.keeps_right(event.grant):
+                return
             if event.acl == OPEN_ACL or may_read(event.acl, self.identities):
                 self.write(event.frame)
+
+    def keeps_right(self, grant: NeededGrant) -> bool:  # noqa: ARG002
+        """Tell whether the client may still get an event. Without a session it has no watches."""
+        return False
 
     def follow(self, feed: EventFeed) -> None:
         """Subscribe to the events that are added to a feed from now on."""

@@ -22,7 +22,10 @@ NO_LEADER: Final = (
 class RefusalLog:
     """The recent refusals of one replica."""
 
-    def __init__(self, warn: Callable[[str], None], clock: Callable[[], int]) -> None:
+    def __init__(
+        self, warn: Callable[[str], None], clock: Callable[[], int], lines_max: int = LINES_MAX
+    ) -> None:
+        self._lines_max = lines_max
         self._warn = warn
         self._clock = clock
         self.count = 0
@@ -54,7 +57,7 @@ class RefusalLog:
         while seen_ms and now_ms - next(iter(seen_ms.values())) > SAID_AGAIN_MS:
             del seen_ms[next(iter(seen_ms))]
         is_known = seen_ms.pop(key, None) is not None
-        if not is_known and len(seen_ms) >= LINES_MAX:
+        if not is_known and len(seen_ms) >= self._lines_max:
             self._left_out += 1
             return
         seen_ms[key] = now_ms

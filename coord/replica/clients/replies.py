@@ -10,8 +10,9 @@ from typing import Final
 from coord.operations.context import Audience
 from coord.replica.clients.admission import ATTACH
 from coord.replica.clients.connections import Connection, InFlightRequest
-from coord.replica.clients.outbox import Outbox
+from coord.replica.clients.outbox import NeededGrant, Outbox
 from coord.replica.clients.requests import Clients
+from coord.state.access import TO_EXIST, TO_READ
 from coord.wire.frames import encode_notification, encode_reply
 from coord.wire.numbers import EventType, OpCode, WatcherType
 from coord.wire.requests import BELL
@@ -47,7 +48,11 @@ class Replies(Audience):
         if not self._watches.count:
             return
         if groups := self._watches.trigger(event, path):
-            self._clients.back_pressure.fan_out.tell(groups, event, path, zxid, acl)
+            access, grant = self._clients.machine.access, None
+            if access.is_used:
+                right = TO_READ if event == NODE_CHILDREN_CHANGED else TO_EXIST
+                grant = NeededGrant(access, path, right)
+            self._clients.back_pressure.fan_out.tell(groups, event, path, zxid, acl, grant)
         if self._clients.machine.recent.has_readers and event != NODE_CHILDREN_CHANGED:
             self._ring(BELL_PREFIX + path, zxid)
 
@@ -115,7 +120,7 @@ class Replies(Audience):
             return
         elif request.opcode == ATTACH:
             if self._admission.attach_applied(connection, zxid, error, body, clients.now_ms):
-                clients.received(connection, b"")
+                clients.begin(connection)
         elif error == SESSION_MOVED:
             connection.abort()
         else:

@@ -36,8 +36,10 @@ from coord.operations.table import ANSWERS, LAYOUTS, takes_room, wants_owner
 from coord.replica.audit import Audit, entries
 from coord.replica.clients.admission import Admission
 from coord.replica.clients.back_pressure import PORTION_BYTES, BackPressure
+from coord.replica.clients.barring import Barring
 from coord.replica.clients.connections import Connection, InFlightRequest, SessionActivity, host_of
 from coord.replica.clients.leases import ReadBarriers, ReplicaLease
+from coord.replica.clients.logins import Logins
 from coord.replica.clients.memory_budget import (
     GROWTH,
     SHORT_BYTES_MAX,
@@ -55,7 +57,7 @@ from coord.replica.driver_interface import ClientLimits
 from coord.replica.measurements import Latency, RequestCounts
 from coord.state.genesis import CONFIG_PATH
 from coord.wire.connection import Command, ServerEvent
-from coord.wire.errors import DISK_FULL_ZXID, BadArguments, QuotaExceeded, ZooKeeperError
+from coord.wire.errors import DISK_FULL_ZXID, BadArguments, NoAuth, QuotaExceeded, ZooKeeperError
 from coord.wire.frames import FrameError, encode_reply
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, Id
@@ -74,6 +76,7 @@ EXISTS: Final = int(OpCode.EXISTS)
 AUTH: Final = int(OpCode.AUTH)
 SASL: Final = int(OpCode.SASL)
 CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
+INTRODUCE: Final = int(OpCode.INTRODUCE)
 SET_WATCHES: Final = frozenset((OpCode.SET_WATCHES, OpCode.SET_WATCHES2))
 WRITES: Final = frozenset(LAYOUTS)
 
@@ -139,6 +142,8 @@ class Clients:
         self.commands = CommandQueue(self.back_pressure.sliced)
         self.pending_changes = PendingChanges()
         self.endings = Endings()
+        self.logins = logins = Logins(origin, warn, clock)
+        self.barring = Barring(self.connections, origin, self.admission.local, logins, refusals)
 
         self.now_ms = self._next_check_ms = 0
         self._asked_ms = 0
@@ -164,6 +169,7 @@ class Clients:
         self.connections.discard(connection)
         if connection.fault:
             self.refusal_log.say(connection.address, connection.fault)
+        self.barring.closed(connection)
         connection.let_go()
         self.endings.closed(connection)
         self.admission.closed(connection, self.machine)
@@ -216,12 +222,21 @@ class Clients:
         elif isinstance(event, ConnectRequest) and self.admission.connect(
             connection, event, self.machine, self.now_ms
         ):
-            self.received(connection, b"")
+            self.begin(connection)
+
+    def begin(self, connection: Connection) -> None:
+        """Serve a client that has just got its session."""
+        self.logins.record(connection, self.machine)
+        self.received(connection, b"")
 
     def _request(self, connection: Connection, frame: bytes) -> None:
         xid: int = read_i32_be(frame, 0)
         opcode: int = read_i32_be(frame, OPCODE_AT)
-        if connection.parking and opcode != PING and opcode != AUTH:
+        if (
+            connection.parking
+            and opcode != PING
+            and (opcode != AUTH or self.machine.access.is_used)
+        ):
             connection.park(frame)
             return
         if connection.is_read_only and self.admission.answer_reader(
@@ -271,8 +286,8 @@ class Clients:
         except ZooKeeperError as error:
             self._log_misuse(connection, opcode, frame, error)
             self._reply_error(connection, xid, opcode, error.code)
-            if opcode in SET_WATCHES and error.code == QuotaExceeded.code:
-                _close_without_watches(connection)
+            if opcode in SET_WATCHES:
+                _close_without_watches(connection, error)
             return
         if not isinstance(body, bytes):
             if opcode in SET_WATCHES:
@@ -309,6 +324,7 @@ class Clients:
                 return
             if connection.is_local and wants_owner(opcode, frame):
                 self.admission.local.upgrade(connection)
+                self.logins.record(connection, self.machine)
         except ZooKeeperError as error:
             self._log_misuse(connection, opcode, frame, error)
             if not queue:
@@ -318,11 +334,11 @@ class Clients:
             connection.add(request)
             return
         connection.add(request)
-        if connection.is_local and opcode == CLOSE_SESSION:
-            self.admission.local.end(connection.session_id)
+        if connection.is_local and opcode in (CLOSE_SESSION, INTRODUCE):
+            self.admission.local.take(connection, opcode, frame)
             self.answer(request, 0)
             return
-        if self._audit is not None:
+        if self._audit is not None and opcode != INTRODUCE:
             request.audited = frame
         self.origin.add(encode_operation(connection.head, frame[4:]), request)
 
@@ -343,15 +359,24 @@ class Clients:
             self.pending_changes.add(request, body)
 
     def _authenticate(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
+        is_checked = opcode == AUTH and self.machine.access.is_used
+        if is_checked and self.logins.must_wait(connection, frame, self.machine):
+            self.back_pressure.park(connection, frame)
+            connection.await_login(InFlightRequest(connection, xid, opcode, self.now_ms, 0))
+            return
         try:
             body = self._whole_answer(connection, opcode, frame)
         except ZooKeeperError as error:
-            self.refusal_log.say(connection.address, str(error))
+            if reason := str(error):  # `Refusals` has the lines about users
+                self.refusal_log.say(connection.address, reason)
             connection.write(encode_reply(xid, 0, error.code, NO_TOKEN if opcode == SASL else b""))
             if error.code != MARSHALLING_ERROR:
                 connection.finish()
             return
+        finally:
+            self.logins.judged(connection.caller)
         connection.identify()
+        self.logins.record(connection, self.machine)
         connection.write(encode_reply(xid, 0, 0, body))
 
     def _has_authenticated(self, connection: Connection) -> bool:
@@ -477,7 +502,9 @@ class Clients:
 
     @property
     def are_waiting(self) -> bool:
-        """Whether a client waits for its session or for its turn, or a dead one for its expiry."""
+        """Whether a client waits for its session or for its turn, or a session for its end."""
+        if self.machine.access.is_used and self.barring.has_work(self.machine):
+            return True
         return bool(self.back_pressure.waiting or self._unadmitted or self._crashed)
 
     @property
@@ -490,7 +517,11 @@ class Clients:
         now_ms = self.now_ms
         for connection, greeting in self.admission.tick(self.machine, self.connections, now_ms):
             if self.admission.admit(connection, greeting, self.machine, now_ms):
-                self.received(connection, b"")
+                self.begin(connection)
+        for connection in self.logins.due():
+            connection.await_login(None)
+            self._begin_parked(connection)
+        self.logins.log_refusals(self.machine)
         for request, body in self.pending_changes.due(now_ms):
             self._answer_sync(request, 0, body)
             if not request.connection.ending:
@@ -548,14 +579,17 @@ def _is_unknown(opcode: int, error: int) -> bool:
 def _closing_if_refused(connection: Connection, slices: Slices) -> Slices:
     try:
         return (yield from slices)
-    except QuotaExceeded:
-        _close_without_watches(connection)
+    except ZooKeeperError as error:
+        _close_without_watches(connection, error)
         raise
 
 
-def _close_without_watches(connection: Connection) -> None:
+def _close_without_watches(connection: Connection, error: ZooKeeperError) -> None:
     """Close the connection: clients ignore a setWatches error, and would await events in vain."""
-    connection.finish(
-        "after reconnecting, it restores more watches than one connection may have; it should"
-        " watch fewer paths"
-    )
+    if isinstance(error, NoAuth):
+        connection.bar()
+    elif isinstance(error, QuotaExceeded):
+        connection.finish(
+            "after reconnecting, it restores more watches than one connection may have; it should"
+            " watch fewer paths"
+        )

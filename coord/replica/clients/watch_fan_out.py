@@ -12,7 +12,7 @@ Rules:
 
 from typing import Final
 
-from coord.replica.clients.outbox import EventFeed, Outbox, WatchEvent
+from coord.replica.clients.outbox import EventFeed, NeededGrant, Outbox, WatchEvent
 from coord.state.watches import WatcherGroup
 from coord.wire.frames import encode_notification
 
@@ -43,11 +43,17 @@ class FanOut:
         self._next_pass: dict[Outbox, None] = {}
 
     def tell(
-        self, groups: list[WatcherGroup], event: int, path: bytes, zxid: int, acl: bytes
+        self,
+        groups: list[WatcherGroup],
+        event: int,
+        path: bytes,
+        zxid: int,
+        acl: bytes,
+        grant: NeededGrant | None = None,
     ) -> None:
-        """Notify each watcher in these groups once, if the ACL lets it read."""
+        """Notify each watcher in these groups once, if the ACL and its grants let it read."""
         self._numbered += 1
-        told = WatchEvent(self._numbered, encode_notification(event, path, zxid), acl)
+        told = WatchEvent(self._numbered, encode_notification(event, path, zxid), acl, grant)
         for group in groups:
             if group.is_large:
                 self._add(group, told)

@@ -1,0 +1,148 @@
+"""Checks each request against the grants, before its operation runs and checks the ACL.
+
+Each row of `table` names a `Grant`. `Rights.allow` decides; this module finds the request's path,
+and adds the rules by which a team needs nothing but its grant:
+
+1. A create of a znode on the way to a grant fails with NodeExists, which `ensure_path` expects.
+2. The reports of a configuration on the way to a grant do not exist. `coord config` asks for them.
+3. A client that may read a configuration may report: it may create the empty folder of the reports,
+   and create, change and delete its own ephemeral znodes there.
+
+While access is `warn`, a request without its grant is counted, and served.
+"""
+
+from enum import IntEnum
+from typing import Final
+
+from coord.operations.context import Caller, Context, ReadView
+from coord.operations.request_fields import BODY_AT, Fields, first_path
+from coord.state import record as znode
+from coord.state.access import REPORTS, TO_EXIST, TO_READ, TO_WRITE, AccessTable, Rights
+from coord.state.paths import ROOT, last_slash
+from coord.state.watches import WatchKind
+from coord.wire.errors import NoAuth, NodeExists, NoNode
+from coord.wire.numbers import CreateFlag, OpCode
+from coord.wire.requests import BELL
+
+
+class Grant(IntEnum):
+    """What a request needs while access is closed."""
+
+    NONE = 0
+    """It concerns only the client's own session, or a replica has proposed it."""
+    EXIST = TO_EXIST
+    READ = TO_READ
+    WRITE = TO_WRITE
+    """These three are rights on the path with which the request begins."""
+    EACH_PART = 5
+    """The operation checks each of its paths."""
+    ENSEMBLE = 6
+    """The operation checks the right to write /zookeeper/config."""
+    SUPER = 7
+    """The operation serves only a super user."""
+
+
+_CREATES: Final = frozenset(
+    map(int, (OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.CREATE_TTL))
+)
+_SEQUENTIAL: Final = frozenset(int(each) for each in CreateFlag if "SEQUENTIAL" in each.name)
+_EPHEMERAL: Final = (CreateFlag.EPHEMERAL, CreateFlag.EPHEMERAL_SEQUENTIAL)
+_ANY_NUMBER: Final = b"\0"
+"""Stands for the number of a sequential znode. No grant has it in its path."""
+_LENGTH_BYTES: Final = 4
+_BELL: Final = BELL.encode()
+
+
+def check_write(context: Context, grant: int, opcode: int, fields: Fields) -> None:
+    """Raise NoAuth, or NodeExists by rule 1, unless the writer has the grant."""
+    access = context.access
+    rights = access.rights_in(context.identities)
+    if rights.is_stale:
+        raise NoAuth
+    if access.is_open or not TO_EXIST <= grant <= TO_WRITE:
+        return
+    path: bytes = fields[0]
+    is_create = opcode in _CREATES
+    named = path + _ANY_NUMBER if is_create and fields[3] in _SEQUENTIAL else path
+    if rights.allow(named, grant) or _is_reporting(context, rights, named, opcode, fields):
+        return
+    is_there = is_create and rights.allow(named, TO_EXIST) and context.tree.node(named or ROOT)
+    if not is_there and context.origin == context.refusals.replica:
+        context.refusals.lacks_grant(access, rights, path, grant)
+    if access.is_closed:
+        raise NodeExists if is_there else NoAuth
+
+
+def _is_reporting(
+    context: Context, rights: Rights, path: bytes, opcode: int, fields: Fields
+) -> bool:
+    """Tell whether rule 3 allows a write."""
+    is_plain_create = opcode in (OpCode.CREATE, OpCode.CREATE2)
+    if _is_report_folder(path):
+        is_create = is_plain_create or opcode == OpCode.CREATE_CONTAINER
+        is_folder = is_create and len(fields[1]) == _LENGTH_BYTES and fields[3] not in _EPHEMERAL
+        return is_folder and rights.allow(path, TO_READ)
+    if not may_own(rights, path):
+        return False
+    if opcode in (OpCode.SET_DATA, OpCode.DELETE):
+        record = context.tree.node(path)
+        return record is None or znode.owner_of(record) == context.session_id
+    return is_plain_create and fields[3] in _EPHEMERAL
+
+
+def _is_report_folder(path: bytes) -> bool:
+    is_beside_a_znode = path.endswith(REPORTS) and not path.endswith(ROOT + REPORTS)
+    return is_beside_a_znode and REPORTS + ROOT not in path
+
+
+def may_own(rights: Rights, path: bytes) -> bool:
+    """Tell whether the grants allow an ephemeral znode."""
+    is_report = _is_report_folder(path[: last_slash(path)])
+    return rights.allow(path, TO_READ if is_report else TO_WRITE)
+
+
+def right_to_watch(path: bytes, kinds: int) -> tuple[bytes, int]:
+    """Return the path and the right that a watch needs; `kinds` are the bits of `WatchKind`."""
+    if path.startswith(_BELL):
+        return path[len(_BELL) :] or ROOT, TO_READ
+    return path, TO_EXIST if kinds == WatchKind.DATA else TO_READ
+
+
+def check_read(view: ReadView, caller: Caller, grant: int, frame: bytes) -> None:
+    """Raise NoAuth, or NoNode by rule 2, unless the reader has the grant."""
+    access = view.access_table
+    rights = rights_of(access, caller)
+    if rights.is_stale:
+        raise NoAuth
+    if access.is_open or not TO_EXIST <= grant <= TO_WRITE:
+        return
+    path = first_path(frame, BODY_AT)
+    if rights.allow(path, grant):
+        return
+    is_plain_exists = grant == TO_EXIST and frame[BODY_AT + _LENGTH_BYTES + len(path) :] == b"\0"
+    if is_plain_exists and path.endswith(REPORTS) and rights.is_on_the_way(path[: -len(REPORTS)]):
+        if access.is_closed:
+            raise NoNode
+        return
+    require_grant(view, caller, path, grant)
+
+
+def require_grant(view: ReadView, caller: Caller, path: bytes, right: int) -> None:
+    """Raise NoAuth if access is closed, and the grants do not give a caller the right."""
+    access = view.access_table
+    if access.is_open:
+        return
+    rights = rights_of(access, caller)
+    if not rights.allow(path, right):
+        view.refusals.lacks_grant(access, rights, path, right)
+        if access.is_closed:
+            raise NoAuth
+
+
+def rights_of(access: AccessTable, caller: Caller) -> Rights:
+    """Return what a connection may do now."""
+    rights = caller.rights
+    identities = caller.identities
+    if rights is None or rights.version != access.version or rights.identities is not identities:
+        rights = caller.rights = access.rights_of(identities)
+    return rights

@@ -1,0 +1,261 @@
+"""The super user changes and lists users and grants.
+
+A change is a write, so every replica makes it at the same place in the log. Its reply carries the
+reason for a refusal. A change that is sent again after a lost reply does no harm.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from coord import jute
+from coord.frozen import frozen
+from coord.operations import nodes
+from coord.operations.context import Caller, Context, ReadView
+from coord.operations.request_fields import Fields
+from coord.state.access import (
+    CERTIFIED,
+    EVERYBODY,
+    PATH_BYTES_MAX,
+    TO_READ,
+    TO_WRITE,
+    AccessTable,
+    Password,
+    ancestors_of,
+)
+from coord.state.passwords import SALTED_BYTES
+from coord.state.paths import is_path
+from coord.state.permissions import SUPER, identities_of
+from coord.state.record import KIND_AT, OPEN_ACL, NodeKind
+from coord.wire.errors import MarshallingError, NoAuth, QuotaExceeded
+from coord.wire.numbers import CreateFlag, Permission, UserAction
+from coord.wire.requests import ChangeUserReply, GranteeTold, UsersReply
+
+USERS_MAX: Final = 2_000
+GRANTS_MAX: Final = 20_000
+"""Every replica keeps them in memory, and reads them at its start."""
+PASSWORDS_MAX: Final = 4
+"""Of one user. A wrong guess costs a slow hash for each."""
+PATHS_MAX: Final = 1000
+"""In one change, counting the ancestors, which it may have to create."""
+NAME_BYTES_MAX: Final = 128
+IDENTITY_BYTES_MAX: Final = 512
+_NO_DATA: Final = bytes(4)
+
+
+class _RefusedError(Exception):
+    """Says why a change is not made."""
+
+
+@frozen
+class _Change:
+    name: str
+    hashed: bytes
+    rights: dict[bytes, int]
+
+
+def change_user(context: Context, _needs: int, fields: Fields) -> bytes:
+    """Carry out a `ChangeUserRequest`."""
+    if SUPER not in identities_of(context.identities):
+        raise NoAuth
+    action, name, hashed, reads, writes = fields
+    if action not in _ACTIONS:
+        raise MarshallingError(f"a change of a user has the unknown action {action}")
+    try:
+        _ACTIONS[action](context, _Change(name.decode(), hashed, _rights_in(reads, writes)))
+    except UnicodeDecodeError as error:
+        raise MarshallingError(str(error)) from None
+    except _RefusedError as refused:
+        return jute.encode(ChangeUserReply(str(refused)))
+    return jute.encode(ChangeUserReply(""))
+
+
+def _rights_in(reads: bytes, writes: bytes) -> dict[bytes, int]:
+    if reads.count(b"/") + writes.count(b"/") > PATHS_MAX or len(reads + writes) > 1 << 18:
+        raise _RefusedError(
+            f"one command may name {PATHS_MAX} paths at most, counting their ancestors: use several"
+        )
+    rights: dict[bytes, int] = {}
+    for right, paths in ((TO_READ, reads), (TO_WRITE, writes)):
+        for path in paths.split(b"\n") if paths else ():
+            if len(path) > PATH_BYTES_MAX or not is_path(path):
+                raise _RefusedError(
+                    f"{path[:100].decode(errors='replace')!r} is not the path of a znode, or has"
+                    f" over {PATH_BYTES_MAX} bytes: write it as /teams/shop"
+                )
+            rights[path] = rights.get(path, 0) | right
+    return rights
+
+
+def _add(context: Context, change: _Change) -> None:
+    access, name = context.access, change.name
+    if [each.hashed for each in access.passwords.get(name, ())] == [change.hashed]:
+        return
+    _require_new_name(context, name)
+    if len(access.passwords) >= USERS_MAX:
+        raise _RefusedError(
+            f"an ensemble may have {USERS_MAX} users at most: remove one, or let programs share one"
+        )
+    password = _password(context, change)
+    _put_grants(context, change)
+    access.put_user(name, (password,))
+
+
+def _require_new_name(context: Context, name: str) -> None:
+    super_user = (context.settings.super_digest or "").partition(":")[0]
+    if name in context.access.passwords:
+        raise _RefusedError(
+            f"the user {name} exists already: change it with `coord user grant` or `coord user"
+            " passwd`"
+        )
+    if name in (EVERYBODY, "super", super_user) and name:
+        raise _RefusedError(f"the name {name} is reserved: choose another")
+    if (
+        not name.isprintable()
+        or {":", " "} & {*name}
+        or not 0 < len(name.encode()) <= NAME_BYTES_MAX
+    ):
+        raise _RefusedError(
+            f"a user's name must have 1 to {NAME_BYTES_MAX} bytes, and no colon or space; not"
+            f" {name[:100]!r}. An x509: or sasl: identity needs only `coord user grant`"
+        )
+
+
+def _password(context: Context, change: _Change) -> Password:
+    if len(change.hashed) != SALTED_BYTES:
+        raise MarshallingError(f"a salted hash must have {SALTED_BYTES} bytes")
+    return Password(context.tree.zxid, change.hashed)
+
+
+def _passwords(access: AccessTable, name: str) -> tuple[Password, ...]:
+    if name not in access.passwords:
+        raise _RefusedError(
+            f"there is no user {name[:100]!r}: see `coord user list`, or run `coord user add`"
+        )
+    return access.passwords[name]
+
+
+def _add_password(context: Context, change: _Change) -> None:
+    passwords = _passwords(context.access, change.name)
+    if any(each.hashed == change.hashed for each in passwords):
+        return
+    if len(passwords) >= PASSWORDS_MAX:
+        raise _RefusedError(
+            f"a user may have {PASSWORDS_MAX} passwords at once: give all its programs the newest,"
+            f" then run `coord user passwd {change.name} --drop-old`"
+        )
+    context.access.put_user(change.name, (*passwords, _password(context, change)))
+
+
+def _drop_old_passwords(context: Context, change: _Change) -> None:
+    context.access.put_user(change.name, _passwords(context.access, change.name)[-1:])
+
+
+def _remove(context: Context, change: _Change) -> None:
+    access, name = context.access, change.name
+    if name in access.grants:
+        for path in list(access.grants[name].paths):
+            access.put_grant(name, path, 0)
+    else:
+        _passwords(access, name)
+    if name in access.passwords:
+        access.put_user(name, ())
+
+
+def _grant(context: Context, change: _Change) -> None:
+    name = change.name
+    scheme, _, identity = name.partition(":")
+    if scheme in CERTIFIED and identity:
+        is_valid = name.isprintable() and len(name.encode()) <= IDENTITY_BYTES_MAX
+        if not is_valid or (scheme == "x509" and "=" not in identity):
+            raise _RefusedError(
+                f"write an identity as x509:CN=shop or sasl:shop, in {IDENTITY_BYTES_MAX} bytes at"
+                f" most; not {name[:100]!r}"
+            )
+    elif name != EVERYBODY:
+        _passwords(context.access, name)
+    _put_grants(context, change)
+
+
+def _put_grants(context: Context, change: _Change) -> None:
+    access, name = context.access, change.name
+    new = [path for path in change.rights if not access.granted(name, path)]
+    if access.grant_count + len(new) > GRANTS_MAX:
+        raise _RefusedError(
+            f"an ensemble may have {GRANTS_MAX} grants at most: revoke some, or grant a common"
+            " parent"
+        )
+    _ensure(
+        context, sorted({each for path in change.rights for each in (*ancestors_of(path), path)})
+    )
+    for path, rights in change.rights.items():
+        access.put_grant(name, path, access.granted(name, path) | rights)
+
+
+def _ensure(context: Context, paths: list[bytes]) -> None:
+    """Make persistent znodes: a grantee could not create an ancestor again that has expired."""
+    tree = context.tree
+    for path in paths:
+        record = tree.node(path)
+        if record is not None and record[KIND_AT] == NodeKind.EPHEMERAL:
+            raise _RefusedError(f"{path.decode()} is an ephemeral znode: grant its parent instead")
+    for path in paths:
+        if (record := tree.node(path)) is not None:
+            tree.make_persistent(path, record)
+            continue
+        try:
+            fields = [path, _NO_DATA, OPEN_ACL, int(CreateFlag.PERSISTENT)]
+            nodes.create(context, int(Permission.CREATE), fields)
+        except QuotaExceeded:
+            raise _RefusedError(
+                f"a quota leaves no room to create {path.decode()}: raise it, or delete znodes"
+            ) from None
+        tree.write_deferred()
+
+
+def _revoke(context: Context, change: _Change) -> None:
+    """Remove grants. The right to write includes that to read, and goes with it."""
+    access, name = context.access, change.name
+    left = {}
+    for path, rights in change.rights.items():
+        before = access.granted(name, path)
+        left[path] = 0 if rights & TO_READ else before & ~rights
+        if left[path] == before:
+            verb = "read" if rights & TO_READ else "write"
+            raise _RefusedError(
+                f"{name[:100]} has no grant to {verb} exactly {path.decode()}: `coord user list`"
+                " shows its grants"
+            )
+    for path, rights in left.items():
+        access.put_grant(name, path, rights)
+
+
+_ACTIONS: Final[dict[int, Callable[[Context, _Change], None]]] = {
+    UserAction.ADD: _add,
+    UserAction.REMOVE: _remove,
+    UserAction.GRANT: _grant,
+    UserAction.REVOKE: _revoke,
+    UserAction.ADD_PASSWORD: _add_password,
+    UserAction.DROP_OLD_PASSWORDS: _drop_old_passwords,
+}
+
+
+def list_users(view: ReadView, caller: Caller, _needs: int, _frame: bytes) -> bytes:
+    """Answer with all users and grants, without the hashes."""
+    if SUPER not in caller.identities:
+        raise NoAuth
+    return jute.encode(UsersReply(view.access_table.mode, grantees_in(view.access_table)))
+
+
+def grantees_in(access: AccessTable) -> tuple[GranteeTold, ...]:
+    """Describe the users and the other grantees, sorted by name."""
+
+    def paths(name: str, right: int) -> tuple[str, ...]:
+        granted = access.grants[name].paths if name in access.grants else {}
+        return tuple(sorted(path.decode() for path, rights in granted.items() if rights & right))
+
+    return tuple(
+        GranteeTold(
+            name, len(access.passwords.get(name, ())), paths(name, TO_READ), paths(name, TO_WRITE)
+        )
+        for name in sorted({*access.passwords, *access.grants})
+    )

@@ -1,0 +1,146 @@
+"""Slows the guessing of passwords, and records in the log as whom each session has logged in.
+
+Rules
+
+1. After a wrong password, each login of that name from that host waits before it is judged, right
+   or wrong: else a missing answer would tell the guesser. The wait doubles up to `WAIT_MS_MAX`.
+   Logins wait side by side, so a guesser cannot queue up in front of the owner.
+2. A password that has not matched before may take a slow hash. A replica judges one such login in
+   `HASH_EVERY_MS`, after a burst of `HASHES_AT_ONCE`; the others wait.
+3. A connection's later requests wait behind its login. Its pings do not.
+4. A session's verified identities go into the log, so that it can be barred while it has no
+   connection: see `barring`.
+"""
+
+import heapq
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from coord import jute
+from coord.operations.batch import encode_operation, encode_request, operation_head
+from coord.operations.context import Caller
+from coord.operations.machine import StateMachine
+from coord.operations.refusals import KINDS_MAX, host_in
+from coord.operations.request_fields import BODY_AT, decoded
+from coord.operations.sessions import Internal, SessionRequest, verified_among
+from coord.replica.clients.connections import Connection
+from coord.replica.clients.origin import Origin
+from coord.replica.clients.refusal_log import RefusalLog
+from coord.state.passwords import proof_of
+from coord.wire.errors import MarshallingError
+from coord.wire.numbers import OpCode
+from coord.wire.records import Id
+from coord.wire.requests import AuthRequest
+
+WAIT_MS_MIN: Final = 125
+WAIT_MS_MAX: Final = 1000
+FORGIVEN_MS: Final = 60_000
+"""A host's wrong passwords are forgotten after this long without another."""
+GUESSERS_MAX: Final = 10_000
+"""While this many pairs of name and host are remembered, all others wait too."""
+HASH_EVERY_MS: Final = 4
+HASHES_AT_ONCE: Final = 10
+
+
+class Logins:
+    """The logins that wait at one replica, and the hosts that have sent wrong passwords."""
+
+    def __init__(
+        self, origin: Origin, warn: Callable[[str], None], clock: Callable[[], int]
+    ) -> None:
+        self._origin = origin
+        self._clock = clock
+        self._log = RefusalLog(warn, clock, KINDS_MAX)
+        self._guessers: dict[tuple[str, str], tuple[int, int]] = {}
+        """(name, host) -> its wait, and the time of its last wrong password; the oldest first."""
+        self.waiting: Final[list[tuple[int, int, Connection, bool]]] = []
+        """A heap: when a login is due, a number, its connection, and whether it may be slow."""
+        self._numbered = 0
+        self._hashed_until_ms = 0
+        self._judged: Connection | None = None
+
+    def must_wait(self, connection: Connection, frame: bytes, machine: StateMachine) -> bool:
+        """Tell whether a login must be parked until `due` returns its connection."""
+        if connection is self._judged:
+            self._judged = None
+            return False
+        try:
+            credential = decoded(AuthRequest, frame).auth or b""
+        except MarshallingError:
+            return False
+        proof = proof_of(credential)
+        wait_ms = self.wait_ms(credential, host_in(connection.caller.identities), machine)
+        is_slow = proof.name in machine.access.passwords and not machine.access.recognise(proof)
+        if not wait_ms and (not is_slow or (not self._is_any_due() and self._may_hash())):
+            return False
+        self._numbered += 1
+        heapq.heappush(self.waiting, (self._clock() + wait_ms, self._numbered, connection, is_slow))
+        return True
+
+    def wait_ms(self, credential: bytes, host: str, machine: StateMachine) -> int:
+        """Return how long a login from a host must wait before it is judged (rule 1)."""
+        guessers, name = self._guessers, proof_of(credential).name
+        while guessers and self._clock() - next(iter(guessers.values()))[1] > FORGIVEN_MS:
+            del guessers[next(iter(guessers))]
+        if (name, host) in guessers:
+            return guessers[name, host][0]
+        return WAIT_MS_MAX if len(guessers) >= GUESSERS_MAX and machine.knows_name(name) else 0
+
+    def _is_any_due(self) -> bool:
+        return bool(self.waiting) and self.waiting[0][0] <= self._clock()
+
+    def _may_hash(self) -> bool:
+        least_ms = self._clock() - HASHES_AT_ONCE * HASH_EVERY_MS
+        until_ms = max(self._hashed_until_ms, least_ms) + HASH_EVERY_MS
+        if until_ms > self._clock():
+            return False
+        self._hashed_until_ms = until_ms
+        return True
+
+    def due(self) -> Iterator[Connection]:
+        """Yield the connections whose parked login the caller must handle now."""
+        while self._is_any_due():
+            _due_ms, _number, connection, is_slow = self.waiting[0]
+            if is_slow and not connection.ending and not self._may_hash():
+                return
+            heapq.heappop(self.waiting)
+            if not connection.ending:
+                self._judged = connection
+                yield connection
+                self._judged = None
+
+    def judged(self, caller: Caller) -> None:
+        """Take the outcome of a login."""
+        if caller.wrong_name:
+            key = caller.wrong_name, host_in(caller.identities)
+            caller.wrong_name = ""
+            wait_ms = 2 * self._guessers.pop(key, (0, 0))[0]
+            if len(self._guessers) < GUESSERS_MAX:
+                self._guessers[key] = min(max(wait_ms, WAIT_MS_MIN), WAIT_MS_MAX), self._clock()
+
+    def identities_of(self, credential: bytes, host: str, machine: StateMachine) -> tuple[Id, ...]:
+        """Judge a login at the admin address, after its `wait_ms`; raises AuthFailed."""
+        caller = Caller(0, (Id("ip", host),), None, lambda _event, _path, _zxid: None)
+        frame = bytes(BODY_AT) + jute.encode(AuthRequest(0, "digest", credential))
+        try:
+            machine.answer(caller, OpCode.AUTH, frame)
+        finally:
+            self.judged(caller)
+        return caller.identities[1:]
+
+    def record(self, connection: Connection, machine: StateMachine) -> None:
+        """Propose the session's identities, unless the log has them (rule 4)."""
+        if not (machine.access.is_used and connection.attachment):
+            return
+        verified = verified_among(connection.caller.identities)
+        if not {*verified} <= {*machine.session_table.logins(connection.session_id)}:
+            request = jute.encode(SessionRequest(connection.session_id))
+            head = operation_head(0, 0, verified)
+            self._origin.add(encode_operation(head, encode_request(Internal.LOG_IN, request)), None)
+
+    def log_refusals(self, machine: StateMachine) -> None:
+        """Write the lines that the state machine has gathered."""
+        lines = machine.refusals.lines
+        for key, line in lines.items():
+            self._log.note(line, key)
+        lines.clear()
