@@ -122,15 +122,14 @@ class EnsembleFiles:
         for each in self.replicas:
             name = f"coord-{each.id}" if self.shares_hosts else "coord"
             yield f"{each.folder}/{name}.toml", self.configuration(each), 0o600
-            yield f"{each.folder}/{name}.service", self._unit(name), 0o644
+            yield f"{each.folder}/{name}.service", self._unit(name, self._data_dir_of(each)), 0o644
 
     def configuration(self, own: PlannedReplica) -> str:
         """Return the text of a replica's configuration."""
-        data_dir = self.data_dir / f"replica-{own.id}" if self.shares_hosts else self.data_dir
         digest = digest_id(f"super:{self.password}".encode())
         lines = [
             f"id = {own.id}",
-            f"data_dir = {_quoted(str(data_dir))}",
+            f"data_dir = {_quoted(str(self._data_dir_of(own)))}",
             f'admin_address = "{own.admin}"  # console, metrics and health checks; needs no login',
             "history = true  # keep past versions of znodes, for `coord history`",
             "",
@@ -144,10 +143,15 @@ class EnsembleFiles:
             lines.append(f'client = "{each.client}"')
         return "\n".join(lines) + "\n"
 
-    def _unit(self, name: str) -> str:
+    def _data_dir_of(self, own: PlannedReplica) -> PurePosixPath:
+        return self.data_dir / f"replica-{own.id}" if self.shares_hosts else self.data_dir
+
+    def _unit(self, name: str, data_dir: PurePosixPath) -> str:
         text = resources.files("coord.cli").joinpath("coord.service").read_text(encoding="utf-8")
         text = text.replace("/coord.service\n", f"/{name}.service\n")
         text = text.replace(" /etc/coord.toml\n", f" /etc/{name}.toml\n")
+        mounted = " ".join(map(_in_unit, (data_dir, data_dir / "log", self.program)))
+        text = text.replace(f"={DATA_DIR} {DATA_DIR}/log {PROGRAM}\n", f"={mounted}\n")
         if str(self.data_dir) != DATA_DIR:
             text = text.replace("StateDirectory=coord", f"ReadWritePaths={_in_unit(self.data_dir)}")
         return text.replace(f"ExecStart={PROGRAM}", f"ExecStart={_in_unit(self.program)}")

@@ -112,3 +112,25 @@ def test_systemd_understands_a_unit_with_other_paths(tmp_path):
     assert 'ReadWritePaths="/srv/50%% more"' in unit.read_text()
     done = run("systemd-analyze", "verify", "--man=no", str(unit))
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
+
+
+@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd is not installed")
+@pytest.mark.parametrize(
+    ("arguments", "unit", "disk"),
+    [
+        (["a", "--data-dir=/srv/a b/coord"], "coord", "/srv/a b"),
+        (["a", "--data-dir=/srv/coord"], "coord", "/srv/coord/log"),
+        (["a", "a", "--data-dir=/srv/coord"], "coord-2", "/srv/coord/replica-2"),
+        (["a"], "coord", "/var/lib/coord/log"),
+        (["a", "--program=/srv/tools/coord"], "coord", "/srv/tools"),
+    ],
+)
+def test_a_replica_waits_for_a_disk_that_is_mounted_late(arguments, unit, disk, tmp_path):
+    coord_here("init", *arguments)
+    folder = tmp_path / OUTPUT / "a"
+    mount = run("systemd-escape", "--path", "--suffix=mount", disk).stdout.strip()
+    (folder / mount).write_text(f"[Mount]\nWhat=/dev/vdb\nWhere={disk}\nOptions=nofail\n")
+    file = folder / f"{unit}.service"
+    done = run("systemd-analyze", "verify", "--man=no", file, SYSTEMD_LOG_LEVEL="debug")
+    assert f"Requires: {mount}" in done.stdout
+    assert f"After: {mount}" in done.stdout
