@@ -1,8 +1,6 @@
 """An ensemble of an earlier release is upgraded under load, replica by replica."""
 
-import io
 import subprocess
-import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
@@ -16,7 +14,7 @@ from tests.support.probe import Probe
 from tests.support.processes import REPOSITORY, wait_for
 from tests.support.servers import PATIENT_MS, CoordEnsemble
 
-RELEASES = ("f347bc7", "f6cb2d55", "a1749474")
+RELEASES = ("f347bc7", "f6cb2d55", "a1749474", "06a257f5")
 QUOTA = f"/zookeeper/quota{BASE}"
 LARGE = b"x" * (4_000_000)
 MANY = BUDGET.session + 2 * BUDGET.entry
@@ -41,8 +39,8 @@ def unpack(revision: str, folder: Path) -> Path:
     """Put the packages of a revision into a folder, as sources."""
     command = ["git", "archive", revision, *PACKAGES]
     archive = subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=True).stdout
-    with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-        files.extractall(folder, filter="data")
+    folder.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-xf", "-"], cwd=folder, input=archive, check=True)
     (folder / "coord" / "commit.txt").write_text(revision)  # as its build does
     return folder
 

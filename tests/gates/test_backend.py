@@ -2,7 +2,7 @@
 
 import shutil
 import sys
-import tarfile
+import subprocess
 import zipfile
 from importlib.machinery import EXTENSION_SUFFIXES
 
@@ -74,8 +74,9 @@ def test_a_build_from_a_checkout_or_an_archive_records_its_commit(project):
     for name in manual:
         (project / name).write_text("# The client library\n")
     head = committed(project)
-    with tarfile.open(build(project, "build_sdist")) as archive:
-        archive.extractall(project / "unpacked", filter="data")
+    (project / "unpacked").mkdir()
+    archive = build(project, "build_sdist")
+    subprocess.run(["tar", "-xzf", archive], cwd=project / "unpacked", check=True)
     (unpacked,) = (project / "unpacked").iterdir()
     assert all((unpacked / name).exists() for name in (".build/backend.py", *manual))
     assert not (unpacked / "setup.py").exists()
