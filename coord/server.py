@@ -11,6 +11,7 @@ import os
 import random
 import secrets
 import signal
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing, suppress
 from functools import partial
@@ -355,7 +356,13 @@ async def _serve(
             storage.close()
             return ""
         config = found
-    fault = ""
+    return await _run_server(config, storage, service_manager, signals)
+
+
+async def _run_server(
+    config: Config, storage: Storage, service_manager: ServiceManager, signals: AsyncIterator[int]
+) -> str:
+    fault = stop = ""
     try:
         await _server(config, storage, service_manager).run(signals)
     except* RemovedError as group:
@@ -364,12 +371,17 @@ async def _serve(
         fault = _explained(_first(group), config.data_dir)
         needs_others = isinstance(_first(group), DamagedTree | StateDiffersError)
         if needs_others and not config.has_other_voters:
-            raise StopError(
+            stop = (
                 f"{fault}. No other voter can send the znodes: move the data folder away, and"
                 " restore a backup with `coord restore`"
-            ) from None
+            )
     except* (StorageError, ForeignEnsembleError, OutdatedFolderError, NewerReleaseError) as group:
-        raise StopError(_explained(_first(group), config.data_dir)) from None
+        stop = _explained(_first(group), config.data_dir)
+    finally:
+        if stop and sys.exception():  # another error takes the place of the StopError
+            _warn(config.id, stop)
+    if stop:  # not raised above: Python 3.11.2 would wrap it in a group there
+        raise StopError(stop)
     return fault
 
 

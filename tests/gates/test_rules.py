@@ -97,7 +97,10 @@ def faults_at(node, path):
         case ast.FunctionDef() | ast.AsyncFunctionDef() if length(node) > FUNCTION_LINES_MAX:
             yield f"{node.name} does not fit a screen"
         case ast.TryStar():
-            # The exit is wrapped in a group there: Python 3.11.2 prints that with all tracebacks.
+            # Python 3.11.2 wraps what a handler raises in a group, which no `except` catches.
+            handling = [x for handler in node.handlers for x in ast.walk(handler)]
+            if any(isinstance(x, ast.Raise) and x.exc for x in handling):
+                yield "an exception is raised within an except*: raise it after the statement"
             if EXITS & {ast.unparse(x.func) for x in ast.walk(node) if isinstance(x, ast.Call)}:
                 yield "a process is ended within an except*"
         case ast.Attribute(ctx=ast.Store() | ast.Del(), value=owner):
@@ -129,6 +132,12 @@ def faults(path):
     for node in ast.walk(tree) if ROOT / "coord" in path.parents else statements(tree):
         if isinstance(node, LOOKED_AT):
             yield from faults_at(node, path)
+
+
+@pytest.mark.parametrize(("handler", "count"), [("raise B", 1), ("if a: raise b", 1), ("raise", 0)])
+def test_the_gate_finds_a_new_exception_in_the_handler_of_a_group(handler, count):
+    [node] = ast.parse(f"try: raise A\nexcept* A:\n {handler}").body
+    assert len(list(faults_at(node, ROOT))) == count
 
 
 def test_a_module_keeps_the_rules():
