@@ -18,6 +18,7 @@ from coord.driver.disk.checkpointer import Checkpointer
 from coord.driver.disk.disk_waits import DiskWaits
 from coord.driver.disk.writer import Writer
 from coord.driver.net.poller import Poller
+from coord.host.clock import BOOT
 from coord.replica.replica import Replica
 from coord.storage.log import DurableLog
 
@@ -33,9 +34,9 @@ ALONE_LINGER_MS: Final = 10
 """The loop lingers for one tick at most, so it misses no deadline of the replica."""
 GROUP_COMMIT_LINGER_S: Final = 0.001
 """Replaces LINGER_S while a batch waits for more writes, which it does for milliseconds only."""
-CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # type: ignore[attr-defined,unused-ignore]
+CLOCK: Final[int] = BOOT
 """A clock that runs on while the machine sleeps. Otherwise a replica would wake up trusting a lease
-that has expired. On macOS CLOCK_MONOTONIC runs on, unlike `time.monotonic`."""
+that has expired."""
 _read_clock: Final[Callable[[int], int]] = time.clock_gettime_ns  # type: ignore[attr-defined,unused-ignore]
 _monotonic: Final[Callable[[], float]] = time.monotonic
 
@@ -225,7 +226,7 @@ class ReplicaLoop:
 
 def clock_ms() -> int:
     """Return the milliseconds since boot, including sleep where the system counts it."""
-    return _read_clock(CLOCK) // 1_000_000  # type: ignore[arg-type,unused-ignore]
+    return _read_clock(CLOCK) // 1_000_000
 
 
 def wall_clock_ms() -> int:

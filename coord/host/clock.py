@@ -14,8 +14,10 @@ from typing import Any, Final
 _time: Final[Any] = BuiltinImporter.create_module(ModuleSpec("time", None))
 BuiltinImporter.exec_module(_time)
 
-_BOOT: Final = getattr(_time, "CLOCK_BOOTTIME", getattr(_time, "CLOCK_MONOTONIC", None))
-"""A clock that counts sleep: on macOS, CLOCK_MONOTONIC does. Windows has neither clock."""
+_UNNAMED: Final = 7 if sys.platform == "linux" else getattr(_time, "CLOCK_MONOTONIC", None)
+BOOT: Final[Any] = getattr(_time, "CLOCK_BOOTTIME", _UNNAMED)
+"""A clock that counts sleep. Linux has it as number 7, even where Python lacks the name, as some
+builds of conda-forge do. On macOS, CLOCK_MONOTONIC counts sleep. Windows has neither clock."""
 
 
 def monotonic() -> float:
@@ -25,7 +27,7 @@ def monotonic() -> float:
 
 
 boottime: Final[Callable[[], float]] = (
-    _time.monotonic if _BOOT is None else partial(_time.clock_gettime, _BOOT)
+    _time.monotonic if BOOT is None else partial(_time.clock_gettime, BOOT)
 )
 """Returns the seconds since boot, including sleep where the system counts it."""
 

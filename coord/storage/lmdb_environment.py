@@ -184,10 +184,12 @@ def _nameless(folder: Path) -> tuple[int, None] | None:
 
     A nightly backup that is killed would otherwise leave hidden files until the disk is full.
     """
-    if not hasattr(os, "O_TMPFILE"):
+    if sys.platform != "linux" or not hasattr(os, "O_DIRECTORY"):
         return None
+    # Some builds of Python lack the name. On the few processors with another number, `open` fails.
+    nameless = getattr(os, "O_TMPFILE", 0o20000000 | os.O_DIRECTORY)
     with suppress(OSError):
-        descriptor = os.open(folder, os.O_TMPFILE | os.O_WRONLY, 0o600)
+        descriptor = os.open(folder, nameless | os.O_WRONLY, 0o600)
         if Path(_OPEN_FILE.format(descriptor)).exists():
             return descriptor, None
         os.close(descriptor)

@@ -138,10 +138,12 @@ def test_a_foreign_file_and_a_backup_of_a_newer_coord_are_named(backup):
         whole(backup.replace(b"coord backup 1 ", b"coord backup 2 ", 1))
 
 
-@pytest.mark.parametrize("left", [0, 1])
-def test_a_file_has_its_name_only_when_it_is_whole(tmp_path, monkeypatch, left):
+@pytest.mark.parametrize(("left", "has_flag"), [(0, True), (0, False), (1, True)])
+def test_a_file_has_its_name_only_when_it_is_whole(tmp_path, monkeypatch, left, has_flag):
+    if not has_flag:  # as in some builds of Python
+        monkeypatch.delattr(os, "O_TMPFILE", raising=False)
     if left:  # where the file system, as that of a share, knows no files without a name
-        monkeypatch.setattr(os, "O_TMPFILE", os.O_DIRECTORY)
+        monkeypatch.setattr(os, "O_TMPFILE", os.O_DIRECTORY, raising=False)
     path = tmp_path / "backup"
     path.write_bytes(b"the one before")
     with pytest.raises(TypeError), whole_file(path, is_large=True) as file:

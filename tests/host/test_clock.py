@@ -1,10 +1,13 @@
 """The client's clocks go on while a user's test freezes the time."""
 
+import sys
 import time
 
+import pytest
 import trio
 
 from coord.host import clock
+from tests.support.commands import run
 from tests.support.plugins.stalls import SystemClock
 
 
@@ -17,3 +20,25 @@ def test_trios_time_neither_jumps_nor_freezes_once_it_is_steady(monkeypatch):
             assert 0 <= trio.current_time() - before < 60
 
     trio.run(main, clock=SystemClock())
+
+
+WITHOUT_THE_NAME = """
+import time
+from importlib.machinery import BuiltinImporter
+
+def exec_module(module, original=BuiltinImporter.exec_module):
+    original(module)
+    vars(module).pop("CLOCK_BOOTTIME", None)
+
+vars(time).pop("CLOCK_BOOTTIME", None)
+BuiltinImporter.exec_module = exec_module
+from coord.driver import replica_loop
+from coord.host import clock
+print(replica_loop.CLOCK, *clock.boottime.args)
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the number is Linux's")
+def test_sleep_is_counted_also_by_a_python_that_does_not_name_that_clock():
+    done = run(sys.executable, "-c", WITHOUT_THE_NAME)
+    assert done.stdout.split() == ["7", "7"], done.stderr

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.driver.net.sockets import NOT_SENT_BYTES, limit_unsent
+from coord.driver.net.sockets import NOT_SENT_BYTES, limit_silence, limit_unsent
 from coord.host.tcp import ends_of
 from tests.support.systems.stubs import LIKE
 
@@ -51,3 +51,12 @@ def test_unsent_bytes_are_limited_also_by_a_python_that_does_not_name_the_option
     with socket.socket() as sock:
         limit_unsent(sock)
         assert sock.getsockopt(socket.IPPROTO_TCP, number) == NOT_SENT_BYTES
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the number is Linux's")
+def test_silence_is_limited_also_by_a_python_that_does_not_name_the_option(monkeypatch):
+    number = getattr(socket, "TCP_USER_TIMEOUT", 18)
+    monkeypatch.delattr(socket, "TCP_USER_TIMEOUT", raising=False)
+    with socket.socket() as sock:
+        limit_silence(sock, 10_000)
+        assert sock.getsockopt(socket.IPPROTO_TCP, number) == 10_000

@@ -41,7 +41,9 @@ NOT_SENT_BYTES: Final = 128 << 10
 behind them until its client gives up."""
 KEEP_ALIVE_S: Final = 1
 """The idle time before a keep-alive probe, and between probes."""
-_UNNAMED: Final = {"TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
+_UNNAMED: Final = (
+    {"TCP_USER_TIMEOUT": 18, "TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
+)
 """Options that the kernel has, but that a Python built for older kernels does not name."""
 
 
@@ -257,7 +259,7 @@ def limit_silence(stream: Stream, limit_ms: int) -> None:
     By default the kernel retries a dead host for 15 minutes with growing pauses, so a host that is
     back may wait minutes. Without Linux's TCP_USER_TIMEOUT, the limit covers only idle connections.
     """
-    if hasattr(socket, "TCP_USER_TIMEOUT"):
+    if hasattr(socket, "TCP_USER_TIMEOUT") or "TCP_USER_TIMEOUT" in _UNNAMED:
         _set_option(stream, "TCP_USER_TIMEOUT", limit_ms)
     else:
         _set_option(stream, "TCP_KEEPCNT", max(1, limit_ms // 1000 // KEEP_ALIVE_S))

@@ -20,13 +20,14 @@ plain = os.open(sys.argv[1], os.O_RDWR | os.O_CREAT)
 durable = os.open(sys.argv[1], os.O_RDWR | os.O_DSYNC)
 """
 FLUSHES = """
+has_flags = hasattr(os, "RWF_DSYNC")
 for flush in (
     lambda: os.fsync(plain),
     lambda: os.fdatasync(plain),
     lambda: os.write(durable, b"x"),
     lambda: os.writev(durable, [b"x"]),
     lambda: os.pwrite(durable, b"x", 0),
-    lambda: os.pwritev(plain, [b"x"], 0, os.RWF_DSYNC),
+    lambda: os.pwritev(plain, [b"x"], 0, os.RWF_DSYNC) if has_flags else os.fsync(plain),
 ):
     began = time.monotonic()
     flush()
