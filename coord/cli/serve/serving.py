@@ -1,5 +1,6 @@
 """Runs the replica for `coord serve`, and logs why it stopped."""
 
+import faulthandler
 import logging
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +16,7 @@ from coord.driver.bug_containment import described
 from coord.server import StartError, StopError, run
 
 LOG = logging.getLogger("coord.cli.serving")
+STDERR: Final = 2
 STOPPED: Final = 1
 UNUSABLE: Final = 2
 """The exit statuses of a replica that had to stop, and of one that could not start."""
@@ -35,6 +37,8 @@ def run_replica(path: Path, join: str) -> int:
             ", ".join(modules),
             "pip install --force-reinstall --no-cache-dir --no-deps -e .",
         )
+    # systemd's watchdog kills with SIGABRT. The stacks then show where the replica hung.
+    faulthandler.enable(STDERR)
     try:
         trio.run(run, config, _joined)
     except Exception as error:

@@ -35,3 +35,12 @@ def test_systemd_is_told_when_a_replica_serves_and_each_log_line_has_its_time(tm
     is_pure = "not compiled" in coord_here("--version").stdout
     assert re.match(r"INFO replica 1: started, clients at .*, an empty folder \(", lines[0])
     assert lines[0].endswith("(not compiled)" if is_pure else "(compiled)")
+
+
+def test_a_kill_by_the_watchdog_shows_where_the_replica_stood(tmp_path):
+    with CoordEnsemble(tmp_path, 1, wrapper=lambda _: ["prlimit", "--core=0"]) as ensemble:
+        process = ensemble.processes[1]
+        process.signal(signal.SIGABRT)
+        wait_for(lambda: not process.running, "an end")
+    assert process.status == -signal.SIGABRT
+    assert re.search(r'File ".*serving.py", line \d+ in run_replica', process.output)
