@@ -55,7 +55,9 @@ def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
         is_super = [SUPER] if SUPER in shown else []
         caller.identities = gathered(with_login(caller.identities, proven), *is_super)
         return b""
-    if access.is_used and SUPER not in shown:
+    # coord's clients send a password that ends in a newline twice: without it, then with it.
+    is_super_again = SUPER in caller.identities and (request.auth or b"").endswith(b"\n")
+    if access.is_used and SUPER not in shown and not is_super_again:
         view.refusals.unproven_logins += 1
         if knows_name(view, proof.name):
             caller.wrong_name = proof.name

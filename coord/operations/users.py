@@ -22,7 +22,7 @@ from coord.state.access import (
     Password,
     ancestors_of,
 )
-from coord.state.passwords import SALTED_BYTES
+from coord.state.passwords import SALT_BYTES, SALTED_BYTES
 from coord.state.paths import is_path
 from coord.state.permissions import SUPER, identities_of
 from coord.state.record import KIND_AT, OPEN_ACL, NodeKind
@@ -136,7 +136,9 @@ def _passwords(access: AccessTable, name: str) -> tuple[Password, ...]:
 
 def _add_password(context: Context, change: _Change) -> None:
     passwords = _passwords(context.access, change.name)
-    if any(each.hashed == change.hashed for each in passwords):
+    if same := [each for each in passwords if each.hashed == change.hashed]:
+        others = [each for each in passwords if each not in same]
+        context.access.put_user(change.name, (*others, *same))  # its sessions keep their number
         return
     if len(passwords) >= PASSWORDS_MAX:
         raise _RefusedError(
@@ -255,7 +257,11 @@ def grantees_in(access: AccessTable) -> tuple[GranteeTold, ...]:
 
     return tuple(
         GranteeTold(
-            name, len(access.passwords.get(name, ())), paths(name, TO_READ), paths(name, TO_WRITE)
+            name,
+            len(passwords := access.passwords.get(name, ())),
+            paths(name, TO_READ),
+            paths(name, TO_WRITE),
+            passwords[-1].hashed[:SALT_BYTES] if passwords else b"",
         )
         for name in sorted({*access.passwords, *access.grants})
     )

@@ -122,9 +122,9 @@ class Proof(NamedTuple):
 
 
 def proof_of(credential: bytes) -> Proof:
-    """Return the proof of "user:password"."""
+    """Return the proof of "user:password". A final newline, as from a file, does not count."""
     name = credential[:1000].partition(b":")[0].decode(errors="replace")
-    return Proof(name, hashlib.sha256(credential).digest())
+    return Proof(name, hashlib.sha256(credential.rstrip(b"\r\n")).digest())
 
 
 def salted(proof: Proof, salt: bytes) -> bytes:

@@ -435,6 +435,8 @@ class GranteeTold:
     """How many work; 0 if this is not a user."""
     reads: Items[Name]
     writes: Items[Name]
+    salt: Bytes = b""
+    """For its next password, so that a replica can tell if the user has that one already."""
 
 
 @frozen

@@ -3,16 +3,17 @@
 Rules
 
 1. After a wrong password, each login of that name from that host waits before it is judged, right
-   or wrong: else a missing answer would tell the guesser. The wait doubles up to `WAIT_MS_MAX`.
+   or wrong: else a missing answer would tell the guesser. The wait grows up to `WAIT_MS_MAX`.
    Logins wait side by side, so a guesser cannot queue up in front of the owner.
 2. A password that has not matched before may take a slow hash. A replica judges one such login in
-   `HASH_EVERY_MS`, after a burst of `HASHES_AT_ONCE`; the others wait.
+   `HASH_EVERY_MS`, after a burst of `HASHES_AT_ONCE`; the others wait, suspects last.
 3. A connection's later requests wait behind its login. Its pings do not.
 4. A session's verified identities go into the log, so that it can be barred while it has no
    connection: see `barring`.
 """
 
 import heapq
+from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -53,8 +54,10 @@ class Logins:
         self._log = RefusalLog(warn, clock, KINDS_MAX)
         self._guessers: dict[tuple[str, str], tuple[int, int]] = {}
         """(name, host) -> its wait, and the time of its last wrong password; the oldest first."""
-        self.waiting: Final[list[tuple[int, int, Connection, bool]]] = []
+        self._waiting: list[tuple[int, int, Connection, bool]] = []
         """A heap: when a login is due, a number, its connection, and whether it may be slow."""
+        self._slow: deque[Connection] = deque()
+        """The logins that wait only for their slow hash."""
         self._numbered = 0
         self._hashed_until_ms = 0
         self._judged: Connection | None = None
@@ -68,13 +71,19 @@ class Logins:
             credential = decoded(AuthRequest, frame).auth or b""
         except MarshallingError:
             return False
-        proof = proof_of(credential)
-        wait_ms = self.wait_ms(credential, host_in(connection.caller.identities), machine)
+        proof, host = proof_of(credential), host_in(connection.caller.identities)
+        wait_ms = self.wait_ms(credential, host, machine)
         is_slow = proof.name in machine.access.passwords and not machine.access.recognise(proof)
-        if not wait_ms and (not is_slow or (not self._is_any_due() and self._may_hash())):
+        if not wait_ms and (not is_slow or (not self._slow and self._may_hash())):
             return False
-        self._numbered += 1
-        heapq.heappush(self.waiting, (self._clock() + wait_ms, self._numbered, connection, is_slow))
+        if is_slow:  # a guesser may leave before its login is judged
+            self._suspect(proof.name, host)
+        if wait_ms:
+            self._numbered += 1
+            due_ms = self._clock() + wait_ms
+            heapq.heappush(self._waiting, (due_ms, self._numbered, connection, is_slow))
+        else:
+            self._slow.appendleft(connection)
         return True
 
     def wait_ms(self, credential: bytes, host: str, machine: StateMachine) -> int:
@@ -86,9 +95,6 @@ class Logins:
             return guessers[name, host][0]
         return WAIT_MS_MAX if len(guessers) >= GUESSERS_MAX and machine.knows_name(name) else 0
 
-    def _is_any_due(self) -> bool:
-        return bool(self.waiting) and self.waiting[0][0] <= self._clock()
-
     def _may_hash(self) -> bool:
         least_ms = self._clock() - HASHES_AT_ONCE * HASH_EVERY_MS
         until_ms = max(self._hashed_until_ms, least_ms) + HASH_EVERY_MS
@@ -99,11 +105,13 @@ class Logins:
 
     def due(self) -> Iterator[Connection]:
         """Yield the connections whose parked login the caller must handle now."""
-        while self._is_any_due():
-            _due_ms, _number, connection, is_slow = self.waiting[0]
-            if is_slow and not connection.ending and not self._may_hash():
-                return
-            heapq.heappop(self.waiting)
+        ready: list[Connection] = []
+        while self._waiting and self._waiting[0][0] <= self._clock():
+            _due_ms, _number, connection, is_slow = heapq.heappop(self._waiting)
+            (self._slow if is_slow else ready).append(connection)
+        while self._slow and (self._slow[0].ending or self._may_hash()):
+            ready.append(self._slow.popleft())
+        for connection in ready:
             if not connection.ending:
                 self._judged = connection
                 yield connection
@@ -112,11 +120,13 @@ class Logins:
     def judged(self, caller: Caller) -> None:
         """Take the outcome of a login."""
         if caller.wrong_name:
-            key = caller.wrong_name, host_in(caller.identities)
+            self._suspect(caller.wrong_name, host_in(caller.identities))
             caller.wrong_name = ""
-            wait_ms = 2 * self._guessers.pop(key, (0, 0))[0]
-            if len(self._guessers) < GUESSERS_MAX:
-                self._guessers[key] = min(max(wait_ms, WAIT_MS_MIN), WAIT_MS_MAX), self._clock()
+
+    def _suspect(self, name: str, host: str) -> None:
+        wait_ms = 2 * self._guessers.pop((name, host), (0, 0))[0]
+        if len(self._guessers) < GUESSERS_MAX:
+            self._guessers[name, host] = min(max(wait_ms, WAIT_MS_MIN), WAIT_MS_MAX), self._clock()
 
     def identities_of(self, credential: bytes, host: str, machine: StateMachine) -> tuple[Id, ...]:
         """Judge a login at the admin address, after its `wait_ms`; raises AuthFailed."""
