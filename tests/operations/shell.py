@@ -5,7 +5,8 @@
     get[w] PATH   exists[w] PATH   ls[w] PATH   acl PATH   stat PATH FIELD,FIELD   count PATH
     eph PREFIX    auth SCHEME CREDENTIAL  whoami      addwatch PATH MODE
     checkwatch PATH TYPE   unwatch PATH TYPE          events (of this connection, taken)
-    login USER (is over, by SASL)
+    login USER (is over, by SASL)         access MODE
+    user ACTION NAME [PASSWORD] [r:PATH] [w:PATH] (by a super user; answers with the refusal)
     setwatches ZXID DATA EXIST CHILD (paths with commas between; - for none)
     close         sync PATH               wait MS (time passes)       reap (what may go)
     takeover (its session, by another connection)     expire ATTACHMENT
@@ -22,14 +23,23 @@ from typing import Any
 import pytest
 
 from coord.operations.sessions import AttachRequest
-from coord.state.permissions import gathered
+from coord.state.passwords import SALT_BYTES, proof_of, salted
+from coord.state.permissions import SUPER, gathered
 from coord.state.tree import recompute_digest
 from coord.wire import requests as r
 from coord.wire.errors import ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiRequest
+from coord.wire.numbers import UserAction
 from coord.wire.opcodes import EXCHANGES, OpCode
 from coord.wire.records import Acl, Id
-from tests.operations.server import SETTINGS, TIME_MS, LoneReplica, MachineClient
+from tests.operations.server import (
+    SETTINGS,
+    TIME_MS,
+    Fan,
+    LoneReplica,
+    MachineClient,
+    configuration,
+)
 
 OPEN = (Acl(31, Id("world", "anyone")),)
 Fields = tuple[object, ...]
@@ -123,6 +133,13 @@ REQUESTS: dict[str, tuple[OpCode, Callable[..., Fields], Callable[[Any], object]
 """Verb -> op code, the fields of its request from its words, and what is shown of the reply."""
 
 
+def user_change(action: str, name: str, *words: str) -> r.ChangeUserRequest:
+    reads, writes = ("\n".join(w[2:] for w in words if w[:2] == kind) for kind in ("r:", "w:"))
+    password = next((word for word in words if word[1:2] != ":"), None)
+    hashed = salted(proof_of(f"{name}:{password}".encode()), bytes(SALT_BYTES)) if password else b""
+    return r.ChangeUserRequest(UserAction[action.upper()], name, hashed, reads, writes)
+
+
 class MachineShell:
     def __init__(self, settings=SETTINGS) -> None:
         self.server = LoneReplica(settings)
@@ -183,6 +200,16 @@ class MachineShell:
 
     def do_login(self, c: MachineClient, user: str) -> str:
         c.caller.identities = gathered(c.caller.identities, Id("sasl", user))
+        return ""
+
+    def do_user(self, _: MachineClient, *words: str) -> str:
+        super_user = self.connection(0)
+        super_user.caller.identities = (SUPER,)
+        return super_user.ask(OpCode.CHANGE_USER, user_change(*words)).refusal
+
+    def do_access(self, _: MachineClient, mode: str) -> str:
+        machine = self.server.machine
+        machine.configure(configuration(machine.settings.with_access(mode)), 0, Fan(self.server))
         return ""
 
     def do_takeover(self, c: MachineClient) -> str:

@@ -69,6 +69,8 @@ def observers(count):
     [
         pytest.param(observers(98), "", "at most 100 members, not 101", id="too many"),
         ("ttl=yes", "", "must be true or false, not 'yes'"),
+        ("access=shut", "", "must be open, warn or closed, not 'shut'"),
+        ("access=closed,super_digest=", "", "cannot be removed while access is closed"),
         ("super_digest=ann:secret", "", "is not user:hash"),
         ("digest_algorithm=rot13", "", "digest_algorithm: the algorithm must be one of"),
         ("host4:2888", "", 'must be written as "server.N='),
@@ -89,6 +91,14 @@ def observers(count):
 def test_an_impossible_change_is_refused_with_its_reason(joining, leaving, reason):
     with pytest.raises(WrongChangeError, match=reason):
         changed(joining, leaving)
+
+
+def test_access_stays_open_until_all_members_know_grants():
+    older = Configuration.decode(configuration(attrs.evolve(SETTINGS, format_level=10)))
+    with pytest.raises(WrongChangeError, match="upgrade every replica first"):
+        changed("access=warn", now=older)
+    assert changed("access=open", now=older).settings == older.settings
+    assert jute.decode_all(Settings, changed("access=warn").settings).access == "warn"
 
 
 def test_the_limits_of_ids_and_members_are_inclusive():

@@ -66,7 +66,7 @@ def test_each_change_is_logged_with_its_outcome(opcode, request_, told, served, 
 
 
 def test_every_write_of_a_client_has_a_name():
-    writes = set(LAYOUTS)
+    writes = set(LAYOUTS) - {OpCode.INTRODUCE}  # it changes no znode and no right
     assert writes <= audit.OPERATIONS.keys()
 
 

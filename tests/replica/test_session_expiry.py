@@ -364,3 +364,11 @@ def test_a_timeout_must_pass_on_the_leaders_clock_too():
     for later_ms in range(LEASE_MS, TIMEOUT_MS + 1, LEASE_MS):  # they arrive together
         expiry.reported(HOME, 50_000 + later_ms, [], 3500)
     assert [list(expiry.overdue(now_ms)) for now_ms in (4000, 6999, 7000)] == [[], [], [7]]
+
+
+def test_a_barred_session_lives_while_a_replica_that_lags_still_hears_it():
+    expiry = expiry_with_home()
+    expiry.barred(7, TIMEOUT_MS, 100, index=5)
+    for now_ms in range(200, 5 * TIMEOUT_MS, 100):
+        expiry.reported(HOME, 50_000 + now_ms, [7], now_ms, index=4)
+        assert not list(expiry.overdue(now_ms))

@@ -1,0 +1,237 @@
+"""While access is closed, every request needs its grant, and a team needs nothing else."""
+
+import pytest
+
+from coord import jute
+from coord.operations import table
+from coord.operations.grant_checks import Grant
+from coord.state.permissions import SUPER
+from coord.state.tree import recompute_digest
+from coord.wire import requests as r
+from coord.wire.errors import NoAuth, ZooKeeperError
+from coord.wire.multi import MultiOperation, MultiRequest
+from coord.wire.numbers import OpCode
+from tests.operations.server import error_of, grant
+from tests.operations.shell import OPEN, MachineShell, answers, user_change
+
+TEAMS = (
+    "user add shop pw w:/teams/shop r:/common; user add blog pw w:/teams/blog w:/common;"
+    " auth digest shop:pw; 2: auth digest blog:pw; 2: create /teams/blog/secret hidden;"
+    " 2: create /common/app v"
+)
+"""Connection 1 is shop's, 2 is blog's, and 3 has not logged in."""
+CLOSED = f"{TEAMS}; access closed"
+SECRET = "/teams/blog/secret"
+
+
+def closed(*cases):
+    return answers(*[(title, f"{CLOSED}; {script}", answer) for title, script, answer in cases])
+
+
+test_grants = closed(
+    ("a team writes below its grant", "create /teams/shop/a; set /teams/shop/a y", "1"),
+    ("and the granted znode itself", "set /teams/shop y", "1"),
+    ("it reads below a grant to read", "get /common/app", "v"),
+    ("and does not write there", "set /common/app w", "-102"),
+    ("a name that begins like the grant's is another", "create /teams/shopping", "-102"),
+    ("also after a request below the grant", "create /teams/shop/a; create /teams/shop2", "-102"),
+    ("a sequence number would leave the grant", "create:2 /teams/shop", "-102"),
+    ("but not below it", "create:2 /teams/shop/", "/teams/shop/0000000000"),
+    ("a missing znode of another team is refused alike", "exists /teams/blog/none", "-102"),
+    ("the ACL must permit too", "create /teams/shop/a x :1; set /teams/shop/a y", "-102"),
+    ("a grant to anyone needs no login", "user grant anyone w:/solr; 3: set /solr x", "1"),
+    ("and counts for users", "user grant anyone w:/solr; set /solr x", "1"),
+    ("a SASL user has grants", "user grant sasl:bob r:/common; 3: login bob; 3: ls /common", "app"),
+    ("which a user of its name lacks", "3: login shop; 3: get /teams/shop", "-102"),
+    ("an unknown name has none", "3: auth digest eve:pw; 3: get /common/app", "-102"),
+    ("two logins add up", f"auth digest blog:pw; get {SECRET}", "hidden"),
+    ("a super user needs none", f"3: auth digest super:test; 3: get {SECRET}", "hidden"),
+    ("a revoked grant is gone", "get /common/app; user revoke shop r:/common; ls /common", "-102"),
+    ("open access serves everybody", f"access open; 3: get {SECRET}", "hidden"),
+    ("and so does warn", f"access warn; 3: set {SECRET} y", "1"),
+    ("each part of a multi", f"multi create /teams/shop/a + check {SECRET} 0", "0 | -102"),
+    ("each part of a multiRead", f"multiread get /common/app + get {SECRET}", "v | -102"),
+)
+
+test_on_the_way = closed(
+    ("an ancestor exists", "exists /teams", "0"),
+    ("creating it says so", "create /teams", "-110"),
+    ("also as a container", "container /teams", "-110"),
+    ("its children are hidden", "ls /teams", "-102"),
+    ("and its data", "get /teams", "-102"),
+    ("and the count below it", "count /teams", "-102"),
+    ("it cannot be watched for long", "addwatch /teams 1", "-102"),
+    ("nor deleted", "delete /teams", "-102"),
+    ("a stranger does not learn of it", "3: exists /teams", "-102"),
+    ("not by creating it", "3: create /teams", "-102"),
+    ("everybody may ask for the root", "3: exists /", "0"),
+    ("but not list it", "3: ls /", "-102"),
+    ("everybody reads the members", "3: existsw /zookeeper/config", "-1"),
+    ("and syncs", "3: sync /teams/blog", "/teams/blog"),
+    ("and lists its own ephemerals", "2: create:1 /teams/blog/e; 3: eph /", ""),
+    ("the reports of an ancestor do not exist", "exists /teams.coord-readers", "-101"),
+    ("a watch on them would stay silent", "existsw /teams.coord-readers", "-102"),
+)
+
+REPORTED = "container:4 /common.coord-readers null; create:1 /common.coord-readers/a"
+test_siblings = closed(
+    (
+        "kazoo's semaphore",
+        "create /teams/shop-__lock__; create:3 /teams/shop-__lock__/",
+        "/teams/shop-__lock__/0000000000",
+    ),
+    ("which a reader cannot take", "create /common-__lock__", "-102"),
+    ("a reader reports", f"{REPORTED}; set /common.coord-readers/a y", "1"),
+    ("and withdraws its report", f"{REPORTED}; delete /common.coord-readers/a", ""),
+    ("also below its grant", 'create /common/app.coord-readers ""', "/common/app.coord-readers"),
+    (
+        "it changes no other's",
+        f"{REPORTED}; 3: auth digest shop:pw; 3: set /common.coord-readers/a y",
+        "-102",
+    ),
+    (
+        "nor deletes it",
+        f"{REPORTED}; 3: auth digest shop:pw; 3: delete /common.coord-readers/a",
+        "-102",
+    ),
+    ("nor closes the folder", f"{REPORTED}; setacl /common.coord-readers :1", "-102"),
+    ("it leaves nothing that lasts", f"{REPORTED}; create /common.coord-readers/b", "-102"),
+    ("not as a container", f"{REPORTED}; container:1 /common.coord-readers/b", "-102"),
+    ("and no data in the folder", "create /common.coord-readers data", "-102"),
+    ("an ephemeral folder would shut others out", "create:1 /common.coord-readers null", "-102"),
+    ("it reports nothing that it cannot read", "create /teams/blog.coord-readers null", "-102"),
+)
+
+test_quotas = closed(
+    ("a team cannot change one", "create /zookeeper/quota/teams", "-102"),
+    ("not with a grant on the root", "user grant shop w:/; create /zookeeper/quota/a", "-102"),
+    ("which covers all else", "user grant shop w:/; create /zookeepers", "/zookeepers"),
+    ("but with a grant there", "user grant shop w:/zookeeper/quota; set /zookeeper/quota x", "1"),
+)
+
+CHANGE = r.ReconfigRequest("ttl=false", None, None, -1)
+ON_THE_SECRET = {
+    OpCode.CREATE: r.CreateRequest(f"{SECRET}/a", b"", OPEN, 0),
+    OpCode.CREATE2: r.CreateRequest(f"{SECRET}/a", b"", OPEN, 0),
+    OpCode.CREATE_CONTAINER: r.CreateRequest(f"{SECRET}/a", b"", OPEN, 4),
+    OpCode.CREATE_TTL: r.CreateTtlRequest(f"{SECRET}/a", b"", OPEN, 5, 1000),
+    OpCode.DELETE: r.DeleteRequest(SECRET, -1),
+    OpCode.SET_DATA: r.SetDataRequest(SECRET, b"", -1),
+    OpCode.CHECK: r.CheckRequest(SECRET, -1),
+    OpCode.SET_ACL: r.SetAclRequest(SECRET, OPEN, -1),
+    OpCode.PLACE: r.PlaceRequest(SECRET, b"", OPEN, bytes(68), 0, 0),
+    OpCode.CHANGE_USER: user_change("grant", "shop", f"w:{SECRET}"),
+    OpCode.GET_DATA: r.GetDataRequest(SECRET, True),
+    OpCode.GET_CHILDREN: r.GetChildrenRequest(SECRET, True),
+    OpCode.GET_CHILDREN2: r.GetChildren2Request(SECRET, True),
+    OpCode.EXISTS: r.ExistsRequest(SECRET, True),
+    OpCode.GET_ALL_CHILDREN_NUMBER: r.GetAllChildrenNumberRequest(SECRET),
+    OpCode.GET_ACL: r.GetAclRequest(SECRET),
+    OpCode.SET_WATCHES: r.SetWatchesRequest(0, (), (SECRET,), ()),
+    OpCode.SET_WATCHES2: r.SetWatches2Request(0, (), (), (), (), ("/teams",)),
+    OpCode.ADD_WATCH: r.AddWatchRequest(SECRET, 0),
+    OpCode.CHANGES: r.ChangesRequest(SECRET, False, 0, r.ALL_OF_ZXID, True),
+    OpCode.RECONFIG: CHANGE,
+    OpCode.ALTER: r.AlterRequest(CHANGE, is_trial=False),
+    OpCode.BACKUP: r.BackupRequest(0),
+    OpCode.HISTORY: r.HistoryRequest(SECRET, False, -1, -1, -1, -1, 0),
+    OpCode.ENTRIES: r.EntriesRequest(0),
+    OpCode.WHEREABOUTS: r.WhereaboutsRequest(SECRET),
+    OpCode.USERS: r.UsersRequest(),
+}
+OF_THE_OWN_SESSION = {
+    OpCode.AUTH, OpCode.SASL, OpCode.WHO_AM_I, OpCode.PING, OpCode.SYNC, OpCode.CLOSE_SESSION,
+    OpCode.INTRODUCE, OpCode.GET_EPHEMERALS, OpCode.CHECK_WATCHES, OpCode.REMOVE_WATCHES,
+}  # fmt: skip
+PARTS = {
+    OpCode.MULTI: [row.opcode for row in table.IN_MULTI],
+    OpCode.MULTI_READ: [OpCode.GET_DATA, OpCode.GET_CHILDREN],
+}
+
+
+class ServesAll:
+    def piece(self, *_, **__):
+        return b"hidden"
+
+    history = piece
+
+    def entries(self, *_):
+        return r.EntriesReply(1, (b"hidden",))
+
+
+def codes_of(connection, opcode):
+    """Send a request on the secret, or each kind of part; return the error codes."""
+    if opcode not in PARTS:
+        return {error_of(connection.ask_bytes, opcode, jute.encode(ON_THE_SECRET[opcode]))}
+    requests = [MultiRequest((MultiOperation(p, ON_THE_SECRET[p]),)) for p in PARTS[opcode]]
+    return {getattr(connection.ask(opcode, each).results[0].reply, "code", 0) for each in requests}
+
+
+@pytest.mark.parametrize("stranger", [1, 3], ids=["another team", "no login"])
+@pytest.mark.parametrize(
+    "opcode", sorted({*table.LAYOUTS, *table.ANSWERS} - OF_THE_OWN_SESSION), ids=lambda o: o.name
+)
+def test_every_operation_refuses_a_stranger_whatever_the_acls_say(opcode, stranger):
+    """A new operation fails here until it has a request above, or concerns no znode."""
+    shell = MachineShell()
+    machine, connection = shell.server.machine, shell.connection(stranger)
+    shell.run(f"{CLOSED}; 0: setacl /zookeeper/config :31")
+    grant(machine, backups=ServesAll())
+    nodes = machine.node_count, machine.store.get(SECRET.encode())
+    assert codes_of(connection, opcode) == {NoAuth.code}
+    assert (machine.node_count, machine.store.get(SECRET.encode())) == nodes
+    assert not machine.watches.count
+    assert not connection.events
+    assert NoAuth.code not in codes_of(shell.connection(0), opcode)
+
+
+def test_only_requests_about_the_own_session_name_no_grant():
+    public = {*table.LAYOUTS, *table.ANSWERS}
+    assert {each for each in public if table.GRANTS[each] == Grant.NONE} == OF_THE_OWN_SESSION
+
+
+def test_a_long_multi_read_checks_its_later_parts_too():
+    shell = MachineShell()
+    shell.run(CLOSED)
+    paths = ["/common/app"] * 6000 + [SECRET]
+    parts = [MultiOperation(OpCode.GET_DATA, r.GetDataRequest(path, False)) for path in paths]
+    slices = shell.connection(1).ask_bytes(
+        OpCode.MULTI_READ, jute.encode(MultiRequest(tuple(parts)))
+    )
+    with pytest.raises(StopIteration) as done:
+        [next(slices) for _ in paths]
+    assert b"hidden" not in b"".join(done.value.value)
+
+
+def test_a_write_is_judged_by_the_grants_at_its_place_in_the_log():
+    shell = MachineShell()
+    shell.run(CLOSED)
+    body = jute.encode(r.SetDataRequest("/teams/shop", b"", -1))
+    on_its_way = shell.connection(1).operation(OpCode.SET_DATA, body)
+    shell.run("user revoke shop w:/teams/shop")
+    with pytest.raises(NoAuth):
+        shell.server.write(on_its_way)
+
+
+@pytest.mark.parametrize("path", ["", "x", "//", "/teams/shop/../blog", "/a" * 400_000, "/\0"])
+@pytest.mark.parametrize("verb", ["get", "exists", "create", "create:2", "delete"])
+def test_an_odd_path_gets_an_error_and_reaches_no_other_team(verb, path):
+    shell = MachineShell()
+    shell.run(CLOSED)
+    request = {"get": r.GetDataRequest(path, False), "exists": r.ExistsRequest(path or "/x", False)}
+    opcode = {"get": OpCode.GET_DATA, "exists": OpCode.EXISTS, "delete": OpCode.DELETE}
+    request["delete"] = r.DeleteRequest(path, -1)
+    create = r.CreateRequest(path, b"", OPEN, 2 if verb == "create:2" else 0)
+    with pytest.raises(ZooKeeperError):
+        shell.connection(1).ask(opcode.get(verb, OpCode.CREATE), request.get(verb, create))
+    assert shell.server.machine.digest == recompute_digest(shell.server.machine.store)
+
+
+@pytest.mark.parametrize("line", ["access=closed", "ttl=true,access=open", "super_digest="])
+def test_the_acl_of_the_configuration_does_not_make_a_super_user(line):
+    shell = MachineShell()
+    shell.run(f"{TEAMS}; 0: setacl /zookeeper/config :31")
+    change = jute.encode(r.ReconfigRequest(line, None, None, -1))
+    assert error_of(shell.connection(1).ask_bytes, OpCode.RECONFIG, change) == NoAuth.code
+    assert SUPER in shell.connection(0).caller.identities
+    assert shell.connection(0).ask_bytes(OpCode.RECONFIG, change) == change

@@ -1,0 +1,63 @@
+"""A refusal says who was refused, where, and which command would grant it."""
+
+import pytest
+
+from coord.operations import refusals
+from tests.operations.shell import MachineShell
+from tests.operations.test_grant_checks import SECRET, TEAMS
+
+
+def after(script, replica=1):
+    shell = MachineShell()
+    shell.server.machine.refusals.replica = replica
+    shell.run(f"{TEAMS}; {script}")
+    return shell.server.machine.refusals
+
+
+@pytest.mark.parametrize(
+    ("request_", "line"),
+    [
+        (
+            f"set {SECRET} x",
+            f"refused shop at 127.0.0.1: it has no grant to write {SECRET}. To allow that, run"
+            " `coord user grant shop --write /teams/blog`",
+        ),
+        (
+            "3: get /solr/a$b",
+            "refused a client at 127.0.0.1 that has not logged in: it has no grant to read"
+            " /solr/a$b. To allow that, run `coord user grant anyone --read /solr`",
+        ),
+        (
+            "3: auth digest eve:pw; 3: get /a$b\a",
+            "refused a client at 127.0.0.1 whose login 'eve' matches no user's password: it has no"
+            " grant to read /a$b\\x07. To allow that, run `coord user grant anyone --read"
+            " '/a$b\\x07'`",
+        ),
+    ],
+)
+def test_the_line_of_a_refusal(request_, line):
+    counted = after(f"access closed; {request_}")
+    assert (counted.refused, [*counted.lines.values()]) == (1, [line])
+
+
+def test_warn_counts_by_user_and_subtree_what_closed_would_refuse():
+    counted = after(
+        f"access warn; get {SECRET}; ls /teams/blog; set /common/app x; 3: create /solr;"
+        " create /teams; exists /teams.coord-readers; create /teams/shop/a"
+    )
+    assert counted.warned_of == {
+        ("shop", "/teams/blog", "read"): 2,
+        ("shop", "/common", "write"): 1,
+        ("anyone", "/solr", "write"): 1,
+    }
+    assert (counted.warned, counted.refused, len(counted.lines)) == (4, 0, 3)
+
+
+def test_only_the_origin_of_a_write_counts_it():
+    assert after(f"access closed; set {SECRET} x", replica=2).refused == 0
+
+
+def test_a_client_cannot_make_the_counts_grow_without_bound():
+    reads = "; ".join(f"get /{number}" for number in range(refusals.KINDS_MAX + 5))
+    counted = after(f"access warn; {reads}")
+    assert len(counted.warned_of) == len(counted.lines) == refusals.KINDS_MAX == counted.warned - 5

@@ -1,0 +1,228 @@
+"""Users, their passwords and their grants, as the super user changes them."""
+
+import attrs
+import pytest
+
+from coord import jute
+from coord.operations import users
+from coord.operations.machine import StateMachine
+from coord.state.genesis import ACCESS_LEVEL
+from coord.state.passwords import digest_id
+from coord.state.store import Table
+from coord.wire import requests as r
+from coord.wire.errors import MarshallingError, Unimplemented
+from coord.wire.numbers import OpCode
+from tests.operations.server import SETTINGS, error_of
+from tests.operations.shell import MachineShell, answers, user_change
+
+SHOP = "user add shop old w:/shop"
+NEW, DROP = "user add_password shop new", "user drop_old_passwords shop"
+OWN = f"digest:{digest_id(b'shop:before')}:31"
+
+test_logins = answers(
+    ("a user logs in", f"{SHOP}; auth digest shop:old; whoami", "ip:127.0.0.1 digest:shop"),
+    ("a wrong password is refused", f"{SHOP}; access closed; auth digest shop:x", "-115"),
+    ("that of the super user too", "access closed; auth digest super:x", "-115"),
+    ("an unknown name is not", f"{SHOP}; access closed; auth digest eve:x", ""),
+    ("nor any while access is warn", f"{SHOP}; access warn; auth digest shop:x", ""),
+    ("but it has no grant", f"{SHOP}; auth digest shop:x; access closed; get /shop", "-102"),
+    (
+        "a password cannot forge the mark",
+        f"{SHOP}; auth digest shop:#2; access closed; get /shop",
+        "-102",
+    ),
+    (
+        "both passwords work",
+        f"{SHOP}; {NEW}; access closed; auth digest shop:old; auth digest shop:new",
+        "",
+    ),
+    (
+        "until the old is dropped",
+        f"{SHOP}; {NEW}; {DROP}; access closed; auth digest shop:old",
+        "-115",
+    ),
+    (
+        "which spares the new",
+        f"{SHOP}; auth digest shop:old; {NEW}; auth digest shop:new; {DROP}; set /shop x",
+        "1",
+    ),
+    (
+        "a removed user writes nothing, even if open",
+        f"{SHOP}; auth digest shop:old; user remove shop; create /a",
+        "-102",
+    ),
+    ("and reads nothing", f"{SHOP}; auth digest shop:old; user remove shop; get /", "-102"),
+    (
+        "also if the name is given again",
+        f"{SHOP}; auth digest shop:old; user remove shop; {SHOP}; get /",
+        "-102",
+    ),
+    (
+        "which has lost its grants",
+        f"{SHOP}; user remove shop; user add shop x; access closed; auth digest shop:x; get /shop",
+        "-102",
+    ),
+)
+
+test_a_user_is_a_name = answers(
+    ("it matches any hash", f"create /a x {OWN}; {SHOP}; auth digest shop:old; get /a", "x"),
+    ("a claim does not", f"create /a x {OWN}; {SHOP}; auth digest shop:x; get /a", "-102"),
+    ("nor another name", f"create /a x {OWN}; user add sho p; auth digest sho:p; get /a", "-102"),
+    (
+        "`auth` stores no hash",
+        f"{SHOP}; auth digest shop:old; create /a x auth::31; acl /a",
+        "digest:shop:#:31",
+    ),
+    (
+        "and outlasts the password",
+        f"{SHOP}; auth digest shop:old; create /a x auth::31; {NEW}"
+        f"; {DROP}; 2: auth digest shop:new; 2: get /a",
+        "x",
+    ),
+)
+
+test_grants = answers(
+    ("one creates its path", "user grant anyone r:/a/b/c; count /a", "2"),
+    ("and keeps what is there", "create /a v; user grant anyone r:/a; get /a", "v"),
+    ("its watchers hear of it", "existsw /a; user grant anyone r:/a/b; events", "created /a"),
+    (
+        "a container stays for good",
+        "container /a; user grant anyone w:/a/b; delete /a/b; wait 999999; reap; exists /a",
+        "0",
+    ),
+    ("so does a TTL node", "ttl:5 /a 10; user grant anyone w:/a; wait 999; reap; exists /a", "0"),
+    (
+        "reading stays after writing goes",
+        "user grant anyone r:/a w:/a; user revoke anyone w:/a; access closed; ls /a",
+        "",
+    ),
+    (
+        "writing goes with reading",
+        "user grant anyone w:/a; user revoke anyone r:/a; access closed; ls /a",
+        "-102",
+    ),
+    (
+        "the way goes with its last grant",
+        "user grant anyone r:/a/b r:/a/c; user remove anyone; access closed; exists /a",
+        "-102",
+    ),
+    (
+        "and not before",
+        "user grant anyone r:/a/b r:/a/c; user revoke anyone r:/a/b; access closed; exists /a",
+        "0",
+    ),
+)
+
+
+@pytest.mark.parametrize("credential", [b"shop:old", b"super:test"])
+def test_a_password_from_a_file_is_right_with_its_newline_too(credential):
+    shell = MachineShell()
+    shell.run(f"{SHOP}; access closed")
+    for sent in (credential, credential + b"\n"):
+        shell.connection(1).ask(OpCode.AUTH, r.AuthRequest(0, "digest", sent))
+    assert (shell.run("set /shop x"), shell.server.machine.refusals.unproven_logins) == ("1", 0)
+
+
+def test_a_password_that_is_set_again_keeps_its_sessions():
+    script = f"{SHOP}; auth digest shop:old; {NEW}; user add_password shop old; {DROP}; set /shop x"
+    assert MachineShell().run(script) == "1"
+
+
+def listed(shell):
+    return shell.connection(0).ask(OpCode.USERS, r.UsersRequest()).grantees
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ("add shop other", "exists already"),
+        ("add anyone x", "reserved"),
+        ("add super x", "reserved"),
+        ("add a:b x", "no colon"),
+        (f"add {'é' * 65} x", "1 to 128 bytes"),
+        ("add new x w:/good w:bad", "not the path of a znode"),
+        ("add new x w:/good w:/e/a", "/e is an ephemeral znode"),
+        (f"grant shop w:/{'a' * 512}", "over 512 bytes"),
+        ("grant shop " + " ".join(f"r:/{n}" for n in range(1001)), "1000 paths at most"),
+        ("grant shoq w:/good", "no user 'shoq'"),
+        ("grant x509:shop w:/good", "x509:CN=shop"),
+        ("revoke shop w:/shop w:/shop/a", "no grant to write exactly /shop/a"),
+        ("remove shoq", "no user 'shoq'"),
+        ("add_password shoq x", "no user 'shoq'"),
+    ],
+    ids=lambda text: text[:30],
+)
+def test_a_refused_change_says_why_and_changes_nothing(change, reason):
+    shell = MachineShell()
+    shell.run(f"{SHOP}; create:1 /e")
+    before = listed(shell), shell.server.machine.node_count
+    assert reason in shell.run(f"user {change}")
+    assert (listed(shell), shell.server.machine.node_count) == before
+
+
+@pytest.mark.parametrize(
+    ("limit", "change", "reason"),
+    [
+        ("USERS_MAX", "add blog x", "1 users at most"),
+        ("GRANTS_MAX", "grant shop r:/b", "1 grants at most"),
+        ("PASSWORDS_MAX", "add_password shop x", "--drop-old"),
+    ],
+)
+def test_more_than_a_limit_is_refused(limit, change, reason, monkeypatch):
+    monkeypatch.setattr(users, limit, 1)
+    assert reason in MachineShell().run(f"{SHOP}; user {change}")
+
+
+@pytest.mark.parametrize("change", [SHOP, NEW, "user grant shop r:/b"])
+def test_a_change_may_be_sent_again(change):
+    shell = MachineShell()
+    shell.run(f"{SHOP}; {change}")
+    before = listed(shell)
+    assert (shell.run(change), listed(shell)) == ("", before)
+
+
+@pytest.mark.parametrize(
+    "fields", [(9, b"a", b""), (1, b"\xff", bytes(48)), (1, b"a", b"short")], ids=str
+)
+def test_a_malformed_change_is_the_result_of_its_write(fields):
+    shell = MachineShell()
+    shell.run(SHOP)
+    action, *texts = *fields, b"", b""
+    body = action.to_bytes(4) + b"".join(len(each).to_bytes(4) + each for each in texts)
+    code = error_of(shell.connection(0).ask_bytes, OpCode.CHANGE_USER, body)
+    assert code == MarshallingError.code
+
+
+def test_a_restarted_replica_has_the_same_users_grants_and_access():
+    shell = MachineShell()
+    shell.run(f"{SHOP} r:/a; {NEW}; user grant x509:CN=b r:/; access closed")
+    shell.server.machine = StateMachine(shell.server.machine.store)
+    assert listed(shell) == (
+        r.GranteeTold("shop", 2, ("/a",), ("/shop",), bytes(16)),
+        r.GranteeTold("x509:CN=b", 0, ("/",), ()),
+    )
+    assert shell.run("get /a") == "-102"
+    assert shell.run("auth digest shop:new; set /shop x") == "1"
+
+
+def test_neither_the_state_nor_a_write_holds_an_unsalted_hash():
+    shell = MachineShell()
+    shell.run(f"{SHOP}; auth digest shop:old; create /shop/a x auth::31")
+    store = shell.server.machine.store
+    stored = [value for _key, value in store.rows(Table.ACCESS)] + [store.get(b"/shop/a")]
+    stored.append(shell.connection(1).operation(OpCode.CLOSE_SESSION, b""))
+    assert digest_id(b"shop:old").partition(":")[2].encode() not in b"".join(stored)
+
+
+@pytest.mark.parametrize(
+    ("opcode", "request_"),
+    [
+        (OpCode.CHANGE_USER, user_change("add", "a", "b")),
+        (OpCode.INTRODUCE, r.IntroduceRequest("", 1)),
+    ],
+)
+def test_no_write_is_proposed_that_an_older_member_cannot_apply(opcode, request_):
+    shell = MachineShell(attrs.evolve(SETTINGS, format_level=ACCESS_LEVEL - 1))
+    with pytest.raises(Unimplemented):
+        shell.server.machine.check(opcode, bytes(8) + jute.encode(request_))
+    assert shell.run("get /zookeeper/abilities/") == "changes history"

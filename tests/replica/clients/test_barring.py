@@ -1,0 +1,203 @@
+"""A session that loses a right is barred, and expires after its full timeout."""
+
+import pytest
+
+from coord.replica.clients import barring
+from coord.state.sessions import BARRED
+from coord.wire import requests as r
+from coord.wire.errors import NoAuth
+from coord.wire.numbers import OpCode
+from tests.operations.shell import user_change
+from tests.replica.ensemble import ServedEnsemble, WakingClient, superuser
+
+TIMEOUT_MS = 4000
+
+
+class Company:
+    """An ensemble whose user shop may write /shop and read /common."""
+
+    def __init__(self, mode="closed"):
+        self.ensemble = ServedEnsemble.led(3)
+        self.follower, self.other = self.ensemble.followers
+        self.change("add shop pw w:/shop r:/common")
+        self.set_access(mode)
+
+    def as_super(self, opcode, request):
+        client = superuser(self.ensemble, self.other)
+        client.send(opcode, request)
+        self.ensemble.until(lambda: bool(client.connection.outbox))
+        [(_xid, error, body)] = client.replies()
+        assert not error
+        return body
+
+    def change(self, text):
+        assert self.as_super(OpCode.CHANGE_USER, user_change(*text.split())) == bytes(4)
+
+    def set_access(self, mode):
+        wanted = r.ReconfigRequest(f"access={mode}", None, None, -1)
+        assert self.as_super(OpCode.ALTER, r.AlterRequest(wanted, False)).startswith(bytes(4))
+
+    def client(self, login="shop:pw", holds=None):
+        client = WakingClient(self.ensemble[self.follower])
+        client.connect()
+        self.ensemble.run(100)
+        client.welcome()
+        if login:
+            client.send(OpCode.AUTH, r.AuthRequest(0, "digest", login.encode()), xid=-4)
+        if holds:
+            client.create(holds, flags=1)
+        self.ensemble.run(100)
+        assert not any(error for _xid, error, _body in client.replies())
+        return client
+
+    def close(self, client):
+        client.served.clients.closed(client.connection)
+
+    def run(self, duration_ms, *pinging):
+        """Let time pass. As the driver does, close the connections that are over."""
+        for _ in range(duration_ms // 100):
+            for client in pinging:
+                if client.is_cut and not client.connection.closed:
+                    self.close(client)
+                client.send(OpCode.PING, xid=-2)
+            self.ensemble.run(100)
+
+    @property
+    def machine(self):
+        return self.ensemble[self.other].replica.machine
+
+    def is_barred(self, client):
+        return self.machine.session(client.session.session_id).attachment == BARRED
+
+    def resumes(self, client):
+        again = WakingClient(self.ensemble[self.other])
+        again.connect(client.session.session_id, client.session.password)
+        self.ensemble.run(100)
+        return again if again.welcome().timeout_ms else None
+
+
+LOSSES = {
+    "removed": ["remove shop"],
+    "old password": ["add_password shop new", "drop_old_passwords shop"],
+    "revoked": ["revoke shop w:/shop"],
+    "only reads": ["grant shop r:/shop", "revoke shop w:/shop"],
+}
+
+
+@pytest.mark.parametrize("is_connected", [True, False], ids=["connected", "away"])
+@pytest.mark.parametrize("changes", LOSSES.values(), ids=LOSSES)
+def test_a_holder_that_loses_its_right_keeps_its_znode_for_its_full_timeout(changes, is_connected):
+    company = Company()
+    holder = company.client(holds="/shop/lock")
+    if not is_connected:
+        company.close(holder)
+    for change in changes:
+        company.change(change)
+    company.run(1000, holder)
+    assert company.is_barred(holder)
+    assert holder.is_cut
+    assert not company.resumes(holder)
+    company.run(TIMEOUT_MS - 1100)
+    assert company.machine.ephemeral_count == 1
+    company.run(4000)
+    assert company.machine.ephemeral_count == 0
+
+
+def test_a_handshake_right_after_the_removal_fails():
+    company = Company("open")
+    holder = company.client(holds="/shop/lock")
+    company.close(holder)
+    company.change("remove shop")
+    assert not company.is_barred(holder)
+    assert not company.resumes(holder)
+
+
+def test_a_change_spares_the_sessions_that_keep_their_rights():
+    company = Company("open")
+    company.change("grant anyone w:/solr")
+    company.change("grant shop r:/old")
+    clients = [
+        company.client(holds="/shop/lock"),
+        company.client(None, holds="/solr/live"),
+        company.client("super:secret", holds="/anywhere"),
+        company.client("eve:x"),
+    ]
+    clients[0].get("/common", watch=True)
+    clients[0].exists("/zookeeper/config", watch=True)
+    company.set_access("closed")
+    company.change("revoke shop r:/old")
+    company.change("add_password shop new")
+    company.run(2000, *clients)
+    assert not any(client.is_cut or company.is_barred(client) for client in clients)
+
+
+@pytest.mark.parametrize("mode", ["closed", "warn"])
+@pytest.mark.parametrize("has", ["znode", "watch"])
+def test_closing_bars_a_stranger_with_a_znode_or_a_watch_and_warn_counts_it(mode, has):
+    company = Company("open")
+    stranger = company.client(None, holds="/shop/lock" if has == "znode" else None)
+    if has == "watch":
+        stranger.send(OpCode.ADD_WATCH, r.AddWatchRequest("/shop", 1))
+    company.set_access(mode)
+    company.run(1000, stranger)
+    assert company.is_barred(stranger) == (mode == "closed")
+    counts = [company.ensemble[n].replica.machine.refusals for n in (1, 2, 3)]
+    assert sum(each.warned if mode == "warn" else each.refused for each in counts) == 1
+
+
+def test_no_event_passes_before_the_replica_has_looked(monkeypatch):
+    company = Company()
+    watcher = company.client()
+    watcher.get("/common", watch=True)
+    watcher.replies()
+    monkeypatch.setattr(barring, "_go_on", lambda steps: steps)
+    company.change("revoke shop r:/common")
+    company.as_super(OpCode.SET_DATA, r.SetDataRequest("/common", b"x", -1))
+    company.run(300, watcher)
+    assert -1 not in watcher.xids()
+    assert company.is_barred(watcher)
+
+
+def test_a_watch_that_has_lost_its_right_while_away_is_not_restored_in_silence():
+    company = Company()
+    watcher = company.client()
+    company.close(watcher)
+    company.change("revoke shop r:/common")
+    again = company.resumes(watcher)
+    again.send(OpCode.AUTH, r.AuthRequest(0, "digest", b"shop:pw"), xid=-4)
+    again.send(OpCode.SET_WATCHES, r.SetWatchesRequest(0, ("/common",), (), ()), xid=-8)
+    assert again.replies() == [(-4, 0, b""), (-8, NoAuth.code, b"")]
+    company.run(300, again)
+    assert company.is_barred(watcher)
+
+
+def test_a_program_whose_password_is_adopted_passes_to_closed_access_without_noticing():
+    company = Company("open")
+    holder = company.client("blog:had-before", holds="/shop/lock")
+    company.change("add blog had-before w:/shop")
+    company.set_access("closed")
+    company.run(2000, holder)
+    holder.replies()
+    holder.set("/shop/lock", b"x")
+    company.ensemble.run(100)
+    assert [error for _xid, error, _body in holder.replies()] == [0]
+
+
+def test_a_new_leader_finishes_what_the_old_one_has_not_begun():
+    company = Company()
+    holder = company.client(holds="/shop/lock")
+    company.change("revoke shop w:/shop")
+    company.ensemble.stop(company.ensemble.leader)
+    company.run(3000, holder)
+    assert company.is_barred(holder)
+
+
+def test_a_large_session_is_looked_at_in_several_ticks(monkeypatch):
+    monkeypatch.setattr(barring, "WORK_IN_A_TICK", 8)
+    company = Company()
+    company.change("grant shop w:/last")
+    holders = [company.client(holds=f"/shop/{number}") for number in range(9)]
+    holders.append(company.client(holds="/last/lock"))
+    company.change("revoke shop w:/last")
+    company.run(2000, *holders)
+    assert [company.is_barred(each) for each in holders] == [False] * 9 + [True]

@@ -1,0 +1,125 @@
+"""Guessing is slowed without locking the owner out, and sessions record their logins."""
+
+import pytest
+
+from coord import jute
+from coord.replica.clients import logins
+from coord.state import access
+from coord.state.permissions import SUPER
+from coord.wire import requests as r
+from coord.wire.errors import AuthFailed
+from coord.wire.numbers import OpCode
+from tests.operations.server import configuration
+from tests.operations.shell import user_change
+from tests.replica.served import SETTINGS, ServedClient
+
+OK, REFUSED = [(-4, 0, b"")], [(-4, AuthFailed.code, b"")]
+
+
+@pytest.fixture(autouse=True)
+def shop(served):
+    served.pass_time(1000, is_led=True)
+    super_user = served.client()
+    super_user.connect()
+    served.commit()
+    super_user.connection.caller.identities = (SUPER,)
+    super_user.connection.identify()
+    super_user.send(OpCode.CHANGE_USER, user_change("add", "shop", "right", "w:/shop"))
+    served.commit()
+    served.machine.configure(configuration(SETTINGS.with_access("closed"), (1,)), 0)
+
+
+def logging_in(served, password, host="10.0.0.1"):
+    client = ServedClient(served, host)
+    client.connect()
+    served.commit()
+    client.welcome()
+    client.send(OpCode.AUTH, r.AuthRequest(0, "digest", b"shop:" + password), xid=-4)
+    return client
+
+
+def waited_ms(served, client):
+    for waited in range(0, 2000, 25):
+        if client.connection.outbox:
+            return waited
+        served.pass_time(25, is_led=True)
+    raise AssertionError("no answer")
+
+
+def test_each_wrong_password_lengthens_the_wait_up_to_a_second(served):
+    waits = [waited_ms(served, logging_in(served, b"wrong")) for _ in range(6)]
+    assert waits == [0, 125, 500, 1000, 1000, 1000]
+    assert len(served.warnings) == 1
+    assert "10.0.0.1 has sent a wrong password for shop, and is refused" in served.warnings[0]
+
+
+def test_the_right_password_waits_as_long_and_its_requests_wait_behind_it(served):
+    assert logging_in(served, b"wrong").replies() == REFUSED
+    owner = logging_in(served, b"right")
+    read = owner.exists("/shop")
+    owner.send(OpCode.PING, xid=-2)
+    assert owner.xids() == [-2]
+    assert waited_ms(served, owner) == 125
+    assert [reply[:2] for reply in owner.replies()] == [(-4, 0), (read, 0)]
+
+
+def test_another_host_does_not_wait_and_a_minute_forgives(served):
+    logging_in(served, b"wrong")
+    assert logging_in(served, b"right", "10.0.0.2").replies() == OK
+    served.pass_time(logins.FORGIVEN_MS + 1, is_led=True)
+    assert logging_in(served, b"right").replies() == OK
+
+
+def test_guessers_side_by_side_neither_hold_the_loop_nor_lock_the_owner_out(served, monkeypatch):
+    hashes = []
+    monkeypatch.setattr(
+        access, "salted", lambda *a, salted=access.salted: hashes.append(1) or salted(*a)
+    )
+    for number in range(200):
+        logging_in(served, b"%d" % number, f"10.0.{number % 2}.{number}")
+    assert len(hashes) == logins.HASHES_AT_ONCE
+    owner = logging_in(served, b"right")
+    assert waited_ms(served, owner) <= 1000
+    assert owner.replies() == OK
+
+
+def test_a_guesser_that_leaves_before_the_answer_learns_nothing_from_its_absence(served):
+    assert logging_in(served, b"right").replies() == OK
+    for number in range(logins.HASHES_AT_ONCE):
+        logging_in(served, b"wrong", f"10.0.1.{number}")
+    served.clients.closed(logging_in(served, b"wrong").connection)
+    assert waited_ms(served, logging_in(served, b"right")) == logins.WAIT_MS_MIN
+
+
+def test_logins_pipelined_on_one_connection_wait_one_after_another(served):
+    served.machine.configure(configuration(SETTINGS.with_access("warn"), (1,)), 0)
+    guesser = logging_in(served, b"0")
+    for number in range(1, 20):
+        guesser.send(OpCode.AUTH, r.AuthRequest(0, "digest", b"shop:%d" % number), xid=-4)
+    for _ in range(40):
+        served.pass_time(25, is_led=True)
+    assert len(guesser.replies()) == 3
+    assert served.machine.refusals.unproven_logins == 3
+
+
+def test_a_session_records_its_login_once(served):
+    client = logging_in(served, b"right")
+    served.commit()
+    [login] = served.machine.session_table.logins(client.session.session_id)
+    assert login.id.startswith("shop:#")
+    again = served.client()
+    again.attach(client.session.session_id, client.session.password)
+    again.send(OpCode.AUTH, r.AuthRequest(0, "digest", b"shop:right"), xid=-4)
+    assert (again.replies(), len(served.clients.origin.pending)) == (OK, 0)
+
+
+@pytest.mark.parametrize("served", [{}, {"local_sessions": "upgrade"}], indirect=True, ids=str)
+def test_the_owner_of_an_ephemeral_znode_is_known_by_address_host_process_and_login(served):
+    client = logging_in(served, b"right")
+    client.send(OpCode.INTRODUCE, r.IntroduceRequest("web-é", 7))
+    client.create("/shop/lock", flags=1)
+    client.send(OpCode.WHEREABOUTS, r.WhereaboutsRequest("/shop/lock"))
+    served.commit()
+    told = jute.decode_all(r.WhereaboutsReply, client.replies()[-1][2])
+    assert told == r.WhereaboutsReply("10.0.0.1:999", "web-é", 7)
+    assert served.machine.session_table.logins(client.session.session_id)
