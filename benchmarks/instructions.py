@@ -8,7 +8,7 @@ of all other figures. What the kernel does is not counted, nor what waiting for 
 The replicas run under Valgrind's callgrind, fifty times slower. Their clocks go slower, too: else
 what they do from time to time would seem to be a part of each write. A single client is at the
 first follower. Of what --keep leaves, `callgrind_annotate` and KCachegrind show which functions
-take how many.
+take how many. With --users, access is closed, and the clients are one of these users.
 """
 
 import argparse
@@ -27,8 +27,11 @@ from benchmarks.ensemble import TICK_MS, connect, prepare, run_out
 from benchmarks.load import LoadSession, close
 from benchmarks.machine import NotCompiled, slow_clock
 from benchmarks.workloads import EncodedRequests
-from coord import client
+from coord import client, jute
+from coord.state.passwords import SALT_BYTES, digest_id, proof_of, salted
 from coord.storage.write_ahead import AHEAD
+from coord.wire.numbers import OpCode, UserAction, Xid
+from coord.wire.requests import AuthRequest, ChangeUserRequest, ReconfigRequest
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble
 
@@ -36,6 +39,8 @@ SLOWER = 60
 """So many times; a little more than callgrind takes."""
 WARM_UP = 200
 """Writes before those that count."""
+GRANTS_OF_A_USER = 10
+SUPER = b"super:benchmark"
 LOADS = ("set", "create", "lock")
 
 Repeat = Callable[[int], None]
@@ -91,10 +96,34 @@ def write(sessions: Sequence[LoadSession], loads: Sequence[Iterator[bytes]], tim
             session.receive_frame()
 
 
+def log_in(session: LoadSession, credential: bytes) -> None:
+    """Log in with "user:password"."""
+    session.call(OpCode.AUTH, jute.encode(AuthRequest(0, "digest", credential)), xid=Xid.AUTH)
+
+
+def close_access(ensemble: CoordEnsemble, users: int) -> bytes:
+    """Add users with their grants; return the credential of the last, who may write the loads."""
+    [session] = connect(ensemble, 1)
+    log_in(session, SUPER)
+    for number in range(users):
+        name, paths = f"team{number}", [f"/teams/{number}/{n}" for n in range(GRANTS_OF_A_USER)]
+        if number == users - 1:
+            paths[-1] = "/benchmark"
+        credential = f"{name}:password".encode()
+        hashed = salted(proof_of(credential), bytes(SALT_BYTES))
+        change = ChangeUserRequest(UserAction.ADD, name, hashed, "", "\n".join(paths))
+        session.call(OpCode.CHANGE_USER, jute.encode(change))
+    session.call(OpCode.RECONFIG, jute.encode(ReconfigRequest("access=closed", None, None, -1)))
+    close([session])
+    return credential
+
+
 @contextmanager
-def writers(ensemble: CoordEnsemble, load: str, clients: int) -> Iterator[Repeat]:
+def writers(ensemble: CoordEnsemble, load: str, clients: int, login: bytes) -> Iterator[Repeat]:
     """A scope with clients that set or create; what they create is deleted in the end."""
     sessions = connect(ensemble, clients)
+    for session in sessions if login else ():
+        log_in(session, login)
     parents = [b"/benchmark/c%03d" % number for number in range(clients)]
     if load == "create":
         run_out(sessions, [workloads.parent(path) for path in parents])
@@ -115,11 +144,12 @@ def writers(ensemble: CoordEnsemble, load: str, clients: int) -> Iterator[Repeat
 
 
 @contextmanager
-def lockers(ensemble: CoordEnsemble, _load: str, clients: int) -> Iterator[Repeat]:
+def lockers(ensemble: CoordEnsemble, _load: str, clients: int, login: bytes) -> Iterator[Repeat]:
     """A scope with one client of the library, whose threads take and release a lock each."""
     hosts = ensemble.hosts_of(ensemble.followers()[:1])
+    auth = [("digest", login)] if login else []
     with (
-        client.blocking.connect(hosts, session_timeout=20 * TICK_MS / 1000) as zk,
+        client.blocking.connect(hosts, session_timeout=20 * TICK_MS / 1000, auth=auth) as zk,
         ThreadPoolExecutor(clients) as threads,
     ):
 
@@ -135,11 +165,11 @@ def lockers(ensemble: CoordEnsemble, _load: str, clients: int) -> Iterator[Repea
 
 
 def measure(
-    ensemble: CoordEnsemble, profiled: Profiled, load: str, clients: int, writes: int
+    ensemble: CoordEnsemble, profiled: Profiled, load: str, clients: int, writes: int, login: bytes
 ) -> None:
     """Run one load, and print its line."""
     before, times = -(-WARM_UP // clients), -(-writes // clients)
-    with (lockers if load == "lock" else writers)(ensemble, load, clients) as repeat:
+    with (lockers if load == "lock" else writers)(ensemble, load, clients, login) as repeat:
         repeat(before)
         profiled.tell("--instr=on")
         repeat(times)
@@ -160,25 +190,27 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS)
     parser.add_argument("--clients", nargs="+", type=int, default=[1, 64], metavar="N")
     parser.add_argument("--writes", type=int, default=400, metavar="N", help="that count in a line")
+    parser.add_argument("--users", type=int, default=0, metavar="N", help="with ten grants each")
     parser.add_argument("--keep", type=Path, metavar="FOLDER", help="leave callgrind's files there")
     options = parser.parse_args(arguments)
     if shutil.which("valgrind") is None:
         sys.exit("valgrind is not installed")
     with tempfile.TemporaryDirectory() as folder:
-        ensemble = CoordEnsemble(Path(folder), 3, tick_ms=TICK_MS)
+        ensemble = CoordEnsemble(Path(folder), 3, tick_ms=TICK_MS, super_digest=digest_id(SUPER))
         try:
             profiled = Profiled(ensemble)
         except NotCompiled as reason:
             sys.exit(str(reason))
         with ensemble:
             prepare(ensemble)
+            login = close_access(ensemble, options.users) if options.users else b""
             profiled.wait_until_started()
             print("Thousands of instructions for a write, or for taking and releasing a lock")
             heads = ("follower", "follower", "leader", "all")
             print(f"{'load':<8}{'clients':>8}" + "".join([f"{head:>12}" for head in heads]))
             for load in options.loads:
                 for clients in options.clients:
-                    measure(ensemble, profiled, load, clients, options.writes)
+                    measure(ensemble, profiled, load, clients, options.writes, login)
         if options.keep:
             options.keep.mkdir(parents=True, exist_ok=True)
             for replica in ensemble.ids:
