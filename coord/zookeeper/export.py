@@ -1,6 +1,7 @@
 """Converts a backup into a snapshot from which ZooKeeper can start.
 
-Ephemeral znodes are left out, because their sessions are over. /zookeeper/config is reset.
+Ephemeral znodes are left out, because their sessions are over. /zookeeper/config is reset. A
+container that coord keeps for its data becomes a persistent znode, or ZooKeeper would delete it.
 """
 
 from collections.abc import Iterator
@@ -51,9 +52,11 @@ def write_snapshot(file: BinaryIO, store: TreeStore, advance: Advance) -> tuple[
     head = HEAD + len(acls).to_bytes(4)
     head += b"".join(number.to_bytes(8) + acl for acl, number in acls.items())
     file.write(head)
-    checksum, total, count, longest = adler32(head), DataTree(store).node_count, 0, 0
+    tree = DataTree(store)
+    checksum, total, count, longest = adler32(head), tree.node_count, 0, 0
     for path, stored in unmapping(store, _znodes(store), _TOLD_EVERY):
-        data = _buffer(b"" if path == ROOT else path) + _stored(path, stored, acls)
+        data = _buffer(b"" if path == ROOT else path)
+        data += _stored(path, stored, acls, is_kept=tree.is_kept(stored))
         file.write(data)
         checksum, longest = adler32(data, checksum), max(longest, znode.data_length_of(stored))
         count += 1
@@ -86,11 +89,11 @@ def _children(store: TreeStore, path: bytes) -> Iterator[bytes]:
             yield from (child_of(path, name) for name in names)
 
 
-def _stored(path: bytes, stored: bytes, acls: dict[bytes, int]) -> bytes:
+def _stored(path: bytes, stored: bytes, acls: dict[bytes, int], *, is_kept: bool = False) -> bytes:
     if path == CONFIG_PATH:
         return _buffer(b"") + STORED_STAT.pack(acls[READ_ACL], 0, 0, 0, 0, 0, 0, -1, 0, 0)
     stat, kind = znode.stat_of(stored), stored[KIND_AT]
-    owner = CONTAINER_OWNER if kind == NodeKind.CONTAINER else 0
+    owner = CONTAINER_OWNER if kind == NodeKind.CONTAINER and not is_kept else 0
     if kind == NodeKind.TTL:
         owner = TTL_OWNER | znode.ttl_of(stored)
     creates = (znode.creates_of(stored) + (1 << 31)) % (1 << 32) - (1 << 31)

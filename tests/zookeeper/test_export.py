@@ -5,6 +5,7 @@ import io
 import pytest
 
 from coord.state.record import OPEN_ACL, creates_of, stat_of
+from coord.state.tree import DataTree
 from coord.zookeeper.backup import converted, record_of
 from coord.zookeeper.export import _stored, state_in, write_snapshot
 from coord.zookeeper.snapshots import STORED_STAT, read_snapshot
@@ -21,6 +22,27 @@ def test_a_znode_is_exported_as_it_was_imported(owner, data, length, creates):
     assert (stat_of(record).ephemeral_owner, creates_of(record)) == (0, abs(creates))
     expected = length.to_bytes(4, signed=True) + (data or b"") + STORED_STAT.pack(9, *stat)
     assert _stored(b"/a", record, {OPEN_ACL: 9}) == expected
+
+
+@pytest.mark.parametrize(
+    ("data", "version", "owner"),
+    [(b"set", 1, 0), (b"given", 0, CONTAINER_OWNER), (b"", 2, CONTAINER_OWNER)],
+)
+def test_a_container_that_coord_keeps_becomes_persistent(tmp_path, data, version, owner):
+    path = tmp_path / "snapshot.0"
+    path.write_bytes(snapshot_of(1, 1))
+    with scratch_tree(tmp_path) as tree:
+        read_snapshot(tree, path, 0, print)
+        with converted(tree, tmp_path) as pieces:
+            backup = io.BytesIO(b"".join(pieces))
+        with state_in(backup, tmp_path, print) as store, path.open("wb") as file:
+            (name,) = (each for each, _ in tree.znodes() if each[:2] not in (b"/", b"/z"))
+            container = StoredZnode(data, OPEN_ACL, 1, 1, 1, 1, version, 1, 0, CONTAINER_OWNER, 1)
+            DataTree(store).place(name, record_of(name, container))
+            write_snapshot(file, store, print)
+        read_snapshot(tree, path, 0, print)
+        exported = dict(tree.znodes())[name]
+    assert (exported.data, exported.owner) == (data, owner)
 
 
 def test_an_exported_snapshot_is_whole_and_both_directions_report_progress(tmp_path, monkeypatch):
