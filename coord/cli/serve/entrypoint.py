@@ -18,6 +18,7 @@ import click
 
 from coord.cli.options import option
 from coord.cli.output import WRONG, Ends, explained, give_up, warn
+from coord.cli.serve.other_images import HOME
 from coord.cli.serve.zoo_variables import ZooImage
 from coord.host import unix
 
@@ -25,8 +26,6 @@ OWN_FILE: Final = Path("/etc/coord/coord.toml")
 OWN_VOLUME: Final = Path("/var/lib/coord")
 OWN_USER: Final = 2181
 ZOOKEEPERS_USER: Final = 1000
-HOME: Final = "coord"
-"""The subfolder of ZooKeeper's dataDir that holds all that coord writes."""
 ANSWER_S: Final = 3.0
 _UNREADABLE: Final[Ends] = {
     OSError: (
@@ -169,9 +168,11 @@ def _become(user: int) -> None:
     if unix.geteuid() != 0 or (user == OWN_USER and unix.getegid() != OWN_USER):
         return
     groups = [group for group in unix.getgroups() if group not in (0, OWN_USER)]
-    trial = [sys.executable, "-S", "-c", ""]
+    trial = [sys.executable, "-P", "-c", "import coord"]
     try:
-        subprocess.run(trial, user=user, group=user, extra_groups=groups, check=True)
+        subprocess.run(
+            trial, user=user, group=user, extra_groups=groups, check=True, stderr=subprocess.DEVNULL
+        )
     except (OSError, subprocess.CalledProcessError) as error:
         warn(
             f"coord keeps running as root, because user {user} cannot run coord ({error}). A"

@@ -7,6 +7,8 @@ Rules
 3. A variable or flag that asks for logins or TLS is refused, also one of another vendor's image.
 4. A single server runs standalone, and publishes no address. Otherwise Curator would follow
    /zookeeper/config to the default name, localhost.
+5. The id and the folders of another vendor's image (`other_images`) count where the official
+   image's are left at their defaults, and unused. Other data, and other members, are refused.
 """
 
 import os
@@ -14,13 +16,16 @@ import re
 from pathlib import Path
 from typing import Final
 
+from coord.cli.serve import other_images
 from coord.config.zoo_cfg import java_flags, properties
 from coord.consensus.epochs import REPLICA_MAX
 from coord.text.textfile import read_text
 
+DATA: Final = Path("/data")
+LOGS: Final = Path("/datalog")
 _KEYS: Final = {
-    "ZOO_DATA_DIR": ("dataDir", "/data"),
-    "ZOO_DATA_LOG_DIR": ("dataLogDir", "/datalog"),
+    "ZOO_DATA_DIR": ("dataDir", str(DATA)),
+    "ZOO_DATA_LOG_DIR": ("dataLogDir", str(LOGS)),
     "ZOO_TICK_TIME": ("tickTime", "2000"),
     "ZOO_MAX_CLIENT_CNXNS": ("maxClientCnxns", "60"),
     "ZOO_ADMINSERVER_ENABLED": ("admin.enableServer", ""),
@@ -59,9 +64,17 @@ class ZooImage:
         if dynamic := self._keys.pop("dynamicConfigFile", ""):
             self._keys.update(properties(read_text(Path(dynamic))))
             self._keys.pop("version", "")
-        self.data = Path(self._keys.pop("dataDir", "") or "/data").absolute()
+        self.data = Path(self._keys.pop("dataDir", "") or DATA).absolute()
         self.logs = Path(self._keys.pop("dataLogDir", "") or self.data).absolute()
         self._servers = [key for key in self._keys if re.fullmatch(r"server\.\d+", key)]
+        self._unknown = {name: os.environ[name] for name in os.environ if _is_unknown(name)}
+        datas = other_images.data_folders(self._unknown, self.data)
+        logs = other_images.log_folders(self._unknown, self.data)
+        self._folders = [*datas, *logs, *other_images.named_folders(self._unknown)]
+        if not self._has_file and self.data == DATA:  # rule 5
+            self.data = other_images.chosen(DATA, datas)
+        if not self._has_file and self.logs == LOGS:
+            self.logs = other_images.chosen(LOGS, logs)
 
     @property
     def is_single(self) -> bool:
@@ -75,7 +88,7 @@ class ZooImage:
             return str(number if 1 <= number <= REPLICA_MAX else 1)
         if (self.data / "myid").exists():
             return read_text(self.data / "myid").strip()
-        return os.environ.get("ZOO_MY_ID") or "1"
+        return next(filter(None, map(os.environ.get, ("ZOO_MY_ID", *other_images.IDS))), "1")
 
     def text(self, data_dir: Path) -> str:
         """Return the zoo.cfg for a replica with this data folder."""
@@ -108,11 +121,49 @@ class ZooImage:
                 f"ZOO_SERVERS: {wrong[0]!r} is not one server: write words such as"
                 " server.1=zoo1:2888:3888;2181, with spaces between them"
             )
+        else:
+            found += self._skipped_members()
+        return found + self._skipped_data()
+
+    def _skipped_members(self) -> list[str]:
+        named = self._unknown | {"ZOO_SERVERS": os.environ.get("ZOO_SERVERS", "")}
+        found = []
+        if self.is_single and (names := other_images.showing_members(named)):
+            way = (
+                "Name all servers in the mounted zoo.cfg, in lines such as server.1=zoo1:2888:3888"
+                if self._has_file
+                else "Name all servers as in ZOO_SERVERS='server.1=zoo1:2888:3888;2181"
+                " server.2=zoo2:2888:3888;2181 …', and give each its ZOO_MY_ID"
+            )
+            found.append(
+                f"{', '.join(names)}: this shows several servers, but coord does not take its"
+                f" members from there. Each server would run alone, and grant the same locks. {way}"
+            )
+        if not self._has_file and (files := [*filter(os.path.isfile, other_images.FILES)]):
+            found.append(
+                f"{files[0]} may name servers and folders, but coord does not read it there: mount"
+                " it at /conf/zoo.cfg"
+            )
         return found
+
+    def _skipped_data(self) -> list[str]:
+        used = [each for each in (self.data, self.logs) if os.path.isdir(each)]
+        keys = "dataDir or dataLogDir" if self._has_file else "ZOO_DATA_DIR or ZOO_DATA_LOG_DIR"
+        return [
+            f"{folder} holds data, or cannot be read, but coord would serve {self.data} instead. To"
+            f" serve that data, name the folder in {keys}. Otherwise move the data away"
+            for folder in dict.fromkeys(filter(other_images.holds_data, self._folders))
+            if not any(map(folder.samefile, used))
+        ]
 
     def ignored(self) -> list[str]:
         """Return the variables that are meant for ZooKeeper, and have no effect."""
-        return sorted(name for name in os.environ if _is_unknown(name))
+        used = {str(self.data), str(self.logs)}
+        return sorted(
+            name
+            for name, value in self._unknown.items()
+            if value not in used and (self.is_single or name not in other_images.IDS)
+        )
 
 
 def _made_file() -> str:

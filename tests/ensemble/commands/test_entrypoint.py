@@ -4,7 +4,9 @@ import json
 import os
 import re
 import shutil
+import tempfile
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 import pytest
 from kazoo.exceptions import NoAuthError
@@ -35,6 +37,16 @@ PUBLIC = {
         "ZOO_ADMINSERVER_ENABLED": "false",
     },
 }
+
+
+@pytest.fixture
+def tmp_path():
+    """Started by root, the entry point becomes a user who cannot enter pytest's folders."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        os.chmod(folder, 0o777)
+        umask = os.umask(0o022)
+        yield Path(folder)
+        os.umask(umask)
 
 
 class Container:
@@ -120,6 +132,19 @@ def test_a_single_server_takes_over_the_data_and_leaves_its_files(source, writte
 
 
 @pytest.mark.zookeeper
+def test_data_in_another_folder_is_refused_with_advice_that_works(written, tmp_path):
+    old = Container(tmp_path / "old", written).variables
+    theirs = {"ZOOKEEPER_DATA_DIR": "ZOO_DATA_DIR", "ZOOKEEPER_DATA_LOG_DIR": "ZOO_DATA_LOG_DIR"}
+    container = Container(tmp_path / "new")
+    container.variables |= {name: old[ours] for name, ours in theirs.items()}
+    for ours in theirs.values():
+        assert f"{old[ours]} holds data" in container.refusal()
+        container.variables[ours] = old[ours]
+    with container.client() as zk:
+        assert zk.get("/app/rate")[0] == b"7"
+
+
+@pytest.mark.zookeeper
 def test_later_starts_keep_new_writes_and_refuse_files_that_have_changed(written, tmp_path):
     container = Container(tmp_path, written)
     (tmp_path / "data/coord/replica.new/log").mkdir(parents=True)  # of an interrupted takeover
@@ -199,6 +224,7 @@ def test_a_mounted_file_and_the_flags_beside_it_count(tmp_path):
         ("ZOO_CFG_EXTRA", "secureClientPort=2281", "secureClientPort"),
         ("ZOO_SERVERS", "server.1=zoo:2888:3888;2181;2281", "secureClientPort"),
         ("ZOO_SERVERS", "zoo1:2888:3888,zoo2:2888:3888", "ZOO_SERVERS"),
+        ("ZOOKEEPER_SERVERS", "zoo1:2888:3888;zoo2:2888:3888", "ZOOKEEPER_SERVERS: this shows"),
     ],
 )
 def test_a_setting_that_would_be_unsafe_to_ignore_is_refused(name, value, named, tmp_path):

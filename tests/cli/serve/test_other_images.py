@@ -1,0 +1,115 @@
+"""What shows members or data to another vendor's image is honoured or refused, never skipped."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from coord.cli.serve import other_images, zoo_variables
+from coord.cli.serve.zoo_variables import ZooImage
+
+TWO = "server.1=a:2888:3888;2181 server.2=b:2888:3888;2181"
+
+
+@pytest.fixture
+def image(tmp_path, monkeypatch):
+    """Reads a container whose root is `tmp_path`. Its `files` are made first."""
+    for name in ("DATA", "LOGS", "FILES", "VOLUMES"):
+        paths = [f"{tmp_path}{each}" for each in getattr(other_images, name)]
+        monkeypatch.setattr(other_images, name, paths)
+    for name, folder in (("DATA", "data"), ("LOGS", "datalog")):
+        monkeypatch.setattr(zoo_variables, name, tmp_path / folder)
+    usual = {"ZOO_DATA_DIR": "/data", "ZOO_DATA_LOG_DIR": "/datalog", "ZOO_CONF_DIR": "/conf"}
+
+    def read(*files, volume="/none", **variables):
+        for file in files:
+            (path := Path(f"{tmp_path}{file}")).parent.mkdir(parents=True, exist_ok=True)
+            path.touch()
+        for name, value in (usual | variables).items():
+            monkeypatch.setenv(name, f"{tmp_path}{value}" if value[:1] == "/" else value)
+        monkeypatch.setattr(os.path, "ismount", lambda path: str(path) == f"{tmp_path}{volume}")
+        return ZooImage()
+
+    return read
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("ZOOKEEPER_SERVERS", "a:2888:3888;b:2888:3888"),
+        ("ZOOKEEPER_SERVER_2", "b"),
+        ("ZOOKEEPER_PEER_TYPE", "observer"),
+        ("ZOOKEEPER_DYNAMIC_CONFIG_FILE", "/members"),
+        ("ZOO_SERVERS", TWO.replace(" ", ";")),
+        ("ZOO_SERVERS_FILE", "/members"),
+        ("ZK_ENSEMBLE", "zk-0;zk-1;zk-2"),
+        ("ZK_REPLICAS", "3"),
+        ("ZK_ANYTHING", "[::1]:2888:3888,[::2]:2888:3888"),
+    ],
+)
+def test_a_server_that_is_one_of_several_does_not_run_alone(image, name, value):
+    (fault,) = image(**{name: value}).faults()
+    assert fault.startswith(f"{name}: this shows several servers")
+    assert image(ZOO_SERVERS=TWO).faults() == []
+
+
+def test_servers_that_a_mounted_file_lacks_are_refused(image):
+    (fault,) = image("/conf/zoo.cfg", ZOO_SERVERS=TWO).faults()
+    assert "in the mounted zoo.cfg" in fault
+
+
+@pytest.mark.parametrize(
+    "variables",
+    [
+        {"ZOOKEEPER_SERVER_ID": "1", "ZOOKEEPER_SERVERS": "zookeeper:2888:3888"},
+        {"ZOO_SERVER_ID": "2", "ZOO_PEER_TYPE": "participant", "ZOOKEEPER_SERVERS": ""},
+        {"ZOO_SERVERS": "server.1=a:2888:3888|b:2888:3888;2181", "ZK_REPLICAS": "1"},
+        {"ZOOKEEPER_DATA_DIR": "/empty"},
+    ],
+)
+def test_a_single_server_without_data_starts(image, variables, tmp_path):
+    found = image(**variables)
+    assert (found.faults(), found.data) == ([], tmp_path / "data")
+
+
+@pytest.mark.parametrize("name", ["ZOO_SERVER_ID", "ZOOKEEPER_SERVER_ID"])
+def test_another_images_id_counts(image, name):
+    found = image(ZOO_SERVERS=TWO, **{name: "2"})
+    assert (found.own_id(), found.ignored()) == ("2", [])
+
+
+@pytest.mark.parametrize(
+    "folder", ["bitnami/zookeeper/data", "var/lib/zookeeper/data", "data/zookeeper/data", "named"]
+)
+def test_data_elsewhere_is_served_unless_there_is_other_data(image, folder, tmp_path):
+    found = image(f"/{folder}/version-2/snapshot.0", ZOOKEEPER_DATA_DIR="/named")
+    assert (found.faults(), found.data) == ([], tmp_path / folder)
+    (fault,) = image("/data/coord/zoo.cfg").faults()
+    assert fault.startswith(f"{tmp_path / folder} holds data")
+
+
+def test_confluents_logs_are_found_with_its_snapshots(image, tmp_path):
+    found = image(*(f"/var/lib/zookeeper/{each}/version-2/a" for each in ("data", "log")))
+    assert (found.faults(), found.logs) == ([], tmp_path / "var/lib/zookeeper/log")
+
+
+def test_data_beside_a_folder_that_the_user_has_named_is_refused(image):
+    (fault,) = image("/bitnami/zookeeper/data/version-2/log.1", ZOO_DATA_DIR="/mine").faults()
+    assert "name the folder in ZOO_DATA_DIR" in fault
+
+
+@pytest.mark.parametrize("folder", ["/theirs", "/theirs/data"])
+def test_data_that_any_other_variable_names_is_refused(image, folder):
+    (fault,) = image(f"{folder}/version-2/log.1", ZOO_VOLUME_DIR="/theirs").faults()
+    assert f"{folder} holds data" in fault
+
+
+def test_an_empty_volume_gets_the_data_unless_the_replica_has_its_folder(image, tmp_path):
+    assert image(volume="/bitnami").data == tmp_path / "bitnami/zookeeper/data"
+    found = image("/data/coord/zoo.cfg", volume="/bitnami")
+    assert (found.faults(), found.data) == ([], tmp_path / "data")
+
+
+def test_another_images_file_is_refused(image):
+    (fault,) = image("/opt/bitnami/zookeeper/conf/zoo.cfg").faults()
+    assert fault.endswith("mount it at /conf/zoo.cfg")
