@@ -11,7 +11,7 @@ from typing import Final
 
 from coord.host import unix
 
-_FULL_FLUSH: Final[int] = getattr(unix.fcntl, "F_FULLFSYNC", 0)
+_FULL_FLUSH: Final[int] = getattr(unix.fcntl, "F_FULLFSYNC", 0) if unix.IS_HERE else 0
 _NOT_OFFERED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
 
 
