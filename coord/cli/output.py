@@ -3,12 +3,13 @@
 Rich is imported only to draw something, so that `coord lock` starts quickly.
 """
 
+import io
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TextIO
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -24,6 +25,8 @@ NOT_YET: Final = 75
 INTERRUPTED: Final = 130
 PIPE_CLOSED: Final = 141
 """As after SIGPIPE."""
+STANDARD_OUTPUT: Final = "standard output"
+"""The `filename` of an OSError from writing there."""
 TABLE_WIDTH: Final = 110
 """The columns that tables need. A narrower terminal wraps them and cuts nothing."""
 Advance = Callable[[int, int], None]
@@ -41,8 +44,9 @@ def with_reasons(sentence: str, error: BaseException) -> str:
 
 
 def warn(sentence: str) -> None:
-    """Write one line to standard error."""
-    print(f"coord: {sentence}", file=sys.stderr, flush=True)
+    """Write one line to standard error. A failure there is no reason to stop any work."""
+    with suppress(OSError):
+        print(f"coord: {sentence}", file=sys.stderr, flush=True)
 
 
 def give_up(sentence: str, status: int) -> NoReturn:
@@ -57,17 +61,80 @@ def first_error(group: BaseExceptionGroup[Exception]) -> Exception:
     return first_error(error) if isinstance(error, BaseExceptionGroup) else error
 
 
-def end_after_failed_output(error: OSError) -> NoReturn:
+def end_after_failed_output(error: OSError, status: int = REFUSED) -> NoReturn:
     """Exit because standard output cannot be written; silently if its reader has left."""
-    with suppress(OSError):  # or Python's last flush would fail too, and say so
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    _discard(sys.stdout)
     if isinstance(error, BrokenPipeError):
         sys.exit(PIPE_CLOSED)
     give_up(
         f"cannot write to standard output: {error.strerror}; check the file or the program that it"
         " goes to",
-        REFUSED,
+        status,
     )
+
+
+def _discard(stream: TextIO | None) -> None:
+    """Send a failed stream nowhere, or Python's last flush would fail too, and say so."""
+    if stream is not None:
+        with suppress(OSError):
+            os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
+
+
+def failed_output(error: BaseException) -> OSError | None:
+    """Return the error from writing to standard output, if `error` is or contains one."""
+    if isinstance(error, BaseExceptionGroup):
+        return next(filter(None, map(failed_output, error.exceptions)), None)
+    return error if isinstance(error, OSError) and error.filename == STANDARD_OUTPUT else None
+
+
+class _ClosedOutput(io.TextIOBase):
+    """Standard output after `>&-`. It drops text, as `print` does then, but a result fails."""
+
+    def __init__(self) -> None:
+        self.buffer = io.FileIO(os.open(os.devnull, os.O_RDONLY), "w")
+
+    def write(self, text: str) -> int:
+        return len(text)
+
+
+def _name_output_in_errors() -> None:
+    """Make the errors of standard output recognizable, whoever prints."""
+    sys.stdout = sys.stdout or _ClosedOutput()
+    buffer = getattr(sys.stdout, "buffer", None)
+    if (file := getattr(buffer, "raw", buffer)) is None:
+        return
+    write = file.write
+
+    def write_named(data: bytes) -> object:
+        try:
+            return write(data)
+        except OSError as error:
+            error.filename = STANDARD_OUTPUT
+            raise
+
+    file.write = write_named
+
+
+@contextmanager
+def checked_output() -> Iterator[None]:
+    """Run a whole command. If its output fails, even in the last flush, exit with one line."""
+    _name_output_in_errors()
+    try:
+        try:
+            yield
+        except SystemExit:
+            sys.stdout.flush()
+            raise
+    except (OSError, BaseExceptionGroup) as error:
+        if failure := failed_output(error):
+            end_after_failed_output(failure)
+        raise
+    finally:
+        try:
+            if sys.stderr is not None:
+                sys.stderr.flush()
+        except OSError:
+            _discard(sys.stderr)
 
 
 @contextmanager
@@ -80,6 +147,8 @@ def explained(ends: Ends) -> Iterator[None]:
     except Exception as error:
         for kinds, (status, message) in ends.items():
             if isinstance(error, kinds):
+                if failure := failed_output(error):
+                    end_after_failed_output(failure, status)
                 give_up(message if isinstance(message, str) else message(error), status)
         raise
 

@@ -12,7 +12,7 @@ from coord.cli.connecting import (
     no_answer,
     say_if_guessed,
 )
-from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, first_error, with_reasons
+from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, failed_output, first_error, with_reasons
 from coord.cli.shell.output import Output
 from coord.cli.shell.syntax import ShellCommand, UsageError, split
 from coord.cli.shell.watches import Watches
@@ -179,7 +179,12 @@ class Shell:
             hosts = self.connection.hosts
             self._fail(UNAVAILABLE, "ConnectionLoss", no_answer(hosts))
         except* (ValueError, OSError) as group:
-            self._fail(WRONG, "ValueError", str(first_error(group)))
+            self._fail_by(first_error(group))
+
+    def _fail_by(self, error: Exception) -> None:
+        if failed_output(error):  # no later command could show its result either
+            raise error
+        self._fail(WRONG, "ValueError", str(error))
 
     def _tell_state(self, state: State) -> None:
         if self.output.aside is not None and state is not State.CLOSED:

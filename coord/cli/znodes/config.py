@@ -113,6 +113,7 @@ def diff(folder: Path, path: str, hosts: str, **flags: bool) -> None:
     """
     with explained(ENDS):
         plan = _shown_plan(_read_folder(folder, path), path, hosts, WRONG, None, **flags)
+        sys.stdout.flush()  # a failure must not look like a difference
     sys.exit(DIFFERS if plan.edits else 0)
 
 

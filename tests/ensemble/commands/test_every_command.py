@@ -1,0 +1,130 @@
+"""Each command for clients, as on Windows and with an output that fails.
+
+The commands are found in the program, and get their words by the names of their arguments.
+"""
+
+import os
+import subprocess
+import sys
+
+import click
+import pytest
+
+from coord.cli.main import NEED_UNIX, main
+from coord.client import blocking
+from tests.support.commands import ENVIRONMENT
+from tests.support.processes import PATIENCE_S
+from tests.support.systems.stubs import environment_like
+
+WORDS = {
+    "path": "{base}",
+    "value": "new",
+    "folder": "folder",
+    "command": "-- true",
+    "replica": "3",
+    "replicas": "3",
+    "peer": "127.0.0.1:1",
+    "client": "127.0.0.1:2",
+    "new_role": "observer",
+    "text": "majority",
+    "old": "majority",
+    "new": "majority",
+}
+OWN_WORDS = {
+    "member add": "--no-check --dry-run 4 127.0.0.1:1 127.0.0.1:2",
+    "member replace": "--no-check --dry-run 3 4 127.0.0.1:1 127.0.0.1:2",
+    "quorum explain": "registers.toml",
+    "quorum plan": "--replicas 3",
+    "quorum whatif": "majority --down 1",
+    "shell": "-- get {base}",
+    "watch": "--once {base}",
+}
+
+
+def commands(group=main, above=""):
+    context = click.Context(group)
+    for name in group.list_commands(context):
+        if above or name not in NEED_UNIX:
+            command = group.get_command(context, name)
+            if isinstance(command, click.Group):
+                yield from commands(command, f"{above}{name} ")
+            else:
+                yield above + name, command
+
+
+def line_of(name, command):
+    if name in OWN_WORDS:
+        return f"{name} {OWN_WORDS[name]}"
+    options = {each for parameter in command.params for each in parameter.opts}
+    flags = [each for each in ("--yes", "--dry-run") if each in options][:1]
+    arguments = [WORDS[each.name] for each in command.params if isinstance(each, click.Argument)]
+    return " ".join([name, *flags, *sorted(options & {"--no-check"}), *arguments])
+
+
+each_command = pytest.mark.parametrize("name", COMMANDS := dict(commands()))
+
+
+@pytest.fixture
+def run(coord, base, tmp_path):
+    (tmp_path / "folder").mkdir()
+    (tmp_path / "folder/file").write_text("local")
+    (tmp_path / "registers.toml").write_text('registers.R0 = "A A"\nquorums.R0 = "0*1"\n')
+    with blocking.connect(coord.hosts) as zk:
+        zk.put(base, b"remote")
+
+    def run(line, redirection="", stdout=subprocess.PIPE, **environment):
+        words = [sys.executable, "-m", "coord", *line.format(base=base).split()]
+        return subprocess.run(
+            ["sh", "-c", f'exec "$@" {redirection}', "sh", *words],
+            cwd=tmp_path,
+            env=ENVIRONMENT | {"COORD_HOSTS": coord.hosts} | environment,
+            stdin=subprocess.DEVNULL,
+            stdout=stdout,
+            stderr=subprocess.PIPE,
+            text=True,
+            timeout=PATIENCE_S,
+            check=False,
+        )
+
+    return run
+
+
+@each_command
+def test_it_runs_on_windows(run, tmp_path, name):
+    done = run(line_of(name, COMMANDS[name]), **environment_like("win32", tmp_path))
+    assert done.returncode in (0, 1), done.stderr
+    assert all(line.startswith("coord: ") for line in done.stderr.splitlines()), done.stderr
+
+
+@each_command
+def test_a_full_output_takes_one_line(run, name):
+    done = run(line_of(name, COMMANDS[name]), ">/dev/full")
+    assert done.returncode in (0, 1, 2)
+    assert all(line.startswith("coord: ") for line in done.stderr.splitlines()), done.stderr
+
+
+@pytest.mark.parametrize("line", ["watch {base}", "watch --json {base}", "shell -- get {base}"])
+@pytest.mark.parametrize("redirection", [">/dev/full", ">&-"])
+@pytest.mark.parametrize("unbuffered", ["", "1"])
+def test_a_result_that_cannot_be_written_is_a_failure(run, line, redirection, unbuffered):
+    done = run(line, redirection, PYTHONUNBUFFERED=unbuffered)
+    (said,) = done.stderr.splitlines()
+    assert (done.returncode, said[:38]) == (1, "coord: cannot write to standard output")
+
+
+@pytest.mark.parametrize(
+    "line", ["watch {base}", "shell -- get {base}", "config diff folder {base}"]
+)
+def test_a_reader_that_has_left_ends_a_command_silently(run, line):
+    reading, writing = os.pipe()
+    os.close(reading)
+    with open(writing, "wb") as pipe:
+        done = run(line, stdout=pipe)
+    assert (done.returncode, done.stderr) == (141, "")
+
+
+@pytest.mark.parametrize("redirection", [">/dev/full 2>&1", ">&- 2>&-"])
+@pytest.mark.parametrize("unbuffered", ["", "1"])
+@pytest.mark.parametrize("line", ["watch --once {base}/none -- true", "lock {base} -- true"])
+def test_a_command_that_at_most_warns_needs_no_output(run, line, redirection, unbuffered):
+    assert run(line, redirection, PYTHONUNBUFFERED=unbuffered).returncode == 0
