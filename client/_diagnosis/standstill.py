@@ -21,6 +21,7 @@ from types import FrameType
 
 import trio
 
+import coord
 from coord.client._diagnosis.logs import LibraryLog
 from coord.host.clock import monotonic
 
@@ -31,6 +32,8 @@ _STDLIB = f"{Path(threading.__file__).parent}{os.sep}"
 _LOOPS = (f"{Path(trio.__file__).parent}{os.sep}", f"{_STDLIB}asyncio{os.sep}")
 _INSTALLED = {"site-packages", "dist-packages"}
 _CLIENT = f"{Path(__file__).parents[1]}{os.sep}"
+_COMMANDS = f"{Path(coord.__file__).with_name('cli')}{os.sep}"
+"""coord's commands use the client too. Their user cannot change a line of them."""
 _LOCKING = f"{Path(_CLIENT, 'recipes', '_locking')}{os.sep}"
 _RELEASES = {"__aexit__", "release", "remove", "_remove_by"}
 """The functions in that folder in which a task waits, briefly, for the release of another hold."""
@@ -68,7 +71,7 @@ def line_awaited(coroutine: object) -> str | None:
 def _line_in(stack: Iterable[traceback.FrameSummary]) -> str | None:
     installed, own = [], []
     for each in stack:
-        if each.filename.startswith((_CLIENT, *_LOOPS)):
+        if each.filename.startswith((_CLIENT, _COMMANDS, *_LOOPS)):
             continue
         if _is_installed(each.filename):
             installed.append(each)

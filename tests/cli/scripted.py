@@ -70,6 +70,9 @@ class ScriptedChild(nullcontext):
         if number == signal.SIGKILL:
             self._killed.set()
 
+    def out_of_reach(self):
+        return ""
+
     def spare_daemons(self):
         self.spares = True
 
@@ -77,6 +80,16 @@ class ScriptedChild(nullcontext):
         with trio.move_on_at(self.exits_at):
             await self._killed.wait()
         return self.status
+
+
+class ForeignChild(ScriptedChild):
+    """Runs as another user: no signal reaches it."""
+
+    def signal(self, _number):
+        pass
+
+    def out_of_reach(self):
+        return "process 8 (tar)" if self.has_left_some else ""
 
 
 class ScriptedGuardian(nullcontext):

@@ -7,13 +7,14 @@ group or session they move to. The guardian imports this module, so it imports l
 import ctypes
 import os
 import sys
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import suppress
 
 assert sys.platform != "win32"
 
 _SET_PARENT_DEATH_SIGNAL, _SET_SUBREAPER, _GET_SUBREAPER = 1, 36, 37
 _KILL = 9
+_NAMED_MAX = 8
 
 
 def _prctl(what: int, argument: object) -> bool:
@@ -106,6 +107,40 @@ def below(root: int) -> Iterator[int]:
         pid = waiting.pop()
         waiting += children_of(pid)
         yield pid
+
+
+def members(group: int) -> Iterator[int]:
+    """Yield the processes of a group that /proc shows."""
+    for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
+        with suppress(OSError):
+            if os.getpgid(pid) == group:
+                yield pid
+
+
+def is_forbidden(pid: int) -> bool:
+    """Whether a process, or the group `-pid`, exists but may not be signalled, as behind `sudo`."""
+    try:
+        os.kill(pid, 0)
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return False
+
+
+def out_of_reach(pids: Iterable[int]) -> str:
+    """Name those of the processes that run, and may not be signalled. Return "" if none does."""
+    names = []
+    for pid in sorted(filter(is_forbidden, pids)):
+        try:
+            with open(f"/proc/{pid}/stat", "rb") as file:
+                name, _, rest = file.read().partition(b"(")[2].rpartition(b")")
+        except OSError:  # it has just ended, or /proc hides other users
+            names += [str(pid)] * is_forbidden(pid)
+            continue
+        state, threads = rest.split()[0:18:17]
+        if state != b"Z" or int(threads) > 1:
+            names.append(f"{pid} ({repr(os.fsdecode(name))[1:-1]})")
+    more = f" and {len(names) - _NAMED_MAX} more" * (len(names) > _NAMED_MAX)
+    return f"process {', '.join(names[:_NAMED_MAX])}{more}" if names else ""
 
 
 def signal_all(root: int, group: int, number: int) -> None:

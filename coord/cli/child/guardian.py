@@ -30,6 +30,8 @@ KILL_SHARE = 0.2
 """This share of the grace period is left for the kernel to carry out SIGKILL."""
 LOOK_S = 1.0
 """The longest wait between readings of the clock, which runs on while the machine sleeps."""
+_BOOTTIME = 7
+"""Linux's CLOCK_BOOTTIME. A Python that was built on an old system lacks the name."""
 BLOCKED = tuple(
     getattr(signal, f"SIG{name}")
     for name in ("HUP", "INT", "QUIT", "TERM", "USR1", "USR2", "BREAK")
@@ -42,7 +44,7 @@ because systemd and logrotate signal every process of a service."""
 def clock() -> float:
     """Return the seconds since boot, including sleep. All processes share this clock."""
     # `time.monotonic` counts sleep on Windows, but not on macOS, where CLOCK_MONOTONIC does.
-    which = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+    which = _BOOTTIME if sys.platform == "linux" else getattr(time, "CLOCK_MONOTONIC", None)
     if which is not None and hasattr(time, "clock_gettime"):
         return float(time.clock_gettime(which))
     return time.monotonic()

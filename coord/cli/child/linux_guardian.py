@@ -15,7 +15,8 @@ descendant is left.
 1. No signal of `BLOCKED` ends the guardian: a supervisor may signal every process of a service. One
    that the command sends to its parent is passed on to `coord lock`.
 2. To kill, the guardian repeats SIGKILL until the kernel says that it has no child.
-3. Only then, and only if `coord lock` has died, does the guardian close the session.
+3. Only then, and only if `coord lock` has died, does the guardian close the session. Until then it
+   keeps that session alive: a process of another user outlives SIGKILL.
 """
 
 import _thread
@@ -32,10 +33,10 @@ from coord.cli.child.guardian import BLOCKED, KILL, Guardian, clock
 
 assert sys.platform == "linux"
 
-KILL_S = 60.0
-"""The guardian gives up on processes that outlive SIGKILL this long, as those of another user."""
+KILL_S = 0.5
+"""Once `coord lock` has died, the guardian kills this long before it takes over the session."""
 AGAIN_S = 0.02
-"""The longest pause between two rounds of SIGKILL."""
+"""The longest pause between two rounds of SIGKILL, unless a process may not be signalled."""
 REAPED_MAX = 100
 """The guardian looks at the clock after this many exits, however fast the command forks."""
 
@@ -59,11 +60,28 @@ class Parent(Guardian):
     def run(self) -> int:
         """Guard the command, and return the exit status."""
         status = self.watch(self._take)
-        if self._is_abandoned and self._is_empty and self._session:
-            from coord.cli.child.session_closing import close_session
-
-            close_session(*marshal.loads(self._session))
+        if self._is_abandoned and self._session:
+            self._close_session()
         return status
+
+    def _close_session(self) -> None:
+        """Follow rule 3."""
+        from coord.cli.child.session_closing import ATTEMPT_S, Farewell, close_session
+
+        if names := self._out_of_reach():
+            _warn(
+                f"the holder was killed, and its command still runs: this user may not signal"
+                f" {names}. The lock is kept until you end that, or it ends"
+            )
+        farewell: Farewell = marshal.loads(self._session)
+        while not close_session(*farewell, ends_within=self._kill_within):
+            if self._kill_within(ATTEMPT_S):
+                return
+        if names := self._out_of_reach():
+            _warn(f"the lock was lost, and its command still runs: end {names} by hand")
+
+    def _out_of_reach(self) -> str:
+        return descendants.out_of_reach(descendants.below(os.getpid()))
 
     def read(self, line: bytes) -> None:
         """Handle one line of input."""
@@ -82,12 +100,20 @@ class Parent(Guardian):
     def kill(self) -> None:
         """Kill by rule 2, unless `coord lock` gives up first."""
         self.has_signalled = self.is_over = True
-        ends_at = clock() + KILL_S
-        while self._has_left_some() and clock() < ends_at:
+        while not self._kill_within(KILL_S) and not self._is_abandoned:
+            pass
+
+    def _kill_within(self, seconds: float) -> bool:
+        """Repeat SIGKILL. Return whether all were gone, or `done` came, within this time."""
+        ends_at = clock() + seconds
+        while self._has_left_some():
+            if (left_s := ends_at - clock()) <= 0:
+                return False
             self._signal(KILL)
-            if b"done" in (self._take(AGAIN_S) or b""):
+            if b"done" in (self._take(left_s if self._out_of_reach() else AGAIN_S) or b""):
                 self._is_abandoned = False
-                return
+                break
+        return True
 
     @property
     def _is_sparing(self) -> bool:
@@ -182,6 +208,11 @@ class Parent(Guardian):
                 sender = descendants.parent_of(sender)
             if sender != 0 and os.getppid() == self._holder:
                 os.kill(self._holder, came.si_signo)
+
+
+def _warn(sentence: str) -> None:
+    with suppress(OSError):
+        os.write(2, os.fsencode(f"coord: {sentence}\n"))
 
 
 def _become(command: list[bytes], environment: dict[bytes, bytes], failing: int) -> None:

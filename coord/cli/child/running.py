@@ -18,7 +18,7 @@ import trio
 from coord.cli.child.guardian import BLOCKED
 from coord.cli.child.start_failures import refuse_missing
 from coord.cli.connecting import client_config, connected, no_answer
-from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, end_after_failed_output, explained, warn
+from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, checked_output, explained, warn
 from coord.cli.server_errors import refusal_text
 from coord.cli.sighup import Hangups
 from coord.client import Client, ClientConfig, ZooKeeperError
@@ -32,10 +32,12 @@ if sys.platform != "win32" and (TYPE_CHECKING or unix.IS_HERE):
 else:
     from coord.cli.child.windows_jobs import JobChild as Child
 
-__all__ = ["Child", "Running", "reap_as_init", "taken_signals"]
+__all__ = ["Child", "Running", "is_ending", "reap_as_init", "taken_signals"]
 
 REAP_S: Final = 0.2
 """How often a container's first process removes the zombies that it has inherited."""
+OBEYS_S: Final = 2.0
+"""This long after a forwarded signal, the processes that did not get it are named."""
 
 
 @define(eq=False)
@@ -51,6 +53,7 @@ class Running(abc.ABC):
     """The child processes whose exit status this process awaits."""
     _hangups: Hangups | None = attrs.field(default=None, init=False)
     """Tells the two kinds of SIGHUP apart. If None, each counts as a closed terminal."""
+    _has_named: bool = attrs.field(default=False, init=False)
 
     def main(self) -> NoReturn:
         """Run, and exit with the status."""
@@ -60,15 +63,8 @@ class Running(abc.ABC):
             self._hangups = context.obj
         if self._hangups and self.command:
             self._hangups.keep_nohup()
-        status = None
-        try:
-            with explained({}):
-                status = trio.run(self.run)
-        except* BrokenPipeError:  # as in `coord watch PATH | head -1`
-            pass
-        if status is None:
-            end_after_failed_output(BrokenPipeError())
-        sys.exit(status)
+        with checked_output(), explained({}):
+            sys.exit(trio.run(self.run))
 
     async def run(self) -> int:
         """Return the exit status."""
@@ -114,16 +110,42 @@ class Running(abc.ABC):
         warn(sentence)
         self._status = status
 
+    def _name(self, names: str) -> None:
+        """Say once that processes of the command are out of reach."""
+        if names and not self._has_named:
+            self._has_named = True
+            warn(
+                f"{self.command[0]} still runs: this user may not signal {names}."
+                f" {self._advice_on_survivors()}"
+            )
+
+    @abc.abstractmethod
+    def _advice_on_survivors(self) -> str:
+        """Say what becomes of processes that are out of reach, and what to do."""
+
+    async def _name_later(self, child: Child) -> None:
+        await trio.sleep(OBEYS_S)
+        if child is self._child:
+            self._name(child.out_of_reach())
+
     async def _take_signals(
         self, everything: trio.CancelScope, *, task_status: trio.TaskStatus[None]
     ) -> None:
         with trio.open_signal_receiver(*taken_signals()) as arriving:
             task_status.started()
-            async for number in arriving:
-                if self._hangups and number == unix.SIGHUP and not self._hangups.take():
-                    self._pass_on_reload()
-                elif self._take(number):
-                    everything.cancel()
+            async with trio.open_nursery() as nursery:
+                async for number in arriving:
+                    if self._hangups and number == unix.SIGHUP and not self._hangups.take():
+                        self._pass_on_reload()
+                    elif self._take(number):
+                        everything.cancel()
+                    elif self._child is not None and is_ending(number):
+                        nursery.start_soon(self._name_later, self._child)
+
+
+def is_ending(number: int) -> bool:
+    """Whether a forwarded signal asks the command to end."""
+    return signal.Signals(number).name not in ("SIGUSR1", "SIGUSR2")
 
 
 def taken_signals() -> list[signal.Signals]:

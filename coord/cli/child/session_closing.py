@@ -1,19 +1,23 @@
 """Closes the session of a `coord lock` that was killed, so that the next holder need not wait.
 
-The guardian calls this once the command and all its descendants are gone. It speaks the few frames
-itself, because importing the client library takes 0.2 s. If it fails, the session expires.
+The guardian keeps the session alive until the command and all its descendants are gone. It speaks
+the few frames itself, because importing the client library takes 0.2 s. If it fails, the session
+expires.
 """
 
 import os
 import socket
 import struct
+from collections.abc import Callable
 from contextlib import suppress
 from io import BufferedReader
 
 ATTEMPT_S = 1.0
 """The time that a server has for each step, before the next server is tried."""
-_AUTH, _SASL, _CLOSE_SESSION = 100, 102, -11
-_AUTH_XID = -4
+PING_SHARE = 0.1
+"""The interval between pings, as a share of the session timeout."""
+_PING, _AUTH, _SASL, _CLOSE_SESSION = 11, 100, 102, -11
+_PING_XID, _AUTH_XID = -2, -4
 _FRAME_MAX = 1 << 16
 
 Server = tuple[str, int]
@@ -29,8 +33,13 @@ def close_session(
     tls: TlsFiles | None,
     identities: list[Identity],
     session: tuple[int, int, bytes],
-) -> None:
-    """Resume a session (timeout in ms, id, password) at the first server that serves. Close it."""
+    ends_within: Callable[[float], bool] = lambda _seconds: True,
+) -> bool:
+    """Resume a session (timeout in ms, id, password) at the first server that serves. Close it.
+
+    `ends_within(seconds)` waits for the command's end; until then the session gets pings. Return
+    whether the session is over.
+    """
     timeout_ms, session_id, password = session
     greeting = struct.pack(">iqiq", 0, 0, timeout_ms, session_id) + _sized(password) + b"\0"
     for server in servers:
@@ -43,8 +52,11 @@ def close_session(
             if struct.unpack_from(">ii", _frame(replies))[1] > 0:  # else it has expired
                 for scheme, credential in identities:  # the servers may require a login
                     _log_in(connection, replies, scheme, credential)
+                while not ends_within(timeout_ms / 1000 * PING_SHARE):
+                    _ask(connection, replies, _PING_XID, _PING, b"")
                 _ask(connection, replies, 2, _CLOSE_SESSION, b"")
-            return
+            return True
+    return False
 
 
 def _connected(server: Server, tls: TlsFiles | None) -> socket.socket:

@@ -90,6 +90,12 @@ class GroupChild(AbstractContextManager["GroupChild"]):
         """Whether any process of the group still runs."""
         return self.status is None or descendants.has_members(self.group)
 
+    def out_of_reach(self) -> str:
+        """Name the processes that are left and may not be signalled. Return "" if there is none."""
+        if descendants.can_be_found() and (members := [*descendants.members(self.group)]):
+            return descendants.out_of_reach(members)
+        return f"process group {self.group}" if descendants.is_forbidden(-self.group) else ""
+
     def signal(self, number: int) -> None:
         """Send a signal to the group, if any of it is left."""
         with suppress(ProcessLookupError, PermissionError):
@@ -199,6 +205,21 @@ class GuardiansChild(GroupChild):
             return descendants.has_members(self.group)
         return has_guardian or descendants.has_children()
 
+    @property
+    def _root(self) -> int | None:
+        """The process whose descendants are the child's; None if only the group counts."""
+        if self._spares:
+            return None
+        if self._guardian.poll() is None:
+            return self._guardian.pid
+        return os.getpid() if self._adopts else None
+
+    def out_of_reach(self) -> str:
+        """Name the descendants that may not be signalled, other than daemons that are spared."""
+        if (root := self._root) is None:
+            return super().out_of_reach()
+        return descendants.out_of_reach(descendants.below(root))
+
     def spare_daemons(self) -> None:
         """From now on, leave alone the processes that have left the group."""
         if b"ending" not in self._reported:  # else the child has only obeyed the guardian
@@ -209,11 +230,9 @@ class GuardiansChild(GroupChild):
         """Send a signal to the group. One that asks it to end goes to all other descendants too."""
         if b"empty" in self._reported:
             return
-        has_guardian = self._guardian.poll() is None
-        if number not in _ENDING or self._spares or not (has_guardian or self._adopts):
+        if number not in _ENDING or (root := self._root) is None:
             super().signal(number)
             return
-        root = self._guardian.pid if has_guardian else os.getpid()
         descendants.signal_all(root, self.group, number)
         if number != signal.SIGKILL:  # a stopped process cannot exit
             descendants.signal_all(root, self.group, signal.SIGCONT)

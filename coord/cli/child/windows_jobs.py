@@ -134,6 +134,10 @@ class JobChild(AbstractContextManager["JobChild"]):
         """Whether any process of the job still runs."""
         return self.status is None or (self._job is not None and not self._job.is_empty)
 
+    def out_of_reach(self) -> str:
+        """Name no process: Windows terminates a whole job, whoever its processes run as."""
+        return ""
+
     def signal(self, number: int) -> None:
         """Send a signal to the job, if any of it is left."""
         if self.has_left_some:

@@ -2,6 +2,8 @@
 
 The servers confirm the hold up to a deadline. A separate process, `coord.cli.child.guardian`, ends
 the command before then. The exit status is the command's own, unless the hold was refused or lost.
+
+No signal ends a process of another user, as behind `sudo`. The hold is kept while one is left.
 """
 
 import os
@@ -14,7 +16,7 @@ import trio
 
 from coord.cli.child import guardian
 from coord.cli.child.guardian_pipes import GuardianProcess, start_guardian
-from coord.cli.child.running import Child, Running
+from coord.cli.child.running import Child, Running, is_ending
 from coord.cli.child.start_failures import start_failure
 from coord.cli.connecting import say_if_guessed
 from coord.cli.output import NOT_YET, UNAVAILABLE, warn
@@ -35,8 +37,12 @@ timeout before their grace period begins: a script dies at once, while its progr
 SAME_STOP_S: Final = 0.1
 """A supervisor that signals every process may reach this one so much later than the command."""
 KILL_S: Final = 5.0
-"""A process that outlives SIGKILL this long is reported and left."""
+"""A process that has got SIGKILL and outlives it this long is reported and left."""
 LEFT_POLL_S: Final = 0.01
+KEEP_POLL_S: Final = 0.2
+EXPIRED_SHARE: Final = 0.5
+"""After a loss, the session counts as expired if no server answers for this share of its
+timeout."""
 QUIET_WAIT_S: Final = 0.5
 """A command that has waited this long names the holder."""
 HOLDER_WITHIN_S: Final = 1.0
@@ -64,6 +70,8 @@ class Holding(Running):
     _deadline: float = 0.0
     _told: set[int] = attrs.field(factory=set, init=False)
     """The forwarded signals that have asked the command to end."""
+    _survivors: str = attrs.field(default="", init=False)
+    """The processes of the command that still ran when the hold was over."""
 
     def _settings(self) -> ClientConfig:
         config = super()._settings()
@@ -72,7 +80,7 @@ class Holding(Running):
         return attrs.evolve(config, session_timeout=timeout_s, release_on_crash=False)
 
     def _take(self, number: int) -> bool:
-        if signal.Signals(number).name not in ("SIGUSR1", "SIGUSR2"):
+        if is_ending(number):
             self._told.add(number)
         return super()._take(number)
 
@@ -91,7 +99,7 @@ class Holding(Running):
                 async with hold as held:
                     waiting.cancel()
                     own_guardian.entrust(_farewell(zk))  # the first session may have expired
-                    await self._run(held, own_guardian, zk.session.timeout)
+                    await self._run(zk, held, own_guardian)
         except trio.WouldBlock as late:
             waiting.cancel()
             # TimedOut replaces the lock's refusal. Without a refusal, no server has answered.
@@ -106,21 +114,33 @@ class Holding(Running):
             waiting.cancel()
         self._own.clear()
         if self._ended is not None:
-            self._give_up(
-                f"{self.path} was lost: {self._ended}. The command was stopped, and may be"
-                " unfinished: check its work before you run it again",
-                UNAVAILABLE,
+            self._give_up(f"{self.path} was lost: {self._ended}. {self._fate()}", UNAVAILABLE)
+
+    def _fate(self) -> str:
+        """Say what has become of the command after a loss."""
+        if self._survivors:
+            return (
+                "The command still runs, perhaps beside the next holder's: this user may not signal"
+                f" {self._survivors}. End that by hand, and check its work"
             )
+        fate = "ran on until now" if self._has_named else "was stopped"
+        return f"The command {fate}, and may be unfinished: check its work before you run it again"
+
+    def _advice_on_survivors(self) -> str:
+        own = "lock" if self.what == "lock" else "elect"
+        return (
+            f"{self.path} is kept, if possible, until that ends or you end it. Next time run `sudo"
+            f" coord {own} …`"
+        )
 
     async def _tell_of_wait(self, zk: Client, waiting: trio.CancelScope) -> None:
         with waiting:
             await trio.sleep(QUIET_WAIT_S)
             if holder := await self._other_holder(zk):
-                with suppress(OSError):  # a closed standard error is no reason to leave the queue
-                    warn(
-                        f"waiting: {self._held_by(holder)}. The command starts by itself when its"
-                        " turn comes"
-                    )
+                warn(
+                    f"waiting: {self._held_by(holder)}. The command starts by itself when its turn"
+                    " comes"
+                )
 
     async def _holder(self, zk: Client) -> str:
         """Say why the hold was not granted."""
@@ -150,12 +170,16 @@ class Holding(Running):
         return self._environment() | {
             f"{prefix}_PATH": self.path,
             f"{prefix}_TOKEN": str(held.token),
-            # The path is relative to the chroot, as a client with the same COORD_HOSTS sees it.
-            f"{prefix}_ZNODE": f"{self.path}/{held.guard().path.rpartition('/')[2]}",
+            f"{prefix}_ZNODE": self._znode(held),
         }
 
-    async def _run(self, held: Held, own_guardian: GuardianProcess, timeout_s: float) -> None:
+    def _znode(self, held: Held) -> str:
+        """Return the hold's znode below the chroot, as a client with the same hosts sees it."""
+        return f"{self.path.rstrip('/')}/{held.guard().path.rpartition('/')[2]}"
+
+    async def _run(self, zk: Client, held: Held, own_guardian: GuardianProcess) -> None:
         """Run the command, and leave none of its processes behind, except daemons."""
+        timeout_s = zk.session.timeout
         self._deadline = guardian.clock() + held.seconds_left()
         try:
             child = self._child = own_guardian.start(
@@ -182,7 +206,8 @@ class Holding(Running):
                     nursery.cancel_scope.cancel()
             finally:
                 with trio.CancelScope(shield=True):
-                    await self._end(child, own_guardian)
+                    self._survivors = await self._end(child, own_guardian)
+                    await self._keep(zk, held, child)
                 self._child = None
                 self._ended = own_guardian.finish()
 
@@ -196,24 +221,56 @@ class Holding(Running):
             await trio.sleep(interval_s if told else 0)
         child.signal(guardian.KILL)
 
-    async def _end(self, child: Child, own_guardian: GuardianProcess) -> None:
-        """End the command's remaining processes, within the grace period and the deadline."""
+    async def _end(self, child: Child, own_guardian: GuardianProcess) -> str:
+        """End the command's remaining processes, within the grace period and the deadline.
+
+        Return the names of those that are out of reach.
+        """
         if not child.has_left_some:
-            return
+            return ""
         ends_at = min(self._deadline, guardian.clock() + own_guardian.grace_s)
         if own_guardian.tell(f"end {ends_at}"):
             await _outlast(child, ends_at - guardian.clock())
+        return await self._kill(child)
+
+    async def _kill(self, child: Child) -> str:
         with trio.move_on_after(KILL_S):
             while True:
                 child.signal(guardian.KILL)
                 await trio.sleep(LEFT_POLL_S)
                 if not child.has_left_some:
-                    return
+                    return ""
+                if names := child.out_of_reach():
+                    return names
         warn(
-            f"a process of {self.command[0]} still runs after SIGKILL, perhaps as another user: end"
-            " it by hand"
+            f"a process of {self.command[0]} is still there after SIGKILL, perhaps because it waits"
+            " for a disk: look for it with ps"
         )
         await child.wait()
+        return ""
+
+    async def _keep(self, zk: Client, held: Held, child: Child) -> None:
+        """Stay in the hold's block while processes survive, unless the znode is gone.
+
+        A hold that counts as lost still keeps others out if its session was resumed in time.
+        """
+        while self._survivors:
+            self._name(self._survivors)
+            await trio.sleep(KEEP_POLL_S)
+            is_gone = held.lost is not None and not await _exists(zk, self._znode(held))
+            self._survivors = await self._kill(child)
+            if is_gone:
+                return
+
+
+async def _exists(zk: Client, znode: str) -> bool:
+    """Whether a server confirms the znode of a lost hold, before its session must have expired."""
+    with trio.move_on_after(zk.session.timeout * EXPIRED_SHARE):
+        while True:
+            with suppress(ZooKeeperError):
+                return await zk.exists(znode) is not None
+            await trio.sleep(KEEP_POLL_S)
+    return False
 
 
 async def _outlast(child: Child, seconds: float) -> None:

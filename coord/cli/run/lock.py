@@ -85,7 +85,8 @@ def lock(**options: Any) -> None:
 
     If the lock is lost, or `coord lock` is told to end, stopped or killed, all descendants of
     COMMAND are ended before the lock passes on; on macOS and BSD, only its group. If COMMAND ends
-    by itself, only its group is ended, and daemons that have left the group stay.
+    by itself, only its group is ended, and daemons that have left the group stay. A
+    process of another user cannot be ended, so write `sudo coord lock`, not `-- sudo COMMAND`.
 
     Exit status: that of COMMAND, or 128 + n after signal n; 1 the servers refuse; 2 wrong usage; 69
     the lock was lost, or no server answers; 75 the lock is taken (--no-wait, --timeout); 126 or

@@ -8,7 +8,7 @@ from typing import IO, Any, Final
 
 import click
 
-from coord.cli.child.running import Child, Running
+from coord.cli.child.running import Child, Running, is_ending
 from coord.cli.child.start_failures import start_failure
 from coord.cli.connecting import hosts_option
 from coord.cli.options import (
@@ -103,12 +103,15 @@ class Watching(Running):
         return 128 + self._signal if self._signal else status
 
     def _take(self, number: int) -> bool:
-        if self._child is None or signal.Signals(number).name not in ("SIGUSR1", "SIGUSR2"):
+        if self._child is None or is_ending(number):
             self._signal = number
         return super()._take(number)
 
     def _pass_on_reload(self) -> None:
         """Ignore logrotate's SIGHUP: it would end the command with a change half handled."""
+
+    def _advice_on_survivors(self) -> str:
+        return "End that by hand, and next time run `sudo coord watch …`"
 
     @property
     def _is_done(self) -> bool:
@@ -152,9 +155,9 @@ class Watching(Running):
             if self.command:
                 await self._handle(state)
             elif self._as_json:
-                print(json.dumps(record(self.path, state)), flush=True)
+                print_line(json.dumps(record(self.path, state)).encode())
             elif state is None:
-                print("(no such znode)", flush=True)
+                print_line(b"(no such znode)")
             else:
                 print_line(for_terminal(state.data))
             if self._is_done:
@@ -175,18 +178,20 @@ class Watching(Running):
 
     async def _run(self, variables: dict[str, str], given: bytes) -> None:
         variables = self._environment() | {"COORD_WATCH_PATH": self.path} | variables
-        with _scratch() as data:
-            data.write(given)
-            data.seek(0)
-            try:
+        try:
+            with _scratch() as data:
+                data.write(given)
+                data.seek(0)
                 child = self._child = Child(self.command, variables, data)
-            except OSError as error:
-                self._status = start_failure(self.command, error)
-                return
+        except OSError as error:
+            self._status = start_failure(self.command, error)
+            return
         self._own.add(child.group)
         with child:
             try:
                 self._status = await child.wait()
+                if self._signal:
+                    self._name(child.out_of_reach())
             finally:
                 if child.status is None:
                     child.signal(signal.SIGTERM)

@@ -85,10 +85,13 @@ def test_each_signal_is_sent_once_and_in_time(monkeypatch, inputs, signals, stat
     assert (guardian.watch(take), sent) == (status, signals)
 
 
-def test_the_guardians_clock_runs_while_the_machine_sleeps(monkeypatch):
-    clocks = SimpleNamespace(CLOCK_MONOTONIC=1, CLOCK_BOOTTIME=7, clock_gettime=float)
+@pytest.mark.parametrize(("system", "which"), [("linux", 7), ("darwin", 6)])
+def test_the_guardians_clock_runs_while_the_machine_sleeps(monkeypatch, system, which):
+    """Linux's CLOCK_BOOTTIME is 7, also in a Python that lacks the name."""
+    clocks = SimpleNamespace(CLOCK_MONOTONIC=6, clock_gettime=float)
     monkeypatch.setattr("coord.cli.child.guardian.time", clocks)
-    assert clock() == clocks.CLOCK_BOOTTIME
+    monkeypatch.setattr("coord.cli.child.guardian.sys", SimpleNamespace(platform=system))
+    assert clock() == which
 
 
 def test_the_guardian_reads_lines_that_arrive_in_pieces():

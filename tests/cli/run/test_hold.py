@@ -14,6 +14,7 @@ from coord.client import testing
 from tests.cli.scripted import (
     GRACE_S,
     TIMEOUT_S,
+    ForeignChild,
     NotedChild,
     ScriptedChild,
     ScriptedGuardian,
@@ -133,6 +134,52 @@ async def test_a_lost_lock_ends_the_command(stage, capsys):
     stage.children.append(child := ScriptedChild(inf))
     assert (await status_of(holding(), delete), child.has_left_some) == (69, False)
     assert "/a was lost: " in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("what", ["lock", "lead"])
+@pytest.mark.parametrize(("runs_s", "rest_s"), [(4, 70), (72, 0)])
+async def test_the_lock_is_kept_for_a_process_of_another_user(stage, capsys, what, runs_s, rest_s):
+    async def take_over():
+        stage.send(signal.SIGTERM)
+        await trio.sleep(3)
+        assert "this user may not signal process 8 (tar). /a is kept" in capsys.readouterr().err
+        async with getattr(stage.zk, what)("/a"):
+            assert not child.has_left_some
+
+    stage.children.append(child := ForeignChild(runs_s, 143, rest_s))
+    assert (await status_of(holding(what=what), take_over), capsys.readouterr().err) == (143, "")
+
+
+@pytest.mark.parametrize("cause", ["deleted", "outage"])
+async def test_a_loss_says_that_such_a_process_still_runs(stage, servers, capsys, caplog, cause):
+    async def lose():
+        if cause == "deleted":
+            await stage.zk.delete(child.variables["COORD_LOCK_ZNODE"])
+        else:
+            for replica in servers.replicas:
+                servers.stop(replica)
+
+    stage.children.append(child := ForeignChild(inf))
+    assert await status_of(holding(), lose) == 69
+    last = capsys.readouterr().err.splitlines()[-1]
+    assert "The command still runs" in last
+    assert "process 8 (tar)" in last
+    assert "hold.py" not in caplog.text
+
+
+async def test_a_session_that_comes_back_keeps_the_lock_for_such_a_process(stage, servers, capsys):
+    async def take_over():
+        for replica in servers.replicas:
+            servers.stop(replica)
+        await trio.sleep(TIMEOUT_S)
+        for replica in servers.replicas:
+            servers.start(replica)
+        async with servers.connect() as zk, zk.lock("/a"):
+            assert not child.has_left_some
+
+    stage.children.append(child := ForeignChild(70))
+    assert await status_of(holding(), take_over) == 69
+    assert "The command ran on until now" in capsys.readouterr().err
 
 
 async def test_the_lock_counts_as_lost_if_the_guardian_ended_the_command(stage, monkeypatch):

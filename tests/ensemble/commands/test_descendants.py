@@ -137,6 +137,61 @@ def test_a_command_that_obeys_the_guardian_has_not_ended_by_itself(tmp_path):
                 assert (holder.wait(PATIENCE_S), is_free(tmp_path / "held")) == (69, True)
 
 
+WITHOUT_KILL = "setpriv", "--bounding-set=-kill", "--inh-caps=-kill"
+"""Root without this capability may signal only root, as an ordinary user may only itself."""
+FOREIGN = "setpriv --reuid=65534 {} sh -c 'echo $$; read line <&3'"
+
+
+@contextmanager
+def with_a_foreign_process(script, *words):
+    """Yield `coord`, and the id of a process of another user that lives until the input ends."""
+    if os.geteuid() or run("sh", "-c", f"{' '.join(WITHOUT_KILL)} setpriv --reuid=1 true").stderr:
+        pytest.skip("only root can start a process of another user")
+    command = [*WITHOUT_KILL, *COORD, *words, "--", "sh", "-c", f"exec 3<&0; {script}"]
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with Background(command, env=ENVIRONMENT, text=True, **pipes) as holder:
+        yield holder, int(holder.stdout.readline())
+
+
+@pytest.mark.parametrize(
+    ("script", "number", "status"),
+    [
+        (f"{FOREIGN.format('setsid')} & wait", signal.SIGTERM, 143),
+        (f"{FOREIGN.format('setsid')} & wait", signal.SIGKILL, -9),
+        (f"trap 'exit 3' USR1; {FOREIGN.format('')} & wait", signal.SIGUSR1, 3),
+    ],
+    ids=["ended", "killed", "left in the group"],
+)
+def test_the_lock_is_kept_for_a_process_of_another_user(brisk, tmp_path, script, number, status):
+    path = f"/{tmp_path.name}"
+    words = "lock", f"--hosts={brisk.hosts}", "--session-timeout=8", path
+    with blocking.connect(brisk.hosts) as zk, with_a_foreign_process(script, *words) as both:
+        holder, pid = both
+        holder.send_signal(number)
+        assert f"may not signal process {pid} (sh)" in holder.stderr.readline()
+        with pytest.raises(TimeoutError), zk.lock(path, timeout=14):  # beyond the session
+            pass
+        holder.stdin.close()
+        with zk.lock(path):
+            assert holder.wait(PATIENCE_S) == status
+
+
+def test_a_daemon_of_another_user_holds_nothing(brisk):
+    script = f"trap 'exit 0' USR1; {FOREIGN.format('setsid')} & wait"
+    with with_a_foreign_process(script, "lock", f"--hosts={brisk.hosts}", "/other") as both:
+        holder, pid = both
+        holder.send_signal(signal.SIGUSR1)
+        assert (holder.wait(PATIENCE_S), Path(f"/proc/{pid}").exists()) == (0, True)
+
+
+def test_watch_names_a_process_that_its_signal_did_not_reach(brisk):
+    script = f"exec 3</proc/$PPID/fd/0; {FOREIGN.format('')} & wait"
+    with with_a_foreign_process(script, "watch", f"--hosts={brisk.hosts}", "/") as (watch, pid):
+        watch.terminate()
+        assert any(f"may not signal process {pid} (sh)" in line for line in watch.stderr)
+        assert watch.wait(PATIENCE_S) == 143
+
+
 def test_a_killed_coord_dev_takes_the_descendants_of_its_command_along(tmp_path):
     words = "dev", "--replicas=1", f"--port={dev_port(1)}", f"--data={tmp_path}/data"
     with fleeing(tmp_path / "held", *words) as (dev, _guardian, _command):
@@ -239,6 +294,29 @@ def test_the_command_gets_the_inherited_descriptors_and_no_others(brisk, command
     )
     assert alone.startswith("kept\n")
     assert below == alone
+
+
+@pytest.mark.parametrize(
+    ("command", "system", "given"),
+    [
+        *((each, "linux", {}) for each in ("lock", "elect", "watch --once", "dev", "entrypoint")),
+        ("lock", "linux", {"LC_CTYPE": "C", "LANG": "C.UTF-8"}),
+        ("lock", "linux", {"LC_CTYPE": "C.UTF-8"}),
+        ("lock", "darwin", {}),
+        ("lock", "darwin", {"LC_CTYPE": "C.UTF-8"}),
+    ],
+)
+def test_the_command_gets_the_callers_environment(brisk, tmp_path, command, system, given):
+    words = {"dev": f"--replicas=1 --port={dev_port(1)}", "entrypoint": ""}.get(
+        command, f"--hosts={brisk.hosts} /e"
+    )
+    given = given | {name: ENVIRONMENT[name] for name in ("PATH", "PYTHONPATH")}
+    given |= {} if system == "linux" else environment_like(system, tmp_path)
+    line = [sys.executable, "-m", "coord", *f"{command} {words} -- env".split()]
+    lines = subprocess.check_output(line, env=given, text=True, timeout=PATIENCE_S).splitlines()
+    got = dict(each.split("=", 1) for each in lines)
+    ours = "COORD_HOSTS", "COORD_LOCK_", "COORD_TERM_", "COORD_WATCH_"
+    assert {name: got[name] for name in got if not name.startswith(ours)} == given
 
 
 @pytest.mark.skipif(resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 2000, reason="too few files")

@@ -160,13 +160,14 @@ def job(tmp_path, launcher):
     with PseudoTerminal("bash", "--norc", "-i", home=tmp_path) as terminal:
         terminal.type(f'{launcher} {command} >>{log} 2>&1 & echo "<$!>"\n')
         pid = int(terminal.read_until(r"<(\d+)>")[1])
-        process = os.pidfd_open(pid)
+        process = os.open(f"/proc/{pid}", os.O_RDONLY)  # unlike the id, it is never another's
         try:
             wait_for(lambda: "started" in log.read_text(), "its start")
             yield terminal, pid, log
         finally:
-            with suppress(ProcessLookupError):
-                signal.pidfd_send_signal(process, signal.SIGKILL)
+            with suppress(ProcessLookupError, FileNotFoundError):
+                os.stat("stat", dir_fd=process)
+                os.kill(pid, signal.SIGKILL)
             os.close(process)
 
 

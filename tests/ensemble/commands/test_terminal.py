@@ -13,9 +13,11 @@ from tests.support.processes import wait_for
 from tests.support.terminal import CTRL_C, CTRL_Z, SECONDS, PseudoTerminal, coord_in_terminal
 
 COUNTING = """
-import os, signal, sys
+import os, select, signal, sys
 signal.signal(signal.SIGINT, lambda *_: os.write(1, b"interrupted\\n"))
 print("ready", sys.stdin.isatty(), flush=True)
+while not select.select([0], [], [], 0.1)[0]:
+    pass  # Python handles a signal that comes just before a read only after it
 for line in sys.stdin:
     print("read", line.strip(), flush=True)
     sys.exit(7)
