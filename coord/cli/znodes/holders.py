@@ -4,27 +4,29 @@ It knows them by the names of their znodes: see `coord.client.recipes._locking.l
 are sent in batches. Each queue is listed at one moment, but two queues may be of different moments.
 """
 
+import math
 import re
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final, NamedTuple
 
 from coord.cli.output import shown_time
 from coord.client import Answer, Batch, Client, NoAuth, NoNode, Znode
-from coord.client.recipes._locking import kazoo_lease
+from coord.client.recipes._locking import go_strays, kazoo_lease
 from coord.client.recipes._locking.layouts import (
     Contender,
     is_doubtful,
     is_of_a_hold,
+    may_be_go,
     sort_names,
 )
 from coord.client.recipes._locking.order import holder_count
+from coord.client.recipes._locking.rivals import TERM
 from coord.console.semaphores import ENDINGS, PERMITS, SemaphorePlace, guesses, limit_in
 from coord.text.difference import visible
 
 AT_ONCE: Final = 500
 SHOWN_MAX: Final = 60
 """A line shows this many characters of a contender's data."""
-_TERM: Final = re.compile("term-[0-9a-f]{32}")
 _LATCH: Final = re.compile(r"latch-\d{10,}$")
 
 
@@ -73,11 +75,18 @@ class Lock(NamedTuple):
     parents: frozenset[str]
     """The parents of its contenders and permits."""
     limit: int | None = None
+    failed: tuple[Party, ...] = ()
+    """The znodes that go-zookeeper's Lock has left when it failed. They block those behind them."""
+
+    @property
+    def parties(self) -> list[Party]:
+        """All clients that have a znode in it."""
+        return [*self.holders, *self.waiting, *self.failed]
 
 
 def is_queued(name: str) -> bool:
     """Whether a znode of this name may stand for a holder or a waiter."""
-    forms = (_TERM, *PERMITS.values())
+    forms = (TERM, *PERMITS.values())
     return bool(sort_names([name])[0]) or any(each.fullmatch(name) for each in forms)
 
 
@@ -100,14 +109,27 @@ class Survey:
         self.forbidden: set[str] = set()
         """The znodes that this client may not read."""
 
-    async def below(self, root: str) -> list[Lock]:
-        """Return all that is held or awaited at and below a path, sorted by path."""
+    async def below(self, root: str, most: float = math.inf) -> list[Lock]:
+        """Return all that is held or awaited at and below a path, sorted by path.
+
+        most: stop before a level of the tree that would take more listings than this in all.
+        """
         level = [root] if root == "/" else [root, kazoos_door(root)]
-        while level:
+        while level and len(self._names) + len(level) <= most:
             await self._fetch(Batch.get_children, level, self._names)
             paths = (_child(path, name) for path in level for name in self._names.get(path, ()))
             level = [path for path in paths if is_of_a_hold(path) is not True]
         return await self.at([path for path, names in self._names.items() if names])
+
+    async def of(self, path: str) -> list[Lock]:
+        """Return what is held or awaited at exactly this path."""
+        parents = {path + ending for both in ENDINGS.values() for ending in both}
+        found = await self.at([path] if path == "/" else sorted(parents))
+        return [each for each in found if each.path == path]
+
+    def children(self, parent: str) -> list[str]:
+        """Return the paths of a znode's children, if they were listed."""
+        return [_child(parent, name) for name in self._names.get(parent, ())]
 
     async def at(self, parents: Collection[str]) -> list[Lock]:
         """Return the locks that have contenders or permits directly below these paths."""
@@ -116,21 +138,20 @@ class Survey:
         taken = {path for each in semaphores for path in (each.door, each.permits)}
         queues = {path: self._queue(path) for path in {*parents, *taken}}
         wanted = [_child(path, each.name) for path, queue in queues.items() for each in queue]
-        wanted += [path for parent in parents for path in self._named(parent, _TERM)]
+        wanted += [path for parent in parents for path in self._named(parent, TERM)]
         wanted += [path for each in semaphores for path in self._permits(each)]
+        wanted += [path for parent in parents for path in self._shield(parent)]
         await self._fetch(Batch.get, wanted, self._znodes)
         locks = [*map(self._semaphore, semaphores)]
         locks += [self._lock(path, queues[path]) for path in parents if path not in taken]
-        return sorted(
-            (each for each in locks if each.holders or each.waiting), key=lambda e: e.path
-        )
+        return sorted((each for each in locks if each.parties), key=lambda each: each.path)
 
     async def first_holder(self, path: str) -> Party | None:
         """Return one holder of the lock or lease at a path, without reading its waiters."""
         await self._fetch(Batch.get_children, [path], self._names)
         queue = self._queue(path)[:3]  # more than one, because the first may be leaving
-        wanted = [*self._named(path, _TERM), *(_child(path, each.name) for each in queue)]
-        await self._fetch(Batch.get, wanted, self._znodes)
+        wanted = [*self._named(path, TERM), *(_child(path, each.name) for each in queue)]
+        await self._fetch(Batch.get, [*wanted, *self._shield(path)], self._znodes)
         return next(iter(self._lock(path, queue).holders), None)
 
     async def _fetch(
@@ -157,6 +178,22 @@ class Survey:
             _child(parent, name) for name in self._names.get(parent, ()) if form.fullmatch(name)
         ]
 
+    def _shield(self, parent: str) -> list[str]:
+        """Return the path of the shield against go-zookeeper, if it is there and matters."""
+        names = self._names.get(parent, ())
+        matters = go_strays.SHIELD in names and any(map(may_be_go, names))
+        return [_child(parent, go_strays.SHIELD)] if matters else []
+
+    def _failed(self, parent: str) -> set[str]:
+        def owner(name: str) -> int:
+            znode = self._znodes.get(_child(parent, name))
+            return 0 if znode is None else znode.stat.ephemeral_owner
+
+        shield = self._znodes.get(_child(parent, go_strays.SHIELD))
+        data = None if shield is None else shield.data
+        names = go_strays.failed_among(self._names.get(parent, ()), data, owner)
+        return {_child(parent, name) for name in names}
+
     def _parties(self, paths: Iterable[str]) -> list[Party]:
         """Leave out the znodes that have gone since they were listed."""
         there = (path for path in paths if path in self._znodes or path in self.forbidden)
@@ -170,7 +207,7 @@ class Survey:
             if not is_doubtful(each) or party.znode is None or party.znode.stat.ephemeral_owner
         }
         queue, parties, parents = [*found], [*found.values()], frozenset({path})
-        if terms := self._parties(self._named(path, _TERM)):
+        if terms := self._parties(self._named(path, TERM)):
             return Lock(path, "lease", [*map(_term, terms)], _without_tokens(parties), parents)
         count = holder_count(queue)
         if len(queue) > 1 and queue[0].number == queue[1].number:
@@ -178,7 +215,11 @@ class Survey:
         kind = "election" if any(map(_LATCH.search, self._names.get(path, ()))) else "lock"
         if any(each.kind != "write" for each in queue):
             kind = "read/write lock"
-        return Lock(path, kind, parties[:count], parties[count:], parents)
+        strays = self._failed(path)
+        holders = [each for each in parties[:count] if each.path not in strays]
+        waiting = [each for each in parties[count:] if each.path not in strays]
+        failed = _without_tokens([each for each in parties if each.path in strays])
+        return Lock(path, kind, holders, waiting, parents, failed=tuple(failed))
 
     async def _semaphores(self, parents: Iterable[str]) -> list[SemaphorePlace]:
         """Return the semaphores whose doors or permits are at these paths."""

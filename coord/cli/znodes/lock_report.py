@@ -92,7 +92,7 @@ class LockReport:
         """Note what was read. Return the locks that have changed, with those that are free now."""
         now = {each.path: each for each in found}
         news = [
-            each._replace(holders=[], waiting=[])
+            each._replace(holders=[], waiting=[], failed=())
             for path, each in self._shown.items()
             if path not in now and (changed is None or each.parents & changed)
         ]
@@ -123,8 +123,8 @@ def _key(lock: Lock | None) -> object:
     """Return what counts as a change. The renewal of a lease does not."""
     if lock is None:
         return None
-    parties = [(each.path, each.znode and each.znode.data) for each in lock.holders + lock.waiting]
-    return parties, len(lock.holders), lock.limit
+    parties = [(each.path, each.znode and each.znode.data) for each in lock.parties]
+    return parties, len(lock.holders), len(lock.failed), lock.limit
 
 
 def _has_expired(party: Party) -> bool:
@@ -133,8 +133,10 @@ def _has_expired(party: Party) -> bool:
 
 def _rows(lock: Lock) -> Iterator[tuple[str, ...]]:
     kind = lock.kind if lock.limit is None else f"{lock.kind} of {lock.limit}"
-    for place, party in enumerate(lock.holders + lock.waiting):
-        if place >= len(lock.holders):
+    for place, party in enumerate(lock.parties):
+        if place >= len(lock.holders) + len(lock.waiting):
+            state = "failed"
+        elif place >= len(lock.holders):
             state = "waits to read" if party.reads else "waits"
         elif _has_expired(party):
             state = "expired"
@@ -142,7 +144,7 @@ def _rows(lock: Lock) -> Iterator[tuple[str, ...]]:
             state = "leads" if lock.kind == "election" else "reads" if party.reads else "holds"
         since = shown_time(party.znode.stat.ctime_ms) if party.znode else "-"
         yield lock.path, kind, state, str(party.token or "-"), since, party.name
-    if not lock.holders and not lock.waiting:
+    if not lock.parties:
         state = "no leader" if lock.kind == "election" else "free"
         yield lock.path, kind or "-", state, "-", "-", "-"
 
@@ -154,6 +156,7 @@ def _record(lock: Lock) -> dict[str, Any]:
         "limit": lock.limit,
         "holders": [*map(_party_record, lock.holders)],
         "waiting": [*map(_party_record, lock.waiting)],
+        **({"failed": [*map(_party_record, lock.failed)]} if lock.failed else {}),
     }
 
 

@@ -27,7 +27,8 @@ from coord.cli.server_errors import refusal_text
 from coord.cli.shell import walks
 from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record, print_bytes, stat_record
-from coord.client import Client, ConnectionLoss, NoNode, State, ZooKeeperError
+from coord.cli.znodes import breaking
+from coord.client import Client, ConnectionLoss, NoNode, NotEmpty, State, ZooKeeperError
 
 CHECK_S: Final = 1.0
 """How often a command checks that it is still connected."""
@@ -40,6 +41,8 @@ class Access:
         if sys.stdout is None:  # closed, as by `>&-`
             sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115
         self.hosts, self.path, self._writes = hosts, path, False
+        self._advice = ""
+        """Replaces the usual meaning of the servers' refusal."""
         self.output = Output(as_json=as_json, colours=False)
 
     def put(self, data: bytes, version: int | None) -> None:
@@ -92,13 +95,17 @@ class Access:
                 if not recursive:
                     await zk.delete(self.path, expected, idempotent=version is None)
                 elif await zk.exists(self.path, sync=True):
-                    await walks.delete_recursively(zk, self.path, expected, self.output.bar)
+                    if not await breaking.delete_with_locks(zk, self.path, expected):
+                        await walks.delete_recursively(zk, self.path, expected, self.output.bar)
                 else:
                     raise NoNode(self.path)  # noqa: TRY301
             except NoNode:
                 if not force:
                     raise
                 deleted = False
+            except NotEmpty:
+                self._advice = await breaking.advice_for_rm(zk, self.path)
+                raise
             self.output.show({"deleted": self.path if deleted else None}, [])
 
         self.run(work)
@@ -160,7 +167,7 @@ class Access:
             text = f"the connection broke{doubt}; {no_answer(self.hosts)}"
         elif isinstance(error, ZooKeeperError):
             status = UNAVAILABLE if isinstance(error, ConnectionLoss) else REFUSED
-            text = refusal_text(error, self.path)
+            text = self._advice or refusal_text(error, self.path)
         elif isinstance(error, OSError):
             end_after_failed_output(error)
         else:

@@ -156,7 +156,7 @@ def ls(*, hosts: str, path: str, recursive: bool, as_json: bool) -> None:
 @_if_version
 @path_argument(is_written=True)
 def rm(*, hosts: str, path: str, version: int | None, as_json: bool, **flags: bool) -> None:
-    """Delete the znode at PATH.
+    """Delete the znode at PATH. To release a stuck lock, use `coord unlock`.
 
     Exit status: 0 deleted; 1 PATH does not exist or has children, or the servers refuse; 2 wrong
     usage; 69 no server answers.

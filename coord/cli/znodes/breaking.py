@@ -1,0 +1,152 @@
+"""Deletes the znodes of locks that are in use, for `coord unlock` and `coord rm`.
+
+Each deletion is one transaction. Between two deletes a waiter could begin, and the second delete
+would take its lock too.
+"""
+
+import re
+import shlex
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from coord.cli.output import warn
+from coord.cli.znodes.holders import Lock, Party, Survey
+from coord.client import BadVersion, Client, NoNode, NotEmpty, Transaction
+from coord.client._requests.parallel import for_each
+from coord.client.recipes._locking import kazoo_lease
+from coord.client.recipes._locking.layouts import BARE_KAZOO
+from coord.client.znodes import parent_of
+from coord.text.difference import visible
+
+ADVICE_LISTINGS: Final = 2000
+"""A refused `coord rm` lists at most this many znodes to find a lock below its path."""
+TRIES: Final = 10
+"""How often `coord rm --recursive` reads a subtree whose locks keep changing."""
+_STEM: Final = re.compile("[0-9a-f]{32}-[0-9a-f]{16}")
+"""The marker and the session. A znode in coord's layout shares them with its twins."""
+
+
+def blockers(lock: Lock) -> list[list[Party]]:
+    """Return the znodes of each client that keeps the others out.
+
+    An upgraded reader has two znodes, and so has a writer of Curator that also reads.
+    """
+    holders = lock.holders or [*lock.failed[:1]]
+    sessions = {each.znode and each.znode.stat.ephemeral_owner for each in holders}
+    if len(sessions) == 1 and {each.reads for each in holders} == {True, False}:
+        return [holders]
+    return [[each] for each in holders]
+
+
+async def evict(zk: Client, path: str, holder: list[Party]) -> bool:
+    """Delete one holder of the lock at a path, with its twins; return False if it has left."""
+    wanted = {(each.path, each.token) for each in holder}
+    while True:
+        await zk.sync()
+        survey = Survey(zk)
+        present = (party for lock in await survey.of(path) for party in lock.parties)
+        if not wanted <= {(each.path, each.token) for each in present}:
+            return False
+        with suppress(NoNode, BadVersion):  # the next reading shows what has changed
+            deletes = zk.transaction()
+            for party in holder:
+                await _add_deletes(zk, deletes, party, survey.children(path))
+            await deletes.commit()
+            return True
+
+
+async def _add_deletes(zk: Client, deletes: Transaction, party: Party, near: list[str]) -> None:
+    """`near` are the children of the lock's path. The twins are among them."""
+    parent, _, name = party.path.rpartition("/")
+    version = -1
+    if party.znode is not None and BARE_KAZOO.fullmatch(name):
+        # kazoo gives its next permit the same name, with version 0. A write tells this one apart.
+        stat = await zk.set(party.path, party.znode.data, party.znode.stat.version)
+        if stat.czxid != party.token:
+            raise NoNode(party.path)
+        version = stat.version
+    deletes.delete(party.path, version)
+    if stem := _STEM.match(name):
+        for twin in near:
+            if twin != party.path and twin.rpartition("/")[2].startswith(stem[0]):
+                deletes.delete(twin)
+    elif party.until_ms is not None and (copy := kazoo_lease.path_below(parent)) in near:
+        data, stat = await zk.get(copy)
+        if name.removeprefix("term-").encode() in data:
+            deletes.delete(copy, stat.version)
+
+
+async def advice_for_rm(zk: Client, path: str) -> str:
+    """Return what to say of a znode that is not empty because of a lock; "" if it has none."""
+    locks = _within(path, await Survey(zk).below(path, ADVICE_LISTINGS))
+    if not locks:
+        return ""
+    lock, command = locks[0], f"coord unlock {shlex.quote(locks[0].path)}"
+    where = "it" if lock.path == path else f"{lock.path} below it"
+    return visible(
+        f"NotEmpty: {path}: {where} is in use as {_a(lock.kind)}, so nothing was deleted. To take"
+        f" it from a holder that is stuck, run `{command}`"
+    )
+
+
+def _a(kind: str) -> str:
+    return f"an {kind}" if kind == "election" else f"a {kind}"
+
+
+def _within(path: str, locks: Iterable[Lock]) -> list[Lock]:
+    return [each for each in locks if any(e.path.startswith(f"{path}/") for e in each.parties)]
+
+
+async def delete_with_locks(zk: Client, root: str, version: int) -> bool:
+    """Delete a subtree that has locks in use, so that their waiters join anew.
+
+    Return False if the subtree is still there: it has no such lock, or one transaction cannot do.
+    """
+    for attempt in range(TRIES):
+        survey = Survey(zk)
+        if not (locks := _within(root, await survey.below(root))):
+            break
+        stat = await zk.exists(root)
+        if stat is None or version not in (-1, stat.version):
+            break  # the caller's own delete reports it
+        if attempt == 0:
+            warn(
+                f"warning: {visible(locks[0].path)} is in use as {_a(locks[0].kind)}: a holder"
+                " loses it but may still work, and waiters lose their places. To remove only a"
+                " stuck holder, use `coord unlock`"
+            )
+        try:
+            await _delete_together(zk, root, version, survey, locks)
+        except (NoNode, NotEmpty):
+            continue
+        except ValueError:  # the paths do not fit into one request
+            break
+        return True
+    return False
+
+
+async def _delete_together(
+    zk: Client, root: str, version: int, survey: Survey, locks: list[Lock]
+) -> None:
+    """Delete the branches without locks, and then all the rest in one transaction."""
+    queues = {path for each in locks for path in (each.path, *each.parents)}
+    trunk = {root}
+    for path in queues:
+        ancestor = path
+        while ancestor.startswith(f"{root}/"):
+            trunk.add(ancestor)
+            ancestor = parent_of(ancestor)
+    last, branches = list[str](), list[str]()
+    for parent in trunk:
+        for child in survey.children(parent):
+            is_last = child in trunk or (parent in queues and not survey.children(child))
+            (last if is_last else branches).append(child)
+    await for_each(partial(zk.delete, recursive=True), branches)
+    deletes = zk.transaction()
+    # The highest numbers first: a waiter hears of its own end before that of its blockers.
+    for path in sorted(last, key=lambda each: (each.count("/"), each[-10:]), reverse=True):
+        deletes.delete(path)
+    deletes.delete(root, version)
+    await deletes.commit()
