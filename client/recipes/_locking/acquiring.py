@@ -293,7 +293,8 @@ class _Wait:
         if self._sees_all:
             place.view.come_to_front()
         questions = own.questions(self._watches, place.paths)
-        questions += ahead.questions(self._watches, [path for turn in paths for path in turn])
+        theirs = [path for turn in paths for path in turn]
+        questions += ahead.questions(self._watches, theirs, are_own=False)
         if questions:
             yield from place.view.reading(questions)
         if not (self._is_over or own.gone or own.is_blind or ahead.is_blind):

@@ -232,11 +232,11 @@ async def test_a_waiter_reads_the_znode_ahead_once_for_each_write(fake, zk, nurs
     fake.tree.put(ahead := "/x/a__lock__0000000000", b"", STRANGER)
     nursery.start_soon(is_waited_for, zk.lock("/x"))
     await until_quiet()
-    reads = fake.requests[OpCode.EXISTS]
-    fake.before(OpCode.EXISTS, partial(fake.mute.add, OpCode.EXISTS))  # or a loop never ends
+    reads = fake.requests[OpCode.GET_DATA]
+    fake.before(OpCode.GET_DATA, partial(fake.mute.add, OpCode.GET_DATA))  # or a loop never ends
     fake.tree.put(ahead, b"new")
     await until_quiet()
-    assert fake.requests[OpCode.EXISTS] == reads + 1
+    assert fake.requests[OpCode.GET_DATA] == reads + 1
     await trio.sleep(2)
 
 
