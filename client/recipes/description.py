@@ -1,12 +1,28 @@
-"""Lists the holders of a lock and the contenders that wait for it."""
+"""Lists the holders of a lock, a semaphore or a lease, and the contenders that wait for it."""
 
 import datetime
+import json
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
 
-from coord.client.recipes._locking.layouts import Kind
+import attrs
+
+from coord.client._requests.calls import Calls, until_answered
+from coord.client.recipes._locking import go_strays, kazoo_lease, rivals
+from coord.client.recipes._locking.layouts import (
+    BARE_KAZOO,
+    SEMAPHORES,
+    Contender,
+    Kind,
+    SemaphoreLayout,
+)
 from coord.client.recipes._locking.lock_queue import Queue
 from coord.client.recipes._locking.order import holder_count
+from coord.client.znodes import Stat
 from coord.frozen import frozen
 from coord.host.clock import time_of_day
+from coord.wire.errors import NoAuth, NoNode, NotReadOnly, QuotaExceeded
 
 
 @frozen
@@ -25,9 +41,9 @@ class Contending:
     data: bytes
     """The data that it passed to identify itself."""
     session_id: int
-    """The session that owns its znode."""
+    """The session that owns its znode; 0 for the holder of a lease."""
     token: int
-    """The fencing token that it has, or will have."""
+    """The fencing token that it has, or will have; 0 while it waits for a permit or a lease."""
     since: datetime.datetime
     """When it joined the queue, by the clock of the ensemble's leader."""
 
@@ -51,22 +67,100 @@ class LockDescription:
     path: str
     """The lock."""
     holders: tuple[Contending, ...]
-    """The holders: none, one writer, or all readers that share the lock."""
+    """The holders: none, one writer, all readers that share the lock, or one for each permit."""
     waiting: tuple[Contending, ...]
     """The contenders that wait, in their order."""
 
 
+_Sides = tuple[list[Contending], list[Contending]]
+"""The holders and the waiters."""
+
+
 async def describe(queue: Queue, path: str) -> LockDescription:
-    """Return the contenders of a queue, without those that leave while it is read."""
+    """Return the holders and waiters at a path, without those that leave while it is read."""
+    calls, root = queue.calls, queue.parent
     await queue.calls.sync()
-    contenders = await queue.contenders()
-    count = holder_count(contenders)
-    holders: list[Contending] = []
-    waiting: list[Contending] = []
-    for position, each in enumerate(contenders):
-        if znode := await queue.calls.find(f"{queue.parent}/{each.name}"):
-            data, stat = znode
-            (holders if position < count else waiting).append(
-                Contending(each.name, each.kind, data, stat.ephemeral_owner, stat.czxid, stat.ctime)
-            )
+    names = await calls.names(root)
+    if library := await rivals.semaphore_at(calls, root, names, None):
+        holders, waiting = await _semaphore(calls, root, SEMAPHORES[library])
+    else:
+        holders, waiting = await _lock(queue, names)
+        if terms := await _terms(calls, root, names):
+            holders, waiting = terms, _without_tokens(holders + waiting)
     return LockDescription(path, tuple(holders), tuple(waiting))
+
+
+def _contending(name: str, kind: Kind, data: bytes, stat: Stat) -> Contending:
+    return Contending(name, kind, data, stat.ephemeral_owner, stat.czxid, stat.ctime)
+
+
+def _without_tokens(waiting: list[Contending]) -> list[Contending]:
+    return [attrs.evolve(each, token=0) for each in waiting]
+
+
+async def _read(calls: Calls, parent: str, queue: Iterable[Contender]) -> list[Contending]:
+    return [
+        _contending(each.name, each.kind, *znode)
+        for each in queue
+        if (znode := await calls.find(f"{parent}/{each.name}"))
+    ]
+
+
+async def _lock(queue: Queue, names: list[str]) -> _Sides:
+    calls, contenders = queue.calls, await queue.contenders_among(names)
+    found = {each.name: each for each in await _read(calls, queue.parent, contenders)}
+    shield = None
+    if go_strays.SHIELD in names:
+        with suppress(NoAuth):
+            shield = await calls.find(f"{queue.parent}/{go_strays.SHIELD}")
+    failed = go_strays.failed_among(
+        names,
+        None if shield is None else shield.data,
+        lambda name: found[name].session_id if name in found else 0,
+    )
+    heads = {each.name for each in contenders[: holder_count(contenders)]}
+    real = [each for each in found.values() if each.name not in failed]
+    return [e for e in real if e.name in heads], [e for e in real if e.name not in heads]
+
+
+async def _semaphore(calls: Calls, root: str, layout: SemaphoreLayout) -> _Sides:
+    parent, door = layout.permits.format(path=root), layout.door.format(path=root)
+    names = await calls.names(parent)
+    if parent == root:
+        names = [*filter(BARE_KAZOO.fullmatch, names)]
+    holders = await _read(calls, parent, (Contender(0, name, "write") for name in names))
+    holders.sort(key=lambda each: each.token)
+    waiting = await _read(calls, door, layout.door_layout.contenders(await calls.names(door)))
+    if layout.library == "curator" and holders and waiting:
+        # Curator's client creates its permit in the door, and stays there until there is room.
+        newest, head = holders[-1], waiting[0]
+        if newest.session_id == head.session_id and newest.token > head.token:
+            holders.pop()
+    return holders, _without_tokens(waiting)
+
+
+async def _terms(calls: Calls, root: str, names: list[str]) -> list[Contending]:
+    """Return the holder of the lease at a path, if its term is running."""
+    for name in [*filter(rivals.TERM.fullmatch, names), *{kazoo_lease.NAME}.intersection(names)]:
+        if (znode := await calls.find(f"{root}/{name}")) is None:
+            continue
+        if name != kazoo_lease.NAME:
+            end = znode.stat.mtime_ms / 1000 + kazoo_lease.lasts(znode, 0.0)
+            data = znode.data.partition(b"\n")[2]
+        elif end := kazoo_lease.seconds_left(znode, 0.0):
+            data = json.loads(znode.data)["holder"].encode(errors="replace")
+        else:
+            continue
+        if await _is_ahead(calls, root, end):
+            return [_contending(name, "write", data, znode.stat)]
+    return []
+
+
+async def _is_ahead(calls: Calls, lease: str, end: float) -> bool:
+    """Whether a time is still to come. The servers' clock costs a write, so it is asked last."""
+    if end > time_of_day():
+        return True
+    with suppress(NoNode, NoAuth, NotReadOnly, QuotaExceeded):
+        stat = await until_answered(partial(calls.set, f"{lease}/clock", b""))
+        return end > stat.mtime_ms / 1000
+    return False

@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 import trio
 
+from coord.client._diagnosis.logs import LibraryLog
 from coord.client._pipeline import Pending
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
@@ -50,6 +51,11 @@ from coord.wire.requests import (
 
 DOOR_SECONDS = 1.0
 """How long a client that does not want to wait gives others to pass the door."""
+
+WARNINGS_MAX = 1000
+"""A client warns of this many limits that differ from the stored ones."""
+
+_log = LibraryLog("recipes.semaphore")
 
 
 class _Count(NamedTuple):
@@ -176,6 +182,7 @@ class Semaphore(Acquirer):
         """Return the limit that counts; None if ours must be stored first."""
         data = b"" if count.root is None else count.root.data
         if self.layout.stores_limit and data.strip().isdigit():
+            self._warn_if_other(int(data))
             return int(data)
         if self.limit is None:
             raise ValueError(
@@ -184,6 +191,19 @@ class Semaphore(Acquirer):
             )
         # Foreign data stay, as with kazoo.
         return self.limit if data or not self.layout.stores_limit else None
+
+    def _warn_if_other(self, stored: int) -> None:
+        case, warned = (self.root, self.limit, stored), self.queues.odd_limits
+        if self.limit in (None, stored) or case in warned or len(warned) >= WARNINGS_MAX:
+            return
+        warned.add(case)
+        path = self.calls.user_path(self.root)
+        _log.warning(
+            "the semaphore %s admits %d holders, not the %d that this program passes, because its"
+            " stored limit takes precedence. To change that limit, call zk.set_limit(%r, %d); to"
+            " accept it, pass no limit",
+            *(path, stored, self.limit, path, self.limit),
+        )
 
     async def _store_limit(self, count: _Count, session: Session) -> None:
         if count.root is None:

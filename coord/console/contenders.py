@@ -6,6 +6,7 @@ client adds twins, extra znodes that make its contenders visible to kazoo and Cu
 ignored.
 """
 
+import math
 import re
 from bisect import bisect_right
 from collections.abc import Generator, Mapping, Sequence
@@ -15,6 +16,7 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from coord.console.go_strays import failed_among
 from coord.console.scans import NAMES_AT_ONCE
 from coord.console.semaphores import ENDINGS, LIMIT_BYTES, guesses, limit_in
 from coord.console.tree import first_names
@@ -103,6 +105,8 @@ class RecipeQueue:
     """False: there are too many children to list, so the order is unknown."""
     unlisted: tuple[int, int] = (0, 0)
     """How many further holders and waiters a long queue has."""
+    failed: frozenset[bytes] = frozenset()
+    """The names of the waiters that are only what go-zookeeper's failed Lock has left."""
 
     @property
     def holder_count(self) -> int:
@@ -205,13 +209,18 @@ def queue_at(
         return RecipeQueue(
             parent, "lease", holders, queued, parent, parent, is_complete, (0, beyond)
         )
-    count = _holder_count(queued)
+    ours = next((each.number for each in queued if each.library == "coord"), math.inf)
+    failed = failed_among(store, parent, (each[:2] for each in queued), ours)
+    count = 0 if queued and queued[0].name in failed else _holder_count(queued)
     left = departures.get(parent, ())
     writers = [each for each in left if not each.reads]
     holders = [_holder(each, writers if each.reads else left) for each in queued[:count]]
     readers = max(0, head.readers - count) if head else 0
     what, unlisted = _kind(names, queued), (readers, max(0, beyond - readers))
-    return RecipeQueue(parent, what, holders, queued[count:], parent, parent, is_complete, unlisted)
+    waiters = queued[count:]
+    return RecipeQueue(
+        parent, what, holders, waiters, parent, parent, is_complete, unlisted, failed
+    )
 
 
 def _sorted(names: Sequence[bytes]) -> list[QueuedZnode]:

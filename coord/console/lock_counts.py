@@ -18,10 +18,11 @@ from coord.console.contenders import (
     may_be_semaphore,
     semaphore_of,
 )
+from coord.console.go_strays import SHIELD, may_be_go
 from coord.console.held_since import HoldDates
 from coord.console.leases import running_term
 from coord.console.scans import NAMES_AT_ONCE, scan
-from coord.state.paths import ROOT
+from coord.state.paths import ROOT, child_of
 from coord.state.store import Store
 from coord.status.status import Status
 
@@ -69,6 +70,7 @@ class _Names:
         self.contenders: dict[bytes, int] = {}
         self.shared: set[bytes] = set()
         self.elections: set[bytes] = set()
+        self.with_go: set[bytes] = set()
 
     def visit(self, _session: int, paths: Sequence[bytes]) -> None:
         for path in paths:
@@ -82,6 +84,8 @@ class _Names:
                     self.contenders[parent] = self.contenders.get(parent, 0) + 1
                     if queued.reads:
                         self.shared.add(parent)
+                    elif may_be_go(name):
+                        self.with_go.add(parent)
                 if is_latch(name):
                     self.elections.add(parent)
 
@@ -96,7 +100,9 @@ def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]
     work = 0
     for parent in [*leases.paths, *names.contenders]:
         count = names.contenders.get(parent, 0)
-        if parent in leases.paths or parent in names.shared or may_be_semaphore(parent):
+        has_strays = parent in names.with_go and store.get(child_of(parent, SHIELD)) is not None
+        is_plain = not (has_strays or parent in names.shared or may_be_semaphore(parent))
+        if parent in leases.paths or not is_plain:
             if parent in leases.paths:
                 leases.check(store, parent)
             semaphore = semaphore_of(store, parent)

@@ -87,14 +87,15 @@ function drawn(queue, told) {
   const waiting = queue.count - queue.holders;
   const rest = queue.count - queue.contenders.length;
   const permits = queue.what === "semaphore" && `${count(queue.holders)}${queue.limit === null ? "" : ` of ${count(queue.limit)}`} held, `;
-  const next = queue.contenders.find((each) => !each.holds);
+  const next = queue.contenders.find((each) => !each.holds && !each.failed);
   const held = (each) => (queue.what === "election" ? "leads" : each.reads ? "reads" : queue.what === "read/write lock" ? "writes" : "holds");
   return [
     el("div", { class: "heading" }, el("h2", {}, named(queue)), el("p", { class: "note" }, permits, waiting ? `${count(waiting)} waiting` : "nobody waits")),
     !queue.is_complete ? el("p", {}, "This path has over 5,000 children, so the console does not list its holders. Use coord ls.")
       : table(["State", ...HEADS], queue.contenders.map((each) => [{ "data-key": each.name },
-        el("a", { class: each.holds ? "badge leads" : "badge", href: link(each.path) }, each.holds ? held(each) : each === next ? "is next" : "waits"),
+        el("a", { class: each.holds ? "badge leads" : "badge", href: link(each.path) }, each.holds ? held(each) : each.failed ? "failed" : each === next ? "is next" : "waits"),
         ...cells(each, told)])),
+    queue.contenders.some((each) => each.failed) && el("p", { class: "note" }, "“Failed”: the Lock of a Go client has returned an error, and left its znode."),
     queue.is_complete && rest > 0 && el("p", { class: "note" }, `and ${count(rest)} more`),
   ];
 }

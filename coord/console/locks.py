@@ -110,6 +110,7 @@ class LockView:
             "path": text_of(path),
             "holds": hold is not None,
             "reads": each.reads,
+            **({"failed": True} if each.name in queue.failed else {}),
             "library": ("kazoo" if each.name == KAZOOS else "coord") if is_term else each.library,
         }
         record = self._tree.readable(path)

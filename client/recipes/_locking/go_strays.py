@@ -15,6 +15,8 @@ again. The shield is deleted `QUIET_MS` after the last moment at which such a wa
 """
 
 import json
+import math
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Self
 
@@ -23,7 +25,13 @@ import attrs
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._requests.calls import Calls
 from coord.client.errors import ReplyLost
-from coord.client.recipes._locking.layouts import LOCKS, Contender, is_surely_go, may_be_go
+from coord.client.recipes._locking.layouts import (
+    LOCKS,
+    Contender,
+    is_surely_go,
+    may_be_go,
+    sort_names,
+)
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._writes import multi
@@ -72,6 +80,29 @@ class GoShield:
         return attrs.evolve(self, sessions=(*others, session)[-SESSIONS_MAX:])
 
 
+def _shield_in(data: bytes | None) -> GoShield | None:
+    with suppress(ValueError, TypeError, OverflowError, RecursionError):  # foreign data
+        return GoShield(**json.loads(data or b""))
+    return None
+
+
+def failed_among(
+    names: Iterable[str], shield_data: bytes | None, owner: Callable[[str], int]
+) -> set[str]:
+    """Return the znodes of Go programs whose Lock has failed: they neither hold nor wait.
+
+    shield_data: None if there is no shield, or it may not be read.
+    owner: returns the session of the znode with a name.
+    """
+    queue, foreign, _ = sort_names(names)
+    shield, theirs = _shield_in(shield_data), set(foreign)
+    first = next((each.number for each in queue if each not in theirs), math.inf)
+    first, sessions = (min(first, shield.first), shield.sessions) if shield else (first, ())
+    late = [each.name for each in foreign if each.number >= first and may_be_go(each.name)]
+    known = {*sessions, *(owner(name) for name in late if is_surely_go(name))} - {0}
+    return {name for name in late if is_surely_go(name) or owner(name) in known}
+
+
 @frozen
 class Sweep:
     """Deletes the strays of one listing."""
@@ -98,7 +129,7 @@ class Sweep:
             _log.warning(
                 "cannot delete the znodes that go-zookeeper's clients have abandoned below %s:"
                 " %r. They may block the lock until their sessions end: let this client delete"
-                " there, or delete them with `coord rm`",
+                " there, or delete them with `coord unlock`",
                 path,
                 error,
             )
@@ -114,10 +145,7 @@ class Sweep:
         found = (
             await self._calls.get(path, session=self._place.session) if SHIELD in names else None
         )
-        shield = GoShield(queue[0].number + 1)
-        if found is not None:
-            with suppress(ValueError, TypeError):  # foreign data
-                shield = GoShield(**json.loads(found.data))
+        shield = _shield_in(None if found is None else found.data) or GoShield(queue[0].number + 1)
         head = LOCKS["zk"].contenders(names)[0].name
         shield, strays = await self._strays(queue, shield, head)
         # The last ones first: `head` may be a stray, and must exist for the check below.

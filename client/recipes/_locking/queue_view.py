@@ -275,7 +275,7 @@ class QueueView(QueueKnowledge):
                     await trio.sleep(PAUSE_SECONDS)
                     with WatchSet(self._calls.watches) as watched:
                         watched.expect(heir, WatcherType.DATA)
-                        if await self._calls.exists(heir, watch=True, session=self.session):
+                        if await self._calls.find(heir, watch=True, session=self.session):
                             await watched.wait()
                 elif self._is_current and self._decoded() is self._cleaned:
                     await self._changes.wait()
@@ -313,6 +313,8 @@ class Queues:
         self._tidied_at = -math.inf
         self.busy: str | None = None
         """The queue in which this client's latest join has found a long wait."""
+        self.odd_limits: set[tuple[str, int | None, int]] = set()
+        """The semaphores that the client has warned of: path, passed limit and stored limit."""
 
     def new_place(
         self, session: Session, parent: str, marker: str, kind: Kind, *, sweeps: bool

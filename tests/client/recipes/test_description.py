@@ -6,8 +6,9 @@ from functools import partial
 import pytest
 import trio
 
+from coord.client import testing
 from coord.wire.numbers import OpCode
-from tests.client.conftest import at_real_servers
+from tests.client.conftest import at_real_servers, layouts
 from tests.client.waiting import is_waited_for, until_quiet
 
 STRANGER = 77
@@ -94,3 +95,43 @@ async def test_locks_of_other_layouts_can_be_seen(zk, layout):
     async with zk.lock("/x", b"me", layout=layout):
         (holder,) = (await zk.describe_lock("/x", layout=layout)).holders
         assert (holder.kind, holder.data) == ("write", b"me")
+
+
+@at_real_servers
+@layouts
+async def test_a_semaphore_has_a_holder_for_each_permit(fake, zk, other, nursery, layout):
+    async with (
+        zk.semaphore("/x", 2, b"a", layout=layout) as first,
+        zk.semaphore("/x", 2, b"b", layout=layout) as second,
+    ):
+        nursery.start_soon(is_waited_for, other.semaphore("/x", 2, b"c", layout=layout))
+        await until_quiet()
+        for seen_as in ("coord", layout):
+            lock = await zk.describe_lock("/x", layout=seen_as)
+            assert [(each.data, each.token) for each in (*lock.holders, *lock.waiting)] == [
+                (b"a", first.token),
+                (b"b", second.token),
+                (b"c", 0),
+            ]
+            assert len(lock.holders) == 2
+        await trio.sleep(2)
+    assert (await zk.describe_lock("/x")).holders == ()
+
+
+async def test_a_lease_has_a_holder_until_its_term_is_over_by_the_servers_clock(autojump_clock):
+    async with testing.ensemble(1) as servers, servers.connect() as zk:
+        async with zk.lease("/x", 60, b"me") as lease:
+            [holder] = (await zk.describe_lock("/x")).holders
+            assert (holder.data, holder.token, holder.session_id) == (b"me", lease.token, 0)
+        assert (await zk.describe_lock("/x")).holders == ()
+        await zk.create(f"/x/term-{'0' * 32}", b"0.0\ndead")
+        assert len((await zk.describe_lock("/x")).holders) == 1
+        await trio.sleep(1.1)
+        assert (await zk.describe_lock("/x")).holders == ()
+
+
+@pytest.mark.parametrize(("year", "holders"), [(2001, []), (9001, [b"kazoo"])])
+async def test_kazoos_lease_has_a_holder_until_its_end(zk, year, holders):
+    record = f'{{"version": 1, "holder": "kazoo", "end": "{year}-01-01T00:00:00"}}'
+    await zk.put("/x/lease_holder", record.encode())
+    assert [each.data for each in (await zk.describe_lock("/x")).holders] == holders

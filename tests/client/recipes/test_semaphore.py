@@ -143,3 +143,13 @@ async def test_a_semaphore_survives_the_loss_of_any_reply(fake, zk):
         async with zk.semaphore(f"/s{opcode}", 2):
             assert len(ephemerals(fake)) == 2
         assert ephemerals(fake) == []
+
+
+async def test_a_limit_that_differs_from_the_stored_one_is_warned_of_once(zk, caplog):
+    await zk.set_limit("/s", 5)
+    for limit in (5, None, 2, 2):
+        async with zk.semaphore("/s", limit):
+            pass
+    [line] = caplog.messages
+    assert "/s admits 5 holders, not the 2" in line
+    assert "zk.set_limit('/s', 2)" in line

@@ -13,6 +13,7 @@ import attrs
 import pytest
 import trio
 
+from coord.cli.znodes.holders import Survey
 from coord.client import testing
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.go_strays import SHIELD, Sweep
@@ -24,6 +25,7 @@ from coord.console.contenders import contender
 from coord.wire.errors import NoAuth, NoNode
 from coord.wire.numbers import OpCode
 from tests.client.waiting import is_taken, is_waited_for, until_quiet
+from tests.console.queues import QueueStage
 
 SURELY_GO = "f" * 28
 LIKE_A_UUID = "0123456789ab4def8123456789ab"
@@ -425,3 +427,40 @@ async def test_no_stray_is_deleted_once_the_numbers_have_no_order(zk):
     sweep = go_strays.Sweep(zk._calls, Place(zk.session, "/x", "a"), listing.queue[0])
     assert await sweep.run(listing)
     assert len(listing.queue) == 2
+
+
+# As others see it.
+
+SEEN_CASES = pytest.mark.parametrize(
+    ("shield", "markers", "holders", "failed"),
+    [
+        (None, [SURELY_GO, SURELY_GO], 1, 0),
+        (b'{"first": 0}', [SURELY_GO, LIKE_A_UUID], 0, 2),
+        (b'{"first": 2}', [SURELY_GO, SURELY_GO], 1, 1),
+        (b'{"first": 0}', [LIKE_A_UUID], 1, 0),
+        (b"[foreign", [SURELY_GO], 1, 0),
+    ],
+)
+
+
+@SEEN_CASES
+async def test_a_go_client_whose_lock_has_failed_is_not_listed_as_a_holder(
+    zk, shield, markers, holders, failed
+):
+    await zk.put(f"/x/{SHIELD if shield else 'lock-0'}", shield or b"")
+    for marker in markers:
+        await GoLock(zk, marker).join()
+    described, [lock] = await zk.describe_lock("/x"), await Survey(zk).below("/x")
+    assert (len(lock.holders), len(lock.failed)) == (holders, failed)
+    assert (len(described.holders), len(described.waiting)) == (holders, len(lock.waiting))
+
+
+@SEEN_CASES
+def test_the_console_agrees_on_the_go_clients_that_have_failed(shield, markers, holders, failed):
+    stage = QueueStage()
+    stage.create(f"/q/{SHIELD if shield else 'lock-0'}", shield or b"")
+    for marker in markers:
+        stage.join(f"_c_{marker}0000-lock-")
+    told = stage.visitor.told("locks")
+    shown = told["queues"][0]["contenders"]
+    assert (told["holders"], sum("failed" in each for each in shown)) == (holders, failed)
