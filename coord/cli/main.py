@@ -41,6 +41,7 @@ GROUPS = {
             "ensemble.settings_and_leader",
             "Show or change the settings that all replicas share.",
         ),
+        "user": ("ensemble.user", "Give a team its login and its subtrees."),
         "quorum": ("ensemble.quorum", "Check, compare and change quorum systems."),
         "entrypoint": (
             "serve.entrypoint",
@@ -73,6 +74,7 @@ GUESSES = {
     "dev, or in production coord serve FILE": "start run up server agent",
     "status": "health info endpoint ping",
     "member list": "members cluster peers nodes",
+    "user --help": "users auth acl role roles grant revoke passwd password token",
     "backup FILE": "snapshot save dump",
     "shell": "cli zkcli repl connect",
     "dev": "console ui",

@@ -20,12 +20,13 @@ from coord.cli.output import (
     give_up,
     with_reasons,
 )
-from coord.client import Client, ConnectionLoss, NoAuth, ZooKeeperError
+from coord.client import Client, ConnectionLoss, NoAuth, NoNode, ZooKeeperError
 from coord.client._admin_requests import alter
 from coord.frozen import define
 from coord.quorums import parse
 from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
 from coord.wire.errors import Unimplemented
+from coord.wire.numbers import ABILITIES_PATH, ACCESS
 from coord.wire.requests import AlterReply, EnsembleTold, ReconfigRequest
 
 PATIENCE_S: Final = 30.0
@@ -56,7 +57,7 @@ class _DryRunOver(Exception):  # noqa: N818  (no error)
 class ReconfigClient:
     """Reads, previews and changes the ensemble's configuration."""
 
-    _zk: Client
+    zk: Client
     tls: ssl.SSLContext | None = None
     """For asking replicas directly, such as those that are not members yet."""
     is_dry_run: bool = False
@@ -64,6 +65,17 @@ class ReconfigClient:
     async def current(self) -> AlterReply:
         """Return the current configuration."""
         return await self._ask(_request("", ""), is_trial=True)
+
+    async def access(self) -> str | None:
+        """Return the mode of access; None until all members know users and grants."""
+        with trio.move_on_after(PATIENCE_S):
+            await self.zk.sync()
+            with suppress(NoNode):
+                calls = self.zk._requests  # noqa: SLF001 - the path has no chroot
+                words = (await calls.get(ABILITIES_PATH)).data.decode().split()
+                return next((w.removeprefix(ACCESS) for w in words if w.startswith(ACCESS)), None)
+            return None
+        raise ReconfigError(NO_LEADER, UNAVAILABLE)
 
     async def preview(self, joining: str = "", leaving: str = "") -> AlterReply:
         """Return the result of a change without making it. Raises ReconfigError."""
@@ -84,6 +96,8 @@ class ReconfigClient:
         except ReconfigError:
             # A retry after a lost reply may be refused although the change was made, so check.
             if _shape(await self.current()) != _shape(previewed):
+                raise
+            if ACCESS in joining and f"{ACCESS}{await self.access()}" not in joining.split("\n"):
                 raise
 
     async def show_and_change(self, joining: str, leaving: str = "") -> AlterReply:
@@ -116,7 +130,7 @@ class ReconfigClient:
 
     async def _ask(self, wanted: ReconfigRequest, *, is_trial: bool) -> AlterReply:
         with trio.move_on_after(PATIENCE_S):
-            return await alter(self._zk, wanted, is_trial=is_trial)
+            return await alter(self.zk, wanted, is_trial=is_trial)
         raise ReconfigError(NO_LEADER, UNAVAILABLE)
 
 
@@ -192,6 +206,10 @@ NO_LEADER: Final = (
 NOT_OVER: Final = (
     f"another change is still in progress after {PATIENCE_S:g} s: see the leader's log for what it"
     " waits for, and try again later"
+)
+NO_USERS_YET: Final = (
+    "refused: users and grants need a format level that not all members know yet. Upgrade every"
+    " replica first, and start those that are down: `coord status` shows their releases"
 )
 NOT_ALLOWED: Final = (
     "only the super user may change the ensemble: set COORD_AUTH=digest:super:PASSWORD. If the"

@@ -9,6 +9,7 @@ import trio
 from coord.cli.connecting import hosts_option
 from coord.cli.ensemble.reconfiguration import (
     ASK_AGAIN_S,
+    NO_USERS_YET,
     ReconfigClient,
     ReconfigError,
     abilities,
@@ -18,6 +19,7 @@ from coord.cli.ensemble.reconfiguration import (
 )
 from coord.cli.options import REPLICA_ID, algorithm_option, flag, json_option, option, quorum_text
 from coord.cli.output import NOT_YET, warn
+from coord.state.genesis import ACCESS_MODES, OPEN
 from coord.state.passwords import Algorithms, digest_id
 from coord.wire.requests import AlterReply
 
@@ -31,6 +33,11 @@ from coord.wire.requests import AlterReply
 )
 @flag("--super-password", help="Prompt for the super user's new password.")
 @algorithm_option("The hash for passwords, such as SHA3-256. Separate several with commas.")
+@option(
+    "--access",
+    type=click.Choice(ACCESS_MODES),
+    help="Serve, log and serve, or refuse a request that has no grant. See `coord user`.",
+)
 @json_option()
 @dry_run_option
 @hosts_option
@@ -40,6 +47,7 @@ def settings(  # noqa: PLR0913 - one for each option
     super_digest: str | None,
     super_password: bool,
     digest_algorithm: Algorithms,
+    access: str | None,
     as_json: bool,
     dry_run: bool,
     hosts: str,
@@ -64,6 +72,10 @@ def settings(  # noqa: PLR0913 - one for each option
 
     async def work(reconfig: ReconfigClient) -> None:
         before = reply = await reconfig.current()
+        mode = await reconfig.access()
+        if mode is None and access not in (None, OPEN):
+            raise ReconfigError(NO_USERS_YET)
+        values["access"] = mode and access
         if password is not None:
             algorithm = (digest_algorithm or before.digest_algorithms)[0]
             values["super_digest"] = digest_id(f"super:{password}".encode(), algorithm)
@@ -72,7 +84,7 @@ def settings(  # noqa: PLR0913 - one for each option
             if not dry_run:
                 await reconfig.change(wanted)
         _warn_of_dropped(before.digest_algorithms, reply.digest_algorithms)
-        _print_settings(reply, as_json=as_json)
+        _print_settings(reply, access or mode or OPEN, as_json=as_json)
 
     run_reconfig(hosts, work, dry_run=dry_run)
 
@@ -86,16 +98,17 @@ def _warn_of_dropped(before: Algorithms, after: Algorithms) -> None:
         )
 
 
-def _print_settings(reply: AlterReply, *, as_json: bool) -> None:
+def _print_settings(reply: AlterReply, access: str, *, as_json: bool) -> None:
     told, algorithms = reply.after, ",".join(reply.digest_algorithms)
     if as_json:
         shown = {"ttl": told.ttl, "has_super": told.has_super, "quorums": told.quorums}
-        print(json.dumps(shown | {"digest_algorithm": algorithms}))
+        print(json.dumps(shown | {"digest_algorithm": algorithms, "access": access}))
         return
     print(f"ttl: {'znodes may have a time to live' if told.ttl else 'no znode has a time to live'}")
     print(f"super user: {'there is one' if told.has_super else 'none'}")
     print(f"quorums: {told.quorums}")
     print(f"digest algorithm: {algorithms}")
+    print(f"access: {access}")
 
 
 TAKEN_OVER_WITHIN_S: Final = 10.0

@@ -1,0 +1,279 @@
+"""`coord user`: the super user gives a team its login and its subtrees."""
+
+import json
+import secrets
+import shlex
+import string
+import sys
+from collections.abc import Sequence
+from typing import Final
+
+import click
+
+from coord.cli.connecting import client_config, hosts_option
+from coord.cli.ensemble.reconfiguration import ReconfigClient, connecting, run_reconfig
+from coord.cli.ensemble.user_requests import UsersClient
+from coord.cli.options import combined, flag, json_option, parsed
+from coord.cli.output import WRONG, explained, warn
+from coord.client.errors import fault_of_path
+from coord.state.access import EVERYBODY
+from coord.state.genesis import CLOSED, OPEN, WARN
+from coord.state.passwords import SALT_BYTES, proof_of, salted
+from coord.text.textfile import decoded
+from coord.wire.numbers import UserAction
+from coord.wire.requests import ChangeUserRequest, GranteeTold
+
+PASSWORD_LETTERS: Final = 24
+"""136 bits. Letters alone need no quoting or escaping anywhere."""
+STDIN_BYTES_MAX: Final = 4096
+NOT_ENFORCED: Final = {
+    OPEN: "access is open, so nothing is enforced yet. Run `coord settings --access warn` to see"
+    " what would be refused, then `coord settings --access closed`",
+    WARN: "access is warn, so nothing is enforced yet. When the replicas log no more warnings, run"
+    " `coord settings --access closed`",
+}
+
+
+def _path(text: str) -> str:
+    """Read a path as the other commands do. A grant creates it, so a slip is refused."""
+    if not text:
+        raise ValueError("the path is empty: write one such as /teams/shop")
+    full = f"/{text.removeprefix('/')}"
+    if full != "/" and full.endswith(("/", "/*", "/**")):
+        raise ValueError(
+            f"{text!r} must end with a name, as /teams/shop does: a grant covers all below its path"
+        )
+    if ",/" in full:
+        raise ValueError(f"{text!r} looks like several paths: repeat the option for each")
+    if fault := fault_of_path(full):
+        raise ValueError(fault)
+    return full
+
+
+def _name(text: str) -> str:
+    if not (text and text.isprintable()):
+        raise ValueError(f"{text!r} is empty, or has a character that cannot be printed")
+    return text
+
+
+_name_argument = click.argument("name", callback=parsed(_name))
+_stdin_option = flag(
+    "--password-stdin", help="Take the password from standard input, and print none."
+)
+_paths_options = combined(
+    *(
+        click.option(
+            f"--{verb}",
+            f"{verb}s",
+            metavar="PATH",
+            multiple=True,
+            callback=parsed(lambda texts: tuple(map(_path, texts))),
+            help=f"The right to {meaning} PATH and all below it. May be repeated.",
+        )
+        for verb, meaning in (("read", "read"), ("write", "read and write"))
+    )
+)
+
+
+@click.group()
+def user() -> None:
+    """Manage users, and the subtrees that they may read or write. Only the super user may.
+
+    Grants are enforced after `coord settings --access closed`.
+
+    Exit status: 0 done; 1 refused, and nothing was changed; 2 wrong usage; 69 no server answers, or
+    the outcome is unknown.
+    """
+
+
+@user.command()
+@_name_argument
+@_paths_options
+@_stdin_option
+@hosts_option
+def add(
+    name: str, reads: Sequence[str], writes: Sequence[str], hosts: str, *, password_stdin: bool
+) -> None:
+    """Add the user NAME, and print its password.
+
+    Its programs log in with COORD_AUTH=digest:NAME:PASSWORD, or their client's scheme `digest`.
+    """
+    password = _read_password(name) if password_stdin else _new_password()
+    access = _change(hosts, UserAction.ADD, name, reads, writes, password=password)
+    if not password_stdin:
+        print(password)
+    _say_if_not_enforced(access)
+
+
+@user.command()
+@_name_argument
+@_paths_options
+@hosts_option
+def grant(name: str, reads: Sequence[str], writes: Sequence[str], hosts: str) -> None:
+    """Let NAME read or write subtrees. Missing paths are created.
+
+    NAME is a user, `anyone`, or an identity such as x509:CN=shop or sasl:shop.
+    """
+    _require_paths(reads, writes)
+    _say_if_not_enforced(_change(hosts, UserAction.GRANT, name, reads, writes))
+
+
+@user.command()
+@_name_argument
+@_paths_options
+@hosts_option
+def revoke(name: str, reads: Sequence[str], writes: Sequence[str], hosts: str) -> None:
+    """Take grants away from NAME. The znodes stay.
+
+    A session whose lock, ephemeral znode or watch needs the grant is barred, and expires.
+    """
+    _require_paths(reads, writes)
+    _say_if_not_enforced(_change(hosts, UserAction.REVOKE, name, reads, writes))
+
+
+@user.command()
+@_name_argument
+@hosts_option
+def remove(name: str, hosts: str) -> None:
+    """Remove NAME and its grants. The znodes stay.
+
+    Its sessions are barred. They expire after their timeout, and only then do its locks pass on.
+    """
+    _say_if_not_enforced(_change(hosts, UserAction.REMOVE, name))
+
+
+@user.command()
+@_name_argument
+@_stdin_option
+@flag("--drop-old", help="Make no password; remove all but the newest, and bar their sessions.")
+@hosts_option
+def passwd(name: str, hosts: str, *, password_stdin: bool, drop_old: bool) -> None:
+    """Give the user NAME another password, and print it. The old ones work until --drop-old."""
+    if drop_old and password_stdin:
+        raise click.UsageError(
+            "--drop-old sets no password: run --password-stdin first, give the password to all"
+            " programs, then run --drop-old"
+        )
+    if drop_old:
+        _change(hosts, UserAction.DROP_OLD_PASSWORDS, name)
+        return
+    password = _read_password(name) if password_stdin else _new_password()
+    _change(hosts, UserAction.ADD_PASSWORD, name, password=password)
+    if not password_stdin:
+        print(password)
+    warn(
+        "the old password still works. When all programs have the new one, run `coord user passwd"
+        f" {shlex.quote(name)} --drop-old`"
+    )
+
+
+@user.command(name="list")
+@json_option()
+@connecting
+async def list_command(reconfig: ReconfigClient, *, as_json: bool) -> None:
+    """Show all users and grants."""
+    told = await UsersClient(reconfig).listed()
+    if as_json:
+        users = [
+            {"name": one.name, "passwords": one.passwords, "read": one.reads, "write": one.writes}
+            for one in told.grantees
+        ]
+        print(json.dumps({"access": told.access, "users": users}))
+        return
+    print(f"access: {told.access}{'' if told.access == CLOSED else ', so no grant is enforced'}")
+    for each in told.grantees:
+        print(_line_of(each))
+    if not told.grantees:
+        print("no users: add one with `coord user add NAME --write PATH`")
+
+
+def _line_of(told: GranteeTold) -> str:
+    """Show the grants as the options that would make them."""
+    words = [word for path in told.writes for word in ("--write", path)]
+    words += [word for path in told.reads for word in ("--read", path)]
+    passwords = f" ({told.passwords} passwords)" if told.passwords > 1 else ""
+    return f"{told.name}{passwords}: {shlex.join(words) or 'no grants'}"
+
+
+def _change(
+    hosts: str,
+    action: UserAction,
+    name: str,
+    reads: Sequence[str] = (),
+    writes: Sequence[str] = (),
+    *,
+    password: str = "",
+) -> str:
+    """Make a change, or exit. Return the mode of access."""
+    _refuse_chroot(hosts, [*reads, *writes])
+    proof, salt = proof_of(f"{name}:{password}".encode()), secrets.token_bytes(SALT_BYTES)
+    hashed = salted(proof, salt) if password else b""
+    request = ChangeUserRequest(action, name, hashed, "\n".join(reads), "\n".join(writes))
+    access = ""
+
+    async def work(reconfig: ReconfigClient) -> None:
+        nonlocal access
+        users = UsersClient(reconfig)
+        access = await reconfig.access() or OPEN  # first: nothing may fail once a password is set
+        await users.change(request)
+        if action == UserAction.REVOKE:
+            _say_what_remains((await users.listed()).grantees, name, reads, writes)
+
+    run_reconfig(hosts, work, dry_run=False)
+    return access
+
+
+def _say_what_remains(
+    grantees: Sequence[GranteeTold], name: str, reads: Sequence[str], writes: Sequence[str]
+) -> None:
+    for each in (each for each in grantees if each.name in (name, EVERYBODY)):
+        for verb, paths, tops in (
+            ("read", reads, (*each.reads, *each.writes)),
+            ("write", writes, each.writes),
+        ):
+            for path, top in ((path, top) for path in paths for top in tops):
+                if f"{path}/".startswith(f"{top.rstrip('/')}/"):
+                    warn(f"{name} may still {verb} {path}, by the grant of {each.name} on {top}")
+
+
+def _refuse_chroot(hosts: str, paths: Sequence[str]) -> None:
+    """Refusals and lists show full paths. Pasted below a chroot, they would grant another one."""
+    with explained({ValueError: (WRONG, str)}):
+        if paths and (chroot := client_config(hosts).hosts.chroot):
+            raise ValueError(
+                f"the hosts have the chroot {chroot}, but a grant names its path from the root:"
+                " give --hosts without the chroot, and write the full path"
+            )
+
+
+def _require_paths(reads: Sequence[str], writes: Sequence[str]) -> None:
+    if not (reads or writes):
+        raise click.UsageError("name at least one path, with --read PATH or --write PATH")
+
+
+def _say_if_not_enforced(access: str) -> None:
+    if access in NOT_ENFORCED:
+        warn(NOT_ENFORCED[access])
+
+
+def _new_password() -> str:
+    return "".join(secrets.choice(string.ascii_letters) for _ in range(PASSWORD_LETTERS))
+
+
+def _read_password(name: str) -> str:
+    """Return the one line of standard input. Blanks belong to it, as in COORD_AUTH."""
+    if sys.stdin is not None and sys.stdin.isatty():
+        return str(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
+    data = b"" if sys.stdin is None else sys.stdin.buffer.read(STDIN_BYTES_MAX + 1)
+    if len(data) > STDIN_BYTES_MAX:
+        raise click.UsageError(f"standard input has over {STDIN_BYTES_MAX} bytes: give a password")
+    with explained({ValueError: (WRONG, lambda error: f"standard input: {error}")}):
+        password = decoded(data).strip("\n")
+    if not password.strip() or "\n" in password:
+        found = "several lines" if password.strip() else "no password"
+        raise click.UsageError(f"standard input has {found}: give the password alone, in one line")
+    if password != password.strip():
+        warn("the password begins or ends with a blank, which programs must send too")
+    if password.removeprefix("digest:").startswith(f"{name}:"):
+        warn(f"the whole line counts as the password, also its {name}: at the start")
+    return password

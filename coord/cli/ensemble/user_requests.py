@@ -1,0 +1,94 @@
+"""The requests of `coord user`. They go only to a server that has just said that it knows them."""
+
+from typing import Any, Final
+
+import trio
+
+from coord.cli.connecting import say_if_guessed
+from coord.cli.ensemble.reconfiguration import (
+    ASK_AGAIN_S,
+    NO_LEADER,
+    NO_USERS_YET,
+    NOBODY_ALLOWED,
+    NOT_ALLOWED,
+    PATIENCE_S,
+    ReconfigClient,
+    ReconfigError,
+)
+from coord.cli.output import UNAVAILABLE
+from coord.client import NoAuth, NotReadOnly, ThrottledOp
+from coord.client._pipeline import NotSent, Pending
+from coord.client._requests.abilities import ASK_ABILITIES, abilities_in
+from coord.client._requests.session_loop import new_sync
+from coord.client.errors import ReplyLost
+from coord.frozen import define
+from coord.wire.numbers import OpCode, UserAction
+from coord.wire.requests import ChangeUserRequest, GranteeTold, UsersReply, UsersRequest
+
+NO_USERS: Final = (
+    "the server has no users: it is ZooKeeper, or an older release of coord. Check --hosts, or"
+    " upgrade every replica"
+)
+UNKNOWN: Final = (
+    f"no reply has come for {PATIENCE_S:g} s, so the change may or may not have happened: see"
+    " `coord status`, then check with `coord user list`"
+)
+_NOT_REPEATABLE: Final = (UserAction.REMOVE, UserAction.REVOKE)
+"""The servers refuse these the second time. The others do no harm then."""
+
+
+@define
+class UsersClient:
+    """Lists and changes users and grants. Its methods raise ReconfigError."""
+
+    _reconfig: ReconfigClient
+    _is_in_doubt: bool = False
+    """Whether a change was sent whose reply has not come."""
+
+    async def listed(self) -> UsersReply:
+        """Return all users and grants, as of now."""
+        reply: UsersReply = await self._ask(OpCode.USERS, UsersRequest())
+        return reply
+
+    async def change(self, request: ChangeUserRequest) -> None:
+        """Make a change, also if replies are lost."""
+        await say_if_guessed()
+        is_repeatable = request.action not in _NOT_REPEATABLE
+        before = None if is_repeatable else await self._grantee(request.name)
+        refusal = (await self._ask(OpCode.CHANGE_USER, request)).refusal
+        is_repeated = refusal and self._is_in_doubt and not is_repeatable
+        if refusal and not (is_repeated and await self._grantee(request.name) != before):
+            raise ReconfigError(f"refused: {refusal}")
+
+    async def _grantee(self, name: str) -> GranteeTold | None:
+        return next((each for each in (await self.listed()).grantees if each.name == name), None)
+
+    async def _ask(self, opcode: OpCode, request: object) -> Any:
+        with trio.move_on_after(PATIENCE_S):
+            while True:
+                try:
+                    return await self._ask_once(opcode, request)
+                except (ReplyLost, NotSent, NotReadOnly, ThrottledOp):
+                    await trio.sleep(ASK_AGAIN_S)
+                except NoAuth:
+                    has_super = (await self._reconfig.current()).before.has_super
+                    why = NOT_ALLOWED if has_super else NOBODY_ALLOWED
+                    raise ReconfigError(why.replace("the ensemble:", "or list users:")) from None
+        raise ReconfigError(UNKNOWN if self._is_in_doubt else NO_LEADER, UNAVAILABLE)
+
+    async def _ask_once(self, opcode: OpCode, request: object) -> Any:
+        loop = self._reconfig.zk._requests.loop  # noqa: SLF001 - no operation of a client
+        connection = await loop.room()
+        connection.post_together((new_sync(), asked := Pending(OpCode.GET_DATA, ASK_ABILITIES)))
+        await asked.settled()
+        if "users" not in (words := abilities_in(asked.reply)):
+            raise ReconfigError(NO_USERS_YET if words else NO_USERS)
+        if connection.lost is not None:
+            raise NotSent
+        was_in_doubt = self._is_in_doubt
+        connection.post(sent := Pending(opcode, request))
+        self._is_in_doubt |= opcode == OpCode.CHANGE_USER
+        await sent.settled()
+        if not sent.is_lost:
+            self._is_in_doubt = was_in_doubt
+        return sent.decoded(None, str)

@@ -1,0 +1,227 @@
+"""`coord user` and `coord settings --access`, from their arguments to what the servers hold."""
+
+import codecs
+import json
+import shlex
+from functools import partial
+
+import pytest
+import trio
+from click.testing import CliRunner
+
+from coord.cli.ensemble.settings_and_leader import settings
+from coord.cli.ensemble.user import user
+from coord.client import AuthFailed, testing
+from coord.state.genesis import ACCESS_LEVEL
+from coord.wire.numbers import OpCode
+from tests.cli.in_memory import SUPER
+from tests.migration.test_digest_algorithm import with_super_user
+
+__all__ = ["with_super_user"]
+
+
+class Operator:
+    """Runs commands in a thread, and their sessions at one ensemble in memory."""
+
+    def __init__(self, servers, clock):
+        self.servers, self._clock, self.auth = servers, clock, SUPER
+
+    async def run(self, words, typed=b"", command=user):
+        invoke = partial(CliRunner().invoke, command, words, typed, catch_exceptions=False)
+        self._clock.autojump_threshold = float("inf")  # the clock does not wait for a thread
+        try:
+            return await trio.to_thread.run_sync(invoke)
+        finally:
+            self._clock.autojump_threshold = 0
+
+    async def done(self, words, typed=b"", command=user):
+        result = await self.run(words, typed, command)
+        assert result.exit_code == 0, result.stderr
+        return result.stdout
+
+    async def users(self):
+        told = json.loads(await self.done("list --json"))["users"]
+        return {each.pop("name"): each for each in told}
+
+    async def logs_in(self, credential):
+        async with self.servers.connect() as zk:
+            try:
+                await zk.add_auth("digest", credential)
+            except AuthFailed:
+                return False
+            return True
+
+    def run_connected(self, _config, work):
+        result, error = trio.from_thread.run(self._session, work)
+        if error is not None:
+            raise error
+        return result
+
+    async def _session(self, work):
+        self._clock.autojump_threshold = 0
+        async with self.servers.connect(auth=self.auth) as zk:
+            try:
+                outcome = await work(zk), None
+            except Exception as error:  # noqa: BLE001  (the caller raises it)
+                outcome = None, error
+        self._clock.autojump_threshold = float("inf")
+        return outcome
+
+
+@pytest.fixture
+def level():
+    """The ensemble's format level."""
+    return ACCESS_LEVEL
+
+
+@pytest.fixture
+async def operator(monkeypatch, with_super_user, autojump_clock, level):
+    if level < ACCESS_LEVEL:
+        for module in ("operations.queries", "operations.reconfiguration"):
+            monkeypatch.setattr(f"coord.{module}.ACCESS_LEVEL", 1000)
+    async with testing.ensemble(3) as servers:
+        made = Operator(servers, autojump_clock)
+        monkeypatch.setattr("coord.cli.ensemble.reconfiguration.run_connected", made.run_connected)
+        yield made
+
+
+async def test_add_prints_only_a_plain_password_and_says_that_nothing_is_enforced(operator):
+    added = await operator.run("add shop --write /teams/shop --read /common --read etc")
+    password = added.stdout.removesuffix("\n")
+    assert (added.exit_code, password.isascii(), password.isalpha()) == (0, True, True)
+    assert "nothing is enforced yet" in added.stderr
+    shop = {"passwords": 1, "read": ["/common", "/etc"], "write": ["/teams/shop"]}
+    assert await operator.users() == {"shop": shop}
+    assert "access: closed" in await operator.done("--access closed", command=settings)
+    assert await operator.logs_in(f"shop:{password}")
+    assert not await operator.logs_in("shop:guess")
+    assert (await operator.run("add pay")).stderr == ""
+
+
+async def test_the_list_shows_grants_as_options(operator):
+    await operator.done("add shop --write '/a b' --read /common")
+    await operator.done("passwd shop")
+    await operator.done("grant x509:CN=pay --write /pay")
+    assert (await operator.done("list")).splitlines() == [
+        "access: open, so no grant is enforced",
+        "shop (2 passwords): --write '/a b' --read /common",
+        "x509:CN=pay: --write /pay",
+    ]
+
+
+async def test_the_old_password_works_until_it_is_dropped(operator):
+    await operator.done("--access closed", command=settings)
+    old, new = [(await operator.done(f"{verb} shop")).strip() for verb in ("add", "passwd")]
+    assert [await operator.logs_in(f"shop:{each}") for each in (old, new)] == [True, True]
+    assert await operator.done("passwd shop --drop-old") == ""
+    assert [await operator.logs_in(f"shop:{each}") for each in (old, new)] == [False, True]
+
+
+@pytest.mark.parametrize(
+    "saved",
+    [
+        "sé: t".encode(),
+        "sé: t\r\n\r\n".encode(),
+        codecs.BOM_UTF8 + "sé: t\n".encode(),
+        "sé: t\r\n".encode("utf-16"),
+    ],
+)
+async def test_a_password_is_adopted_from_a_file_as_editors_save_it(operator, saved):
+    await operator.done("--access closed", command=settings)
+    assert await operator.done("add shop --password-stdin", saved) == ""
+    assert await operator.logs_in("shop:sé: t")
+    assert await operator.done("passwd shop --password-stdin", b"next\n") == ""
+    assert await operator.logs_in("shop:next")
+
+
+@pytest.mark.parametrize(
+    ("words", "typed", "status", "said"),
+    [
+        ("add pay --password-stdin", b"\n", 2, "no password"),
+        ("add pay --password-stdin", b"secret\nsecret\n", 2, "several lines"),
+        ("add pay --password-stdin", b"secret\xe9", 2, "save the text as UTF-8"),
+        ("passwd shop --password-stdin --drop-old", b"secret", 2, "sets no password"),
+        ("add pay --write ''", b"", 2, "is empty"),
+        ("add pay --write /teams/", b"", 2, "must end with a name"),
+        ("add pay --write '/pay/*'", b"", 2, "must end with a name"),
+        ("add pay --write /a,/b", b"", 2, "several paths"),
+        ("add pay --write '/a\n/b'", b"", 2, "control character"),
+        ("add pay --write /pay --hosts replica:1/teams", b"", 2, "have the chroot /teams"),
+        ("grant shop", b"", 2, "at least one path"),
+        ("add shop", b"", 1, "exists already"),
+        ("add a:b", b"", 1, "no colon"),
+        ("grant pay --read /shop", b"", 1, "no user 'pay'"),
+        ("revoke shop --write /shop/x", b"", 1, "no grant to write exactly"),
+        ("remove pay", b"", 1, "no user 'pay'"),
+    ],
+)
+async def test_a_slip_changes_nothing_and_prints_no_password(operator, words, typed, status, said):
+    await operator.done("add shop --write /shop")
+    before = await operator.users()
+    result = await operator.run(shlex.split(words), typed)
+    assert (result.exit_code, result.stdout, await operator.users()) == (status, "", before)
+    assert said in result.stderr
+    assert "secret" not in result.stderr
+
+
+async def test_revoke_names_the_grant_that_still_covers_the_path(operator):
+    await operator.done("add shop --write /shop --write /shop/a")
+    said = (await operator.run("revoke shop --write /shop/a")).stderr
+    assert "shop may still write /shop/a, by the grant of shop on /shop" in said
+    assert "may still" not in (await operator.run("revoke shop --write /shop")).stderr
+
+
+@pytest.mark.parametrize("words", ["list", "add pay", "remove shop", "grant shop --write /"])
+async def test_only_the_super_user_may(operator, words):
+    operator.auth = [f"digest:shop:{(await operator.done('add shop')).strip()}"]
+    result = await operator.run(words)
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert "only the super user may change or list users" in result.stderr
+
+
+@pytest.mark.parametrize("fault", ["drop_next_reply", "drop_next_request"])
+async def test_each_change_is_made_once_although_its_connection_breaks(operator, fault):
+    async def after_a_loss(words):
+        has_happened = getattr(operator.servers, fault)(None, OpCode.CHANGE_USER)
+        result = await operator.run(words)
+        assert has_happened.is_set()
+        return result.exit_code, (await operator.users()).get("shop")
+
+    shop = {"passwords": 1, "read": [], "write": ["/shop"]}
+    assert await after_a_loss("add shop --write /shop") == (0, shop)
+    assert await after_a_loss("passwd shop") == (0, shop | {"passwords": 2})
+    assert await after_a_loss("passwd shop --drop-old") == (0, shop)
+    assert await after_a_loss("revoke shop --write /other") == (1, shop)
+    assert await after_a_loss("revoke shop --write /shop") == (0, shop | {"write": []})
+    assert await after_a_loss("remove shop") == (0, None)
+    assert await after_a_loss("remove shop") == (1, None)
+
+
+async def test_a_change_whose_reply_never_comes_is_called_unknown(operator, nursery):
+    async def stop_all(dropped):
+        await dropped.wait()
+        for replica in operator.servers.replicas:
+            operator.servers.stop(replica)
+
+    nursery.start_soon(stop_all, operator.servers.drop_next_reply(None, OpCode.CHANGE_USER))
+    result = await operator.run("add shop")
+    assert (result.exit_code, result.stdout) == (69, "")
+    assert "may or may not have happened" in result.stderr
+
+
+@pytest.mark.parametrize("level", [ACCESS_LEVEL - 1])
+async def test_nothing_is_sent_until_all_members_know_users(operator):
+    for command, words in ((user, "add shop"), (user, "list"), (settings, "--access warn")):
+        result = await operator.run(words, command=command)
+        assert (result.exit_code, "Upgrade every replica" in result.stderr) == (1, True)
+    assert "access: open" in await operator.done("--access open", command=settings)
+    assert not {OpCode.CHANGE_USER, OpCode.USERS} & {*operator.servers.requests}
+
+
+async def test_access_is_shown_and_a_dry_run_leaves_it(operator):
+    async def shown(words=""):
+        return json.loads(await operator.done(f"{words} --json", command=settings))["access"]
+
+    assert [await shown(), await shown("--access warn"), await shown()] == ["open", "warn", "warn"]
+    assert [await shown("--access closed --dry-run"), await shown()] == ["closed", "warn"]
+    assert [await shown("--access closed"), await shown("--access open")] == ["closed", "open"]
