@@ -40,7 +40,7 @@ from coord.consensus.epochs import epoch_above
 from coord.consensus.log import EntryKind, HardState, make_entry, position_after
 from coord.frozen import frozen
 from coord.operations.refounding import refound
-from coord.state.genesis import FORMAT_LEVEL, Settings
+from coord.state.genesis import ACCESS_MODES, FORMAT_LEVEL, OPEN, Settings
 from coord.state.passwords import Algorithms, lockout
 from coord.state.permissions import hash_sizes
 from coord.state.record import acl_of
@@ -68,6 +68,8 @@ class NewEnsemble:
     """True allows znodes with a time to live, even if the state does not."""
     digest_algorithms: Algorithms = ()
     """The hash algorithms for passwords; empty keeps the state's."""
+    access: str = OPEN
+    """The stricter of this mode and the state's applies, so an outdated file opens nothing."""
 
 
 def restore(
@@ -112,6 +114,15 @@ def restore(
         if warning := _lost_passwords(sizes, stored, founding.digest_algorithms or stored):
             warn(warning)
         return reading.summary
+    finally:
+        let_go(storage)
+
+
+def settings_in(path: Path) -> Settings:
+    """Return the settings of the ensemble that was just founded in a data folder."""
+    storage = open_stopped(path)
+    try:
+        return jute.decode_all(Settings, Configuration.decode(storage.configuration()).settings)
     finally:
         let_go(storage)
 
@@ -240,6 +251,7 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
             super_digest=founding.super_digest or settings.super_digest,
             ttl_nodes=founding.ttl or settings.ttl_nodes,
         ).with_digest_algorithms(founding.digest_algorithms or settings.digest_algorithms)
+        settings = settings.with_access(max(founding.access, before.access, key=ACCESS_MODES.index))
         epoch = epoch_above(max(log.hard.promised, tree.point.epoch), replica)
         time_ms = time.time_ns() // 1_000_000
         configuration = Configuration(

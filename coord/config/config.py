@@ -18,6 +18,7 @@ from coord.quorums import QuorumError, excerpt, parse
 from coord.quorums.text import ignored_size
 from coord.replica.clients.local_sessions import MODES
 from coord.replica.clients.origin import REQUEST_BYTES_MAX
+from coord.state.genesis import ACCESS_MODES, OPEN
 from coord.state.passwords import Algorithms, algorithms_in, hash_size
 from coord.state.recent_changes import CHANGES_BYTES_MAX
 from coord.text.duration import seconds_of
@@ -33,6 +34,8 @@ READMIT = ("auto", "manual")
 TLS_PEERS = ("accept", "want", "need")
 REPLICA_ID_MAX = 255
 INT_MAX = (1 << 31) - 1
+BESIDE = "$COORD_CONFIG_DIR/"
+"""A path that begins so lies in the folder of the configuration file, wherever that is copied."""
 _TAKEN = "is also the address of another key in this file; give each key its own port"
 
 
@@ -78,8 +81,8 @@ class ReplicaConfig:
 class Config:
     """A replica's configuration file. docs/reference/configuration.md explains each key.
 
-    `replicas`, `quorums`, `ttl`, `super_digest` and `digest_algorithm` count only when a new
-    ensemble first starts. Afterwards the configuration in the replicated log overrides them.
+    `replicas`, `quorums`, `ttl`, `access`, `super_digest` and `digest_algorithm` count only when a
+    new ensemble first starts. Afterwards the configuration in the replicated log overrides them.
     """
 
     id: int = attrs.field(validator=_between(1, REPLICA_ID_MAX))
@@ -111,6 +114,10 @@ class Config:
     readmit: str = attrs.field(default="auto", validator=_one_of(READMIT))
     join: str = ""
     ttl: bool = False
+    access: str | None = attrs.field(
+        default=None, kw_only=True, validator=attrs.validators.optional(_one_of(ACCESS_MODES))
+    )
+    """None founds an open ensemble, but differs from no ensemble's or backup's mode."""
     super_digest: str = ""
     digest_algorithm: str = attrs.field(default="", kw_only=True)
     super_users: tuple[str, ...] = ()
@@ -152,6 +159,19 @@ class Config:
     def digest_algorithms(self) -> Algorithms:
         """The algorithms that the file names; raises ValueError."""
         return algorithms_in(self.digest_algorithm) if self.digest_algorithm else ()
+
+    @property
+    def login_schemes(self) -> set[str]:
+        """The schemes by which a client can log in at this replica."""
+        asks = self.tls_client_address and self.tls_authority and self.tls_client_auth != "none"
+        works = {"digest": True, "sasl": self.sasl_users or self.sasl_keytab, "x509": asks}
+        return {scheme for scheme, does in works.items() if does}
+
+    @property
+    def super_schemes(self) -> set[str]:
+        """The schemes by which a super user that the file names can log in."""
+        named = {user.partition(":")[0] for user in self.super_users} & self.login_schemes
+        return named | {"digest"} if hash_size(self.super_digest) else named
 
     @property
     def own(self) -> ReplicaConfig:
@@ -310,7 +330,7 @@ _READERS: dict[object, Callable[[object], object]] = {
     int: _integer,
     str: _text,
     bool: partial(_checked, bool, "true or false"),
-    Path: lambda value: located(_text(value)).absolute(),
+    Path: lambda value: value if isinstance(value, Path) else located(_text(value)).absolute(),
     Address: Address.parse,
     tuple[str, ...]: lambda value: tuple(map(_text, _list(value))),
 }
@@ -393,6 +413,9 @@ def load(path: Path) -> Config:
         ) from None
     except ValueError as error:
         raise ConfigError([str(error)]) from None
+    for key, field in attrs.fields_dict(Config).items():
+        if field.type in (Path, Path | None) and str(raw.get(key)).startswith(BESIDE):
+            raw[key] = path.absolute().parent / raw[key].removeprefix(BESIDE)
     return structure(raw)
 
 
@@ -503,6 +526,12 @@ def _user_faults(config: Config) -> Iterator[str]:
                 'super_users: a digest user must be "digest:USER:HASH", where HASH is the base64'
                 " of a hash of USER:PASSWORD"
             )
+    if config.access not in (None, OPEN) and not (config.super_schemes or config.join):
+        yield (
+            f'access = "{config.access}" needs a super user, or nobody could add users: add a'
+            " super_digest, or super_users that can log in here. If the ensemble is founded"
+            " already, you may remove `access` instead"
+        )
     try:
         _ = config.digest_algorithms
     except ValueError as error:

@@ -52,6 +52,8 @@ def _role(member: EnsembleMember) -> str:
 
 def _settings(config: Config, settings: Settings) -> Iterator[str]:
     yield from _compared("ttl", config.ttl, settings.ttl_nodes)
+    if config.access is not None:
+        yield from _compared("access", config.access, settings.access)
     if config.digest_algorithms:
         named, used = config.digest_algorithms, settings.digest_algorithms
         yield from _compared("digest_algorithm", ",".join(named), ",".join(used))

@@ -11,6 +11,7 @@ from typing import Final
 from coord.frozen import frozen
 from coord.quorums import QuorumError, QuorumSystem, joint, parse
 from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
+from coord.state.genesis import CLOSED, OPEN, WARN
 
 WELL: Final = 0
 """Every replica that was asked serves, every voter counts, and the disks have room."""
@@ -26,6 +27,13 @@ Row = Mapping[str, str]
 """A replica's figures, named without `zk_`; or the `fault` that kept it from answering."""
 CLIENT: Final = "coord_client_"
 """The prefix of the keys under which a replica lists the members' client addresses."""
+DOOR: Final = "coord_door_"
+"""The prefix of the keys under which a replica lists its doors that only look closed."""
+ACCESS_MEANS: Final = {
+    OPEN: "open (no request needs a grant)",
+    WARN: "warn (a request without a grant is served, and logged)",
+    CLOSED: "closed (a request needs a grant)",
+}
 
 NEW: Final = "not a member yet"
 CUT_OFF: Final = "cut off from the leader"
@@ -147,6 +155,21 @@ def remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
         )
     for key in sorted(key for key in row if key.startswith("coord_warning_")):
         yield f"{address}: {row[key]}"
+
+
+def access(rows: Sequence[Row]) -> Iterator[str]:
+    """Yield the access mode, then each door that only looks closed, once for all its replicas."""
+    told = _answers(rows)
+    founded = [row for row in told if row.get("coord_applied_index") != "0"]
+    if telling := [row for row in founded if "coord_access" in row]:  # older releases omit it
+        mode = newest_of(telling)["coord_access"]
+        yield f"access: {ACCESS_MEANS.get(mode, mode)}"
+    doors: dict[str, set[int]] = {}
+    for row in told:
+        for key in filter(lambda key: key.startswith(DOOR), row):
+            doors.setdefault(row[key], set()).add(_id(row))
+    for door, replicas in doors.items():
+        yield f"warning for {named(sorted(replicas))}: {door}"
 
 
 def releases(rows: Sequence[Row]) -> str:

@@ -31,6 +31,8 @@ class ServerFacts:
     files_gone: bool = False
     followed_until_s: int = 0
     rehearsed_s: int = 0
+    open_doors: tuple[str, ...] = ()
+    """Apart from `warnings`, which raise an alert: an operator may leave a door open."""
 
 
 class Status:

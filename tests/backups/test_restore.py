@@ -306,6 +306,22 @@ def test_a_restore_keeps_the_settings_that_it_does_not_name(tmp_path, has_ttl, f
 
 
 @pytest.mark.parametrize(
+    ("stored", "named", "wanted"),
+    [
+        ("closed", {}, "closed"),
+        ("closed", {"access": "open"}, "closed"),
+        ("closed", {"access": "warn"}, "closed"),
+        ("warn", {}, "warn"),
+        ("open", {"access": "closed"}, "closed"),
+        ("open", {}, "open"),
+    ],
+)
+def test_a_restore_may_close_access_but_never_opens_it(tmp_path, stored, named, wanted):
+    settings, _ = restored_settings(tmp_path, SETTINGS.with_access(stored), **named)
+    assert settings.access == wanted
+
+
+@pytest.mark.parametrize(
     ("named", "advice"),
     [((), ""), (("MD5", "SHA-256"), ""), (("SHA3-256",), "SHA3-256,SHA-256`")],
 )

@@ -44,6 +44,15 @@ def test_password_hashes_are_hidden_and_another_replicas_text_is_quoted():
     )
 
 
+def test_access_is_compared_only_if_the_file_names_it():
+    settings = Settings(11, b"", b"", super_digest=None, ttl_nodes=False).with_access("closed")
+    closed = attrs.evolve(RULING, settings=jute.encode(settings))
+    assert drift(FILE, closed) == drift(attrs.evolve(FILE, access="closed"), closed) == ()
+    assert drift(attrs.evolve(FILE, access="closed"), RULING) == (
+        'access = "closed" in the file, "open" in the ensemble',
+    )
+
+
 def test_a_file_may_omit_the_super_user_and_later_voters():
     settings = jute.encode(Settings(1, b"k" * 32, b"p" * 16, "super:c2VjcmV0", False))
     assert drift(FILE, RULING) == ()

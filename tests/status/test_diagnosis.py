@@ -7,6 +7,7 @@ from coord.status.diagnosis import (
     NOT_SERVING,
     VOTER_LOST,
     WELL,
+    access,
     diagnose,
     leader_of,
     remarks,
@@ -184,3 +185,21 @@ def test_lost_files_cost_a_vote_and_come_after_a_full_disk():
         .startswith("files of the data folder are gone at replica 2: do not stop")
     )
     assert diagnose([*rows[:2], replica(3, writes_refused="1")]).exit_status == DISK_FULL
+
+
+def test_the_access_mode_is_that_of_the_newest_log_and_each_door_is_named_once():
+    rows = [
+        replica(1, access="warn", commit_index="7", door_1="links", door_2="port"),
+        replica(2, access="closed", commit_index="8", door_1="links"),
+        DOWN,
+    ]
+    assert [*access(rows)] == [
+        "access: closed (a request needs a grant)",
+        "warning for replicas 1 and 2: links",
+        "warning for replica 1: port",
+    ]
+    assert diagnose(rows[:2]).exit_status == WELL
+
+
+def test_no_access_mode_is_claimed_before_the_founding_or_for_an_older_release():
+    assert [*access([replica(1, access="open", applied_index="0"), replica(2), DOWN])] == []

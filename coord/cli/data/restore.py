@@ -7,7 +7,7 @@ import click
 
 from coord.backups.backup_file import BackupSummary
 from coord.backups.replay import LossError, Replay, WantedState, restore_moment
-from coord.backups.restore import NewEnsemble
+from coord.backups.restore import NewEnsemble, settings_in
 from coord.backups.restore import restore as restore_into
 from coord.cli.connecting import NOT_KNOWN, said_by, tls_of_environment, tls_of_file
 from coord.cli.data.backup_file import described, source
@@ -15,6 +15,8 @@ from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, epoch_ms, option, parsed
 from coord.cli.output import REFUSED, WRONG, Ends, give_up, progress, shown_time, warn
 from coord.config import Config, ConfigError, load
+from coord.config.doors import open_doors
+from coord.state.genesis import OPEN, Settings
 
 
 def _zxid(text: str) -> int:
@@ -26,7 +28,12 @@ def _zxid(text: str) -> int:
 
 def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
     founding = NewEnsemble(
-        config.id, config.members, config.super_digest or None, config.ttl, config.digest_algorithms
+        config.id,
+        config.members,
+        config.super_digest or None,
+        config.ttl,
+        config.digest_algorithms,
+        config.access or OPEN,
     )
     is_folder = Path(file).is_dir()
     if not is_folder and moment != WantedState():
@@ -60,6 +67,23 @@ def _warn_of(replay: Replay, moment: WantedState) -> None:
             " with --at. If `coord backup --follow` had stopped by then, later writes are not"
             " restored: check that it was still running"
         )
+
+
+def _warn_of_access(config: Config, settings: Settings) -> None:
+    access, has_password = settings.access, bool(settings.super_digest)
+    if config.access not in (None, access):
+        warn(
+            f'the backup has the access mode "{access}", and a restore keeps it, although the'
+            f' configuration says "{config.access}". To change it, run `coord settings --access'
+            f" {config.access}`"
+        )
+    if access != OPEN and not (has_password or config.super_schemes):
+        warn(
+            "neither the backup nor the configuration has a super user, so nobody can change users"
+            " or take backups: add super_digest or super_users before you start the replica"
+        )
+    for doubt in open_doors(config, access, has_password=has_password, is_alone=config.is_alone):
+        warn(doubt)
 
 
 def refuse_beside(config: Config) -> None:
@@ -109,7 +133,9 @@ def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
         found = load(config)
         refuse_beside(found)
         summary = _restored(file, WantedState(zxid, at), found)
-    print(f"restored into {found.data_dir}: {described(summary)}")
+        settings = settings_in(found.data_dir)
+    _warn_of_access(found, settings)
+    print(f"restored into {found.data_dir}: {described(summary)}; access is {settings.access}")
     others = [str(member.id) for member in found.members if member.id != found.id]
     print(f"start replica {found.id} now: coord serve {config}")
     if others:

@@ -25,7 +25,15 @@ from coord.cli.options import flag, json_option
 from coord.cli.output import TABLE_WIDTH, compact_table, warn
 from coord.client import ClientConfig, ClientConfigError
 from coord.client._network.server_choice import service_of
-from coord.status.diagnosis import diagnose, is_former, known_as, newest_of, releases, remarks
+from coord.status.diagnosis import (
+    access,
+    diagnose,
+    is_former,
+    known_as,
+    newest_of,
+    releases,
+    remarks,
+)
 
 HEADINGS: Final = ("replica", "address", "role", "epoch", "zxid", "applied", "lag", "digest")
 
@@ -103,7 +111,8 @@ def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
     founded = [row for row in rows if row.get("coord_quorums")]
     quorums = f"quorums: {newest_of(founded)['coord_quorums']}" if founded else ""
     notes = (remark for row in rows for remark in remarks(row, rows))
-    for line in filter(None, (quorums, releases(rows), _share_by_votes(rows), *notes, *findings)):
+    general = (quorums, *access(rows), releases(rows), _share_by_votes(rows))
+    for line in filter(None, (*general, *notes, *findings)):
         console.print(Text(line), soft_wrap=not console.is_terminal)
 
 

@@ -10,6 +10,7 @@ from coord.cli.serve.serving import joining
 from coord.client import ClientConfig, ClientConfigError
 from coord.config import Config, ConfigError, load
 from coord.config.credentials import CredentialError, contexts
+from coord.config.doors import doubts_of_file
 from coord.storage.errors import DataFolderError
 from coord.storage.file_systems import doubts
 from coord.storage.folder import check_folder
@@ -18,7 +19,7 @@ LOG = logging.getLogger(__name__)
 
 
 def check(path: Path, join: str) -> int:
-    """Log the faults and warnings that a start would, or print a summary. Return the status."""
+    """Log the file's faults, or its warnings and a summary. Return the exit status."""
     try:
         config = joining(load(path), join)
         faults = [*_faults(config)]
@@ -57,6 +58,7 @@ def _faults(config: Config) -> Iterator[str]:
 
 def _doubts(config: Config) -> Iterator[str]:
     yield from config.doubts
+    yield from doubts_of_file(config)
     yield from doubts(config.data_dir, os.environ)
     try:
         if config.tls is not None:

@@ -22,6 +22,7 @@ from tests.storage.survivors import StoredReplica
 __all__ = ["kept"]
 
 SECOND = '[[replicas]]\nid = 2\npeer = "127.0.0.1:2889"\nclient = "127.0.0.1:2182"\n'
+CLOSED = SETTINGS.with_access("closed")
 OTHERS = "then start the others ({}), each with an empty data folder"
 
 
@@ -64,6 +65,29 @@ def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_
     assert (settings.super_digest, settings.ttl_nodes) == (digest, True)
     assert tuple(settings.digest_algorithms) == ("SHA3-256", "SHA-1")
     assert run(restore, kept.backups[0], kept.config).exit_code == 2  # the folder has data now
+
+
+@pytest.mark.parametrize(
+    ("stored", "keys", "restored", "warning"),
+    [
+        (SETTINGS, "", "open", ""),
+        (SETTINGS, f'access = "closed"\nsuper_digest = "{SETTINGS.super_digest}"\n', "closed", ""),
+        (CLOSED, "", "closed", ""),
+        (CLOSED, 'access = "open"\n', "closed", "run `coord settings --access open`"),
+        (attrs.evolve(CLOSED, super_digest=None), "", "closed", "add super_digest or super_users"),
+    ],
+)
+def test_a_restore_names_the_access_mode_and_warns_if_it_may_surprise(
+    kept, stored, keys, restored, warning
+):
+    kept.config.write_text(keys + kept.config.read_text())
+    old = StoredReplica(kept.data.with_name("old"), stored)
+    old.flush()
+    old.storage.close()
+    taken = run(backup, "-", "--data", kept.data.with_name("old")).stdout_bytes
+    done = run(restore, "-", kept.config, typed=taken)
+    assert done.stdout.splitlines()[0].endswith(f"; access is {restored}")
+    assert (warning in done.stderr, bool(done.stderr)) == (True, bool(warning))
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,107 @@
+"""The key `access`, and the warnings of doors that only look closed."""
+
+from pathlib import Path
+
+import attrs
+import pytest
+
+from coord.config import ConfigError, structure
+from coord.config.doors import doubts_of_file, open_doors
+from coord.state.passwords import digest_id
+from coord.wire.address import Address
+from tests.support.commands import coord_here
+
+SUPER = digest_id(b"super:secret")
+REPLICAS = [{"id": i, "peer": f"h{i}:2888", "client": f"h{i}:2181"} for i in (1, 2, 3)]
+RAW = {"id": 1, "data_dir": "/d", "replicas": REPLICAS}
+SECURE = attrs.evolve(
+    structure(RAW | {"access": "closed", "super_digest": SUPER}),
+    tls_client_address=Address("h1", 2181),
+    tls_authority=Path("authority.pem"),
+    tls_client_auth="none",
+)
+SASL = {"require_auth": ("sasl",), "sasl_users": {"bob": "secret"}}
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        {"access": "closed"},
+        {"access": "warn"},
+        {"access": "closed", "super_digest": "super:secret"},
+        {"access": "closed", "super_users": ["x509:CN=admin"]},
+        {"access": "closed", "super_users": ["sasl:bob"]},
+    ],
+)
+def test_access_is_refused_where_nobody_could_be_a_super_user(keys):
+    with pytest.raises(ConfigError, match="needs a super user"):
+        structure(RAW | keys)
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        {"access": "open"},
+        {"access": "closed", "join": "h2:2181"},
+        {"access": "closed", "super_users": [f"digest:{SUPER}"]},
+        {"access": "warn", "super_users": ["sasl:bob"], "sasl_users": {"bob": "secret"}},
+    ],
+)
+def test_access_is_accepted_with_a_super_user_or_where_none_is_needed(keys):
+    assert structure(RAW | keys).access == keys["access"]
+
+
+def test_an_unknown_mode_is_refused():
+    with pytest.raises(ConfigError, match='"open", "warn" or "closed", not \'shut\''):
+        structure(RAW | {"access": "shut"})
+
+
+@pytest.mark.parametrize(
+    ("keys", "words"),
+    [
+        ({"access": None, "require_auth": ("digest",)}, "any invented password"),
+        ({"access": "warn", "require_auth": ("sasl", "digest")}, "any invented password"),
+        (SASL, "shuts out `coord backup`"),
+        ({"require_auth": ("x509",)}, "shuts out `coord backup`"),
+        ({"tls_authority": None}, "can act as a replica"),
+        ({"tls_peers": "want"}, "remove tls_peers"),
+        ({"client_address": Address("0.0.0.0", 2182)}, "a client port has no TLS"),
+        ({"admin_address": Address("0.0.0.0", 8181)}, "admin_address has no TLS"),
+    ],
+)
+def test_a_door_that_only_looks_closed_gets_a_warning(keys, words):
+    [warning] = doubts_of_file(attrs.evolve(SECURE, **keys))
+    assert words in warning
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        {},
+        {"require_auth": ("digest",)},
+        {"require_auth": ("x509",), "tls_client_auth": "need"},
+        SASL | {"super_users": ("sasl:bob",)},
+        SASL | {"access": None, "super_digest": ""},
+        {"access": None, "tls_authority": None, "tls_client_address": None},
+        {"tls_authority": None, "replicas": SECURE.replicas[:1]},
+        {"client_address": Address("127.0.0.1", 2182), "admin_address": Address("::1", 8181)},
+    ],
+)
+def test_a_closed_door_or_one_that_is_plainly_open_gets_none(keys):
+    assert [*doubts_of_file(attrs.evolve(SECURE, **keys))] == []
+
+
+def test_the_ensembles_settings_count_and_not_the_files():
+    config = attrs.evolve(SECURE, access=None, super_digest="", tls_authority=None, **SASL)
+    backups, links = open_doors(config, "closed", has_password=True, is_alone=False)
+    assert ("coord backup" in backups, "links between replicas" in links) == (True, True)
+
+
+def test_the_check_of_a_file_warns_and_succeeds(tmp_path):
+    file = tmp_path / "coord.toml"
+    file.write_text(
+        f'id = 1\ndata_dir = "{tmp_path}/data"\nrequire_auth = ["digest"]\n'
+        'replicas = [{id = 1, peer = "h:2888", client = "h:2181"}]'
+    )
+    done = coord_here("serve", "--check", str(file))
+    assert (done.returncode, "any invented password" in done.stderr) == (0, True)
