@@ -1,17 +1,22 @@
 """Lays out a new ensemble on its hosts, and makes the text of its files. It dials no host."""
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from importlib import resources
 from itertools import count
-from pathlib import PurePosixPath
-from typing import Final
+from pathlib import Path, PurePosixPath
+from shlex import quote
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
+from coord.config.config import BESIDE
 from coord.state.passwords import digest_id
 from coord.wire.address import Address
+
+if TYPE_CHECKING:
+    from coord.cli.serve.authority import Authority
 
 CLIENT_PORT: Final = 2181
 OFFSETS: Final = {"peer": 2888 - CLIENT_PORT, "admin": 8181 - CLIENT_PORT}
@@ -19,7 +24,19 @@ OFFSETS: Final = {"peer": 2888 - CLIENT_PORT, "admin": 8181 - CLIENT_PORT}
 PROGRAM: Final = "/opt/coord/bin/coord"
 DATA_DIR: Final = "/var/lib/coord"
 """These two are the paths in `coord.service`."""
+OUTPUT: Final = "coord-ensemble"
 SECRET: Final = "super.env"
+AUTHORITY: Final = "authority.pem"
+AUTHORITY_KEY: Final = "authority.key"
+"""These three lie in OUTPUT itself, and the next two in each host's folder."""
+CERTIFICATE: Final = "coord.pem"
+TRUSTED: Final = "coord-authority.pem"
+INSTALL_CERTIFICATES: Final = (
+    f"install -m 640 -g coord {CERTIFICATE} /etc/",
+    f"install -m 644 {TRUSTED} /etc/",
+)
+DAYS: Final = 730
+"""How long a host's certificate is valid. Apple's systems refuse more than 825 days."""
 _NO_PORT: Final = 0
 _quoted = partial(json.dumps, ensure_ascii=False)  # TOML quotes a string as JSON does
 
@@ -35,8 +52,38 @@ class PlannedReplica:
 
     @property
     def folder(self) -> str:
-        """The folder for its host's files. `scp` would take a colon for the end of a host."""
-        return "localhost" if self.client.is_loopback else _host(self.client).replace(":", "_")
+        """The folder for its host's files."""
+        return folder_of(self.client)
+
+
+def folder_of(place: Address) -> str:
+    """Name the folder for a host's files. `scp` would take a colon for the end of a host."""
+    return "localhost" if place.is_loopback else _host(place).replace(":", "_")
+
+
+def names_of(places: Iterable[Address]) -> Iterator[str]:
+    """Yield what a certificate must name for these addresses."""
+    for place in places:
+        yield place.host
+        if place.is_loopback:
+            yield from ("localhost", "127.0.0.1", "::1")
+
+
+def tls_lines(client: Address) -> list[str]:
+    """Return the keys by which a replica with this client address speaks only TLS."""
+    return [
+        f'tls_client_address = "{Address(client.host, client.port or CLIENT_PORT)}"'
+        "  # equal to `client`, so no port is without TLS",
+        f'tls_certificate = "{BESIDE}{CERTIFICATE}"',
+        f'tls_key = "{BESIDE}{CERTIFICATE}"',
+        f'tls_authority = "{BESIDE}{TRUSTED}"',
+        'tls_client_auth = "none"  # clients log in with passwords',
+    ]
+
+
+def places_in(texts: Sequence[str]) -> list[Address]:
+    """Parse each HOST[:PORT], with the port 0 if it has none; raises ValueError."""
+    return [_address(each) for text in texts for each in text.replace(",", " ").split()]
 
 
 def planned(hosts: Sequence[str], first_ports: dict[str, int | None]) -> list[PlannedReplica]:
@@ -44,7 +91,7 @@ def planned(hosts: Sequence[str], first_ports: dict[str, int | None]) -> list[Pl
 
     `first_ports` has, for each key of OFFSETS, the port of a host's first replica, or None.
     """
-    given = [_address(each) for text in hosts for each in text.replace(",", " ").split()]
+    given = places_in(hosts)
     if not given:
         raise ValueError("no host is given: name one for each replica, usually three")
     if len({each.is_loopback for each in given}) > 1:
@@ -105,6 +152,8 @@ class EnsembleFiles:
     data_dir: PurePosixPath
     program: PurePosixPath
     password: str = attrs.field(repr=False)
+    authority: "Authority | None" = None
+    """With an authority, the ensemble speaks TLS, and access is closed."""
 
     @property
     def hosts(self) -> str:
@@ -116,27 +165,44 @@ class EnsembleFiles:
         """Whether a host has several replicas. All files and units then carry their ids."""
         return len({each.folder for each in self.replicas}) < len(self.replicas)
 
-    def texts(self) -> Iterator[tuple[str, str, int]]:
-        """Yield the relative path, the text and the mode of each file."""
-        yield SECRET, f"COORD_HOSTS={self.hosts}\nCOORD_AUTH=digest:super:{self.password}\n", 0o600
+    def texts(self, output: Path) -> Iterator[tuple[str, str, int]]:
+        """Yield the path below `output`, the text and the mode of each file."""
+        variables = f"COORD_HOSTS={self.hosts}\nCOORD_AUTH=digest:super:{self.password}\n"
+        if self.authority is not None:
+            variables += f"COORD_TLS_CA={quote(str(output.absolute() / AUTHORITY))}\n"
+        yield SECRET, variables, 0o600
+        if self.authority is not None:
+            yield from self._certificates(self.authority)
         for each in self.replicas:
             name = f"coord-{each.id}" if self.shares_hosts else "coord"
             yield f"{each.folder}/{name}.toml", self.configuration(each), 0o600
             yield f"{each.folder}/{name}.service", self._unit(name, self._data_dir_of(each)), 0o644
 
+    def _certificates(self, authority: "Authority") -> Iterator[tuple[str, str, int]]:
+        yield AUTHORITY_KEY, authority.key_pem, 0o600
+        yield AUTHORITY, authority.certificate_pem, 0o644
+        for folder in dict.fromkeys(each.folder for each in self.replicas):
+            names = names_of(each.client for each in self.replicas if each.folder == folder)
+            yield f"{folder}/{CERTIFICATE}", authority.issue(names, DAYS), 0o600
+            yield f"{folder}/{TRUSTED}", authority.certificate_pem, 0o644
+
     def configuration(self, own: PlannedReplica) -> str:
         """Return the text of a replica's configuration."""
         digest = digest_id(f"super:{self.password}".encode())
+        is_secure = self.authority is not None
+        caveat = "has no TLS, so keep it on loopback" if is_secure else "needs no login"
         lines = [
             f"id = {own.id}",
             f"data_dir = {_quoted(str(self._data_dir_of(own)))}",
-            f'admin_address = "{own.admin}"  # console, metrics and health checks; needs no login',
+            f'admin_address = "{own.admin}"  # console, metrics and health checks; {caveat}',
             "history = true  # keep past versions of znodes, for `coord history`",
+            *(["", *tls_lines(own.client)] if is_secure else []),
             "",
             "# The rest counts only at the first start. Later, change it with `coord quorum set`,",
             "# `coord settings` and `coord member`. Put further keys above this comment.",
             f"quorums = {_quoted(self.quorums)}",
             f'super_digest = "{digest}"',
+            *(['access = "closed"'] if is_secure else []),
         ]
         for each in self.replicas:
             lines += ["", "[[replicas]]", f"id = {each.id}", f'peer = "{each.peer}"']

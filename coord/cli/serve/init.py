@@ -8,12 +8,19 @@ from pathlib import Path
 from shlex import quote
 from typing import Any, Final
 
+import attrs
 import click
 
-from coord.cli.options import FOLDER, option, parsed
+from coord.cli.options import FOLDER, flag, option, parsed
 from coord.cli.output import REFUSED, WRONG, give_up, warn
+from coord.cli.serve.certificates import authority_class
 from coord.cli.serve.ensemble_files import (
+    AUTHORITY,
+    AUTHORITY_KEY,
     DATA_DIR,
+    DAYS,
+    INSTALL_CERTIFICATES,
+    OUTPUT,
     PROGRAM,
     SECRET,
     EnsembleFiles,
@@ -30,7 +37,8 @@ HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 
 @click.command()
 @click.argument("hosts", nargs=-1, required=True, metavar="HOST[:PORT]...")
-@option("-o", "--output", type=FOLDER, default="coord-ensemble", help="The folder to write to.")
+@flag("--secure", help="Also make certificates, speak only TLS, and close access.")
+@option("-o", "--output", type=FOLDER, default=OUTPUT, help="The folder to write to.")
 @option(
     "--data-dir",
     default=DATA_DIR,
@@ -52,7 +60,7 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
     """Write the files of a production ensemble with one replica on each HOST.
 
     \b
-      coord init 10.0.0.1 10.0.0.2 10.0.0.3
+      coord init --secure 10.0.0.1 10.0.0.2 10.0.0.3
 
     HOST is a name or an IP address that the other hosts and the clients can reach. PORT is the
     client port, 2181 by default; with a port, write IPv6 as [::1]:2181. A host that is named
@@ -61,6 +69,9 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
     Each host gets a folder with its configuration and its systemd unit. The file super.env holds a
     new password for the super user. No file is overwritten, and no host is contacted.
 
+    With --secure, a client needs authority.pem and a user from `coord user add`. Without it,
+    anybody who reaches the ports can read and write.
+
     Exit status: 0 done; 1 a file exists or cannot be written; 2 an argument cannot be used.
     """
     try:
@@ -68,12 +79,15 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
         paths = options["data_dir"], options["program"]
         files = EnsembleFiles(replicas, options["quorums"], *paths, secrets.token_hex(20))
         structure(toml_of(files.configuration(replicas[0])))
+        if options["secure"]:  # after the check, which would look for the certificates' files
+            files = attrs.evolve(files, authority=authority_class().new())
+        texts = [*files.texts(output)]
     except ConfigError as error:
         give_up(error.faults[0], WRONG)
     except ValueError as error:
         give_up(str(error), WRONG)
     try:
-        _write(files, output)
+        _write(texts, output)
     except FileExistsError as error:
         give_up(
             f"{error.filename} already exists, so nothing was written: name another folder with"
@@ -91,10 +105,10 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
     print("\n".join(_next_steps(files, output)))
 
 
-def _write(files: EnsembleFiles, output: Path) -> None:
+def _write(texts: list[tuple[str, str, int]], output: Path) -> None:
     """Create all files or none. A file has its mode before it has its text."""
     with ExitStack() as undo:
-        for name, text, mode in files.texts():
+        for name, text, mode in texts:
             path = output / name
             for folder in reversed(path.parents):
                 if not folder.is_dir():
@@ -139,6 +153,8 @@ def _next_steps(files: EnsembleFiles, output: Path) -> Iterator[str]:
         yield f"     install -d -o coord -g coord -m 700 {quote(str(files.data_dir))}"
     name = "coord-*" if files.shares_hosts else "coord"
     yield f"     install -m 640 -g coord {name}.toml /etc/"
+    if files.authority is not None:
+        yield from (f"     {line}" for line in INSTALL_CERTIFICATES)
     yield f"     install -m 644 {name}.service /etc/systemd/system/"
     if files.shares_hosts:
         yield f"     for file in {name}.toml; do {program} serve --check /etc/$file; done"
@@ -146,9 +162,30 @@ def _next_steps(files: EnsembleFiles, output: Path) -> Iterator[str]:
         yield f"     {program} serve --check /etc/coord.toml"
     yield f"     systemctl enable --now --no-block {name}.service"
     yield "3. The ensemble serves once every replica has started. Check it:"
+    yield from _open_steps(files) if files.authority is None else _closed_steps(files, output)
+    yield f"  backups  none are taken; `coord backup` needs the variables in {secret}"
+    yield "  alerts   nothing tells you when a replica fails"
+
+
+def _open_steps(files: EnsembleFiles) -> Iterator[str]:
     yield f"     export COORD_HOSTS={quote(files.hosts)}"
     yield "     coord status"
     yield '\nStill open (see "The first hour" in the manual):'
-    yield "  logins   anybody who reaches these ports can read and write; nothing is encrypted"
-    yield f"  backups  none are taken; `coord backup` needs the variables in {secret}"
-    yield "  alerts   nothing tells you when a replica fails"
+    yield (
+        "  logins   anybody who reaches these ports can read and write; nothing is encrypted."
+        " This ensemble is open; `coord init --secure` writes a closed one"
+    )
+
+
+def _closed_steps(files: EnsembleFiles, output: Path) -> Iterator[str]:
+    yield f"     set -a; . {quote(str(output.absolute() / SECRET))}; set +a"
+    yield "     coord status"
+    yield "4. Access is closed. Give each team a user; this prints its password:"
+    yield "     coord user add shop --write /shop"
+    yield f"5. The team's programs need a copy of {output / AUTHORITY}, and:"
+    yield f"     COORD_HOSTS={files.hosts}"
+    yield f"     COORD_TLS_CA={AUTHORITY}"
+    yield "     COORD_AUTH=digest:shop:PASSWORD"
+    yield f"\nKeep {output / AUTHORITY_KEY} off the hosts: whoever has it can act as a replica."
+    yield f"The hosts' certificates end in {DAYS} days; `coord certificates` renews them."
+    yield '\nStill to do (see "The first hour" in the manual):'

@@ -8,7 +8,7 @@ import pytest
 
 from coord.config import load
 from coord.state.passwords import digest_id
-from tests.support.commands import coord_here, run
+from tests.support.commands import coord_after, coord_here, run
 from tests.support.pages import DEPLOYMENT
 
 OUTPUT = Path("coord-ensemble")
@@ -134,3 +134,57 @@ def test_a_replica_waits_for_a_disk_that_is_mounted_late(arguments, unit, disk, 
     done = run("systemd-analyze", "verify", "--man=no", file, SYSTEMD_LOG_LEVEL="debug")
     assert f"Requires: {mount}" in done.stdout
     assert f"After: {mount}" in done.stdout
+
+
+def test_a_plain_ensemble_is_called_open_in_one_line():
+    [line] = [each for each in coord_here("init", "a").stdout.splitlines() if "--secure" in each]
+    assert "This ensemble is open" in line
+
+
+def test_a_secure_ensemble_is_closed_and_has_no_port_without_tls_beyond_loopback():
+    done = coord_here("init", "--secure", "a.example", "192.0.2.2:3000", "2001:db8::3")
+    assert (done.returncode, done.stderr) == (0, "")
+    for file in OUTPUT.glob("*/coord.toml"):
+        config = load(file)
+        assert (config.access, config.tls_client_address) == ("closed", config.own.client)
+        assert set(config.places) == {"tls_client_address", "peer", "admin_address"}
+        assert (config.takes_plain_peers, config.admin_address.is_loopback) == (False, True)
+        checked = coord_here("serve", "--check", str(file))
+        assert (checked.returncode, "access" in checked.stderr) == (0, False)
+
+
+def test_the_authoritys_key_stays_with_the_operator_and_only_certificates_are_public():
+    done = coord_here("init", "--secure", "a", "b", "c")
+    files = written()
+    key = files.pop(str(OUTPUT / "authority.key")).splitlines()[1]
+    assert key not in "".join([done.stdout, *files.values()])
+    public = {each.name for each in OUTPUT.rglob("*.*") if each.stat().st_mode & 0o077}
+    assert public <= {"authority.pem", "coord-authority.pem", "coord.service"}
+    assert "PRIVATE" not in files[str(OUTPUT / "authority.pem")]
+    assert len({files[str(OUTPUT / host / "coord.pem")] for host in "abc"}) == 3
+
+
+def test_a_hosts_folder_works_wherever_it_is_copied(tmp_path):
+    coord_here("init", "--secure", "a", "b", "c")
+    moved = (OUTPUT / "a").rename(tmp_path / "~ $elsewhere")
+    assert load(moved / "coord.toml").tls_key == moved / "coord.pem"
+
+
+def test_a_shell_finds_the_authority_from_any_folder(tmp_path):
+    coord_here("init", "--secure", "a", "--output", "it's $here")
+    done = run("sh", "-ec", '. "$0"; cat "$COORD_TLS_CA"', str(tmp_path / "it's $here/super.env"))
+    assert done.stdout.startswith("-----BEGIN CERTIFICATE-----")
+
+
+def test_an_authority_is_never_overwritten():
+    OUTPUT.mkdir()
+    (OUTPUT / "authority.key").write_text("mine")
+    done = coord_here("init", "--secure", "a", "b", "c")
+    assert (done.returncode, written()) == (1, {str(OUTPUT / "authority.key"): "mine"})
+
+
+def test_only_certificates_need_their_library(tmp_path):
+    without = coord_after("import sys; sys.modules['cryptography'] = None")
+    done = run(*without, "init", "--secure", "a", folder=tmp_path)
+    assert (done.returncode, "install coord[server]" in done.stderr, written()) == (2, True, {})
+    assert run(*without, "init", "a", folder=tmp_path).returncode == 0

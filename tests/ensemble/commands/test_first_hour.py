@@ -31,20 +31,25 @@ systemctl() { $(sed -n 's#^ExecStart=/opt/coord/bin/##p' "/etc/systemd/system/$4
 """
 
 
-def test_the_commands_found_an_ensemble_with_a_super_user_and_a_history(tmp_path):
+def test_the_commands_found_a_closed_ensemble_with_a_user_and_a_history(tmp_path):
     probe = "ip link add switch type bridge && ip link add to1 type veth peer name eth0"
     if shutil.which("ip") is None or run(*ALONE, "sh", "-c", probe).returncode:
         pytest.skip("no network of namespaces can be made")
     section = page("operating/install").partition("## The first hour\n")[2].partition("\n## ")[0]
-    at_first, on_each_host, at_last = blocks(section, "sh")
+    at_first, on_each_host, as_super, as_program = blocks(section, "sh")
     (tmp_path / "host.sh").write_text(HOST + on_each_host)
     (tmp_path / "coord").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m coord "$@"\n')
     (tmp_path / "coord").chmod(0o755)
     environment = {name: text for name, text in ENVIRONMENT.items() if "COORD_" not in name}
     environment |= {"PATH": f"{tmp_path}:{environment['PATH']}", "COORD_SCRATCH_DATA": "1"}
-    proof = "coord settings; until coord history /hello; do sleep 0.1; done"
+    proof = """
+        until coord history /shop/hello; do sleep 0.1; done
+        coord put /hello world || echo "the user is refused elsewhere"
+        COORD_AUTH= coord get /shop/hello || echo "a stranger is refused"
+    """
+    script = f"{at_first}{NETWORK}({as_super}coord settings)\n{as_program}{proof}"
     done = subprocess.run(
-        [*ALONE, "sh", "-ec", at_first + NETWORK + at_last + proof],
+        [*ALONE, "sh", "-ec", script],
         cwd=tmp_path,
         env=environment,
         capture_output=True,
@@ -55,6 +60,9 @@ def test_the_commands_found_an_ensemble_with_a_super_user_and_a_history(tmp_path
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stdout.count("/etc/coord.toml is valid") == 3
     assert "super user: there is one" in done.stdout
+    assert "access: closed" in done.stdout
+    assert "warning" not in done.stdout
+    assert done.stdout.endswith("the user is refused elsewhere\na stranger is refused\n")
     assert (tmp_path / "first.backup").exists()
     for line in on_each_host.splitlines():
         assert line in done.stdout, "`coord init` prints the same steps"

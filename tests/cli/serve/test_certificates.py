@@ -1,0 +1,133 @@
+"""The certificates of `coord init --secure`, their renewal, and those for new members."""
+
+import contextlib
+import shutil
+import ssl
+import time
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from coord.cli.serve import authority
+from coord.config import load
+from coord.wire.address import certified_name
+from tests.support.commands import coord_here
+
+OUTPUT = Path("coord-ensemble")
+
+
+@pytest.fixture(autouse=True)
+def _beside_a_secure_ensemble(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    coord_here("init", "--secure", "A.example.", "192.0.2.2", "2001:db8::3", "bücher.example")
+
+
+def written():
+    return {str(each): each.read_bytes() for each in Path().rglob("*") if each.is_file()}
+
+
+def verified(folder, host, output=OUTPUT):
+    """A host's certificate, as seen by a client that is as strict as Python 3.13."""
+    client = ssl.create_default_context(cafile=output / "authority.pem")
+    client.verify_flags |= ssl.VERIFY_X509_STRICT
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(output / folder / "coord.pem")
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = [
+        client.wrap_bio(back, there, server_hostname=certified_name(host)),
+        server.wrap_bio(there, back, server_side=True),
+    ]
+    for end in ends * 3:
+        with contextlib.suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+    return ends[0].getpeercert()
+
+
+def days_left(certificate):
+    return round((ssl.cert_time_to_seconds(certificate["notAfter"]) - time.time()) / 86400)
+
+
+@pytest.mark.parametrize(
+    ("folder", "host"),
+    [
+        ("a.example", "A.example."),
+        ("192.0.2.2", "192.0.2.2"),
+        ("2001_db8__3", "2001:db8::3"),
+        ("bücher.example", "bücher.example"),
+    ],
+)
+def test_a_certificate_names_only_its_host_also_after_a_renewal(folder, host):
+    before, files = verified(folder, host), written()
+    assert coord_here("certificates", "--days", "30").returncode == 0
+    after = verified(folder, host)
+    assert (days_left(before), days_left(after)) == (730, 30)
+    assert after["subjectAltName"] == before["subjectAltName"]
+    assert len(after["subjectAltName"]) == 1
+    changed = {Path(name).name for name, _ in written().items() - files.items()}
+    assert changed == {"coord.pem"}
+    assert (OUTPUT / folder / "coord.pem").stat().st_mode & 0o777 == 0o600
+
+
+def test_replicas_on_loopback_share_a_certificate_for_all_its_names():
+    coord_here("init", "--secure", "127.0.0.2", "localhost", "-o", "local")
+    for host in ("127.0.0.2", "localhost", "127.0.0.1", "::1"):
+        assert verified("localhost", host, Path("local"))
+
+
+def test_a_new_member_gets_its_files_and_the_lines_that_use_them():
+    files = written()
+    done = coord_here("certificates", "192.0.2.5:3000")
+    assert verified("192.0.2.5", "192.0.2.5")
+    assert files.items() <= written().items()
+    file = OUTPUT / "192.0.2.5" / "coord.toml"
+    lines = done.stdout.partition("beside `join`:\n")[2]
+    file.write_text(
+        f'id = 5\ndata_dir = "d"\njoin = "a.example:2181"\n{lines}'
+        'replicas = [{id = 5, peer = "192.0.2.5:2888", client = "192.0.2.5:3000"}]'
+    )
+    assert set(load(file).places) == {"tls_client_address", "peer"}
+
+
+def test_a_host_keeps_the_further_names_that_it_was_given():
+    coord_here("certificates", "192.0.2.2", "--also", "b.example", "--also", "192.0.2.9")
+    coord_here("certificates")
+    for host in ("192.0.2.2", "b.example", "192.0.2.9"):
+        assert verified("192.0.2.2", host)
+
+
+def test_no_certificate_outlasts_the_authority():
+    coord_here("certificates", "--days", "36500")
+    assert days_left(verified("192.0.2.2", "192.0.2.2")) == 20 * 365
+
+
+def test_an_authority_that_has_ended_signs_nothing(monkeypatch):
+    monkeypatch.setattr(authority, "AUTHORITY_LASTS", timedelta(hours=-1))
+    coord_here("init", "--secure", "a", "-o", "old")
+    done = coord_here("certificates", "--folder", "old")
+    assert (done.returncode, "the authority ended on" in done.stderr) == (2, True)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "replaced", "by", "words"),
+    [
+        ("--folder other/none", "", "", "authority.pem does not exist"),
+        ("0.0.0.0", "", "", "nobody can connect"),
+        ("../a", "", "", "not allowed in a host name"),
+        ("--also b", "", "", "name exactly one HOST"),
+        ("", "authority.key", "other/authority.key", "not a pair"),
+        ("", "authority.key", "other/super.env", "unencrypted key in PEM"),
+        ("", "a.example/coord.pem", "other/a/coord.pem", "another authority"),
+        ("", "a.example/coord.pem", "other/super.env", "not a certificate"),
+    ],
+)
+def test_an_unusable_argument_or_file_is_named_and_nothing_is_written(
+    arguments, replaced, by, words
+):
+    coord_here("init", "--secure", "a", "-o", "other")
+    if replaced:
+        shutil.copy(by, OUTPUT / replaced)
+    files = written()
+    done = coord_here("certificates", *arguments.split())
+    assert (done.returncode, written()) == (2, files)
+    assert words in done.stderr

@@ -1,0 +1,124 @@
+"""An ensemble of `coord init --secure` in operation, run from the folder that was written."""
+
+import shutil
+import socket
+import ssl
+import sys
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+
+from coord.config import load
+from tests.support.commands import coord_here
+from tests.support.processes import PATIENCE_S, ServerProcess, reserve_ports, wait_for
+
+HOST = Path("coord-ensemble/localhost")
+
+
+@pytest.fixture
+def serve(tmp_path, monkeypatch):
+    """Write the files of three replicas, and set the super user's variables."""
+    monkeypatch.chdir(tmp_path)
+    hosts = [f"127.0.0.1:{port}" for port in reserve_ports(3)]
+    assert coord_here("init", "--secure", *hosts, f"--data-dir={tmp_path}/data").returncode == 0
+    for number in (1, 2, 3):
+        for place in (load(file_of(number)).own.peer, load(file_of(number)).admin_address):
+            free = f'"127.0.0.1:{reserve_ports(1)[0]}"'
+            for file in HOST.glob("*.toml"):
+                file.write_text(file.read_text().replace(f'"{place}"', free))
+    for line in Path("coord-ensemble/super.env").read_text().splitlines():
+        monkeypatch.setenv(*line.split("=", 1))
+    processes = []
+
+    def serve(*numbers):
+        for number in numbers:
+            command = (sys.executable, "-m", "coord", "serve", str(tmp_path / file_of(number)))
+            processes.append(ServerProcess(command, tmp_path / str(number), NO_VARIABLES))
+            processes[-1].start()
+        return processes[-len(numbers) :]
+
+    yield serve
+    for each in processes:
+        each.kill()
+
+
+NO_VARIABLES = dict.fromkeys(("COORD_HOSTS", "COORD_AUTH", "COORD_TLS_CA"), "")
+
+
+def file_of(number):
+    return HOST / f"coord-{number}.toml"
+
+
+def succeeds(*arguments):
+    done = coord_here(*arguments)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def await_health():
+    wait_for(lambda: coord_here("status", "--strict").returncode == 0, "a healthy ensemble")
+
+
+def certificate_at(number):
+    place = load(file_of(number)).own.client
+    context = ssl.create_default_context(cafile="coord-ensemble/authority.pem")
+    with (
+        socket.create_connection((place.host, place.port), PATIENCE_S) as plain,
+        context.wrap_socket(plain, server_hostname=place.host) as connection,
+    ):
+        return connection.getpeercert()["serialNumber"]
+
+
+def page_at(number, path):
+    with urlopen(f"http://{load(file_of(number)).admin_address}{path}", timeout=PATIENCE_S) as page:
+        return page.read()
+
+
+def test_it_renews_its_certificates_and_gains_a_member_without_a_restart(serve, monkeypatch):
+    serve(1, 2, 3)
+    await_health()
+    old = certificate_at(1)
+    succeeds("certificates")
+    assert certificate_at(1) != old
+
+    peer, client = (f"127.0.0.1:{port}" for port in reserve_ports(2))
+    lines = [line for line in file_of(1).read_text().splitlines() if line.startswith("tls_")]
+    keys = "\n".join(lines).replace(str(load(file_of(1)).own.client), client)
+    file_of(4).write_text(
+        f'id = 4\ndata_dir = "data"\njoin = "{load(file_of(2)).own.client}"\n{keys}\n'
+        f'replicas = [{{id = 4, peer = "{peer}", client = "{client}"}}]'
+    )
+    serve(4)
+    assert "replica 4 votes" in succeeds("member", "add", "4", peer, client)
+
+    monkeypatch.delenv("COORD_AUTH")
+    await_health()
+    status = succeeds("status")
+    assert ("access: closed" in status, "warning for" in status) == (True, False)
+    assert page_at(1, "/health")
+    assert coord_here("put", "/a", "b").returncode == 1
+    monkeypatch.delenv("COORD_TLS_CA")
+    assert "if it uses TLS, set COORD_TLS_CA" in coord_here("status").stdout
+
+
+def test_it_is_closed_after_a_restore_with_files_that_do_not_say_so(serve, monkeypatch):
+    running = serve(1, 2, 3)
+    await_health()
+    password = succeeds("user", "add", "shop", "--write", "/shop").strip()
+    succeeds("backup", "backup")
+    assert (
+        "serves, so nothing was restored" in coord_here("restore", "backup", str(file_of(1))).stderr
+    )
+    for each in running:
+        each.kill()
+    shutil.rmtree("data")
+    for file in HOST.glob("*.toml"):
+        file.write_text(file.read_text().replace('access = "closed"', 'tls_peers = "want"'))
+    assert "access is closed" in succeeds("restore", "backup", str(file_of(1)))
+    serve(1, 2, 3)
+    await_health()
+    monkeypatch.setenv("COORD_AUTH", f"digest:shop:{password}")
+    succeeds("put", "/shop/a", "b")
+    assert coord_here("put", "/a", "b").returncode == 1
+    assert "replicas 1, 2 and 3: access is closed, but the links" in succeeds("status")
