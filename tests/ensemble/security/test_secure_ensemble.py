@@ -1,11 +1,15 @@
 """An ensemble of `coord init --secure` in operation, run from the folder that was written."""
 
+import json
+import os
 import shutil
 import socket
 import ssl
 import sys
+from base64 import b64encode
+from contextlib import contextmanager
 from pathlib import Path
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 import pytest
 
@@ -60,18 +64,26 @@ def await_health():
     wait_for(lambda: coord_here("status", "--strict").returncode == 0, "a healthy ensemble")
 
 
-def certificate_at(number):
-    place = load(file_of(number)).own.client
+@contextmanager
+def client_at(place):
     context = ssl.create_default_context(cafile="coord-ensemble/authority.pem")
     with (
         socket.create_connection((place.host, place.port), PATIENCE_S) as plain,
         context.wrap_socket(plain, server_hostname=place.host) as connection,
     ):
+        yield connection
+
+
+def certificate_at(number):
+    with client_at(load(file_of(number)).own.client) as connection:
         return connection.getpeercert()["serialNumber"]
 
 
 def page_at(number, path):
-    with urlopen(f"http://{load(file_of(number)).admin_address}{path}", timeout=PATIENCE_S) as page:
+    login = os.environ.get("COORD_AUTH", "").removeprefix("digest:").encode()
+    headers = {"Authorization": f"Basic {b64encode(login).decode()}"} if login else {}
+    request = Request(f"http://{load(file_of(number)).admin_address}{path}", headers=headers)
+    with urlopen(request, timeout=PATIENCE_S) as page:
         return page.read()
 
 
@@ -100,6 +112,17 @@ def test_it_renews_its_certificates_and_gains_a_member_without_a_restart(serve, 
     assert coord_here("put", "/a", "b").returncode == 1
     monkeypatch.delenv("COORD_TLS_CA")
     assert "if it uses TLS, set COORD_TLS_CA" in coord_here("status").stdout
+
+
+def test_the_console_reaches_the_other_replicas_and_a_client_reaches_no_peer_port(serve):
+    serve(1, 2, 3)
+    await_health()
+    wait_for(
+        lambda: all(each["zxid"] is not None for each in json.loads(page_at(1, "/console/ensemble"))["members"]),
+        "the figures of all replicas",
+    )
+    with pytest.raises((ssl.SSLError, ConnectionError)), client_at(load(file_of(1)).own.peer) as link:
+        link.recv(1)
 
 
 def test_it_is_closed_after_a_restore_with_files_that_do_not_say_so(serve, monkeypatch):
