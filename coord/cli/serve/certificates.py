@@ -119,7 +119,7 @@ def _replace(path: Path, text: str, mode: int) -> None:
         try:
             file.write(text)
             file.flush()
-            os.fchmod(file.fileno(), mode)
+            os.chmod(file.name, mode)
             os.replace(file.name, path)
         except OSError:
             os.unlink(file.name)

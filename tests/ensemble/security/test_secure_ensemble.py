@@ -118,10 +118,16 @@ def test_the_console_reaches_the_other_replicas_and_a_client_reaches_no_peer_por
     serve(1, 2, 3)
     await_health()
     wait_for(
-        lambda: all(each["zxid"] is not None for each in json.loads(page_at(1, "/console/ensemble"))["members"]),
+        lambda: all(
+            each["zxid"] is not None
+            for each in json.loads(page_at(1, "/console/ensemble"))["members"]
+        ),
         "the figures of all replicas",
     )
-    with pytest.raises((ssl.SSLError, ConnectionError)), client_at(load(file_of(1)).own.peer) as link:
+    with (
+        pytest.raises((ssl.SSLError, ConnectionError)),
+        client_at(load(file_of(1)).own.peer) as link,
+    ):
         link.recv(1)
 
 
