@@ -52,7 +52,7 @@ from coord.replica.messages import MemberAddresses
 from coord.replica.peers.divergence import StateDiffersError
 from coord.replica.peers.links import ForeignEnsembleError, OutdatedFolderError, RemovedError
 from coord.replica.replica import Replica
-from coord.state.genesis import FORMAT_LEVEL, WRITE_AHEAD_LEVEL, NewerReleaseError, Settings
+from coord.state.genesis import FORMAT_LEVEL, OPEN, WRITE_AHEAD_LEVEL, NewerReleaseError, Settings
 from coord.state.store import Store
 from coord.status.event_log import Level, Line
 from coord.status.quorums import is_spare
@@ -494,10 +494,13 @@ def _recovered_from(storage: Storage) -> RecoveredState:
 
 def _genesis(config: Config) -> Settings:
     """Return the replicated settings that this replica proposes if it starts a new ensemble."""
-    return Settings(
+    settings = Settings(
         format_level=FORMAT_LEVEL,
         password_key=secrets.token_bytes(32),
         path_key=secrets.token_bytes(16),
         super_digest=config.super_digest or None,
         ttl_nodes=config.ttl,
-    ).with_digest_algorithms(config.digest_algorithms)
+    )
+    return settings.with_digest_algorithms(config.digest_algorithms).with_access(
+        config.access or OPEN
+    )

@@ -33,6 +33,7 @@ GROUPS = {
     },
     "Running servers": {
         "init": ("serve.init", "Write the files of a production ensemble."),
+        "certificates": ("serve.certificates", "Renew the certificates, or make a new member's."),
         "serve": ("serve.serve", "Run one replica."),
         "status": ("ensemble.status", "Show every replica, and say what is wrong."),
         "member": ("ensemble.member", "List or change the ensemble's members."),
@@ -75,6 +76,7 @@ GUESSES = {
     "status": "health info endpoint ping",
     "member list": "members cluster peers nodes",
     "user --help": "users auth acl role roles grant revoke passwd password token",
+    "certificates": "cert certs tls renew",
     "backup FILE": "snapshot save dump",
     "shell": "cli zkcli repl connect",
     "dev": "console ui",
@@ -87,6 +89,7 @@ SERVICES = frozenset({"dev", "elect", "lock", "migrate", "serve", "watch"})
 NEED_UNIX = frozenset(
     {
         "backup",
+        "certificates",
         "dev",
         "entrypoint",
         "export",

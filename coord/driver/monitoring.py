@@ -3,11 +3,12 @@
 import os
 import platform
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
 from coord.config import Config
+from coord.config.doors import doubts_of_file, open_doors
 from coord.driver.bug_containment import FAILED_ANSWER, Containment
 from coord.driver.disk.folder_chores import OpenFiles
 from coord.driver.disk.live_backups import LiveBackups
@@ -75,8 +76,18 @@ class Monitoring:
             files_gone=bool(self.open_files.warning),
             followed_until_s=self._backups.followed_until_s,
             rehearsed_s=self._backups.rehearsed_s,
+            open_doors=tuple(self._open_doors()),
         )
         return Status(self.replica, facts)
+
+    def _open_doors(self) -> Iterator[str]:
+        settings, is_alone = self.replica.machine.settings, not self.replica.node.others
+        if not settings.password_key:  # the ensemble is not founded yet
+            return doubts_of_file(self._config)
+        has_password = bool(settings.super_digest)
+        return open_doors(
+            self._config, settings.access, has_password=has_password, is_alone=is_alone
+        )
 
 
 def _environment() -> tuple[tuple[str, str], ...]:

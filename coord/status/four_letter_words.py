@@ -341,6 +341,7 @@ def _tell(status: Status) -> str:
         ("coord_counting", _spaced(sorted(status.voters.counting))),
         ("coord_without_vote", _spaced(sorted(status.voters.lost))),
         *((f"coord_client_{member.id}", member.client_address or "") for member in status.members),
+        *((f"coord_door_{place}", door) for place, door in enumerate(status.server.open_doors, 1)),
     ]
     return _lines([*figures(status), *rows])
 
