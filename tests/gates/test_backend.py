@@ -1,8 +1,8 @@
 """The build backend, on a small project: what it compiles or leaves, and where the client goes."""
 
 import shutil
-import sys
 import subprocess
+import sys
 import zipfile
 from importlib.machinery import EXTENSION_SUFFIXES
 
