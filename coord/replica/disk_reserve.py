@@ -18,8 +18,10 @@ Rules:
    to the disk in any case.
 5. If the log has its own volume, each volume has a reserve, and one short volume is enough to
    refuse writes.
-6. Writes that were accepted before the shortage still reach the disk. So the pending writes are
-   limited to a part of the reserve.
+6. Writes that were accepted before the shortage still reach the disk. So a replica accepts writes
+   only for the *room* above the reserve: its own, and that of a replication quorum, which the
+   leader tells. Every member accepts writes at the same time, so each gets an equal share. A write
+   waits while the pending writes take the share, and a long one that exceeds it is refused.
 """
 
 from collections import deque
@@ -37,6 +39,17 @@ UNDER_WAY_SHARE: Final = 8
 CHANGES_MAX: Final = 20
 """At most this many `RoomChange`s wait to be logged."""
 MIB: Final = 1 << 20
+COPIES: Final = 3
+"""A write may be on the data folder's volume three times: in log, checkpoint journal and tree."""
+UNKNOWN: Final = 1 << 60
+"""The room of a disk that was not measured, or that an older release does not report."""
+COUNTED_BYTES: Final = 32 << 10
+"""A longer entry lessens the room at once. Shorter ones add little until the next measurement."""
+COUNTED_MAX: Final = 1000
+TOO_LONG: Final = (
+    "a disk is nearly full, and has no room for a write of that length; shorter writes and deletes"
+    " go on. Free disk space"
+)
 ENSEMBLE: Final = "the disks"
 SHORT_ENSEMBLE: Final = (
     "the disks of too many replicas are nearly full: no replication quorum has room, so clients'"
@@ -66,6 +79,17 @@ class Space:
         free_bytes = self.free_bytes - self.unflushed_bytes
         return free_bytes + self.reusable_bytes >= bytes_needed and free_bytes >= bytes_needed // 2
 
+    @property
+    def spare_bytes(self) -> int:
+        """What further writes may take.
+
+        A long value may fit into no gap of the file. So only half of the free pages count, and
+        the volume must last even if none is used. The memtable may go through the journal.
+        """
+        free_bytes, reserve = self.free_bytes - 2 * self.unflushed_bytes, self.reserve_bytes
+        above_reserve = free_bytes + self.reusable_bytes // 2 - reserve
+        return min(above_reserve, free_bytes - reserve // UNDER_WAY_SHARE)
+
 
 class Volume:
     """The state of one volume that a replica writes to."""
@@ -78,7 +102,9 @@ class Volume:
         self.is_filling = False
         """It has less than twice the reserve, so it is time to make room."""
         self.under_way_bytes_max = RESERVE_BYTES // UNDER_WAY_SHARE
-        """The limit of pending writes (rule 6)."""
+        """Pending writes may take this much of the reserve."""
+        self.room_bytes = UNKNOWN
+        """The bytes of writes that it can take (rule 6)."""
 
     def measured(self, space: Space) -> None:
         """Take a new measurement."""
@@ -129,7 +155,8 @@ class RoomChange:
 class DiskReserve:
     """What one replica knows of its own disks and of the ensemble's."""
 
-    def __init__(self) -> None:
+    def __init__(self, request_bytes_max: int = MIB) -> None:
+        self._request_bytes_max = request_bytes_max
         self.data = Volume("the disk", "the tree's file")
         self.log = Volume("the log's disk", "the log's file")
         """Never measured if the log is on the volume of the data folder."""
@@ -137,25 +164,72 @@ class DiskReserve:
         self.is_ensemble_short = False
         self.is_refused = False
         """Whether writes that take room are refused; a field, because every write checks it."""
+        self.members = 1
+        """How many replicas share the room."""
+        self._quorum_room_bytes = UNKNOWN
+        self._counted: deque[tuple[int, int]] = deque(maxlen=COUNTED_MAX)
+        """The index and the size of the newest long entries."""
         self._changes: deque[RoomChange] = deque(maxlen=CHANGES_MAX)
 
     def measured(self, space: Space) -> None:
         """Take a measurement of the data folder's volume."""
-        self._note_space(self.data, space)
+        self._note_space(self.data, space, COPIES)
 
     def log_measured(self, space: Space) -> None:
         """Take a measurement of the log's own volume."""
-        self._note_space(self.log, space)
+        self._note_space(self.log, space, 1)
 
-    def _note_space(self, volume: Volume, space: Space) -> None:
+    def _note_space(self, volume: Volume, space: Space, copies: int) -> None:
         was_short = volume.is_short
         volume.measured(space)
+        volume.room_bytes = space.spare_bytes // copies
         if volume.is_short != was_short:
             self._changes.append(RoomChange(volume.disk, volume.is_short, volume.sentence()))
         self.is_refused = self.is_short or self.is_ensemble_short
 
-    def told(self, *, is_ensemble_short: bool) -> None:
-        """Note whether the leader says that no replication quorum has room (rule 2)."""
+    def applied(self, index: int, size: int) -> None:
+        """Count an entry of more than COUNTED_BYTES, which no measurement or report shows yet."""
+        self._counted.append((index, size))
+        self.data.room_bytes -= size
+        self.log.room_bytes -= size
+        self._quorum_room_bytes -= size
+
+    @property
+    def room_bytes(self) -> int:
+        """The room of this replica's disks, for a report."""
+        return max(1, min(self.data.room_bytes, self.log.room_bytes))
+
+    def left_of(self, room_bytes: int, index: int) -> int:
+        """Return what is left of the room that a replica has reported after an entry."""
+        room_bytes = room_bytes or UNKNOWN
+        for later, size in reversed(self._counted):
+            if later <= index:
+                break
+            room_bytes -= size
+        return max(1, room_bytes)
+
+    @property
+    def _share_bytes(self) -> int:
+        return min(self.room_bytes, self._quorum_room_bytes) // self.members
+
+    def must_wait(self, size: int, pending_bytes: int) -> bool:
+        """Whether a write must wait until fewer writes are pending (rule 6).
+
+        The log's file grows by what is pending at once, and never shrinks. So a small volume limits
+        that even while it has room.
+        """
+        limit = self.under_way_bytes_max
+        if pending_bytes <= limit // self.members:
+            return False
+        return pending_bytes > min(self._share_bytes - size, 3 * limit)
+
+    def is_too_long(self, size: int, pending_bytes: int) -> bool:
+        """Whether a write exceeds the share. The reserve covers one of the default length."""
+        return size > MIB and pending_bytes + size > self._share_bytes
+
+    def told(self, *, is_ensemble_short: bool, room_bytes: int = 0) -> None:
+        """Note what the leader says of the room of a replication quorum (rules 2 and 6)."""
+        self._quorum_room_bytes = room_bytes or UNKNOWN
         if is_ensemble_short != self.is_ensemble_short:
             sentence = SHORT_ENSEMBLE if is_ensemble_short else ROOMY_ENSEMBLE
             self._changes.append(RoomChange(ENSEMBLE, is_ensemble_short, sentence))
@@ -166,6 +240,12 @@ class DiskReserve:
     def is_short(self) -> bool:
         """A disk of this replica is nearly full."""
         return self.data.is_short or self.log.is_short
+
+    @property
+    def needs_room(self) -> bool:
+        """A disk of this replica is nearly full, or lacks the room for the longest write."""
+        longest = self._request_bytes_max
+        return self.is_short or (longest > MIB and self.room_bytes // self.members < longest)
 
     @property
     def is_filling(self) -> bool:

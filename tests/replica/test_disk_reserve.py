@@ -5,12 +5,14 @@ from struct import pack
 
 import pytest
 
-from coord.replica.disk_reserve import MIB, RESERVE_BYTES, DiskReserve, Space
+from coord.replica.clients.memory_budget import BACKLOG_BYTES
+from coord.replica.disk_reserve import COPIES, MIB, RESERVE_BYTES, DiskReserve, Space
+from coord.replica.messages import Report, decode, encode
 from coord.wire import requests as r
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
 from tests.replica.ensemble import ServedEnsemble
-from tests.replica.served import OPEN, Served, ServedClient
+from tests.replica.served import OPEN, Served, ServedClient, limited
 
 TIB = 1 << 40
 QUOTA_EXCEEDED = -125
@@ -132,7 +134,114 @@ def test_a_refusal_keeps_its_place_and_is_marked_by_its_zxid_alone(client):
     ]
 
 
+# ---------------------------------------------------------------------------- long writes
+LONG = bytes(5 * MIB)
+
+
+def with_room(mib: int) -> Space:
+    """A volume of 1 GiB that can take so many MiB of writes."""
+    return Space(1024 * MIB, (128 + COPIES * mib) * MIB, 0, 0)
+
+
+def errors(*clients: ServedClient) -> list[int]:
+    return [error for client in clients for _xid, error, _body in client.replies()]
+
+
+@limited(request_bytes_max=16 * MIB)
+def test_the_writes_on_their_way_count_and_only_the_long_one_beyond_them_is_refused(served):
+    clients = [served.attached() for _ in range(4)]
+    served.clients.disk_reserve.measured(with_room(12))
+    for client, data in zip(clients, (LONG, LONG, LONG, b"short"), strict=True):
+        client.set("/", data)
+    served.commit()
+    assert errors(*clients) == [0, 0, QUOTA_EXCEEDED, 0]
+    assert "a disk is nearly full, and has no room for a write of that" in served.warnings[0]
+
+
+@limited(request_bytes_max=16 * MIB)
+def test_writes_wait_while_the_pending_ones_take_the_room_and_deletes_pass(served):
+    *writers, deleter = [served.attached() for _ in range(9)]
+    served.clients.disk_reserve.measured(with_room(28))
+    for client in writers:
+        client.set("/", LONG)
+    deleter.send(OpCode.DELETE, DELETE)
+    assert len(served.clients.origin.pending) == 5 + 1
+    served.pass_time(25, is_led=True)
+    assert writers[-1].connection.session_id in served.clients.activity.heard
+    for _ in range(2):
+        served.commit()
+        served.clients.go_on()
+    assert errors(*writers) == [0] * 8
+    assert [each for each in writers if each.connection.paused] == []
+
+
+def test_short_writes_of_very_many_clients_wait_too(served):
+    clients = [served.attached() for _ in range(150)]
+    served.clients.disk_reserve.measured(space(1.1, total=64 * MIB))
+    for client in clients:
+        client.set("/", bytes(10_000))
+    assert served.clients.origin.pending_bytes < MIB + 11_000
+    for _ in range(2):
+        served.commit()
+        served.clients.go_on()
+    assert errors(*clients) == [0] * 150
+
+
+def test_long_writes_that_wait_for_the_disk_hold_bounded_memory(served):
+    served.clients.disk_reserve.measured(space(1.1, total=64 * MIB))
+    *clients, last = [served.attached() for _ in range(BACKLOG_BYTES // 1_000_000 + 2)]
+    for client in clients:
+        client.set("/", bytes(1_000_000))
+    assert len(served.clients.origin.pending) == 2
+    served.clients.received(last.connection, pack(">i", 1_000_000))
+    assert last.connection.stops == 1
+
+
+def test_free_pages_allow_a_long_write_only_if_the_volume_lasts_without_them():
+    room = DiskReserve(16 * MIB)
+    for free, reusable, is_too_long in ((130, 0, True), (130, 800, False), (63, 800, True)):
+        room.measured(Space(1024 * MIB, free * MIB, reusable * MIB, 0))
+        assert room.is_too_long(16 * MIB, 0) == room.needs_room == is_too_long
+
+
+def test_entries_lessen_the_room_until_a_measurement_or_a_report_shows_them():
+    room = DiskReserve()
+    room.measured(with_room(20))
+    room.applied(7, 8 * MIB)
+    assert room.room_bytes == 12 * MIB
+    assert [room.left_of(20 * MIB, index) for index in (6, 7)] == [12 * MIB, 20 * MIB]
+
+
 # ---------------------------------------------------------------------------- of an ensemble
+@pytest.mark.parametrize(
+    ("rooms_mib", "is_too_long"),
+    [((900, 12, 12), True), ((900, 12, 18), False), ((12, 900, 900), True)],
+)
+def test_each_member_gets_a_share_of_its_own_room_and_of_a_quorums(
+    ensemble, rooms_mib, is_too_long
+):
+    for order in permutations((1, 2, 3)):
+        for number, mib in zip(order, rooms_mib, strict=True):
+            ensemble[number].clients.disk_reserve.measured(with_room(mib))
+        ensemble.run(1500)
+        assert ensemble[order[0]].clients.disk_reserve.is_too_long(len(LONG), 0) == is_too_long
+
+
+def test_a_write_through_one_replica_lessens_the_room_of_all(ensemble):
+    reserves = [ensemble[number].clients.disk_reserve for number in (1, 2, 3)]
+    for reserve in reserves:
+        reserve.measured(with_room(10))
+    ensemble.client(1).set("/", bytes(1_000_000))
+    ensemble.run(200)
+    assert [reserve.room_bytes // MIB for reserve in reserves] == [9, 9, 9]
+
+
+def test_the_report_of_an_older_release_tells_no_room():
+    report = Report(1, (), 2, 3, is_short=False)
+    assert decode(encode(report)[:-8]) == report
+    assert DiskReserve().left_of(report.room_bytes, 2) > TIB
+
+
 def outcome(ensemble: ServedEnsemble, number: int) -> int:
     client = ensemble.client(number)
     client.create(f"/{ensemble.timeline.now}")

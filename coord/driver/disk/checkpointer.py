@@ -152,7 +152,7 @@ class Checkpointer:
             return False
         room = self.disk_reserve
         bytes_max = min(CHECKPOINT_BYTES, room.data.under_way_bytes_max)
-        after_ms = SHORT_DISK_AFTER_MS if room.is_short else CHECKPOINT_AFTER_MS
+        after_ms = SHORT_DISK_AFTER_MS if room.needs_room else CHECKPOINT_AFTER_MS
         return (
             tree.overlay_bytes > bytes_max
             or self._replay_bytes > bytes_max

@@ -9,12 +9,12 @@ replica's loop, the waiting clients get a *turn*. A *long reply* is built over s
 2. Parked requests are handled in order, one portion for each client in a turn. No client waits for
    more than a few milliseconds of other clients' replies.
 3. When too much is unsent over all clients, the portion becomes small. No client stalls because
-   others do not read.
+   others do not read, except that a reply of over MODEST_BYTES waits for memory.
 4. The replica stops reading from a client whose requests, or unsent events, are over its budget.
    But some clients finish sending a request before they read again, which would deadlock. So,
    memory permitting, the replica reads a little more from a client that reads nothing.
 5. While too many writes are pending, a client with a pending write may not begin another. Each
-   client may always have one, so none stalls because of the others.
+   client may have one, so none stalls because of the others, unless the disks lack the room.
 6. A client that has read nothing for its session timeout, and for at least 10 s, is cut off.
 """
 
@@ -32,6 +32,7 @@ from coord.replica.clients.origin import PENDING_BYTES_MAX, Origin
 from coord.replica.clients.outbox import FINISH_MS, SlicedReplies
 from coord.replica.clients.refusal_log import RefusalLog
 from coord.replica.clients.watch_fan_out import FanOut
+from coord.replica.disk_reserve import DiskReserve
 from coord.replica.driver_interface import ClientLimits
 from coord.state.watches import WatchTable
 from coord.wire.errors import ZooKeeperError
@@ -42,7 +43,9 @@ PARKED_BYTES_MAX: Final = 64 << 20
 UNSENT_BYTES_MAX: Final = 24 << 20
 """Unsent replies of all clients; beyond it, the portion is small (rule 3)."""
 SLICED_BYTES_MAX: Final = 128 << 20
-"""With this much unsent, no long reply is begun: a single one can add half as much again."""
+"""With this much unsent, only modest replies are built: a long one can add half as much again."""
+MODEST_BYTES: Final = 1 << 20
+"""The longest reply that ZooKeeper's clients accept by default; one getData can be as long."""
 PORTION_BYTES: Final = 16 << 10
 """The small portion: a hundred small replies, or one large one."""
 TURN_BYTES: Final = 4 << 20
@@ -67,8 +70,14 @@ class BackPressure:
     """
 
     def __init__(
-        self, limits: ClientLimits, origin: Origin, watches: WatchTable, refusals: RefusalLog
+        self,
+        limits: ClientLimits,
+        origin: Origin,
+        watches: WatchTable,
+        refusals: RefusalLog,
+        disk_reserve: DiskReserve,
     ) -> None:
+        self._disk_reserve = disk_reserve
         self._outstanding_max = limits.outstanding_max
         self._busy_ms = limits.busy_ms
         self._origin = origin
@@ -80,6 +89,10 @@ class BackPressure:
         """The connections that are parked or paused, least recently served first."""
         self.await_sweep: set[Connection] = set()
         """Those among them whose next request waits for a session's end (`session_endings`)."""
+        self.await_disk: dict[Connection, int] = {}
+        """Those whose next write waits for its share of the disks, and the length of that write."""
+        self._await_memory: set[Connection] = set()
+        """Those whose next reply has proved longer than MODEST_BYTES while much was unsent."""
         self.portion = OUTBOX_PAUSE_BYTES
         """With more than this unsent, a connection's next requests are parked."""
         self._pending_bytes_max = PENDING_BYTES_MAX
@@ -122,7 +135,30 @@ class BackPressure:
             and connection.sync is None
             and connection not in self.await_sweep
             and not (connection.queue and self._has_many_writes)
+            and not (self._lacks_memory and connection in self._await_memory)
+            and not self._awaits_disk(connection)
         )
+
+    def _awaits_disk(self, connection: Connection) -> bool:
+        size = self.await_disk.get(connection, 0)
+        return size > 0 and self._disk_reserve.must_wait(size, self._origin.pending_bytes)
+
+    def unpark(self, connection: Connection) -> bytes:
+        """Return a connection's first parked request, which waits no longer."""
+        self.await_disk.pop(connection, None)
+        self._await_memory.discard(connection)
+        return connection.unpark()
+
+    def forget(self, connection: Connection) -> None:
+        """Forget a connection that is closed."""
+        self.waiting.pop(connection, None)
+        self.await_sweep.discard(connection)
+        self.await_disk.pop(connection, None)
+        self._await_memory.discard(connection)
+
+    @property
+    def _lacks_memory(self) -> bool:
+        return self._unsent_bytes > SLICED_BYTES_MAX
 
     @property
     def _has_many_writes(self) -> bool:
@@ -155,6 +191,11 @@ class BackPressure:
         self.park(connection, frame)
         self.await_sweep.add(connection)
 
+    def park_for_disk(self, connection: Connection, frame: bytes) -> None:
+        """Park a write, and the requests behind it, until fewer writes are pending."""
+        self.park(connection, frame)
+        self.await_disk[connection] = len(frame)
+
     def swept(self) -> None:
         """Let the requests try again that wait for the end of a session."""
         if self.await_sweep:
@@ -182,12 +223,30 @@ class BackPressure:
         and its reply needs a place behind this one.
         """
         self.waiting[connection] = None
-        are_many = self.sliced.are_many or self._unsent_bytes > SLICED_BYTES_MAX
-        if are_many and connection.park_reads():
+        if self.sliced.are_many and connection.park_reads():
             connection.park_first(frame)
-        else:
-            self.sliced.begin(connection, reply)
-            self._answered_bytes += TURN_BYTES // 4  # for its first slice
+            return
+        if self._lacks_memory and connection.park_reads():
+            reply = self._if_modest(connection, frame, reply)
+        self.sliced.begin(connection, reply)
+        self._answered_bytes += TURN_BYTES // 4  # for its first slice
+
+    def _if_modest(self, connection: Connection, frame: bytes, reply: Slices) -> Slices:
+        """Build a reply, but drop it and park its request once it exceeds MODEST_BYTES.
+
+        Only building shows the length: a setWatches takes many slices, and its reply is empty.
+        """
+        parts: list[bytes] = []
+        try:
+            while (size := next(reply) or 0) <= MODEST_BYTES:
+                yield size
+            self.park(connection, frame)
+            self._await_memory.add(connection)
+        except StopIteration as done:
+            parts = done.value
+        finally:
+            reply.close()
+        return parts
 
     @property
     def are_due(self) -> bool:
@@ -232,7 +291,7 @@ class BackPressure:
             self._is_urgent = True  # there may be writes to send on
             self._answered_bytes += reply_bytes + requests * PARKED_BYTES
             self.waiting.pop(connection, None)  # other clients come first in the next turn
-        if connection.parking:
+        if connection.parking or connection.paused:
             self.waiting[connection] = None
 
     def resume(self, connection: Connection) -> None:
@@ -255,7 +314,9 @@ class BackPressure:
         has_room = self._parked_bytes < PARKED_BYTES_MAX
         heard = []
         for connection in list(self.waiting):
-            is_kept_waiting = connection.paused and connection in self.await_sweep
+            is_kept_waiting = connection.paused and (
+                connection in self.await_sweep or connection in self.await_disk
+            )
             if connection.session_id and (connection.is_heard() or is_kept_waiting):
                 heard.append(connection.session_id)
             stuck_ms = connection.stuck_for(passed_ms)

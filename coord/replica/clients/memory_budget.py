@@ -132,10 +132,14 @@ class LongRequests:
        newest waiting connection: none starves, and a new one need not wait behind a crowd.
     3. While a connection waits, a client that has room and stalls is cut off.
     4. No room is given while the pending writes are far over their limit. Each client may have one
-       pending write, and with very many clients that alone would be too much.
+       pending write, and with very many clients that alone would be too much. Writes that wait
+       for the disks count as pending.
     """
 
-    def __init__(self, origin: Origin, refusals: RefusalLog) -> None:
+    def __init__(
+        self, origin: Origin, refusals: RefusalLog, await_disk: dict[Connection, int]
+    ) -> None:
+        self._await_disk = await_disk
         self.free_bytes = ROOM_BYTES
         self._origin = origin
         self._refusals = refusals
@@ -145,7 +149,7 @@ class LongRequests:
 
     def read_size(self, connection: Connection, share_bytes: int) -> int:
         """Return how much to read from a client whose share of this round is `share_bytes`."""
-        if self._waiting or self._origin.pending_bytes > BACKLOG_BYTES:
+        if self._waiting or self._await_disk or self._origin.pending_bytes > BACKLOG_BYTES:
             share_bytes = min(share_bytes, SHORT_BYTES_MAX)
         if connection.long_bytes:
             return max(share_bytes, connection.long_bytes - connection.protocol.unfinished_bytes)
@@ -194,7 +198,8 @@ class LongRequests:
     def _give_room(self, now_ms: int, stalled: list[Connection]) -> None:
         """Give room to waiting connections; cut off `stalled` ones as needed, the last first."""
         waiting = self._waiting
-        while waiting and self._origin.pending_bytes <= BACKLOG_BYTES:
+        parked_bytes = sum(self._await_disk.values()) if waiting else 0
+        while waiting and self._origin.pending_bytes + parked_bytes <= BACKLOG_BYTES:
             connection = next(reversed(waiting)) if self._is_newest_next else next(iter(waiting))
             size = connection.protocol.wanted_bytes
             while size > self.free_bytes and stalled:

@@ -2,12 +2,15 @@
 
 import contextlib
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from kazoo.exceptions import QuotaExceededError
 
 from coord.client import QuotaExceeded, blocking
+from tests.support import frames
 from tests.support.commands import coord_here, run_coord
+from tests.support.probe import Probe
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble, kazoo
 
@@ -119,3 +122,25 @@ def fill_up(ensemble, client, disks):
     assert all(process.running for process in ensemble.processes.values())
     # And again if there was room for a moment, after a flush; but not for each look at the disk.
     assert set(lines(ensemble, "nearly full")) <= {1, 2, 3, 4}
+
+
+class LongWrites(CoordEnsemble):
+    def settings(self, _replica):
+        return {"request_bytes_max": 16 << 20}
+
+
+def create_long(ensemble, path):
+    with Probe(ensemble.address(1)) as probe:
+        return probe.call(frames.CREATE, frames.create_body(path, bytes(10 << 20), 0)).error
+
+
+def test_long_writes_of_many_clients_spare_the_reserve_and_resume_after_deletes(tmp_path):
+    paths = [f"/{number}" for number in range(24)]
+    with small_disk(tmp_path / "1", 256), LongWrites(tmp_path, 1) as ensemble:
+        with ThreadPoolExecutor(8) as clients:
+            errors = list(clients.map(lambda path: create_long(ensemble, path), paths))
+        assert set(errors) == {0, QuotaExceeded.code}
+        with kazoo(ensemble.hosts) as client:
+            for path in (path for path, error in zip(paths, errors, strict=True) if not error):
+                client.delete(path)
+        wait_for(lambda: create_long(ensemble, "/again") == 0, "room for a long write")

@@ -13,6 +13,7 @@ from coord.state.dict_store import DictStore
 from coord.state.record import with_children
 from coord.state.store import Listing
 from coord.wire import requests as r
+from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.records import WatcherEvent
 from tests.replica.served import Served, ServedClient
@@ -20,6 +21,7 @@ from tests.replica.served import Served, ServedClient
 MANY = 2 * SLICE_NAMES + 1
 SLICES = 4  # three with names, one that finds no more
 EPHEMERAL = 1
+GET_WIDE = r.GetDataRequest("/wide", watch=False)
 
 
 class Counted(Listing):
@@ -419,15 +421,45 @@ def test_a_client_that_is_cut_during_a_long_reply_leaves_nothing_held(served, cl
     assert (client.xids(), store.open_listings) == ([], [])
 
 
-def test_no_list_is_begun_while_very_much_is_unsent(served, client, other, store):
-    other.connection.sent(SLICED_BYTES_MAX + 1)
-    served.clients.back_pressure.park(other.connection)
+def leave_very_much_unread(served: Served, reader: ServedClient) -> None:
+    reader.connection.sent(SLICED_BYTES_MAX + 1)
+    served.clients.back_pressure.park(reader.connection)
     served.clients.go_on()
-    xid = children(client)
-    assert store.open_listings == []
+
+
+def test_a_very_long_list_waits_while_very_much_is_unsent(served, client, other, store):
+    names = [f"{number:0300}" for number in range(MANY)]
+    fill(served, store, "/long", names)
+    leave_very_much_unread(served, other)
+    xids = [children(client, "/long"), client.get("/long")]
+    finish(served)
+    store.taken = 0
+    finish(served)
+    assert (client.xids(), store.open_listings, store.taken) == ([], [], 0)
     other.connection.sent(0)
     finish(served)
-    assert client.xids() == [xid]
+    ((xid, _, body),) = client.replies()
+    assert sorted(names_in(body)) == names
+    client.take()
+    assert [xid, *client.xids()] == xids
+
+
+@pytest.mark.parametrize(
+    ("opcode", "request_"),
+    [
+        (OpCode.SET_WATCHES, r.SetWatchesRequest(0, (), ("/none",) * 9 * SLICE_PATHS, ())),
+        (OpCode.SET_WATCHES2, r.SetWatches2Request(0, (), (), (), ("/a",) * 1000, ())),
+        (OpCode.GET_CHILDREN, r.GetChildrenRequest("/wide", watch=False)),
+        (OpCode.MULTI_READ, MultiRequest((MultiOperation(OpCode.GET_DATA, GET_WIDE),) * 6000)),
+    ],
+    ids=["setWatches", "setWatches2", "getChildren", "multiRead"],
+)
+def test_slow_readers_hold_up_no_reply_of_modest_length(served, client, other, opcode, request_):
+    leave_very_much_unread(served, other)
+    xid = client.send(opcode, request_)
+    assert served.clients.back_pressure.sliced
+    finish(served)
+    assert [reply[:2] for reply in client.replies()] == [(xid, 0)]
 
 
 def test_a_long_list_of_ephemerals_holds_only_those_with_the_prefix(served, client):
