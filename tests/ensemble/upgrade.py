@@ -1,5 +1,6 @@
 """An ensemble of an earlier release is upgraded under load, replica by replica."""
 
+import socket
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -28,6 +29,11 @@ NEW_SETTINGS = {
 }
 """What the first release does not know is set with the upgrade."""
 PACKAGES = ("coord", "client")
+LINUXS_NAMES = """
+import socket as _socket
+vars(_socket).update(TCP_USER_TIMEOUT=18, TCP_NOTSENT_LOWAT=25)
+"""
+"""The replicas of the first two releases need them, and some builds of Python lack them."""
 
 
 def has(revision: str) -> bool:
@@ -41,6 +47,9 @@ def unpack(revision: str, folder: Path) -> Path:
     archive = subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=True).stdout
     folder.mkdir(parents=True, exist_ok=True)
     subprocess.run(["tar", "-xf", "-"], cwd=folder, input=archive, check=True)
+    if not hasattr(socket, "TCP_USER_TIMEOUT"):
+        with (folder / "coord" / "__init__.py").open("a") as file:
+            file.write(LINUXS_NAMES)
     (folder / "coord" / "commit.txt").write_text(revision)  # as its build does
     return folder
 
