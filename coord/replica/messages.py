@@ -86,8 +86,10 @@ class Report:
     """The checksum of its state right after that entry."""
     is_short: jute.Bool
     """The sender's disk is nearly full."""
-    idle_ms: jute.TrailingLong = 0
+    idle_ms: jute.AddedLong = 0
     """How long an idle sender can go without a heartbeat; 0: it is not idle."""
+    room_bytes: jute.TrailingLong = 0
+    """The bytes of writes that its disks can take after entry `index`; 0: unknown."""
 
 
 @record
@@ -100,8 +102,10 @@ class Echo:
     """An entry after which the receiver's state is wrong; 0: none is known."""
     is_short: jute.Bool
     """No replication quorum has room on its disks, so writes that take room must be refused."""
-    time_ms: jute.TrailingLong = 0
+    time_ms: jute.AddedLong = 0
     """The leader's time of day, for the entries that the receiver makes on the fast path."""
+    room_bytes: jute.TrailingLong = 0
+    """The bytes of writes that the disks of some replication quorum can take; 0: unknown."""
 
 
 @record

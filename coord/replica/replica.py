@@ -35,7 +35,7 @@ from coord.replica.clients.leases import NEVER, ReadBarriers, ReplicaLease
 from coord.replica.clients.origin import Origin
 from coord.replica.clients.replies import Replies
 from coord.replica.clients.requests import Clients
-from coord.replica.disk_reserve import DiskReserve
+from coord.replica.disk_reserve import COUNTED_BYTES, DiskReserve
 from coord.replica.driver_interface import Driver, RecoveredState, ReplicaSettings
 from coord.replica.idle import Idleness
 from coord.replica.measurements import Measurements
@@ -102,7 +102,7 @@ class Replica:
         self.origin = origin = Origin(self.id, recovered.start)
         self.lease = lease = ReplicaLease(settings.tick_ms // 2)
         self._barriers = ReadBarriers(recovered.start)
-        self.disk_reserve = reserve = DiskReserve()
+        self.disk_reserve = reserve = DiskReserve(settings.limits.request_bytes_max)
         self.clients = clients = Clients(
             self.machine,
             settings.limits,
@@ -412,6 +412,8 @@ class Replica:
         self.applied = position_after(entry)
         self.writes.peer_latency.committed(entry.index, self.now_ms, len(entry.payload))
         self._note_applied(entry.index, len(entry.payload), machine.data_bytes)
+        if len(entry.payload) > COUNTED_BYTES:
+            self.disk_reserve.applied(entry.index, len(entry.payload))
         self.measurements.applied(machine)
         self.sessions.applied(entry.index, machine, self.now_ms)
         if entry.kind == _CONFIGURATION:

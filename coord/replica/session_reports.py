@@ -1,7 +1,7 @@
 """Reports and echoes: how the leader learns which sessions live, and renews the replicas' leases.
 
 Every replica, the leader included, *reports* the sessions that it has heard, a checksum of its
-state (the *digest*) and whether its disk is nearly full. The leader answers with an *echo*, which
+state (the *digest*) and the room on its disks. The leader answers with an *echo*, which
 renews the replica's *lease* to answer pings (`leases`). The leader also expires overdue sessions
 (`session_expiry`), and deletes (*reaps*) containers and TTL nodes.
 """
@@ -121,6 +121,7 @@ class SessionTracker:
     def tick(self, machine: StateMachine, now_ms: int) -> None:
         """Note the ages of recent writes; a leader also reaps znodes and expires sessions."""
         leadership, has_lease = self._leadership, self._lease.holds(now_ms)
+        self._disk_reserve.members = 1 + len(self._node.membership.others)
         if self._reaper.is_due(now_ms, has_lease=has_lease):
             wall_ms = self.leaders_time_ms(now_ms)
             self._reaper.tick(machine, wall_ms, now_ms, leads=leadership is not None)
@@ -149,6 +150,7 @@ class SessionTracker:
             digest=machine.digest,
             is_short=self._disk_reserve.is_short,
             idle_ms=idle_ms,
+            room_bytes=self._disk_reserve.room_bytes,
         )
 
     def echoed(self, echo: Echo, now_ms: int) -> None:
@@ -159,7 +161,7 @@ class SessionTracker:
         self._lease.echo(echo.sent_ms)
         # The leader of an older release sends no time.
         self._leader_ahead_ms = (echo.time_ms or self._wall_ms()) - now_ms
-        self._disk_reserve.told(is_ensemble_short=echo.is_short)
+        self._disk_reserve.told(is_ensemble_short=echo.is_short, room_bytes=echo.room_bytes)
         listed = self._unechoed.items()
         self._unechoed = {each: first_ms for each, first_ms in listed if first_ms > echo.sent_ms}
         if echo.differs_at:
@@ -226,6 +228,7 @@ class SessionTracker:
             differs_at=leadership.divergence.wrong.get(peer, 0),
             is_short=self._is_ensemble_short(leadership, since_ms),
             time_ms=self._wall_ms(),
+            room_bytes=self._quorum_room_bytes(leadership, since_ms),
         )
 
     def _compare(self, leadership: Leadership, peer: int, report: Report, now_ms: int) -> None:
@@ -264,6 +267,23 @@ class SessionTracker:
             else:
                 with_room.add(voter)
         return is_any_short and not checks.has_room(self._node.membership, with_room)
+
+    def _quorum_room_bytes(self, leadership: Leadership, since_ms: int) -> int:
+        """Return the most room that each voter of some replication quorum has; 0: unknown.
+
+        A voter that has fallen silent stores nothing, so its room does not count.
+        """
+        rooms = [
+            (self._disk_reserve.left_of(report.room_bytes, report.index), peer)
+            for peer, (at_ms, report) in leadership.reports.items()
+            if at_ms >= since_ms
+        ]
+        with_room: set[int] = set()
+        for room_bytes, peer in sorted(rooms, reverse=True):
+            with_room.add(peer)
+            if checks.has_room(self._node.membership, with_room):
+                return room_bytes
+        return min(rooms)[0] if rooms else 0
 
     def _expire(self, expiry: SessionExpiry, machine: StateMachine, now_ms: int) -> None:
         room = max(EXPIRED_AT_LEAST, EXPIRED_AT_ONCE - len(self._origin.pending))

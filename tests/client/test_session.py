@@ -137,7 +137,7 @@ def test_the_deadline_counts_from_the_latest_answered_request():
 def test_the_clock_runs_on_while_the_machine_sleeps():
     """Elsewhere it stands still, and a lock that another one has by now counts as held."""
     assert inspect.signature(client.connect).parameters["clock"].default is boottime
-    assert clock._BOOT == time.CLOCK_BOOTTIME
+    assert getattr(time, "CLOCK_BOOTTIME", 7) == clock.BOOT  # Linux's number
     assert 0 < boottime() <= boottime()
 
 

@@ -243,7 +243,7 @@ class Outbox:
                 self.outbox += item.parts
                 self.outbox_bytes += size
                 self.outbox_bytes_max += size
-                self.sent_count += 1
+                self.sent_count += int(size > 0)  # else it was dropped, and is built again later
             held.popleft()
         self.wake()
 

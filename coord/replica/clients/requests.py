@@ -52,7 +52,7 @@ from coord.replica.clients.outbox import CommandQueue, Transport, reply_of
 from coord.replica.clients.pending_reconfigs import PendingChanges
 from coord.replica.clients.refusal_log import RefusalLog
 from coord.replica.clients.session_endings import CAUGHT, Endings
-from coord.replica.disk_reserve import DiskReserve
+from coord.replica.disk_reserve import TOO_LONG, DiskReserve
 from coord.replica.driver_interface import ClientLimits
 from coord.replica.measurements import Latency, RequestCounts
 from coord.state.genesis import CONFIG_PATH
@@ -136,9 +136,9 @@ class Clients:
         self.refusal_log = refusals = RefusalLog(warn, clock)
         self.admission = Admission(limits, tick_ms, lease, origin, self.activity, refusals)
         self._unadmitted, self._crashed = self.admission.waiting, self.admission.crashes.waiting
-        self.back_pressure = BackPressure(limits, origin, watches, refusals)
+        self.back_pressure = BackPressure(limits, origin, watches, refusals, disk_reserve)
         self.memory = MemoryBudget(limits.memory_bytes_max, self.connections, watches, refusals)
-        self.long_requests = LongRequests(origin, refusals)
+        self.long_requests = LongRequests(origin, refusals, self.back_pressure.await_disk)
         self.commands = CommandQueue(self.back_pressure.sliced)
         self.pending_changes = PendingChanges()
         self.endings = Endings()
@@ -173,8 +173,7 @@ class Clients:
         connection.let_go()
         self.endings.closed(connection)
         self.admission.closed(connection, self.machine)
-        self.back_pressure.waiting.pop(connection, None)
-        self.back_pressure.await_sweep.discard(connection)
+        self.back_pressure.forget(connection)
         self.watches.drop(connection)
         self.long_requests.take_back(connection)
         self.barriers.forget(connection)
@@ -315,12 +314,7 @@ class Clients:
             return
         try:
             self.machine.check(opcode, frame)
-            if self.disk_reserve.is_refused and takes_room(opcode, frame):
-                self.refusal_log.count += 1
-                request.reply = encode_reply(xid, DISK_FULL_ZXID, QuotaExceeded.code)
-                connection.add(request)
-                if len(queue) == 1:
-                    self.drain(connection, self.machine.zxid)
+            if not self._disks_take(request, frame):
                 return
             if connection.is_local and wants_owner(opcode, frame):
                 self.admission.local.upgrade(connection)
@@ -341,6 +335,27 @@ class Clients:
         if self._audit is not None and opcode != INTRODUCE:
             request.audited = frame
         self.origin.add(encode_operation(connection.head, frame[4:]), request)
+
+    def _disks_take(self, request: InFlightRequest, frame: bytes) -> bool:
+        """Whether the disks have room for a checked write; else it is parked or refused."""
+        reserve, connection = self.disk_reserve, request.connection
+        must_wait = reserve.must_wait(len(frame), self.origin.pending_bytes)
+        is_too_long = reserve.is_too_long(len(frame), self.origin.pending_bytes)
+        is_tight = reserve.is_refused or must_wait or is_too_long
+        if not (is_tight and takes_room(request.opcode, frame)):
+            return True
+        if reserve.is_refused:
+            self.refusal_log.count += 1
+        elif must_wait:
+            self.back_pressure.park_for_disk(connection, frame)
+            return False
+        else:
+            self.refusal_log.say(connection.address, TOO_LONG)
+        request.reply = encode_reply(request.xid, DISK_FULL_ZXID, QuotaExceeded.code)
+        connection.add(request)
+        if len(connection.queue) == 1:
+            self.drain(connection, self.machine.zxid)
+        return False
 
     def _ask_leader(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
         """Begin a sync or a change of the ensemble; the connection's later requests wait for it."""
@@ -456,7 +471,7 @@ class Clients:
     def _begin_parked(self, connection: Connection) -> None:
         unsent_bytes, parked = connection.outbox_bytes, len(connection.parked)
         while connection.parked and self.back_pressure.may_begin(connection):
-            self._request(connection, connection.unpark())
+            self._request(connection, self.back_pressure.unpark(connection))
             if connection.ending:
                 connection.drop_parked()
             if connection.parking:
