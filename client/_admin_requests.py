@@ -1,5 +1,6 @@
-"""The requests that only coord's commands send: reconfiguration, log entries, backups, history."""
+"""The requests that only coord's commands send: members, log entries, backups, history, holders."""
 
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import takewhile
 from typing import Final
@@ -8,7 +9,14 @@ import attrs
 import trio
 
 from coord.client._pipeline import Pending
-from coord.client._requests.abilities import VISIT_FAILURES, ServerVisit, visit
+from coord.client._requests.abilities import (
+    ASK_ABILITIES,
+    VISIT_FAILURES,
+    WHEREABOUTS,
+    ServerVisit,
+    abilities_in,
+    visit,
+)
 from coord.client.client import Client
 from coord.client.errors import Away
 from coord.wire.errors import BadArguments, Unimplemented
@@ -24,6 +32,8 @@ from coord.wire.requests import (
     HistoryRequest,
     ReconfigRequest,
     SyncRequest,
+    WhereaboutsReply,
+    WhereaboutsRequest,
 )
 
 
@@ -49,6 +59,37 @@ async def log_entries(zk: Client, after: int, rehearsed_s: int = 0) -> EntriesRe
     requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
     reply: EntriesReply = await requests.read(OpCode.ENTRIES, EntriesRequest(after, rehearsed_s))
     return reply
+
+
+async def whereabouts(zk: Client, paths: Sequence[str]) -> dict[str, WhereaboutsReply]:
+    """Return where the owners of ephemeral znodes run, as far as the server knows and tells."""
+    loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    found: dict[str, WhereaboutsReply] = {}
+    left, able = [*paths], None
+    while left:
+        connection = await loop.room()
+        if connection is not able:  # another server may drop a client that sends this op code
+            connection.post(asked := Pending(OpCode.GET_DATA, ASK_ABILITIES))
+            await asked.settled()
+            if asked.error == 0 and WHEREABOUTS in abilities_in(asked.reply):
+                able = connection
+            elif not (asked.is_lost or asked.is_unsent):
+                break
+            continue
+        some, left = left[: connection.room], left[connection.room :]
+        sent = {
+            path: Pending(OpCode.WHEREABOUTS, WhereaboutsRequest(zk._full(path)))  # noqa: SLF001
+            for path in some
+        }
+        for each in sent.values():
+            connection.post(each)
+        for path, each in sent.items():
+            await each.settled()
+            if each.error == 0:
+                found[path] = each.decoded(None, str)
+            elif each.is_lost or each.is_unsent:
+                left.append(path)
+    return found
 
 
 async def kept_history(zk: Client, request: HistoryRequest) -> bytes | None:

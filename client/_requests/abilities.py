@@ -21,6 +21,8 @@ from coord.wire.numbers import ABILITIES_PATH, OpCode
 from coord.wire.requests import AuthRequest, CloseSessionRequest, GetDataReply, GetDataRequest
 
 ASK_ABILITIES: Final = GetDataRequest(ABILITIES_PATH, watch=False)
+WHEREABOUTS: Final = "whereabouts"
+"""The ability to take the op codes INTRODUCE and WHEREABOUTS."""
 VISIT_FAILURES: Final = (ConnectionBroken, *FAILURES)
 GOODBYE_SECONDS: Final = 1.0
 

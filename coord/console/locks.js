@@ -74,11 +74,17 @@ const HEADS = ["For", "Data", "Token", "Client", "Session", "Layout"];
 const code = (text) => (text ? el("span", { class: "path" }, text) : null);
 const named = (queue) => [el("a", { class: "path", href: link(queue.path) }, queue.path), " ", el("span", { class: "badge note" }, queue.what)];
 
+// The host and the process are the client's own words. The address is the servers', and outlasts the connection.
+const where = (each, told) => [
+  each.client || !each.address ? client(each, told) : [code(each.address), " ", el("span", { class: "note" }, "last seen")],
+  (each.host || each.pid) && [" ", el("p", { class: "note" }, [each.host, each.pid && `pid ${each.pid}`].filter(Boolean).join(", "))],
+];
+
 const cells = (each = {}, told) => [
   each.age_ms && [age(...each.age_ms), each.left_ms > 0 && el("p", { class: "note" }, `${duration(Math.max(1000, each.left_ms))} left`)],
   each.age_ms ? code(each.says) : el("span", { class: "note" }, "not readable"),
   each.token && el("span", { class: each.holds ? "path" : "path note", title: each.holds ? "The fencing token" : "The fencing token that it will have" }, each.token),
-  each.session ? client(each, told) : null,
+  each.session ? where(each, told) : null,
   code(each.session),
   each.library || null,
 ];

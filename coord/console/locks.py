@@ -12,6 +12,7 @@ from coord.console.sessions import Whereabouts, whereabouts
 from coord.console.tree import VisibleTree, text_of
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
+from coord.state.sessions import SessionTable
 
 QUEUES_MAX: Final = 50
 CONTENDERS_MAX: Final = 20
@@ -25,9 +26,14 @@ class LockView:
     """Builds the answer for one user."""
 
     def __init__(
-        self, tree: VisibleTree, reader: QueueReader, clients: Mapping[int, Whereabouts]
+        self,
+        tree: VisibleTree,
+        reader: QueueReader,
+        clients: Mapping[int, Whereabouts],
+        sessions: SessionTable,
     ) -> None:
         self._tree, self._reader, self._clients = tree, reader, clients
+        self._sessions = sessions
 
     def queues(self, census: Census, text: str, kind: str) -> Steps:
         """Sum up all queues, and describe the first that have this kind and this text in a path."""
@@ -98,6 +104,12 @@ class LockView:
             "contenders": shown,
         }
 
+    def _recorded(self, session: int) -> dict[str, str]:
+        """Return a session's last address, and the host and the process that its client names."""
+        if (known := self._sessions.whereabouts(session)) is None:
+            return {}
+        return {"address": known.address, "host": known.host, "pid": str(known.pid or "")}
+
     def _znode(
         self, queue: RecipeQueue, each: QueuedZnode, hold: QueueHolder | None
     ) -> dict[str, Any]:
@@ -125,6 +137,7 @@ class LockView:
         return {
             **named,
             **whereabouts(self._clients, stat.ephemeral_owner),
+            **self._recorded(stat.ephemeral_owner),
             "session": in_hex(stat.ephemeral_owner) if stat.ephemeral_owner else "",
             "token": str(stat.czxid) if has_token else None,  # JavaScript's numbers are too short
             "since": stat.ctime,

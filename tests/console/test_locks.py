@@ -8,7 +8,7 @@ from coord.console import contenders
 from coord.operations.machine import StateMachine
 from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
-from coord.wire.requests import CreateRequest, SetAclRequest
+from coord.wire.requests import CreateRequest, IntroduceRequest, SetAclRequest
 from tests.console.queues import HEX, READER, UUID, WRITER, QueueStage
 from tests.console.steps import ended
 from tests.console.visitors import BOBS
@@ -150,3 +150,11 @@ def test_a_lease_of_curator_is_held_unless_its_own_request_is_in_the_door(stage,
         if not is_same_session:
             stage.client = stage.ensemble.client(1)
     assert [holds for holds, *_age in stage.ages()] == [True, False]
+
+
+def test_a_holder_has_the_host_and_the_process_that_its_client_has_named(stage):
+    stage.client.send(OpCode.INTRODUCE, IntroduceRequest("<b>web", 7))
+    stage.ensemble.run(20)
+    stage.join()
+    [holder] = stage.queue()["contenders"]
+    assert (holder["host"], holder["pid"]) == ("<b>web", "7")

@@ -12,6 +12,7 @@ import trio
 
 from coord.client._pipeline import Pending
 from coord.client._requests.calls import ANSWERS, Calls
+from coord.client._requests.introduction import Introduction
 from coord.client._requests.sender import AnySender
 from coord.client._requests.steps import Steps
 from coord.client._requests.waiting import note_wait
@@ -307,6 +308,7 @@ class Queues:
         self.calls, self.nursery, self.janitor = calls, nursery, janitor
         self.sender: AnySender = calls.loop
         self.creates = Creates(calls)
+        self._introduction = Introduction(calls.loop)
         self._views: dict[tuple[Session, str, bool], QueueView] = {}
         self._joined: dict[str, float] = {}
         """When the client last joined each queue, if that was recently."""
@@ -322,6 +324,7 @@ class Queues:
         """Return a place that is about to join a queue. It must be given to the janitor later."""
         key = session, parent, sweeps
         if (view := self._views.get(key)) is None:
+            self._introduction.offer(session)
             view = self._views[key] = QueueView(self, session, parent, sweeps=sweeps)
         place = QueuePlace(view, marker, kind)
         view.places[place] = None

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from coord.cli.output import shown_time
 from coord.client import Answer, Batch, Client, NoAuth, NoNode, Znode
+from coord.client._admin_requests import whereabouts
 from coord.client.recipes._locking import go_strays, kazoo_lease
 from coord.client.recipes._locking.layouts import (
     Contender,
@@ -23,6 +24,7 @@ from coord.client.recipes._locking.order import holder_count
 from coord.client.recipes._locking.rivals import TERM
 from coord.console.semaphores import ENDINGS, PERMITS, SemaphorePlace, guesses, limit_in
 from coord.text.difference import visible
+from coord.wire.requests import WhereaboutsReply
 
 AT_ONCE: Final = 500
 SHOWN_MAX: Final = 60
@@ -42,6 +44,7 @@ class Party(NamedTuple):
     """False for the waiters of a semaphore or a lease, which get their token later."""
     until_ms: int | None = None
     """When a lease ends, unless it is renewed."""
+    whereabouts: WhereaboutsReply | None = None
 
     @property
     def token(self) -> int | None:
@@ -53,16 +56,36 @@ class Party(NamedTuple):
         """Its data, or else its session."""
         if self.znode is None:
             return "a client whose znode you may not read"
-        text = visible(self.znode.data.decode(errors="surrogateescape").strip()).replace("\t", " ")
-        if len(text) > SHOWN_MAX:
-            return f"{text[:SHOWN_MAX]}..."
+        text = _shown(self.znode.data.decode(errors="surrogateescape"))
         owner = self.znode.stat.ephemeral_owner % 2**64
         return text or (f"session {owner:#x}" if owner else "a client without a name")
+
+    @property
+    def where(self) -> str:
+        """Its host, process and address, as far as they are known."""
+        if (known := self.whereabouts) is None:
+            return ""
+        pid, address = known.pid and f"pid {known.pid}", known.address and f"from {known.address}"
+        is_named = self.name == f"{known.host}:{known.pid}"  # as `coord lock` names itself
+        parts = (address,) if is_named else (known.host, pid, address)
+        return ", ".join(_shown(each) for each in parts if each)
+
+    @property
+    def who(self) -> str:
+        """Its name, and where it runs."""
+        return f"{self.name} ({self.where})" if self.where else self.name
 
     def __str__(self) -> str:
         if self.znode is None:
             return self.name
-        return f"{self.name} (token {self.token}, joined {shown_time(self.znode.stat.ctime_ms)})"
+        facts = f"token {self.token}, joined {shown_time(self.znode.stat.ctime_ms)}"
+        return f"{self.name} ({', '.join(filter(None, (facts, self.where)))})"
+
+
+def _shown(text: str) -> str:
+    """Return a client's own words so that they fit into a line, and cannot steer a terminal."""
+    text = visible(text.strip()).replace("\t", " ")
+    return f"{text[:SHOWN_MAX]}..." if len(text) > SHOWN_MAX else text
 
 
 class Lock(NamedTuple):
@@ -106,6 +129,8 @@ class Survey:
         self._zk = zk
         self._names: dict[str, list[str]] = {}
         self._znodes: dict[str, Znode] = {}
+        self._whereabouts: dict[int, WhereaboutsReply] = {}
+        """By session."""
         self.forbidden: set[str] = set()
         """The znodes that this client may not read."""
 
@@ -141,7 +166,7 @@ class Survey:
         wanted += [path for parent in parents for path in self._named(parent, TERM)]
         wanted += [path for each in semaphores for path in self._permits(each)]
         wanted += [path for parent in parents for path in self._shield(parent)]
-        await self._fetch(Batch.get, wanted, self._znodes)
+        await self._read(wanted)
         locks = [*map(self._semaphore, semaphores)]
         locks += [self._lock(path, queues[path]) for path in parents if path not in taken]
         return sorted((each for each in locks if each.parties), key=lambda each: each.path)
@@ -151,8 +176,18 @@ class Survey:
         await self._fetch(Batch.get_children, [path], self._names)
         queue = self._queue(path)[:3]  # more than one, because the first may be leaving
         wanted = [*self._named(path, TERM), *(_child(path, each.name) for each in queue)]
-        await self._fetch(Batch.get, [*wanted, *self._shield(path)], self._znodes)
+        await self._read([*wanted, *self._shield(path)])
         return next(iter(self._lock(path, queue).holders), None)
+
+    async def _read(self, paths: list[str]) -> None:
+        """Read znodes, and where their owners run."""
+        await self._fetch(Batch.get, paths, self._znodes)
+        asked = {owner: path for path in paths if (owner := self._owner(path))}
+        for path, known in (await whereabouts(self._zk, [*asked.values()])).items():
+            self._whereabouts[self._owner(path)] = known
+
+    def _owner(self, path: str) -> int:
+        return self._znodes[path].stat.ephemeral_owner if path in self._znodes else 0
 
     async def _fetch(
         self, ask: Callable[[Batch, str], Answer[Any]], paths: Iterable[str], known: dict[str, Any]
@@ -185,19 +220,22 @@ class Survey:
         return [_child(parent, go_strays.SHIELD)] if matters else []
 
     def _failed(self, parent: str) -> set[str]:
-        def owner(name: str) -> int:
-            znode = self._znodes.get(_child(parent, name))
-            return 0 if znode is None else znode.stat.ephemeral_owner
-
         shield = self._znodes.get(_child(parent, go_strays.SHIELD))
         data = None if shield is None else shield.data
-        names = go_strays.failed_among(self._names.get(parent, ()), data, owner)
+        names = go_strays.failed_among(
+            self._names.get(parent, ()), data, lambda name: self._owner(_child(parent, name))
+        )
         return {_child(parent, name) for name in names}
 
     def _parties(self, paths: Iterable[str]) -> list[Party]:
         """Leave out the znodes that have gone since they were listed."""
         there = (path for path in paths if path in self._znodes or path in self.forbidden)
-        return [Party(path, self._znodes.get(path)) for path in there]
+        return [
+            Party(
+                path, self._znodes.get(path), whereabouts=self._whereabouts.get(self._owner(path))
+            )
+            for path in there
+        ]
 
     def _lock(self, path: str, queue: list[Contender]) -> Lock:
         found = {

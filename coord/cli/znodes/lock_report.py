@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
+import attrs
 import trio
 
 from coord.cli.output import shown_time, warn
@@ -143,7 +144,7 @@ def _rows(lock: Lock) -> Iterator[tuple[str, ...]]:
         else:
             state = "leads" if lock.kind == "election" else "reads" if party.reads else "holds"
         since = shown_time(party.znode.stat.ctime_ms) if party.znode else "-"
-        yield lock.path, kind, state, str(party.token or "-"), since, party.name
+        yield lock.path, kind, state, str(party.token or "-"), since, party.who
     if not lock.parties:
         state = "no leader" if lock.kind == "election" else "free"
         yield lock.path, kind or "-", state, "-", "-", "-"
@@ -166,6 +167,8 @@ def _party_record(party: Party) -> dict[str, Any]:
         data, stat = party.znode
         session = f"{stat.ephemeral_owner % 2**64:#x}" if stat.ephemeral_owner else None
         record |= {**data_record(data), "session": session, "since_ms": stat.ctime_ms}
+    if party.whereabouts is not None:
+        record |= {key: value for key, value in attrs.asdict(party.whereabouts).items() if value}
     if party.until_ms is not None:
         record |= {"until_ms": party.until_ms, "expired": _has_expired(party)}
     return record

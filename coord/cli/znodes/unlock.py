@@ -77,7 +77,7 @@ def _choose(path: str, holders: list[_Holder], token: int | None) -> _Holder:
 
 def _line(lock: Lock, holder: list[Party]) -> str:
     if not lock.holders:
-        return f"{lock.path} is blocked by a Go client whose Lock has failed: {holder[-1].name}"
+        return f"{lock.path} is blocked by a Go client whose Lock has failed: {holder[-1].who}"
     return f"the {lock.kind} {lock.path} is held by {holder[-1]}"
 
 

@@ -1,6 +1,7 @@
 """What `coord locks` prints, once and with --watch."""
 
 import json
+import os
 
 import pytest
 import trio
@@ -18,7 +19,7 @@ async def test_the_table_has_a_row_for_each_holder(servers, capfd):
         await report("/", as_json=False).show(zk)
     heading, row = (line.split() for line in capfd.readouterr().out.splitlines())
     assert heading == ["PATH", "KIND", "STATE", "TOKEN", "SINCE", "WHO"]
-    assert row[:4] + row[-2:] == ["/web", "election", "leads", str(term.token), "UTC", "web-1"]
+    assert row[:4] + row[6:8] == ["/web", "election", "leads", str(term.token), "UTC", "web-1"]
 
 
 async def test_a_path_without_holders_is_no_error(servers, capfd):
@@ -69,3 +70,17 @@ async def test_watch_shows_what_changed_while_it_was_cut_off(servers, autojump_c
         nursery.cancel_scope.cancel()
     last = capfd.readouterr().out.splitlines()[-1]
     assert last.split()[:4] == ["/web", "election", "no", "leader"]
+
+
+async def test_a_holder_without_data_is_shown_with_its_host_as_plain_text(
+    servers, autojump_clock, capfd, monkeypatch
+):
+    monkeypatch.setattr("socket.gethostname", lambda: "web\x1b[2J\n1")
+    async with servers.connect() as zk, zk.lock("/job"):
+        await report("/", as_json=False).show(zk)
+        await report("/", as_json=True).show(zk)
+    _, row, *rest = capfd.readouterr().out.splitlines()
+    [holder] = json.loads("".join(rest))[0]["holders"]
+    assert (holder["host"], holder["pid"]) == ("web\x1b[2J\n1", os.getpid())
+    assert row.endswith(f"1, pid {os.getpid()}, from {holder['address']})")
+    assert row.isprintable()

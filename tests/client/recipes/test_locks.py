@@ -81,6 +81,7 @@ async def test_a_try_reads_first_and_writes_nothing_if_the_lock_is_held(
     fake, zk, other, hold, attempt
 ):
     async with hold(other):
+        await until_quiet()  # the holder introduces itself
         zxid = fake.tree.zxid
         assert await is_taken(attempt(zk))
         assert fake.tree.zxid == zxid

@@ -1,8 +1,10 @@
 """The console of real replicas in a real browser. One browser and one ensemble serve most tests."""
 
 import json
+import os
 import re
 import shutil
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
@@ -231,7 +233,11 @@ def test_each_recipe_is_shown_as_what_it_is(  # noqa: PLR0913
             for _state, age, _data, _token, client, session, layout in rows:
                 assert re.fullmatch(r"\d+ (s|min)", age)
                 address = address_of(ensemble, replica, int(session, 16))
-                assert (client, layout.lower()) == (f"{address} at replica {replica}", library)
+                told = f" {socket.gethostname()}, pid {os.getpid()}" if library == "coord" else ""
+                assert (client, layout.lower()) == (
+                    f"{address} at replica {replica}{told}",
+                    library,
+                )
 
     with queues(ensemble.hosts_of([replica])) as join:
         for count, name in enumerate(("first", "second", "third"), 1):

@@ -126,6 +126,7 @@ async def test_an_upgrade_behind_a_waiting_writer_is_refused_as_a_deadlock(
 async def test_an_upgrade_that_is_tried_would_block_beside_readers(fake, zk, other):
     async with zk.read_lock("/x") as reading:
         async with other.read_lock("/x"):
+            await until_quiet()  # the holders introduce themselves
             zxid = fake.tree.zxid
             assert await is_taken(reading.upgrade(wait=False))
             assert fake.tree.zxid == zxid

@@ -1,0 +1,44 @@
+"""A session that takes a lock tells coord's servers its host and process, once."""
+
+import os
+import socket
+
+import trio
+
+from coord.client._admin_requests import whereabouts
+from coord.wire.numbers import OpCode
+from tests.client.conftest import at_real_servers
+from tests.client.waiting import until_quiet
+from tests.support.servers import ZooKeeperEnsemble
+
+
+async def test_only_the_first_lock_of_a_session_introduces_it(fake, zk):
+    await zk.create("/x")
+    assert fake.requests[OpCode.INTRODUCE] == 0
+    for _ in range(3):
+        async with zk.lock("/x"):
+            await until_quiet()
+    assert fake.requests[OpCode.INTRODUCE] == 1
+
+
+async def test_an_introduction_without_a_reply_is_repeated_with_the_next_lock(fake, zk):
+    fake.drop_reply(OpCode.INTRODUCE)
+    for _ in range(3):
+        async with zk.lock("/x"):
+            await trio.sleep(1)
+    assert fake.requests[OpCode.INTRODUCE] == 2
+
+
+@at_real_servers
+async def test_coord_knows_the_process_of_a_holder_and_zookeeper_is_not_told(
+    fake, zk, other, real_server
+):
+    detached = zk.session.detached
+    async with zk.lock("/x", layout="kazoo"):
+        await zk.sync()
+        [name] = await other.get_children("/x", sync=True)
+        known = await whereabouts(other, [f"/x/{name}", "/missing"])
+    told = [(each.host, each.pid) for each in known.values()]
+    is_zookeeper = isinstance(real_server, ZooKeeperEnsemble)
+    assert told == ([] if is_zookeeper else [(socket.gethostname(), os.getpid())])
+    assert not detached.is_set()
