@@ -22,6 +22,11 @@ ROOM_MIN: Final = 5
 """With room for fewer requests, ours could make a lock's own requests wait."""
 
 
+def this_process() -> IntroduceRequest:
+    """Return what the client tells."""
+    return IntroduceRequest(socket.gethostname().encode(errors="replace").decode(), os.getpid())
+
+
 class Introduction:
     """Asks each connection's server whether it can be told, until the session has told one."""
 
@@ -43,9 +48,7 @@ class Introduction:
     def _tell(self, session: Session, abilities: Reply) -> None:
         connection = self._loop.live  # the one that has answered, unless the client is closing
         if connection and not abilities.error and WHEREABOUTS in abilities_in(abilities):
-            host = socket.gethostname().encode(errors="replace").decode()
-            request = IntroduceRequest(host, os.getpid())
-            connection.post(Pending(OpCode.INTRODUCE, request, partial(self._note, session)))
+            connection.post(Pending(OpCode.INTRODUCE, this_process(), partial(self._note, session)))
 
     def _note(self, session: Session, reply: Reply) -> None:
         if not reply.error:

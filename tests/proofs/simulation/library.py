@@ -20,12 +20,14 @@ import trio
 from coord.client import Client
 from coord.client._flavours import bridge
 from coord.client._flavours.mailbox import Mailbox
+from coord.client._requests import introduction
 from coord.client.testing.chance import decided_by
 from coord.client.testing.connections import ClientStream
 from coord.consensus.log import EntryKind, LogEntry
 from coord.consensus.settings import Limits
 from coord.operations import recent_changes
 from coord.storage import snapshots
+from coord.wire.requests import IntroduceRequest
 from tests.proofs.simulation import crashing, programs
 from tests.proofs.simulation.clock import MS
 from tests.proofs.simulation.device import Devices
@@ -284,6 +286,7 @@ class LibraryRun(Run):
             patch.setattr(os, "urandom", random.Random(f"urandom {seed}").randbytes)
             # Seconds pass as milliseconds: a new disk numbers its first start by the time of day.
             patch.setattr(time, "time", lambda: 1_700_000_000 + world.timeline.now / MS)
+            patch.setattr(introduction, "this_process", lambda: IntroduceRequest("host", 1))
             patch.setattr(snapshots, "CHUNK_BYTES", 600)
             patch.setattr(recent_changes, "REPLY_BYTES", 1)  # replies end within transactions
             patch.setattr(logging.root.manager, "disable", logging.WARNING)
