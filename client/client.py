@@ -565,12 +565,12 @@ class Client(Operations):
         return StoredFence(self, path)
 
     async def describe_lock(self, path: str, *, layout: LayoutName = "coord") -> LockDescription:
-        """Return the holders and the waiters of the lock or election at `path`, in queue order.
+        """Return the holders and the waiters of a lock, election, semaphore or lease, in order.
 
             lock = await zk.describe_lock("/locks/nightly")
             print([(each.data, each.age_seconds()) for each in lock.holders])
 
-        layout: as for `lock`.
+        layout: as for `lock`. A client that waits for a lease has no znode, and is not listed.
         """
         return await describe(self._queue(path, layout_of(SEEN, layout, "lock"), b"", None), path)
 

@@ -127,7 +127,8 @@ class Barrier:
             await once_permitted(self._calls.sync)
             while True:
                 waiter.lower_flag()
-                if await self._calls.exists(self._full, watch=True) is None:
+                # Unlike `exists`, this raises NoAuth on every server that would withhold the event.
+                if await self._calls.find(self._full, watch=True) is None:
                     return
                 if not wait:
                     raise WouldBlock(

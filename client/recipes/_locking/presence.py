@@ -14,7 +14,7 @@ from coord.client.znodes import read_stat
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode
 from coord.wire.numbers import EventType, OpCode, WatcherType
-from coord.wire.requests import ExistsRequest
+from coord.wire.requests import ExistsRequest, GetDataRequest
 
 
 class Presence:
@@ -32,11 +32,18 @@ class Presence:
         """Called with a path that is gone, or with "" on going blind. It must not wait."""
 
     def questions(
-        self, watches: WatchRegistry, paths: Iterable[str], token: int | None = None
+        self,
+        watches: WatchRegistry,
+        paths: Iterable[str],
+        token: int | None = None,
+        *,
+        are_own: bool = True,
     ) -> list[Pending]:
         """Return the requests that watch those paths that need it. Send them with `read_all`.
 
         token: a znode that was created after this zxid is another client's, and counts as gone.
+        are_own: if not, getData sets the watches, and raises NoAuth for an unreadable znode. Some
+            releases of ZooKeeper 3.8 answer `exists` there, and then withhold the event.
         """
         self.is_blind, self._watches = False, watches
         questions = []
@@ -47,8 +54,11 @@ class Presence:
                 self._waiters[path] = watches.wait_for(path, WatcherType.DATA)
                 self._waiters[path].then = partial(self._on_event, path)
             self._watched.add(path)
-            request = ExistsRequest(path, watches.arms(path, WatcherType.DATA))
-            questions.append(Pending(OpCode.EXISTS, request, partial(self._on_reply, path, token)))
+            watch, then = watches.arms(path, WatcherType.DATA), partial(self._on_reply, path, token)
+            if are_own:
+                questions.append(Pending(OpCode.EXISTS, ExistsRequest(path, watch), then))
+            else:
+                questions.append(Pending(OpCode.GET_DATA, GetDataRequest(path, watch), then))
         return questions
 
     def go_blind(self) -> None:

@@ -21,7 +21,7 @@ _PERMITS: dict[LayoutName, tuple[str, str]] = {
 }
 """The child under which a library keeps its permits, and their names. A lock may be there too."""
 
-_TERM = re.compile("term-[0-9a-f]{32}")
+TERM = re.compile("term-[0-9a-f]{32}")
 
 
 def refusal(calls: Calls, path: str, rival: str, wanted: str) -> ValueError:
@@ -33,7 +33,7 @@ def refusal(calls: Calls, path: str, rival: str, wanted: str) -> ValueError:
 
 
 async def semaphore_at(
-    calls: Calls, path: str, names: Collection[str], session: Session, but: str = ""
+    calls: Calls, path: str, names: Collection[str], session: Session | None, but: str = ""
 ) -> LayoutName | None:
     """Return the library whose semaphore has a holder among the children of `path`, if any."""
     for library, (child, pattern) in _PERMITS.items():
@@ -49,7 +49,7 @@ async def semaphore_at(
 
 async def has_lease(calls: Calls, path: str, names: Collection[str], own: Place) -> bool:
     """Whether the lease at `path` was running, by the servers' clock, when `own` was created."""
-    terms = [name for name in names if _TERM.fullmatch(name)]
+    terms = [name for name in names if TERM.fullmatch(name)]
     if not terms and kazoo_lease.NAME not in names:
         return False
     stat = await calls.exists(own.path, session=own.session)
