@@ -8,6 +8,7 @@ import socket
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from threading import get_ident, main_thread
 from typing import NoReturn
 
 import trio
@@ -16,7 +17,7 @@ import trio
 class Mailbox:
     """Calls that a loop runs in their order. Any thread, or a signal handler, may add one."""
 
-    __slots__ = ("__weakref__", "_calls", "_is_woken", "_schedule")
+    __slots__ = ("__weakref__", "_calls", "_is_woken", "_schedule", "_wakers")
 
     def __init__(self, schedule: Callable[[Callable[[], None]], object]) -> None:
         """`schedule` wakes the loop, and has it call a function."""
@@ -24,13 +25,17 @@ class Mailbox:
         self._calls: deque[tuple[Callable[..., object], tuple[object, ...]]] = deque()
         self._is_woken = False
         """Whether the loop is certain to look at the calls again."""
+        self._wakers: list[int] = []
+        """The threads that have set `_is_woken`, and may not yet have woken the loop."""
 
     def put(self, function: Callable[..., object], *arguments: object) -> None:
         """Have the loop call a function soon. Raises what `schedule` raises."""
         self._calls.append((function, arguments))
-        if self._is_woken:
+        if self._is_woken and not (self._wakers and self._may_be_stuck()):
             return
+        waker = get_ident()
         try:
+            self._wakers.append(waker)
             self._is_woken = True
             self._schedule(self._run)
         except BaseException:
@@ -39,12 +44,28 @@ class Mailbox:
             with suppress(RuntimeError):  # the loop has ended
                 self._schedule(self._run)
             raise
+        finally:
+            if waker in self._wakers:
+                self._wakers.remove(waker)
+
+    def move(self, schedule: Callable[[Callable[[], None]], object]) -> None:
+        """Have another loop take over, because the first one has failed."""
+        self._schedule = schedule
+        schedule(self._run)
+
+    def _may_be_stuck(self) -> bool:
+        """Whether a signal handler or a finalizer may delay the wake-up, and wait for this call."""
+        return get_ident() in self._wakers or main_thread().ident in self._wakers
 
     def _run(self) -> None:
         self._is_woken = False
-        for _ in range(len(self._calls)):
-            function, arguments = self._calls.popleft()
-            function(*arguments)
+        try:
+            for _ in range(len(self._calls)):
+                function, arguments = self._calls.popleft()
+                function(*arguments)
+        except BaseException:
+            self._schedule(self._run)  # for the rest: asyncio goes on, even after Ctrl-C
+            raise
 
 
 class Bell:

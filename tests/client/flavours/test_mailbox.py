@@ -72,3 +72,28 @@ async def test_bytes_that_came_before_a_call_are_read_before_it(nursery):
         await wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
     assert order == [b"event", "call"] * 20
+
+
+def test_a_signal_handler_does_not_count_on_the_wake_up_that_it_interrupts():
+    def wake(run):
+        if not tries:
+            tries.append(run)
+            (waited_for := threading.Thread(target=mailbox.put, args=(called.append, 1))).start()
+            waited_for.join()
+            assert called == [0, 1]
+        run()
+
+    tries, called = [], []
+    mailbox = Mailbox(wake)
+    mailbox.put(called.append, 0)
+
+
+def test_the_calls_behind_one_that_raises_still_run():
+    wake_ups, called = [], []
+    mailbox = Mailbox(wake_ups.append)
+    mailbox.put(sys.exit)
+    mailbox.put(called.append, "behind")
+    with pytest.raises(SystemExit):
+        wake_ups.pop()()
+    wake_ups.pop()()
+    assert called == ["behind"]
