@@ -1,20 +1,33 @@
-"""Starts the client's own tasks out of the reach of Ctrl-C.
+"""Starts the client's own tasks out of the reach of Ctrl-C, and reports their errors.
 
 Trio raises KeyboardInterrupt in whichever task is running. In a background task of the client, that
 would end the connection before the program has released its locks. While a task from here runs,
 Trio raises the interrupt in the main task instead.
 
 Ctrl-C must be able to end an endless loop in the user's code. So a task that runs a callback is
-started plainly, and `run_users_code` lifts the protection. Instruments, clocks and `open_stream`
-are part of the connection, and stay protected.
+started unprotected, and `run_users_code` lifts the protection. Instruments, clocks and
+`open_stream` are part of the connection, and stay protected.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from typing import TypeVarTuple
 
 import trio
 
 Arguments = TypeVarTuple("Arguments")
+
+_supervisors: dict[trio.Nursery, Callable[[BaseException], object]] = {}
+
+
+@contextmanager
+def supervised(nursery: trio.Nursery, tell: Callable[[BaseException], object]) -> Iterator[None]:
+    """Call `tell` with the error of a task from here, before that error cancels the nursery."""
+    _supervisors[nursery] = tell
+    try:
+        yield
+    finally:
+        del _supervisors[nursery]
 
 
 def spawn(
@@ -23,11 +36,42 @@ def spawn(
     *arguments: *Arguments,
 ) -> None:
     """Like `nursery.start_soon`, for a task that Ctrl-C does not interrupt."""
-    nursery.start_soon(_protected, function, arguments, name=function)
+    nursery.start_soon(_protected, nursery, function, arguments, name=function)
+
+
+def spawn_unprotected(
+    nursery: trio.Nursery,
+    function: Callable[[*Arguments], Awaitable[object]],
+    *arguments: *Arguments,
+) -> None:
+    """Like `spawn`, for a task that runs a callback of the program."""
+    nursery.start_soon(_reported, nursery, function, arguments, name=function)
 
 
 @trio.lowlevel.enable_ki_protection
 async def _protected(
-    function: Callable[..., Awaitable[object]], arguments: tuple[object, ...]
+    nursery: trio.Nursery, function: Callable[..., Awaitable[object]], arguments: tuple[object, ...]
 ) -> None:
-    await function(*arguments)
+    await _reported(nursery, function, arguments)
+
+
+async def _reported(
+    nursery: trio.Nursery, function: Callable[..., Awaitable[object]], arguments: tuple[object, ...]
+) -> None:
+    try:
+        await function(*arguments)
+    except (trio.Cancelled, GeneratorExit):
+        raise
+    except BaseException as error:
+        tell = _supervisors.get(nursery)
+        if tell is not None and (cause := without(error, trio.Cancelled)) is not None:
+            tell(cause)
+        raise
+
+
+def without(error: BaseException, *kinds: type[BaseException]) -> BaseException | None:
+    """Return an error, or the rest of a group, without the errors of these kinds."""
+    rest: BaseException | None = BaseExceptionGroup("", [error]).split(kinds)[1]
+    while isinstance(rest, BaseExceptionGroup) and len(rest.exceptions) == 1:
+        rest = rest.exceptions[0]
+    return rest

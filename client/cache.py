@@ -10,7 +10,7 @@ from coord.client._mirror.feed import Feed
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit
 from coord.client._spawning import spawn
-from coord.client.errors import CLOSED, ClientClosed, WouldBlock
+from coord.client.errors import ClientClosed, WouldBlock
 from coord.client.watches import Iteration
 from coord.client.znodes import Tree, Znode
 from coord.jute import EncodeError
@@ -156,6 +156,8 @@ class Cache(Mapping[str, Znode]):
             await self._next_update()
 
     async def _next_update(self) -> None:
+        if self.failure is not None:
+            raise self.failure.with_traceback(None)
         if self._has_ended:
             raise ClientClosed(
                 "this cache gets no more updates, because its `with` block has ended: wait for"
@@ -181,8 +183,9 @@ class Cache(Mapping[str, Znode]):
             self.failure = error
         finally:
             if not scope.cancel_called:
-                self.failure = self.failure or ClientClosed(CLOSED)
+                self.failure = self.failure or self._calls.loop.closed()
                 body.cancel()
+                self._end()
             self._feed.leave()
 
 

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, ExitStack
 from functools import partial
 from os import PathLike
 from typing import TYPE_CHECKING, TypeVar, Unpack, get_args
@@ -27,14 +27,14 @@ from coord.client._requests.calls import Calls
 from coord.client._requests.session_loop import SessionLoop
 from coord.client._requests.waiting import seconds_to_wait, waiting_for, with_wait_limit
 from coord.client._server_list_watch import follow
-from coord.client._spawning import spawn
+from coord.client._spawning import spawn, supervised, without
 from coord.client.cache import Cache, open_cache
 from coord.client.changes import ChangeStream
 from coord.client.config import ClientConfig, OpenStream, Overrides, encrypted
 from coord.client.config_watch import ConfigOptions, ConfigWatch
 from coord.client.connection import PendingRequest
 from coord.client.conversion import JSON, Codec
-from coord.client.errors import Away
+from coord.client.errors import Away, ClientClosed, Ended, LockLost, SessionChanged
 from coord.client.events import Event, Events, FilledEvents, Resynced
 from coord.client.instruments import ClientStanding, Instrument, Instruments, State
 from coord.client.operations import Operations
@@ -173,7 +173,7 @@ class Client(Operations):
         """
         loop, state = self._calls.loop, self.state
         reasons = {State.AWAY: loop.servers.why, State.EXPIRED: loop.servers.why}
-        reasons[State.CLOSED] = "the block of connect() has ended"
+        reasons[State.CLOSED] = loop.why_aborted or "the block of connect() has ended"
         return ClientStanding(state, trio.current_time() - loop.since, reasons.get(state, ""))
 
     def pending(self) -> list[PendingRequest]:
@@ -879,7 +879,7 @@ async def running(
             # `start` returns at once. If it were cancelled, the client's shielded tasks would never
             # move to this nursery.
             with trio.CancelScope(shield=True):
-                background = await nursery.start(_background, loop)
+                background = await nursery.start(_background, loop, nursery.cancel_scope)
             janitor = Janitor(calls, background)
             if session is not None and loop.session is not None:
                 spawn(background, janitor.inherit, loop.session, session.timeout)
@@ -895,27 +895,34 @@ async def running(
                 background.cancel_scope.cancel()
     except BaseExceptionGroup as group:
         if not is_made_of(group, error):
-            error = _only(group)
+            # After an abort, the body's errors of these kinds only hide the cause.
+            effects = (ClientClosed, Ended, LockLost, SessionChanged) if loop.why_aborted else ()
+            error = without(group, *effects) or without(group)
     if error is not None:
         raise error  # as the body raised it, without the nursery's group
 
 
-def _only(error: BaseException) -> BaseException:
-    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
-        error = error.exceptions[0]
-    return error
-
-
 async def _background(
-    loop: SessionLoop, task_status: trio.TaskStatus[trio.Nursery] = trio.TASK_STATUS_IGNORED
+    loop: SessionLoop,
+    body: trio.CancelScope,
+    task_status: trio.TaskStatus[trio.Nursery] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run the tasks of a client, until `connect` cancels them at the very end.
 
     The tasks are shielded, so that a cancelled program still has a connection on which to release
     its locks and close the session. `close_timeout` limits that cleanup.
+
+    An error of any task ends them all. The holders hear of it first, because the end of the body
+    cannot be awaited: a thread goes on until it is told, and `shared()` has no body.
     """
-    with trio.CancelScope(shield=True), PROCESS.registered(loop):
+
+    def abort(error: BaseException) -> None:
+        body.cancel()
+        loop.abort(error)
+
+    with trio.CancelScope(shield=True), PROCESS.registered(loop), ExitStack() as stack:
         async with trio.open_nursery() as nursery:
+            stack.enter_context(supervised(nursery, abort))
             loop.nursery = nursery
             spawn(nursery, loop.run)
             task_status.started(nursery)

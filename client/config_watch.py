@@ -26,7 +26,7 @@ from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit
 from coord.client._spawning import spawn
 from coord.client.conversion import BadData, Codec
-from coord.client.errors import CLOSED, FORKED, Away, ClientClosed, ForeignUse, WouldBlock
+from coord.client.errors import FORKED, Away, ClientClosed, ForeignUse, WouldBlock
 from coord.client.instruments import State
 from coord.client.releases import Release, Releases, files_of, release_of
 from coord.client.watches import Iteration, Watch
@@ -196,7 +196,7 @@ class ConfigReader:
                     tasks.cancel_scope.cancel()
         finally:
             if not self.has_ended:
-                self.failure = ClientClosed(CLOSED)
+                self.failure = self._calls.loop.closed()
             self.stop()
 
     async def _follow(self) -> None:
@@ -403,12 +403,14 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         """The latest valid configuration. Reading it takes no request and no lock.
 
         Read it once for each piece of work: the next read may give the next release. Before the
-        first valid one it raises NotReady, or the servers' error, such as NoAuth.
+        first valid one it raises NotReady, or the servers' error, such as NoAuth. After an error
+        has ended the client, it raises ClientClosed.
         """
         reader = self._reader
         valid, refused, failure = reader.valid, reader.refused, reader.failure
         if self._calls.loop.is_forked:
             raise ForeignUse(FORKED)
+        self._calls.loop.refuse_if_aborted()
         if valid is not None:
             value: Settings = valid.value
             return value
@@ -486,6 +488,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         while reader.number == self._seen and not reader.has_ended:
             await reader.news.wait()
         self._seen = reader.number
+        self._calls.loop.refuse_if_aborted()
         if reader.failure is not None:
             raise reader.failure.with_traceback(None)
         return reader.refused or self.current

@@ -157,6 +157,9 @@ class Instruments(list[Instrument]):
                     each,
                 )
                 self.remove(each)
+            except SystemExit:
+                self.remove(each)  # else it would interrupt the cleanup, too
+                raise
 
 
 class LogInstrument(Instrument):

@@ -1,6 +1,6 @@
 """The *shared client*: one client for a whole process and its settings, without a `with` block.
 
-It connects at its first use, and again after a fork.
+It connects at its first use, and again after a fork or after an error has ended it.
 """
 
 import threading
@@ -10,7 +10,6 @@ from contextvars import Context
 from functools import partial, wraps
 from typing import Any, Self, Unpack, get_origin, get_type_hints
 
-import trio
 from outcome import Value
 
 from coord.client import Away, Client, ClientConfig, connect
@@ -21,6 +20,7 @@ from coord.client._flavours.thread_calls import ThreadBlock, seconds_left
 from coord.client._network.dev_addresses import config_of
 from coord.client._process import exit_and_fork
 from coord.client._process.exit_and_fork import FORGETTERS, notice_fork
+from coord.client._spawning import spawn
 from coord.client.client import running
 from coord.client.config import Overrides
 from coord.client.threads import THREADS
@@ -93,6 +93,8 @@ class Sharing:
     def forget(self) -> None:
         """Start without a connection. A fork calls this: the connection belongs to the parent."""
         self._opening = threading.Lock()
+        self._openers: set[int] = set()
+        """The threads that have or want that lock."""
         self._opened: tuple[ThreadBlock, Client] | None = None
 
     __repr__ = object.__repr__  # a proxy's repr would connect
@@ -104,9 +106,22 @@ class Sharing:
     @property
     def _target(self) -> Client:
         notice_fork()
-        return (self._opened or self._open())[1]
+        return (self._working() or self._open())[1]
+
+    def _working(self) -> tuple[ThreadBlock, Client] | None:
+        opened = self._opened
+        return None if opened is None or opened[1]._calls.loop.has_failed else opened  # noqa: SLF001
 
     def _open(self) -> tuple[ThreadBlock, Client]:
+        if (me := threading.get_ident()) in self._openers:
+            return self._replace()  # a signal handler must not wait for itself
+        try:
+            self._openers.add(me)
+            return self._open_in_turn()
+        finally:
+            self._openers.discard(me)
+
+    def _open_in_turn(self) -> tuple[ThreadBlock, Client]:
         left = seconds_left()
         if not self._opening.acquire(timeout=-1 if left is None else left):
             raise TimeoutError(
@@ -114,20 +129,31 @@ class Sharing:
                 f" {self._config.hosts}: check that the servers run"
             )
         try:
-            if (opened := self._opened) is None:
-                block = ThreadBlock(trio_thread(), THREADS, self._connect)
-                # The client's tasks outlive the caller, so they get an empty context.
-                self._opened = opened = block, block.open(context=Context())
-            return opened
+            return self._replace()
         finally:
             self._opening.release()
+
+    def _replace(self) -> tuple[ThreadBlock, Client]:
+        """Connect, unless there is a working client. A signal handler may do so meanwhile."""
+        old = self._opened
+        if (working := self._working()) is not None:
+            return working
+        if old is not None:
+            old[0].body.end(Value(None))
+        block = ThreadBlock(trio_thread(), THREADS, self._connect)
+        # The client's tasks outlive the caller, so they get an empty context.
+        new = block, block.open(context=Context())
+        self._opened = opened = new if self._opened is old else self._opened or new
+        if opened is not new:
+            block.leave(None, None)
+        return opened
 
     def _connect(self) -> AbstractAsyncContextManager[Client]:
         return connect(self._config)
 
     def close(self) -> None:
         """Close the session, unless it holds a lock or leadership."""
-        if (opened := self._opened) is not None:
+        if (opened := self._working()) is not None:
             block, client = opened
             with suppress(Away):  # only read-only servers were found
                 if client.session.holds:
@@ -141,16 +167,11 @@ class EarlySharing(Sharing):
     @asynccontextmanager
     async def _connect(self) -> AsyncIterator[Client]:
         async def await_connection() -> None:
-            try:
+            with suppress(Exception):  # the requests that wait raise it; the next use tries again
                 await zk._calls.loop.connected()  # noqa: SLF001
-            except Exception:  # noqa: BLE001  (the requests that wait raise it)
-                while self._opened is None:  # noqa: ASYNC110  (another thread is about to set it)
-                    await trio.sleep(0.01)
-                (scope, _), self._opened = self._opened, None  # the next use tries again
-                scope.body.end(Value(None))
 
         async with running(self._config) as zk:
-            zk._nursery.start_soon(await_connection)  # noqa: SLF001
+            spawn(zk._nursery, await_connection)  # noqa: SLF001
             yield zk
 
 

@@ -13,6 +13,7 @@ task. A *body* is the program's code inside a `with` block, or a callback; it ru
 5. A caller may wake long after it got a hold, for example if its event loop is busy. If the hold is
    lost by then, the body does not begin. A body whose event loop was closed counts as ended.
 6. A forked child starts its own Trio thread at first use. It cannot use the parent's objects.
+7. If the Trio thread fails, every errand ends with an error: see `thread_start`.
 """
 
 import select
@@ -105,6 +106,13 @@ class TrioThread:
         """Call this in that thread."""
         self._mailbox, self._nursery = mailbox, nursery
         self._ident, self._process = get_ident(), getpid()
+        self.unfinished: set[Errand] = set()
+        self.has_failed = False
+
+    def fail_errands(self, reason: str) -> None:
+        """End all calls and blocks that have begun, without Trio."""
+        for errand in list(self.unfinished):
+            errand.fail(reason)
 
     @staticmethod
     def begin() -> "TrioThread":
@@ -204,27 +212,32 @@ def loss_in(value: Any, thread: TrioThread) -> LockLost | None:
     return None
 
 
-_beginning = threading.Lock()
+_beginning = threading.RLock()  # a signal handler may call the client while the thread starts
 _thread: TrioThread | None = None
 
 
 def trio_thread() -> TrioThread:
     """Return the Trio thread of this process; start it if needed."""
     notice_fork()
-    return _thread or _begin_once()
+    return _working() or _begin_once()
+
+
+def _working() -> TrioThread | None:
+    thread = _thread
+    return None if thread is None or thread.has_failed else thread
 
 
 def _begin_once() -> TrioThread:
-    """Start the thread. Inside `trio_thread`, mypyc would assume that `_thread` is still None."""
     global _thread
     with _beginning:
-        thread = _thread = _thread or TrioThread.begin()
+        begun = _working() or TrioThread.begin()
+        thread = _thread = _working() or begun  # that handler may have started one meanwhile
     return thread
 
 
 def _forget() -> None:
     global _thread, _beginning
-    _thread, _beginning = None, threading.Lock()
+    _thread, _beginning = None, threading.RLock()
 
 
 FORGETTERS.append(_forget)
@@ -361,11 +374,11 @@ class Visit:
     """A callback of the program, sent from the Trio thread to the waiting caller to run there."""
 
     def __init__(self, run: Callable[[], Any], body: Body) -> None:
-        self.run, self._body = run, body
+        self.run, self.body = run, body
 
     def refuse(self) -> None:
         """Skip the callback, because the caller has given up."""
-        self._body.end(Error(Abandoned()))
+        self.body.end(Error(Abandoned()))
 
 
 class Errand:
@@ -386,13 +399,27 @@ class Errand:
         self._scope: trio.CancelScope | None = None
         self._is_cancelled = False
         self._visit: Visit | None = None
+        self.body: Body | None = None
+        """The body of the block that this errand keeps open."""
         self.outcome: Outcome[Any] | None = None
         """The outcome. Ctrl-C may make the caller drop the copy that `_tell` gave it."""
 
     def start(self) -> None:
-        """Start the task."""
+        """Start the errand in the Trio thread."""
         self.thread.check_caller()
+        self.thread.unfinished.add(self)
+        self._send()
+
+    def _send(self) -> None:
         self.thread.spawn(self._run, self.context)
+
+    def fail(self, reason: str) -> None:
+        """Tell the caller and its body that the Trio thread has failed."""
+        lost: Exception | None = None
+        if (body := self.body if self._visit is None else self._visit.body) is not None:
+            body.must_end()
+            lost = loss_in(tuple(body.holds), self.thread)
+        self._end(Error(lost or ClientClosed(reason)))
 
     def cancel(self) -> None:
         """Cancel the errand from any thread. Unless it has ended, its outcome is Abandoned."""
@@ -448,7 +475,8 @@ class Errand:
 
     def _end(self, outcome: Outcome[Any]) -> None:
         self.detach()
-        self.outcome = outcome
+        self.thread.unfinished.discard(self)
+        self.outcome, self.body = outcome, None
         # Without references back to its block, all is freed at once and not by the collector.
         tell, self._tell = self._tell, nothing
         self._function, self._scope = trio.lowlevel.checkpoint, None
@@ -474,16 +502,14 @@ class ReadErrand(Errand):
         self._answer, self._post = answer, post
         self._is_posted = False
 
-    def start(self) -> None:
-        """Send the read from the Trio thread."""
-        self.thread.check_caller()
+    def _send(self) -> None:
         self.thread.soon(self._begin)
 
     def _begin(self) -> None:
         self._attach()
         try:
             self._is_posted = not self._is_cancelled and self._post(self._answer)
-        except Exception as error:  # noqa: BLE001  (the caller raises it)
+        except BaseException as error:  # noqa: BLE001  (the caller raises it)
             self._end(Error(error))
             return
         if self._is_posted:
@@ -524,6 +550,7 @@ class Block:
         self._is_entered = False
         self.life = self._new_life(asker, within)
         """Enters and leaves the block. Cancelling it after the body cuts the exit short."""
+        self.life.body = body
 
     def _new_life(self, asker: Asker, within: Sequence[Body]) -> Errand:
         return Errand(self._body.thread, self._live, self._end, asker, within)

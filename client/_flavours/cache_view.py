@@ -54,6 +54,7 @@ class CacheView(threading.local):
 
     def read(self, loop: Any, member: "partial[Any]") -> Any:
         """Answer a call of a member of the cache. loop: the caller's event loop, or None."""
+        self._cache._calls.loop.refuse_if_aborted()  # noqa: SLF001
         name, arguments, options = member.func.__name__, member.args[1:], member.keywords
         path = arguments[0] if arguments else options.get("path", options.get("key", "/"))
         tree, published = self._for_thread(name, path) if loop is None else self._for_turn(loop)

@@ -40,9 +40,7 @@ class _Life(Errand):
     block: "LockBlock | None" = None
     """The block, until a task takes over or the errand ends."""
 
-    def start(self) -> None:
-        """Begin the block in the Trio thread."""
-        self.thread.check_caller()
+    def _send(self) -> None:
         self.thread.soon(self.context.run, self._begin)
 
     def stop(self) -> None:
@@ -89,7 +87,7 @@ class LockBlock(Block):
         try:
             made = enter()
             block = made.unwrap() if isinstance(made, Scope) else made
-        except Exception as error:  # noqa: BLE001  (the caller raises it)
+        except BaseException as error:  # noqa: BLE001  (the caller raises it)
             self._life.end(Error(error))
             return
         self._enter = lambda: block

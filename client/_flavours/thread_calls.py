@@ -27,6 +27,7 @@ from coord.client._flavours.interrupts import notice_interrupts
 from coord.client._flavours.lock_blocks import Enter, new_block
 from coord.client._flavours.proxies import Flavour, Remote, Work
 from coord.client._process.exit_and_fork import ENDS, PROCESS, UNWIND_SECONDS
+from coord.client._requests.calls import Calls
 from coord.client.errors import ClientClosed, Ended
 from coord.host.clock import monotonic
 
@@ -109,7 +110,7 @@ class ThreadBody:
     def demand(self) -> None:
         """Raise the error that ends the body, if it has to end."""
         if self.body.is_over:
-            over = Ended(
+            over = _abort_of(self._value) or Ended(
                 "the block around this call is ending, as after term.resign(): let this error"
                 " leave the block"
             )
@@ -125,6 +126,12 @@ class ThreadBody:
             _start_each([function])
         else:
             self._told.append(function)
+
+
+def _abort_of(value: Any) -> Exception | None:
+    """Return ClientClosed if an error has ended the client that a block's value belongs to."""
+    calls = getattr(value, "_calls", None)
+    return calls.loop.closed() if isinstance(calls, Calls) and calls.loop.why_aborted else None
 
 
 def _start_each(functions: list[Callable[[], object]]) -> None:
@@ -179,6 +186,8 @@ class ThreadBlock(ThreadBody):
         life = self._life = block.life
         if context is not None:
             life.context = context
+        elif _inside.get():  # else each block that another thread leaves keeps all earlier ones
+            life.context.run(_inside.set, ())
         self.thread.check_caller()
         try:
             life.start()

@@ -1,41 +1,60 @@
-"""Starts the background thread that runs Trio for the clients of threads and asyncio."""
+"""Starts the background thread that runs Trio for the clients of threads and asyncio.
+
+An error outside the tasks of any client, or in Trio itself, leaves the state of all of them in
+doubt. Trio then stops for good, so that their sessions expire. The thread tells their holders, and
+stays to refuse their calls. Later clients get a new thread.
+"""
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from queue import SimpleQueue
-from typing import TypeVar
+from typing import NoReturn, Protocol, TypeVar
 
 import trio
 from outcome import Error, Outcome, Value
 
 from coord.client._flavours.mailbox import Bell, Mailbox
 from coord.client._poller import install_poller
-from coord.client._process.exit_and_fork import THREAD_NAME
+from coord.client._process.exit_and_fork import PROCESS, THREAD_NAME
 from coord.host.clock import steady_trio
 
-Made = TypeVar("Made")
+
+class Failing(Protocol):
+    """The callers' side of the thread."""
+
+    has_failed: bool
+
+    def fail_errands(self, reason: str) -> None:
+        """End all calls and blocks that have begun, without Trio."""
+
+
+Made = TypeVar("Made", bound=Failing)
 
 
 def start_thread(make: Callable[[Mailbox, trio.Nursery], Made]) -> Made:
     """Start the thread, and return what `make` returns there. Raise why it cannot start."""
     begun: SimpleQueue[Outcome[Made]] = SimpleQueue()
-    is_running = False
+    running: tuple[Made, Mailbox] | None = None
 
     async def live() -> None:
-        nonlocal is_running
+        nonlocal running
         steady_trio(as_monotonic=True)  # for `stale_since`
         bell = await install_poller() or Bell()
         async with trio.open_nursery() as nursery:
-            begun.put(Value(make(Mailbox(bell.ring), nursery)))
-            is_running = True
-            await bell.answer()
+            running = make(mailbox := Mailbox(bell.ring), nursery), mailbox
+            begun.put(Value(running[0]))
+            try:
+                await bell.answer()
+            except BaseException as error:  # noqa: BLE001  (Cancelled: another task has failed)
+                _outlive_trio(*running, error)
 
     def run() -> None:
         try:
             trio.run(live)
-        except BaseException as error:  # for example, no free file descriptor
-            if is_running:
-                raise
+        except BaseException as error:  # noqa: BLE001  (for example, no free file descriptor)
+            if running is not None:
+                _outlive_trio(*running, error)
             error.add_note(
                 "coord's client could not start its background thread: check the limits on"
                 " threads and open files (ulimit -u, ulimit -n)"
@@ -44,3 +63,15 @@ def start_thread(make: Callable[[Mailbox, trio.Nursery], Made]) -> Made:
 
     threading.Thread(target=run, name=THREAD_NAME, daemon=True).start()
     return begun.get().unwrap()
+
+
+def _outlive_trio(thread: Failing, mailbox: Mailbox, error: BaseException) -> NoReturn:
+    reason = f"the client has ended, because its thread failed with {error!r:.200}: connect again"
+    wake_ups: SimpleQueue[Callable[[], None]] = SimpleQueue()
+    thread.has_failed = True
+    mailbox.move(wake_ups.put)
+    PROCESS.abandon(error)
+    while True:
+        thread.fail_errands(reason)
+        with suppress(BaseException):  # whatever needs Trio fails
+            wake_ups.get()()

@@ -66,7 +66,7 @@ FORGETTERS: list[Callable[[], object]] = []
 """Called once in each fork."""
 
 _process = os.getpid()
-_forgetting = threading.Lock()
+_forgetting = threading.RLock()  # a signal handler may call the client meanwhile
 
 
 def notice_fork() -> None:
@@ -115,6 +115,20 @@ class ProcessClients:
             yield
         finally:
             self._clients.pop(loop, None)
+
+    def abandon(self, error: BaseException) -> None:
+        """Abort and forget the clients of the calling thread, whose Trio loop never runs again."""
+        for loop, (_token, thread) in self._clients.copy().items():
+            if thread is threading.current_thread():
+                del self._clients[loop]
+                holds = [*(loop.session.holds if loop.session else ()), *loop.leases]
+                with suppress(Exception):  # a crashed Trio refuses to wake tasks
+                    loop.abort(error)
+                for hold in holds:
+                    with suppress(Exception):
+                        hold._lose(str(loop.closed()))
+                with suppress(Exception):
+                    loop.watchdog.lookout.end()
 
     @property
     def pauses_caller(self) -> bool:
@@ -191,7 +205,8 @@ class ProcessClients:
                     clients -= 1
                     continue
                 try:
-                    news()
+                    with suppress(SystemExit):
+                        news()
                 except Exception:  # noqa: BLE001  (as in a thread of its own)
                     sys.excepthook(*sys.exc_info())
         until = monotonic() + UNWIND_SECONDS

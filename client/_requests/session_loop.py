@@ -86,6 +86,8 @@ class SessionLoop(Sender[SessionConnection]):
     _was_connected = False
     nursery: trio.Nursery
     """For tasks that may run as long as the client."""
+    why_aborted: str | None = None
+    """Set if an error has ended the client before its block."""
 
     def __init__(
         self,
@@ -145,6 +147,20 @@ class SessionLoop(Sender[SessionConnection]):
         if connection is not None:
             return State.CONNECTED if connection.session is session else State.READ_ONLY
         return State.EXPIRED if session is not None and session.ended is not None else State.AWAY
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the client can never work again, although nobody has closed it."""
+        return self.why_aborted is not None or (self._failure is not None and not self.is_ending)
+
+    def closed(self) -> ClientClosed:
+        """Return the error for work that the client's end has cut short."""
+        return ClientClosed(self.why_aborted or CLOSED)
+
+    def refuse_if_aborted(self) -> None:
+        """Raise ClientClosed after `abort`: else a reader would get an old state for ever."""
+        if self.why_aborted:
+            raise self.closed()
 
     async def prove(self, session: Session, prove: Prove) -> None:
         """Wait for a proof that the session lives now."""
@@ -450,11 +466,14 @@ class SessionLoop(Sender[SessionConnection]):
 
         After `close_timeout` the requests fail, and the session is left to expire. A task that
         still holds a lock loses it. If that task does not stop in time, the session is also left to
-        expire, so that no other holder enters early. In a fork this does nothing.
+        expire, so that no other holder enters early. In a fork or after `abort`, nothing is sent.
 
         finish: waits for the cleanups that must run before requests are refused.
         """
         if self.is_forked:
+            return
+        if self.why_aborted:
+            self._tell_state()
             return
         self.is_ending = True
         holds = set() if self.session is None else self.session.holds.copy()
@@ -464,7 +483,7 @@ class SessionLoop(Sender[SessionConnection]):
             for hold in holds:
                 await hold._given_back()
             await finish()
-        self._refusal = ClientClosed(CLOSED)
+        self._refusal = self.closed()
         self.since = trio.current_time()
         with trio.CancelScope(deadline=limit.deadline, shield=True):
             while self._waiting or (self._connection is not None and self._connection.is_busy):
@@ -472,7 +491,8 @@ class SessionLoop(Sender[SessionConnection]):
                 await self._idle.wait()
             self._fail(self._refusal)
             session = connection.session if (connection := self._live) else None
-            if connection and not (session and (session.is_exported or session.holds)):
+            is_kept = self.why_aborted or (session and (session.is_exported or session.holds))
+            if connection and not is_kept:
                 goodbye = Pending(OpCode.CLOSE_SESSION, CloseSessionRequest())
                 connection.post(goodbye)
                 await goodbye.settled()
@@ -487,8 +507,35 @@ class SessionLoop(Sender[SessionConnection]):
         self._fail(self._refusal)
         self._tell_state()
 
+    def abort(self, error: BaseException) -> None:
+        """End the client after an error that no caller gets. The session is left to expire."""
+        if self.why_aborted is None:
+            self.why_aborted = (
+                f"the client has ended, because its background work raised {error!r:.200}:"
+                " connect again, which shared() does at its next use"
+            )
+            self.since = self.now()
+            self.halt(self.why_aborted)
+            if not isinstance(error, KeyboardInterrupt):
+                _log.error(
+                    "%s. Its locks and other holds are lost, and its watches and on_change"
+                    " functions have ended",
+                    self.why_aborted,
+                    exc_info=error,
+                )
+
+    def raise_soon(self, error: BaseException) -> None:
+        """Have a task of the client raise an error, which ends the client."""
+
+        async def fail() -> None:
+            raise error
+
+        if self.why_aborted is None:
+            with suppress(RuntimeError):  # the client has ended
+                spawn(self.nursery, fail)
+
     def halt(self, reason: str) -> None:
-        """Lose all holds and fail all calls, without a word to the servers. For the test kit."""
+        """Lose all holds and fail all calls, without a word to the servers."""
         self.is_ending, self._refusal = True, ClientClosed(reason)
         for lease in self.leases.copy():
             lease._lose(reason)
@@ -520,6 +567,8 @@ class SessionLoop(Sender[SessionConnection]):
                     self.servers.worked()
                 elif self.servers.failed(f"connection lost: {connection.lost}"):
                     await self.servers.pause()
+            for hold in () if self.session is None else self.session.holds.copy():
+                hold._lose(f"the client cannot go on: {self._failure}")  # the watchdog ends now
             nursery.cancel_scope.cancel()
 
     async def _serve(self, connection: SessionConnection) -> None:

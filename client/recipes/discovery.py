@@ -338,6 +338,7 @@ class Discovery:
         usage.ejected_until = trio.current_time()
 
     def _refresh(self) -> None:
+        self._cache._calls.loop.refuse_if_aborted()  # noqa: SLF001
         if self._seen == self._cache.published:
             return
         self._seen = self._cache.published

@@ -21,7 +21,7 @@ from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._requests.calls import Calls, once_permitted
 from coord.client._requests.puts import put
 from coord.client._spawning import spawn
-from coord.client.errors import BLOCK_ENDED, CLOSED, ClientClosed, LockLost
+from coord.client.errors import BLOCK_ENDED, LockLost
 from coord.client.recipes._locking.leftovers import Janitor, SharedName
 from coord.client.znodes import Znode
 
@@ -85,7 +85,7 @@ class Kept:
             self.failure = error
         finally:
             if not renewing.cancel_called:
-                self.failure = self.failure or ClientClosed(CLOSED)
+                self.failure = self.failure or self._calls.loop.closed()
                 self.scope.cancel()
 
     async def _write(self) -> None:

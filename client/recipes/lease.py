@@ -152,6 +152,9 @@ class Lease(BaseHold):
             self._lose("another client has deleted or taken over the lease")
         except (ClientClosed, ZooKeeperError) as error:
             self._lose(f"the lease cannot be renewed: {error!r}")
+        except Exception as error:
+            self._lose(f"the lease cannot be renewed: {error!r}")
+            raise
         finally:
             if not self._renewing.cancel_called:
                 self._lose(CLOSED)

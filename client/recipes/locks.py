@@ -109,7 +109,11 @@ class Held(BaseHold):
         """Cancel the body."""
         if self._reason is None:
             super()._lose(reason)
-            self._calls.loop.instruments.tell(Instrument.lock_lost, self.path, self.token, reason)
+            loop = self._calls.loop
+            try:
+                loop.instruments.tell(Instrument.lock_lost, self.path, self.token, reason)
+            except BaseException as error:  # noqa: BLE001  (the caller has other holders to tell)
+                loop.raise_soon(error)
 
     def _deadline(self) -> float:
         return self._place.session.proofs.deadline(self.prove)
@@ -217,7 +221,11 @@ def _entering(cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool) ->
         raise
     held = cls(path, place.token, source=source, place=place)
     if loop.instruments:
-        loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)
+        try:
+            loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)
+        except BaseException:  # such as SystemExit: no block would release the place
+            yield from source.releasing(place)
+            raise
     return (yield from held._entering())
 
 

@@ -29,11 +29,9 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
-from coord.client._spawning import spawn
+from coord.client._spawning import spawn, spawn_unprotected
 from coord.client.errors import (
     BLOCK_ENDED,
-    CLOSED,
-    ClientClosed,
     LockLost,
     NothingToGuard,
     ReplyLost,
@@ -246,7 +244,7 @@ class Member:
             self.failure = error
         finally:
             if not self._scope.cancel_called:
-                self.failure = self.failure or ClientClosed(CLOSED)
+                self.failure = self.failure or self._calls.loop.closed()
                 self._left_by.cancel()
             self._calls.watches.leave(self._waiter)
             self._stopped.set()
@@ -311,7 +309,7 @@ async def membership(
     checking = trio.CancelScope()
     if health is not None:
         member._is_out = True  # noqa: SLF001
-        nursery.start_soon(member._be_checked, health, checking)
+        spawn_unprotected(nursery, member._be_checked, health, checking)
     spawn(nursery, member._keep_up)
     try:
         with resting_on(lambda: member.failure), member._left_by:

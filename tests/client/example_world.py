@@ -109,7 +109,7 @@ async def names_for(
     found: dict[str, Any] = {name: getattr(client, name) for name in client.__all__}
     found |= {"connect": connect, "client": Library(connect), "servers": servers}
     found |= {each.__name__: each for each in (attrs, json, logging, time, trio, OpCode)}
-    found |= {"Duration": Duration, "Service": Service}
+    found |= {"AsyncExitStack": AsyncExitStack, "Duration": Duration, "Service": Service}
     found |= dict.fromkeys(("App", "Settings"), ExampleSettings)
     found |= {"serve": task, "print": Anything()}
     async with AsyncExitStack() as stack:

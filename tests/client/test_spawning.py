@@ -47,4 +47,4 @@ def test_no_task_is_started_plainly_unless_it_runs_the_users_code():
         if not path.relative_to(ROOT / "client").as_posix().startswith(in_other_threads)
         for started in re.findall(r"\.start_soon\(([\w.]+)", path.read_text(encoding="utf-8"))
     }
-    assert plain == {"_protected", "self._call_back", "member._be_checked"}
+    assert plain == {"_protected", "_reported", "self._call_back"}

@@ -32,8 +32,6 @@ from coord.client._requests.calls import Calls
 from coord.client._requests.steps import Detour, Run, Steps
 from coord.client.errors import (
     BLOCK_ENDED,
-    CLOSED,
-    ClientClosed,
     LockLost,
     NothingToGuard,
     SessionChanged,
@@ -110,7 +108,7 @@ class Acquirer:
         if session.ended is not None:
             raise SessionChanged(session.ended)
         if loop.is_ending:
-            raise ClientClosed(CLOSED)  # no task would be left to cancel the body
+            raise loop.closed()  # no task would be left to cancel the body
         await trio.lowlevel.checkpoint_if_cancelled()
 
 

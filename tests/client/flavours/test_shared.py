@@ -1,7 +1,9 @@
 """The shared client: one for each process and its settings, connected at its first use."""
 
+import itertools
 import pickle
 import socket
+import sys
 from functools import partial
 from types import SimpleNamespace
 
@@ -82,3 +84,29 @@ def test_a_fork_does_not_inherit_the_connection_of_a_shared_client(monkeypatch):
     sharing._opening.acquire()  # by a thread that the fork lacks
     shared._forget_all()
     assert (sharing._opened, sharing._opening.locked()) == (None, False)
+
+
+def test_a_signal_handler_may_call_the_client_at_any_line_of_another_call(servers):
+    """The first use of a shared client included."""
+
+    def trace(frame, event, _argument):
+        if event == "line" and "client" in frame.f_code.co_filename:
+            lines.append(frame.f_lineno)
+            if len(lines) == number:
+                with blocking.fail_after(60):
+                    answers.append(zk.exists("/"))
+        return trace
+
+    for number in itertools.count(1):
+        zk, lines, answers = shared.SharedClient(client.ClientConfig("one:1")), [], []
+        zk._connect = partial(servers._target.connect, session_timeout=40)
+        sys.settrace(trace)
+        try:
+            zk.sync()
+        finally:
+            sys.settrace(None)
+        zk.close()
+        if len(lines) < number:
+            break
+        assert answers[0] is not None
+    assert number > 50

@@ -1,8 +1,10 @@
 """Blocks and holds in threads."""
 
 import ctypes
+import gc
 import threading
-from contextlib import asynccontextmanager, nullcontext
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, asynccontextmanager, nullcontext
 from functools import partial
 from queue import SimpleQueue
 from weakref import ref
@@ -16,6 +18,7 @@ from coord.client import blocking, testing
 from coord.client._diagnosis.self_deadlock import ThreadAsker
 from coord.client._flavours import thread_calls
 from coord.client._flavours.bridge import Block, Body
+from tests.support.processes import wait_for
 
 
 @pytest.fixture
@@ -137,3 +140,27 @@ def test_a_request_stops_only_the_holds_of_its_own_thread_and_identity():
     holders = [ThreadAsker(here), ThreadAsker(other), ThreadAsker(here, identity=object())]
     assert [ThreadAsker(here).stops(each) for each in holders] == [True, False, False]
     assert ThreadAsker(None).describe() == "a `with` block that was left open"
+
+
+@pytest.mark.parametrize("kind", ["lock", "semaphore", "lease", "term"])
+def test_blocks_that_another_thread_leaves_are_freed(zk, kind):
+    take = {
+        "lock": zk.lock,
+        "semaphore": partial(zk.semaphore, limit=1),
+        "lease": partial(zk.lease, seconds=60),
+        "term": partial(zk.lead, timeout=60),
+    }[kind]
+    holds, earlier = [], ExitStack()
+    with ThreadPoolExecutor(1) as pool:
+        for number in range(20):
+            stack = ExitStack()
+            holds.append(ref(stack.enter_context(take(f"/jobs/{number}"))._target))
+            pool.submit(earlier.close).result()
+            earlier = stack
+    earlier.close()
+
+    def are_freed():
+        gc.collect()
+        return sum(each() is not None for each in holds) <= 4
+
+    wait_for(are_freed, "the earlier holds are freed")
