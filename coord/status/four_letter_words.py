@@ -227,6 +227,7 @@ def figures(status: Status) -> Figures:
         *_durations("fsynctime", measurements.log_syncs),
         *_durations("election_time", measurements.elections),
         *_own_figures(status),
+        *_access_figures(status),
     ]
     if status.mode in ("leader", "standalone"):
         rows += _leaders_figures(status)
@@ -306,6 +307,17 @@ def _own_figures(status: Status) -> Figures:
         ("coord_refusals_total", status.total.refused),
         ("coord_backup_until_seconds", server.followed_until_s),
         ("coord_backup_rehearsed_seconds", server.rehearsed_s),
+    ]
+
+
+def _access_figures(status: Status) -> Figures:
+    machine = status.replica.machine
+    return [
+        ("coord_access", machine.access.mode),
+        ("coord_access_closed", int(machine.access.is_closed)),
+        ("coord_access_refused_total", machine.refusals.refused),
+        ("coord_access_warned_total", machine.refusals.warned),
+        ("coord_unproven_logins_total", machine.refusals.unproven_logins),
     ]
 
 

@@ -6,6 +6,7 @@ Rules:
    use them. Those that break rule 1 have the type `untyped`.
 3. Texts are labels of `coord_info`, which is always 1. Texts that change with the log are left out,
    because each change would start a new time series.
+4. The page needs no login, so it names users and paths only while access is `warn`.
 """
 
 from collections.abc import Iterable, Iterator
@@ -13,6 +14,7 @@ from itertools import accumulate
 from typing import Any, Final, Literal
 
 from coord.replica.measurements import BOUNDS_MS, Durations
+from coord.state.genesis import WARN
 from coord.status.four_letter_words import figures
 from coord.status.status import Status
 
@@ -28,7 +30,7 @@ def metrics(status: Status) -> str:
     """Return the page `/metrics`."""
     known = dict(figures(status))
     rows = [(name, kind, text, _one(known.get(name))) for name, (kind, text) in FIGURES.items()]
-    rows += [*_process(status), *_durations(status), *_others(status, known)]
+    rows += [*_process(status), *_durations(status), *_others(status, known), _ungranted(status)]
     return "".join(_metric(*row) for row in rows)
 
 
@@ -109,6 +111,20 @@ def _others(status: Status, known: dict[str, Any]) -> Iterator[Metric]:
         peers,
     )
     yield "coord_info", "gauge", "Texts about this replica, as labels.", _info(known)
+
+
+def _ungranted(status: Status) -> Metric:
+    machine = status.replica.machine
+    counts = machine.refusals.warned_of if machine.access.mode == WARN else {}
+    return (
+        "coord_access_ungranted_total",
+        "counter",
+        "While access is warn: what closed access would refuse, by user, subtree and right.",
+        [
+            (f'{{user={_quoted(user)},subtree={_quoted(subtree)},right="{right}"}}', count)
+            for (user, subtree, right), count in counts.items()
+        ],
+    )
 
 
 def _metric(name: str, kind: Kind, words: str, samples: Samples) -> str:
@@ -232,6 +248,16 @@ FIGURES: Final[dict[str, tuple[Kind, str]]] = {
         "1 while a full disk makes this replica refuse writes that need space.",
     ),
     "coord_refusals_total": ("counter", "Refused requests and connections; the log says why."),
+    "coord_access_closed": ("gauge", "1 while access is closed: a request needs a grant."),
+    "coord_access_refused_total": ("counter", "Requests refused because they lack a grant."),
+    "coord_access_warned_total": (
+        "counter",
+        "Requests served without their grant while access was warn.",
+    ),
+    "coord_unproven_logins_total": (
+        "counter",
+        "Logins by digest that match no user's password; 0 in an ensemble without users.",
+    ),
     "coord_backup_until_seconds": (
         "gauge",
         "Unix time up to which the followed backup is complete; 0: the backup does not read from"

@@ -1,12 +1,14 @@
 """`Status` is the input of all pages and four-letter words: a replica, and figures about it."""
 
 from collections.abc import Generator, Iterator, Sequence
+from contextlib import closing
 
 from coord.frozen import frozen
 from coord.operations.slices import SLICE_NAMES
 from coord.replica.clients.connections import Connection
 from coord.replica.replica import Replica
 from coord.status.quorums import counted_voters, missing, silent
+from coord.status.viewer import Viewer
 
 Listing = Generator[tuple[int, Sequence[bytes]], None, None]
 """Session ids, each with up to SLICE_NAMES paths. A session may recur, and the state may change
@@ -59,13 +61,13 @@ class Status:
         reloading = (RELOADING,) if replica.reload.is_needed else ()
         self.warnings = self.server.warnings + reloading + replica.disk_reserve.warnings()
         self.uptime_ms = replica.now_ms - self.server.started_ms
-        self.zxid = machine.zxid
-        self.digest = machine.digest
+        self.zxid, self.digest = machine.zxid, machine.digest
         self.node_count = machine.node_count + 1  # the root counts twice, as in ZooKeeper
         self.data_bytes = machine.data_bytes
         self.session_count = machine.session_count
         self.ephemeral_count = machine.ephemeral_count
-        self.ephemerals = machine.ephemerals
+        self.viewer = Viewer(machine)
+        """Who asks. The lists below name only the paths that it may know."""
         self.connections = tuple(clients.connections)
         self.outstanding = len(clients.origin.pending)
         self.watchers = clients.watches.watcher_count
@@ -83,6 +85,12 @@ class Status:
             if (known := machine.session(session)) is not None:
                 yield session, known.timeout_ms
 
+    def ephemerals(self) -> Listing:
+        """List the ephemeral znodes of each session."""
+        with closing(self.replica.machine.ephemerals()) as listing:
+            for session, paths in listing:
+                yield session, self._shown(paths)
+
     def watched(self) -> Listing:
         """List the watched paths of each connection, fewer at a time if they are long."""
         watches = self.replica.clients.watches
@@ -91,12 +99,16 @@ class Status:
             weight = 1 + watches.bytes_of(connection) // (len(paths) * 400 + 1)
             count = max(1, SLICE_NAMES // weight)
             for start in range(0, len(paths), count):
-                yield connection.session_id, paths[start : start + count]
+                yield connection.session_id, self._shown(paths[start : start + count])
 
     def watching(self) -> Iterator[tuple[bytes, list[int]]]:
         """Yield each watched path with the ids of its sessions."""
         for path, watchers in self.replica.clients.watches.by_path():
-            yield path, [each.session_id for each in watchers if isinstance(each, Connection)]
+            sessions = [each.session_id for each in watchers if isinstance(each, Connection)]
+            yield self.viewer.shown(path), sessions
+
+    def _shown(self, paths: Sequence[bytes]) -> Sequence[bytes]:
+        return [*map(self.viewer.shown, paths)] if self.viewer.is_confined else paths
 
 
 def _mode(replica: Replica) -> str:

@@ -1,0 +1,56 @@
+"""Two teams on a replica in memory, and its console."""
+
+from base64 import b64decode
+
+from coord import jute
+from coord.state.passwords import SALT_BYTES, proof_of, salted
+from coord.wire.numbers import OpCode, UserAction
+from coord.wire.requests import ChangeUserReply, ChangeUserRequest
+from tests.console.queues import WRITER, QueueStage
+from tests.console.visitors import Visitor
+from tests.replica.ensemble import superuser
+
+SUPER = "super:secret"
+
+
+def user_change(action, login, reads="", writes=""):
+    """Return the request that changes a user; `login` is a name, or name:password."""
+    name, has_password, _ = login.partition(":")
+    hashed = salted(proof_of(login.encode()), bytes(SALT_BYTES)) if has_password else b""
+    return ChangeUserRequest(action, name, hashed, reads, writes)
+
+
+class TwoTeams(QueueStage):
+    """shop and bank each hold a lock in their subtree, and may read /common."""
+
+    def __init__(self, mode="closed"):
+        super().__init__()
+        self.replica = self.ensemble[1].replica
+        self.client = superuser(self.ensemble, 1)
+        for team in ("shop", "bank"):
+            self.change(UserAction.ADD, f"{team}:pw", "/common", f"/teams/{team}")
+            self.create(f"/teams/{team}/lock", team.encode())
+            self.join(WRITER, f"/teams/{team}/lock")
+        self.set_mode(mode)
+
+    def set_mode(self, mode):
+        self.replica.machine.access.set_mode(mode)
+
+    def change(self, *arguments, **paths):
+        self.client.replies()
+        self.client.send(OpCode.CHANGE_USER, user_change(*arguments, **paths))
+        self.ensemble.run(20)
+        assert self.client.replies()[0][1:] == (0, jute.encode(ChangeUserReply("")))
+
+    def signed_in(self, login):
+        """Return a visitor whose password is judged, as the admin address does it."""
+        self.replica.clients.logins.identities_of(login.encode(), "10.0.0.9", self.replica.machine)
+        return Visitor(self.visitor.console, f"digest {login}".encode())
+
+
+def children(visitor, path):
+    return [each["name"] for each in visitor.told("znode", path=path)["children"]]
+
+
+def data(visitor, path):
+    return b64decode(visitor.told("znode", path=path)["data"])
