@@ -8,15 +8,16 @@ import * as readers from "/console/readers.js";
 import * as sessions from "/console/sessions.js";
 import * as simulator from "/console/simulator.js";
 import * as tree from "/console/tree.js";
+import * as users from "/console/users.js";
 
-const VIEWS = { ensemble, tree, locks, readers, sessions, simulator };
+const VIEWS = { ensemble, tree, locks, readers, sessions, users, simulator };
 const RETRY_MS = 2000;
 const OLD_AFTER_MS = 3500; // beyond a view's interval; a replica waits up to 2 s for the others
 const RETURN_MS = 1000; // a hidden page asks nothing, so on its return the replica gets this long to answer
 
 const main = document.querySelector("main");
 const old = el("p", { id: "old", role: "alert", hidden: true });
-const last = { replica: 0, serving: true, drawnAt: 0, returnedAt: 0, isMissed: false };
+const last = { replica: 0, serving: true, drawnAt: 0, returnedAt: 0, isMissed: false, hasUsers: false };
 let timer = 0;
 let shown = "";
 let root = null;
@@ -39,8 +40,7 @@ async function draw() {
     root = el("div", { class: `view ${name}` }); // a late answer draws on the previous element
     main.replaceChildren(old, root);
   }
-  show(document.querySelector("nav"), Object.entries(VIEWS).map(([each, { title }]) =>
-    el("a", { href: `#${each}`, "aria-current": each === name ? "page" : null }, title)));
+  drawViews();
   const target = root;
   let waitMs = view.everyMs;
   markAge();
@@ -59,6 +59,12 @@ async function draw() {
     clearTimeout(timer);
     timer = setTimeout(draw, waitMs);
   }
+}
+
+function drawViews() {
+  const offered = Object.entries(VIEWS).filter(([each]) => each !== "users" || each === shown || last.hasUsers);
+  show(document.querySelector("nav"), offered.map(([each, { title }]) =>
+    el("a", { href: `#${each}`, "aria-current": each === shown ? "page" : null }, title)));
 }
 
 // Say when the page may no longer be true: its replica is silent, or has no leader.
@@ -97,8 +103,9 @@ function drawUser() {
       el("button", { class: "primary" }, "Sign in"))));
 }
 
-heard.tell = ({ replica, serving, has_editors, may_edit, anybody_edits, has_history }) => {
-  Object.assign(last, { replica, serving, isMissed: false });
+heard.tell = ({ replica, serving, has_editors, may_edit, anybody_edits, has_history, has_users }) => {
+  Object.assign(last, { replica, serving, isMissed: false, hasUsers: has_users });
+  drawViews();
   Object.assign(rights, { has_editors, may_edit, anybody_edits, has_history });
 };
 

@@ -1,8 +1,8 @@
 """Decides who may edit in the console, from where, and which writes an edit consists of.
 
 Rules:
-1. Only the users in `console_editors` edit. They write as clients do: ACLs, quotas and the audit
-   log apply.
+1. Only the users in `console_editors` edit. They write as clients do: grants, ACLs, quotas and
+   the audit log apply.
 2. Another site cannot post. A post must be JSON, so a browser sends a CORS preflight, which fails.
    The Origin must be the console's. For posts and for reads, the Host must be an IP address or a
    configured name, because a hostile site can point its own name at the replica (DNS rebinding).
@@ -49,15 +49,20 @@ class EditingRules:
         """Whether any name and password may edit. The page then asks for none."""
         return any(each.removeprefix("digest:") == "*" for each in self.editors)
 
-    def is_editor(self, authorization: bytes) -> bool:
-        """Whether the header names an editor with the right password."""
+    def is_editor(self, authorization: bytes, user: str = "") -> bool:
+        """Whether the header names an editor with the right password, or proves `user`, who is one.
+
+        As in an ACL, a user matches by its name, whatever hash follows.
+        """
         scheme, _, credential = authorization.partition(b" ")
         if scheme != b"digest" or b":" not in credential[1:]:
             return False
-        digests = (each.removeprefix("digest:") for each in self.editors)
+        digests = [each.removeprefix("digest:") for each in self.editors]
+        if user and any(each.partition(":")[0] == user for each in digests):
+            return True
         return any(each == "*" or algorithms_of(credential, each) for each in digests)
 
-    def admit(self, request: AdminRequest) -> None:
+    def admit(self, request: AdminRequest, user: str = "") -> None:
         """Raise NotShownError unless a post comes from an editor at the console (rules 1, 2)."""
         if request.content_type.partition(";")[0].strip().lower() != JSON:
             raise NotShownError(
@@ -72,7 +77,7 @@ class EditingRules:
                 "the request comes from another site, so it is refused. If that site is a proxy"
                 " of the console, add its name to console_hosts",
             )
-        if not self.is_editor(request.authorization):
+        if not self.is_editor(request.authorization, user):
             raise NotShownError(
                 401,
                 "editing needs a login: sign in as a user listed in console_editors, with the"
@@ -119,6 +124,7 @@ def missing(tree: VisibleTree, path: bytes) -> tuple[list[bytes], bytes]:
     """Return the znodes to create for a path, parents first, and the ACL that they inherit.
 
     ZooKeeper's clients leave a new znode open to all. That would expose one in a protected subtree.
+    The ACL of a znode above the user's grant is not the user's to see, so it is not inherited.
     """
     paths: list[bytes] = []
     while tree.store.get(path) is None:
@@ -130,7 +136,7 @@ def missing(tree: VisibleTree, path: bytes) -> tuple[list[bytes], bytes]:
         path = path.rpartition(b"/")[0] or ROOT
     if not paths:
         raise NotShownError(409, f"{text_of(path)} exists already: edit it, or choose another name")
-    return paths[::-1], znode.acl_of(tree.record(path))
+    return paths[::-1], znode.acl_of(tree.record(path)) if tree.is_granted(path) else znode.OPEN_ACL
 
 
 def subtree(tree: VisibleTree, top: bytes) -> dict[bytes, StatRecord]:

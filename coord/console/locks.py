@@ -37,7 +37,8 @@ class LockView:
         described = []
         for parent in first:
             queue = yield from self._reader.read(parent)
-            if queue.holders or queue.waiters:
+            places = queue.path, queue.holders_at, queue.waiters_at
+            if (queue.holders or queue.waiters) and all(map(self._tree.is_granted, places)):
                 described.append(self._queue(queue))
             yield
         return {
@@ -63,7 +64,7 @@ class LockView:
             if work >= NAMES_AT_ONCE:
                 work, first = 0, sorted(first)[:QUEUES_MAX]
                 yield
-            if kind == "lease" and not self._may_find(path):
+            if not self._tree.is_granted(path) or (kind == "lease" and not self._may_find(path)):
                 continue
             sums["holders"] += holders
             sums["waiting"] += waiters
@@ -75,12 +76,12 @@ class LockView:
         return {**sums, "kinds": kinds}, [each[-1] for each in sorted(first)[:QUEUES_MAX]]
 
     def _may_find(self, path: bytes) -> bool:
-        """Whether the user could reach a path from the root. Only ephemeral paths are public."""
+        """Whether the user could reach a path from the root, or from the top of its grant."""
         while self._tree.readable(path or ROOT):
             if path in (b"", ROOT):
                 return True
             path = path.rpartition(b"/")[0]
-        return False
+        return not self._tree.is_granted(path or ROOT)
 
     def _queue(self, queue: RecipeQueue) -> dict[str, Any]:
         holders, waiters = (queue.holders, queue.waiters) if queue.is_complete else ([], [])
@@ -101,7 +102,7 @@ class LockView:
     def _znode(
         self, queue: RecipeQueue, each: QueuedZnode, hold: QueueHolder | None
     ) -> dict[str, Any]:
-        """Describe a queued znode. Its name is public, as in `dump`; the rest needs READ."""
+        """Describe a queued znode. Its name needs only the grant; the rest needs READ."""
         path = child_of(queue.holders_at if hold else queue.waiters_at, each.name)
         now_ms, is_term = self._reader.now_ms, hold is not None and queue.what == "lease"
         named = {

@@ -13,6 +13,7 @@ from urllib.parse import parse_qsl
 from coord.console.answers import NotShownError, Steps
 from coord.console.editing import EditingRules
 from coord.console.ensemble import OtherReplicas, ensemble
+from coord.console.grants import ConsoleVisitor, identities_of
 from coord.console.held_since import HoldDates
 from coord.console.lock_counts import Census, QueueReader, census
 from coord.console.locks import LockView
@@ -23,9 +24,10 @@ from coord.console.sessions import Possessions, Whereabouts, possessions, sessio
 from coord.console.simulation import Draw
 from coord.console.simulator import Simulator
 from coord.console.timeline import ReplicaTimeline
-from coord.console.tree import VisibleTree, identities_of
+from coord.console.tree import VisibleTree
 from coord.replica.driver_interface import Driver
 from coord.replica.replica import Replica
+from coord.state.passwords import proven_in
 from coord.status.admin_pages import JSON, AdminRequest, Page
 from coord.status.event_log import Line
 from coord.status.status import Status
@@ -43,6 +45,7 @@ SCRIPTS: Final = [
     "stage",
     "timeline",
     "tree",
+    "users",
 ]
 FILES: Final = {
     "": ("console.html", "text/html; charset=utf-8"),
@@ -119,6 +122,7 @@ class Console:
             "/sessions": self._sessions,
             "/timeline": lambda _query, _who: self._timeline.samples(),
             "/simulator": lambda query, _who: self._simulator.answer(query),
+            "/users": lambda _query, who: self._admitted(who).users(),
         }
 
     def _collect(self) -> float:
@@ -160,7 +164,8 @@ class Console:
     def json_page(self, request: AdminRequest, status: int, content: dict[str, Any]) -> Page:
         """Return an answer. Each one also says which replica gives it, and what the user may do."""
         is_own = self.rules.is_own(request.host)
-        may_edit = is_own and self.rules.is_editor(request.authorization)
+        who = request.authorization
+        may_edit = is_own and self.rules.is_editor(who, self.user(who))
         anybody_edits = is_own and self.rules.is_open
         common = {
             "replica": self._replica.id,
@@ -170,6 +175,8 @@ class Console:
             "anybody_edits": anybody_edits,
             "has_history": (may_edit or anybody_edits) and self.rules.has_history,
         }
+        if is_own and self._replica.machine.access.is_used and self.visitor(who).rights.is_super:
+            common["has_users"] = True
         headers = HEADERS + REFUSAL_HEADERS.get(status, ())
         return Page(status, JSON, json.dumps(content | common).encode() + b"\n", headers)
 
@@ -198,9 +205,10 @@ class Console:
             return self._replica.sessions.leaders_time_ms(self._clocks.now_ms())
         return self._clocks.wall_ms()
 
-    def _sessions(self, _query: Query, _authorization: bytes) -> Steps:
-        status = self._status()
-        steps = self._possessions.result(possessions(status, self._reader()))
+    def _sessions(self, _query: Query, authorization: bytes) -> Steps:
+        status, visitor = self._status(), self.visitor(authorization)
+        steps = possessions(status, self._reader(), visitor)
+        steps = self._possessions.result(steps, visitor.outlook)
         owned = yield from self._while_loaded(steps)
         found = sessions(status, owned, self._clients(status), self._timeout_ms)
         return found | {"unlisted": self._others.unlisted}
@@ -234,8 +242,28 @@ class Console:
         session = self._replica.machine.session(session_id)
         return None if session is None else session.timeout_ms
 
+    def visitor(self, authorization: bytes) -> ConsoleVisitor:
+        """Return who sends this header. Its password must have been judged."""
+        return ConsoleVisitor(self._replica.machine, identities_of(self._replica, authorization))
+
+    def user(self, authorization: bytes) -> str:
+        """Return the name of the user whom this header proves; "" if it proves none."""
+        identities = identities_of(self._replica, authorization)
+        return max((proven_in(each)[0] for each in identities), default="")
+
     def tree(self, authorization: bytes) -> VisibleTree:
         """Return the tree as this user may read it; raises NotShownError."""
+        visitor = self._admitted(authorization)
+        return VisibleTree(self._replica.machine.store, visitor.rights.identities, visitor)
+
+    def _admitted(self, authorization: bytes) -> ConsoleVisitor:
+        """Return a visitor who may read the state. `require_auth` applies as it does to clients."""
         if self._replica.reload.is_needed:
             raise NotShownError(503, RELOADING)
-        return VisibleTree(self._replica.machine.store, identities_of(self._replica, authorization))
+        visitor, demanded = self.visitor(authorization), self._replica.settings.limits.require_auth
+        if demanded and not any(each.scheme in demanded for each in visitor.rights.identities):
+            schemes = " or ".join(sorted(demanded))
+            raise NotShownError(
+                401, f"this replica requires a login by {schemes} (require_auth): sign in"
+            )
+        return visitor

@@ -11,7 +11,7 @@ from hashlib import sha256
 from typing import Any, Final
 
 from coord.console.answers import Steps
-from coord.console.scans import scan
+from coord.console.scans import NAMES_AT_ONCE, scan
 from coord.console.tree import VisibleTree, first_names, text_of
 from coord.operations.slices import SLICE_NAMES
 from coord.state import record as znode
@@ -50,13 +50,18 @@ def find_reports(status: Status) -> Generator[None, None, Reports]:
 def readers(tree: VisibleTree, reports: Reports) -> Steps:
     """Describe the readers of the first configurations."""
     found, is_complete = reports
-    described = []
-    for path in sorted(found)[:PATHS_MAX]:
+    granted, described = [], []
+    for count, path in enumerate(found, 1):
+        if tree.is_granted(path) and tree.is_granted(path + REPORTS):
+            granted.append(path)
+        if count % NAMES_AT_ONCE == 0:
+            yield
+    for path in sorted(granted)[:PATHS_MAX]:
         one = yield from _configuration(tree, path, found[path])
         described.append(one)
     return {
         "configurations": described,
-        "more": max(0, len(found) - PATHS_MAX),
+        "more": max(0, len(granted) - PATHS_MAX),
         "is_cut_off": not is_complete,
     }
 
@@ -118,7 +123,7 @@ def _digest(
         size += len(record)
         names, has_all = first_names(tree.store, path) if is_subtree else ([], True)
         waiting += [child_of(path, n) for n in names if not (_is_mark(n) or n.endswith(REPORTS))]
-        if not (has_all and tree.may_read(record)):
+        if not (has_all and tree.may_read(path, record)):
             return None
         if size > HASHED_BYTES_MAX or len(waiting) > SLICE_NAMES:
             return None

@@ -23,9 +23,12 @@ T = TypeVar("T")
 def scan(
     status: Status, visit: Callable[[int, Sequence[bytes]], None], sessions_max: int = SCANNED_MAX
 ) -> Generator[None, None, bool]:
-    """Give `visit` each session's ephemeral paths, some at a time. Return False if cut off."""
+    """Give `visit` each session's ephemeral paths, some at a time. Return False if cut off.
+
+    These are the paths of all teams, so check a visitor's grants before you show one.
+    """
     left, work, sessions = SCANNED_MAX, 0, set[int]()
-    with closing(status.ephemerals()) as listing:
+    with closing(status.replica.machine.ephemerals()) as listing:
         for session, paths in listing:
             sessions.add(session)
             for start in range(0, len(paths) or 1, NAMES_AT_ONCE):
@@ -44,25 +47,27 @@ def scan(
 class ReusedScan(Generic[T]):
     """Keeps a scan's result for REST_TIMES as long as the scan took.
 
-    However many pages are open, one kind of scan then runs for at most a fifth of the time.
+    However many pages are open, the scans of one key then run for at most a fifth of the time.
     """
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
         self._now_ms = now_ms
-        self._result: T | None = None
-        self._until_ms = 0
+        self._kept: dict[object, tuple[T, int]] = {}
+        """By key: a result, and until when it is fresh."""
 
-    def result(self, steps: Generator[None, None, T]) -> Generator[None, None, T]:
-        """Return the kept result if it is fresh; else run the steps."""
+    def result(
+        self, steps: Generator[None, None, T], key: object = None
+    ) -> Generator[None, None, T]:
+        """Return the result that is kept under a key if it is fresh; else run the steps."""
         self.expire()
-        if self._result is None:
+        if key not in self._kept:
             began_ms = self._now_ms()
-            self._result = yield from steps
+            result = yield from steps
             now_ms = self._now_ms()
-            self._until_ms = now_ms + min(REST_TIMES * (now_ms - began_ms), REST_MS_MAX)
-        return self._result
+            self._kept[key] = result, now_ms + min(REST_TIMES * (now_ms - began_ms), REST_MS_MAX)
+        return self._kept[key][0]
 
     def expire(self) -> None:
-        """Free a result that is no longer fresh."""
-        if self._now_ms() >= self._until_ms:
-            self._result = None
+        """Free the results that are no longer fresh."""
+        now_ms = self._now_ms()
+        self._kept = {key: kept for key, kept in self._kept.items() if now_ms < kept[1]}

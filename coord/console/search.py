@@ -65,6 +65,7 @@ class TreeSearch:
 
     def below(self, top: str) -> Generator[None, None, None]:
         """Search step by step, until the tree ends or the answer is full."""
+        self._tree.enter(key_of(top))
         levels = [(yield from self._children(key_of(top)))]
         visited = 0
         while levels:
@@ -103,14 +104,16 @@ class TreeSearch:
         record = store.get(path)
         if record is None:
             return iter(())
-        if not self._tree.may_read(record):
+        prefix, last = child_of(path, b""), self._last
+        first = last.removeprefix(prefix).partition(b"/")[0] if last.startswith(prefix) else b""
+        if not self._tree.is_granted(path):
+            return (prefix + name for name in self._tree.ways_below(path) if name >= first)
+        if not self._tree.may_read(path, record):
             self._closed += 1
             return iter(())
         count = znode.children_of(record)
         if not count:
             return iter(())
-        prefix, last = child_of(path, b""), self._last
-        first = last.removeprefix(prefix).partition(b"/")[0] if last.startswith(prefix) else b""
         if count > LISTED_MAX:
             self._too_wide.append(text_of(path))
         are_leaves = count > NAMES_AT_ONCE and DataTree(store).descendants(path, record) == count

@@ -8,10 +8,12 @@ import attrs
 from coord.console.answers import in_hex
 from coord.console.contenders import contender, is_kazoos_permit, is_twin, semaphore_of
 from coord.console.lock_counts import QueueReader
-from coord.console.scans import scan
+from coord.console.scans import SCANNED_MAX, scan
 from coord.console.tree import text_of
+from coord.state.access import TO_READ
 from coord.state.paths import ROOT, child_of
 from coord.status.status import Status
+from coord.status.viewer import Viewer
 
 SESSIONS_MAX: Final = 200
 PATHS_MAX: Final = 20
@@ -48,8 +50,13 @@ def whereabouts(clients: Mapping[int, Whereabouts], session: int) -> dict[str, A
     return clients.get(session, Whereabouts(None, "", None))._asdict()
 
 
-def possessions(status: Status, reader: QueueReader) -> Generator[None, None, Possessions]:
-    """Sort the ephemeral znodes of the first sessions into places in queues, twins and others."""
+def possessions(
+    status: Status, reader: QueueReader, viewer: Viewer
+) -> Generator[None, None, Possessions]:
+    """Sort the ephemeral znodes of the first sessions into places in queues, twins and others.
+
+    A confined viewer gets only the znodes that it may read, and only their sessions.
+    """
     owned: dict[int, tuple[_FirstPaths, _FirstPaths, _FirstPaths]] = {}
 
     def is_queued(path: bytes) -> bool:
@@ -59,6 +66,10 @@ def possessions(status: Status, reader: QueueReader) -> Generator[None, None, Po
         return name[-10:].isdigit() and contender(name) is not None
 
     def visit(session: int, paths: Sequence[bytes]) -> None:
+        if viewer.is_confined:
+            paths = [path for path in paths if viewer.may(path, TO_READ)]
+            if not paths or (session not in owned and len(owned) >= SESSIONS_MAX):
+                return
         every, queued, others = owned.setdefault(
             session, (_FirstPaths(), _FirstPaths(), _FirstPaths())
         )
@@ -67,7 +78,9 @@ def possessions(status: Status, reader: QueueReader) -> Generator[None, None, Po
         queued.add([*places])
         others.add([p for p in paths if p not in places and not is_twin(p.rpartition(b"/")[2])])
 
-    is_complete = yield from scan(status, visit, SESSIONS_MAX)
+    is_complete = yield from scan(
+        status, visit, SCANNED_MAX if viewer.is_confined else SESSIONS_MAX
+    )
     states = yield from _states(
         reader, {p for _, queued, _ in owned.values() for p in queued.paths}
     )

@@ -1,6 +1,6 @@
 // The tree: a znode, its siblings and children, and a search below it. The page's address holds the path.
 
-import { RefusedError, ask, bytes, count, counted, duration, el, sentence, show, time } from "/console/drawing.js";
+import { RefusedError, ask, bytes, count, counted, duration, el, sentence, show, time, user } from "/console/drawing.js";
 import * as editor from "/console/editor.js";
 
 export const title = "Tree";
@@ -44,7 +44,7 @@ export async function draw(root, rest, again) {
     told = { path, error: sentence(error.message), isGone: error.status === 404 };
   }
   if (path !== shownPath) return;
-  if (!told.error && versions[versions.length - 1]?.revision !== told.revision)
+  if (told.revision && versions[versions.length - 1]?.revision !== told.revision)
     versions = [...versions, told].slice(-2);
   show(root,
     bar(path, again),
@@ -52,7 +52,7 @@ export async function draw(root, rest, again) {
       ? el("section", { class: "card heading" }, el("p", { class: "bad" }, told.error), told.isGone && editor.buttons(path, null, again))
       : el("div", { class: `columns ${search || (!told.bytes && told.children.length) ? "children-first" : ""}` },
         el("section", { class: "card", "aria-label": "Siblings and children" }, search ? found(path, again) : family(told, again)),
-        el("section", { class: "card wide", "aria-label": "Znode" }, znode(told, again))));
+        el("section", { class: "card wide", "aria-label": "Znode" }, told.is_on_the_way ? onTheWay(told) : znode(told, again))));
 }
 
 function bar(path, again) {
@@ -72,7 +72,7 @@ function bar(path, again) {
 
 const item = (parent) => (each) => el("li", {},
   el("a", { href: link(child(parent, each.name)) }, each.name),
-  el("span", { class: "note" }, each.children === null ? "not readable"
+  el("span", { class: "note" }, each.is_on_the_way ? "" : each.children === null ? "not readable"
     : [each.kind === "persistent" ? "" : each.kind, each.children ? counted(each.children, "child", "children") : each.bytes ? bytes(each.bytes) : ""]
       .filter(Boolean).join(", ")));
 
@@ -81,7 +81,7 @@ function family(told, again) {
   const cut = told.path.lastIndexOf("/");
   const parent = told.path.slice(0, cut) || "/";
   const { before = [], after = [], more = 0 } = told.siblings ?? {};
-  const total = told.stat.num_children;
+  const total = told.stat?.num_children;
   const turn = (change) => () => {
     change();
     again();
@@ -91,7 +91,7 @@ function family(told, again) {
     told.path !== "/" && el("p", { class: "path up" }, el("a", { href: link(parent), title: "The parent" }, `↑ ${parent}`)),
     el("ul", { class: "path names siblings" }, before.map(item(parent)),
       el("li", { "aria-current": "page" }, el("b", {}, told.path.slice(cut + 1) || "/"),
-        el("span", { class: "note" }, total === 0 ? "no children" : counted(total, "child", "children")))),
+        total !== undefined && el("span", { class: "note" }, total === 0 ? "no children" : counted(total, "child", "children")))),
     el("div", { class: "children" },
       el("ul", { class: "path names" }, told.children.map(item(told.path))),
       (pages.length > 1 || told.has_more) && el("p", { class: "pager" },
@@ -139,6 +139,12 @@ function found(path, again) {
     el("button", { onclick: () => { search = null; again(); } }, "Show the children"),
   ];
 }
+
+const onTheWay = (told) => [
+  el("h2", { class: "path" }, told.path),
+  el("p", { class: "note" }, `Access is closed, and ${user.name || "a visitor who has not signed in"} has no grant to read this znode. `,
+    "Only the children that lead to a grant are listed."),
+];
 
 function znode(told, again) {
   const data = editor.fromBase64(told.data);

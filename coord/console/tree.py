@@ -1,7 +1,7 @@
 """The console's view of the tree, as one user may read it.
 
-ACLs apply as in the client protocol. A user without a password is `world:anyone`. The scheme `ip`
-matches nobody, because browsers often connect through a proxy or a tunnel.
+Grants and ACLs apply as in the client protocol. A user without a password is `world:anyone`. The
+scheme `ip` matches nobody, because browsers often connect through a proxy or a tunnel.
 """
 
 from base64 import b64encode
@@ -12,19 +12,13 @@ import attrs
 
 from coord import jute
 from coord.console.answers import NotShownError, in_hex
+from coord.console.grants import ConsoleVisitor
 from coord.operations.queries import next_slice
 from coord.operations.slices import SLICE_NAMES
-from coord.replica.replica import Replica
 from coord.state import record as znode
+from coord.state.access import TO_EXIST, TO_READ
 from coord.state.paths import ROOT, child_of
-from coord.state.permissions import (
-    AclList,
-    authenticate,
-    digests_among,
-    masked_acl,
-    may_read,
-    permits,
-)
+from coord.state.permissions import AclList, masked_acl, may_read, permits
 from coord.state.record import NodeKind
 from coord.state.store import Store
 from coord.wire.numbers import Permission, letters_of
@@ -37,56 +31,49 @@ DATA_SHOWN: Final = 64 << 10
 IN_HEX: Final = frozenset({"czxid", "mzxid", "pzxid", "ephemeral_owner"})
 
 
-def identities_of(replica: Replica, authorization: bytes) -> tuple[Id, ...]:
-    """Return the identities in a header `digest user:password`, the form that ZooKeeper takes.
-
-    Other schemes are a proxy's own login, and count as none. `require_auth` applies as it does to
-    clients.
-    """
-    identities: tuple[Id, ...] = ()
-    scheme, _, credential = authorization.partition(b" ")
-    if scheme == b"digest":
-        settings = replica.machine.settings
-        identities = authenticate(
-            "digest",
-            credential,
-            (),
-            settings.super_digest or replica.settings.super_digest,
-            *digests_among(replica.settings.super_users),
-            algorithms=settings.digest_algorithms,
-        )
-    demanded = replica.settings.limits.require_auth
-    if demanded and not any(each.scheme in demanded for each in identities):
-        schemes = " or ".join(sorted(demanded))
-        raise NotShownError(
-            401, f"this replica requires a login by {schemes} (require_auth): sign in"
-        )
-    return identities
-
-
 @attrs.frozen
 class VisibleTree:
     """The tree as one user may read it."""
 
     store: Store
     identities: tuple[Id, ...]
+    visitor: ConsoleVisitor | None = None
+    """None: the replica itself reads, and needs no grant."""
 
     def znode(self, path: str, after: str, *, is_whole: bool = False) -> dict[str, Any]:
         """Describe a znode, with the first children whose names follow `after`."""
         key = key_of(path)
-        record = self.record(key)
-        names, has_all = first_names(self.store, key)
+        self.enter(key)
+        if self.is_granted(key):
+            record = self.record(key)
+            names, has_all = first_names(self.store, key)
+            data = znode.data_of(record) if is_whole else znode.data_of(record, DATA_SHOWN)
+            own = {**self._described(record), "data": b64encode(data).decode()}
+        else:
+            names, has_all, own = self.ways_below(key), True, {"is_on_the_way": True}
         rest = [name for name in names if name > after.encode()]
-        data = znode.data_of(record) if is_whole else znode.data_of(record, DATA_SHOWN)
         return {
             "path": text_of(key),
-            **self._described(record),
-            "data": b64encode(data).decode(),
+            **own,
             "children": [self._child(key, name) for name in rest[:CHILDREN_SHOWN]],
             "has_more": len(rest) > CHILDREN_SHOWN,
             "has_all": has_all,
             "siblings": self._siblings(key),
         }
+
+    def is_granted(self, path: bytes) -> bool:
+        """Whether access is not closed, or a grant lets the user read a path."""
+        return self.visitor is None or self.visitor.may(path, TO_READ)
+
+    def enter(self, path: bytes) -> None:
+        """Raise NotShownError unless a path is granted, or is on the way to a grant."""
+        if self.visitor is not None and not self.visitor.rights.allow(path, TO_EXIST):
+            self.visitor.require(path, TO_READ)
+
+    def ways_below(self, path: bytes) -> list[bytes]:
+        """Return the sorted names of the children that lead to the user's grants."""
+        names = () if self.visitor is None else self.visitor.ways_below(path)
+        return [name for name in names if self.store.get(child_of(path, name)) is not None]
 
     def _siblings(self, path: bytes) -> dict[str, Any] | None:
         """List the neighbours of a znode by name; None if the user may not list its parent."""
@@ -104,31 +91,34 @@ class VisibleTree:
         }
 
     def record(self, path: bytes) -> bytes:
-        """Return a znode's record; raises NotShownError if it is missing or its ACL forbids it."""
+        """Return a znode's record; raises NotShownError if it is missing or forbidden."""
+        if self.visitor is not None and not self.is_granted(path):
+            self.visitor.require(path, TO_READ)
         record = self.store.get(path)
         if record is None:
             raise NotShownError(
                 404, f"{text_of(path)} does not exist: check the path, or go to its parent"
             )
-        if not self.may_read(record):
+        if not self.may_read(path, record):
             raise NotShownError(
                 403, f"an ACL protects this znode: sign in as a user who may read {text_of(path)}"
             )
         return record
 
     def readable(self, path: bytes) -> bytes | None:
-        """Return a znode's record; None if it is missing or its ACL forbids it."""
+        """Return a znode's record; None if it is missing or forbidden."""
         record = self.store.get(path)
-        return record if record is not None and self.may_read(record) else None
+        return record if record is not None and self.may_read(path, record) else None
 
-    def may_read(self, record: bytes) -> bool:
+    def may_read(self, path: bytes, record: bytes) -> bool:
         """Whether the user may read a znode."""
-        return may_read(znode.acl_of(record), self.identities)
+        return self.is_granted(path) and may_read(znode.acl_of(record), self.identities)
 
     def _child(self, parent: bytes, name: bytes) -> dict[str, Any]:
         record = self.readable(child_of(parent, name))
         if record is None:
-            return {"name": text_of(name), "children": None, "bytes": None, "kind": ""}
+            way = {} if self.is_granted(child_of(parent, name)) else {"is_on_the_way": True}
+            return {"name": text_of(name), "children": None, "bytes": None, "kind": "", **way}
         return {
             "name": text_of(name),
             "children": znode.children_of(record),

@@ -84,6 +84,7 @@ def test_a_delete_is_bounded_and_notices_a_znode_that_was_created_again(monkeypa
     ("keys", "fault"),
     [
         ({"console_editors": ["ann:secret"]}, "console_editors: an editor must be"),
+        ({"console_editors": ["digest:ann:secret"]}, "console_editors: an editor must be"),
         ({"console_editors": [ANN], "admin_address": None}, "admin_address: is missing"),
         ({"console_history": "/backups"}, "console_editors: is missing"),
         ({"console_hosts": ["https://ops.example"]}, "is not a host name"),

@@ -25,6 +25,7 @@ from coord.console.editing import CHANGED, missing, revision_of_all, subtree, un
 from coord.console.pages import ROOT, Console
 from coord.console.tree import VisibleTree, text_of
 from coord.state import record as znode
+from coord.state.access import TO_READ, TO_WRITE
 from coord.state.paths import is_path
 from coord.state.permissions import AclList
 from coord.status.admin_pages import AdminRequest, Page
@@ -191,12 +192,21 @@ class ConsoleEdits:
                 request, 405, {"error": f"{request.path} does not accept POST: use GET"}
             )
         try:
-            self._console.rules.admit(request)
+            self._console.rules.admit(request, self._console.user(request.authorization))
             edit = PostedEdit.of(request.body or b"")
+            self._require_grant(request, edit.path.encode())
             status, answer = 200, await self._actions[request.path](request, edit)
         except NotShownError as refused:
             status, answer = refused.status, {"error": str(refused)}
         return self._console.json_page(request, status, answer)
+
+    def _require_grant(self, request: AdminRequest, path: bytes) -> None:
+        """Refuse before any answer can tell whether the znode exists."""
+        visitor = self._console.visitor(request.authorization)
+        if request.path == f"{ROOT}/history":
+            visitor.require(path, TO_READ)
+        elif visitor.access.is_closed:  # while access is `warn`, the write itself is counted
+            visitor.require(path, TO_WRITE)
 
     def _tree(self, request: AdminRequest) -> VisibleTree:
         return self._console.tree(request.authorization)

@@ -7,12 +7,15 @@ from contextlib import nullcontext, suppress
 from functools import cache, partial
 from pathlib import Path
 
+import attrs
 import trio
 
 from coord.config import Config
+from coord.console.answers import NotShownError
 from coord.console.editing import EditingRules
 from coord.console.pages import FILES, ROOT, Console
 from coord.driver.admin.console_edits import ConsoleEdits
+from coord.driver.admin.console_logins import ConsoleLogins
 from coord.driver.admin.http_server import Admin, in_turns
 from coord.driver.admin.peer_queries import Neighbours
 from coord.driver.chores import Chore
@@ -56,6 +59,7 @@ class AdminSite:
         self._monitoring = monitoring
         self._is_unasked = takes_posts and os.environ.get("COORD_DEV") == "1"
         """`coord dev` opens this site beside a browser, so rule 2 of editing covers /commands."""
+        self._logins = ConsoleLogins(replica)
         self._neighbours = Neighbours(replica, listeners.client_context)
         self._console = Console(
             replica,
@@ -77,6 +81,19 @@ class AdminSite:
                 _console_file(name)
 
     async def _answer(self, request: AdminRequest) -> Page:
+        """Judge the request's login, or drop it: no page may see a password that is not judged."""
+        is_closed = self._monitoring.replica.machine.access.is_closed
+        places = (ROOT, "/commands/") if is_closed else ROOT
+        if not (request.path.startswith(places) and self._console.rules.is_own(request.host)):
+            request = attrs.evolve(request, authorization=b"")
+        try:
+            await self._logins.judge(request)
+        except NotShownError as refused:
+            stranger = attrs.evolve(request, authorization=b"")
+            return self._console.json_page(stranger, refused.status, {"error": str(refused)})
+        return await self._route(request)
+
+    async def _route(self, request: AdminRequest) -> Page:
         if request.body is not None:
             return await self._edits.post(request)
         if request.path == f"{ROOT}/ensemble":
@@ -93,7 +110,9 @@ class AdminSite:
             return Page(403, "text/plain", b"open this page under localhost or an IP address\n")
         if not request.is_probe:
             self._monitoring.replica.reset_counts(request.path.removeprefix("/commands/"))
-        return page(request.path, self._monitoring.status())
+        status = self._monitoring.status()
+        status.viewer = self._console.visitor(request.authorization)
+        return page(request.path, status)
 
     def _contained(self, chore: Chore) -> float:
         with self._monitoring.containment:

@@ -1,0 +1,106 @@
+"""The console's side of users and grants: who signs in, and what a visitor may see and change.
+
+Rules:
+1. `coord.driver.admin.console_logins` judges a request's password before anything looks at it. Here
+   a password is only recognised, which takes no slow hash.
+2. A visitor sees a znode that it has a grant to read. Of a znode on the way to a grant, it sees
+   only those children that lead there.
+"""
+
+import shlex
+from functools import cached_property
+from typing import Any
+
+from coord.console.answers import NotShownError
+from coord.operations.refusals import described
+from coord.operations.users import grantees_in
+from coord.replica.replica import Replica
+from coord.state.access import EVERYBODY, REPORTS, TO_EXIST, TO_WRITE, ancestors_of
+from coord.state.genesis import CONFIG_PATH
+from coord.state.passwords import proof_of
+from coord.state.paths import ROOT, child_of
+from coord.state.permissions import SUPER, authenticate, digests_among
+from coord.status.viewer import Viewer
+from coord.wire.errors import AuthFailed
+from coord.wire.records import Id
+
+
+def credential_in(authorization: bytes) -> bytes | None:
+    """Return the login in a header `digest user:password`. Other schemes are a proxy's own."""
+    scheme, _, credential = authorization.partition(b" ")
+    return credential if scheme == b"digest" else None
+
+
+def identities_of(replica: Replica, authorization: bytes) -> tuple[Id, ...]:
+    """Return the identities that a header gives (rule 1); none if its name is too long."""
+    if (credential := credential_in(authorization)) is None:
+        return ()
+    settings = replica.machine.settings
+    own = settings.super_digest or replica.settings.super_digest
+    supers = own, *digests_among(replica.settings.super_users)
+    try:
+        shown = authenticate(
+            "digest", credential, (), *supers, algorithms=settings.digest_algorithms
+        )
+    except AuthFailed:
+        return ()
+    proven = replica.machine.access.recognise(proof_of(credential))
+    return shown if proven is None else (*(each for each in shown if each == SUPER), proven)
+
+
+class ConsoleVisitor(Viewer):
+    """The sender of one request to the console."""
+
+    def require(self, path: bytes, right: int) -> None:
+        """Count a request that lacks its grant; raises NotShownError while access is closed."""
+        rights = self.rights
+        if self.access.is_open or rights.allow(path, right):
+            return
+        self.refusals.lacks_grant(self.access, rights, path, right)
+        if self.access.is_closed:
+            # Not the subtree, as in the log: that would tell where others have grants.
+            where, verb = path.decode(errors="replace"), "write" if right == TO_WRITE else "read"
+            who = rights.grantees[0] if rights.grantees else EVERYBODY
+            raise NotShownError(
+                403,
+                f"{described(rights)} has no grant to {verb} {where}: sign in as a user who has"
+                f" one, or ask a super user to run `coord user grant {shlex.quote(who)} --{verb}"
+                f" {shlex.quote(where)}`",
+            )
+
+    def ways_below(self, path: bytes) -> list[bytes]:
+        """Return the sorted names below a path that lead to a grant, whether they exist or not."""
+        names = self._ways.get(path, ())
+        return sorted(name for name in names if self.may(child_of(path, name), TO_EXIST))
+
+    @cached_property
+    def _ways(self) -> dict[bytes, set[bytes]]:
+        paths = [CONFIG_PATH, *ancestors_of(CONFIG_PATH)]
+        for grantee in (*self.rights.grantees, EVERYBODY):
+            if grants := self.access.grants.get(grantee):
+                paths += grants.on_the_way
+                paths += [path + end for path in grants.paths for end in (b"", REPORTS)]
+        ways: dict[bytes, set[bytes]] = {}
+        for path in paths:
+            parent, _, name = path.rpartition(ROOT)
+            if name:
+                ways.setdefault(parent or ROOT, set()).add(name)
+        return ways
+
+    @property
+    def outlook(self) -> object:
+        """A key that only visitors share who see the same paths."""
+        names = tuple(self.rights.grantees)
+        return (self.access, self.access.version, names) if self.is_confined else None
+
+    def users(self) -> dict[str, Any]:
+        """List the users and grants; raises NotShownError for all but a super user."""
+        if not self.rights.is_super:
+            raise NotShownError(
+                403, "only a super user may list the users and their grants: sign in as one"
+            )
+        listed = [
+            {"name": it.name, "passwords": it.passwords, "reads": it.reads, "writes": it.writes}
+            for it in grantees_in(self.access)
+        ]
+        return {"access": self.access.mode, "users": listed}

@@ -1,0 +1,30 @@
+// Users and their grants. Only a super user gets them.
+
+import { ask, count, counted, el, show, table } from "/console/drawing.js";
+import { link } from "/console/tree.js";
+
+export const title = "Users";
+export const everyMs = 10000;
+
+const PATHS_SHOWN = 20;
+const MODES = {
+  open: "Access is open: no grant is enforced.",
+  warn: "Access is warn: the replicas serve a request without its grant, and log it.",
+  closed: "Access is closed: a request needs a grant at or above its path.",
+};
+
+export async function draw(root) {
+  const { access, users } = await ask("users");
+  const grants = users.reduce((sum, each) => sum + each.reads.length + each.writes.length, 0);
+  show(root,
+    el("div", {},
+      el("p", { class: "verdict" }, `${counted(users.filter((each) => each.passwords).length, "user")}, ${counted(grants, "grant")}`),
+      el("p", { class: "note" }, MODES[access], " The command coord user changes users and grants.")),
+    users.length > 0 && el("section", { class: "card" },
+      table(["Name", "May write", "May read", "Passwords#"], users.map((each) => [{ "data-key": each.name },
+        el("span", { class: "path" }, each.name), listed(each.writes), listed(each.reads), each.passwords || null]))));
+}
+
+const listed = (paths) => (paths.length === 0 ? null : el("div", { class: "owned" },
+  paths.slice(0, PATHS_SHOWN).map((path) => el("p", {}, el("a", { class: "path", href: link(path) }, path))),
+  paths.length > PATHS_SHOWN && el("p", { class: "note" }, `and ${count(paths.length - PATHS_SHOWN)} more: see coord user list`)));

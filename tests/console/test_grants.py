@@ -1,0 +1,142 @@
+"""While access is closed, the console shows a team its own subtree and the way there."""
+
+import pytest
+
+from coord.console import search, sessions
+from coord.console.editing import EditingRules, missing
+from coord.state.passwords import digest_id
+from coord.state.record import OPEN_ACL
+from coord.wire.numbers import OpCode, UserAction
+from coord.wire.records import Acl, Id
+from coord.wire.requests import CreateRequest
+from tests.console.queues import HEX
+from tests.console.teams import SUPER, TwoTeams, children, data
+
+
+@pytest.fixture
+def teams():
+    return TwoTeams()
+
+
+@pytest.fixture
+def shop(teams):
+    return teams.signed_in("shop:pw")
+
+
+def test_a_team_walks_from_the_root_to_its_own_data(teams, shop):
+    assert children(shop, "/") == ["common", "teams", "zookeeper"]
+    assert children(shop, "/teams") == ["shop"]
+    assert children(shop, "/zookeeper") == ["config"]
+    assert data(shop, "/teams/shop/lock") == b"shop"
+    assert children(teams.visitor, "/") == ["zookeeper"]
+    assert children(teams.signed_in(SUPER), "/teams") == ["bank", "shop"]
+
+
+def test_a_znode_on_the_way_has_no_data_no_acl_and_no_siblings(shop):
+    told = shop.told("znode", path="/teams")
+    assert told["is_on_the_way"]
+    assert told.keys().isdisjoint({"data", "acl", "stat"})
+    assert shop.told("znode", path="/teams/shop")["siblings"] is None
+
+
+@pytest.mark.parametrize("route", ["znode", "search"])
+def test_a_refusal_names_who_where_and_the_command_whether_the_znode_exists_or_not(shop, route):
+    for path in ("/teams/bank/lock", "/teams/none/lock", "/none/at/all"):
+        status, answer = shop.get(route, path=path)
+        assert (status, answer["error"]) == (
+            403,
+            f"shop has no grant to read {path}: sign in as a user who has one, or ask a super user"
+            f" to run `coord user grant shop --read {path}`",
+        )
+
+
+def test_a_search_from_the_root_visits_only_the_teams_znodes_also_in_parts(shop, monkeypatch):
+    whole = shop.told("search", path="/", text="")
+    assert whole["looked_at"] == len(whole["found"]) == 7
+    assert shop.told("search", path="/", text="lock")["found"][0] == "/teams/shop/lock"
+    monkeypatch.setattr(search.TreeSearch, "found_max", 1)
+    found, after = [], ""
+    for _ in whole["found"]:
+        part = shop.told("search", path="/", text="", after=after)
+        found, after = found + part["found"], part["after"]
+    assert found == whole["found"]
+
+
+def test_a_team_sees_and_counts_only_its_own_locks_and_leases(teams, shop):
+    for team in ("shop", "bank"):
+        teams.create(f"/teams/{team}/lease", f"term-{HEX}".encode())
+        teams.create(f"/teams/{team}/lease/term-{HEX}", b"600\nhost")
+    assert teams.signed_in(SUPER).told("locks")["holders"] == 4
+    told = shop.told("locks")
+    assert [each["path"] for each in told["queues"]] == ["/teams/shop/lease", "/teams/shop/lock"]
+    assert (told["holders"], told["more"]) == (2, 0)
+    assert shop.told("locks", text="bank")["matching"] == 0
+
+
+def test_visitors_share_a_scan_of_the_sessions_only_under_the_same_grants(teams, shop):
+    def held(visitor):
+        return [p["path"] for s in visitor.told("sessions")["sessions"] for p in s["places"]]
+
+    times = iter(range(0, 10**6, 100))
+    teams.visitor.console._possessions._now_ms = lambda: next(times)  # so that results are kept
+    assert len(held(teams.signed_in(SUPER))) == 2
+    assert held(teams.visitor) == []
+    assert held(shop) == ["/teams/shop/lock"]
+    teams.change(UserAction.REVOKE, "shop", writes="/teams/shop")
+    assert held(shop) == []
+
+
+def test_the_sessions_of_others_do_not_crowd_a_team_out(teams, shop, monkeypatch):
+    monkeypatch.setattr(sessions, "SESSIONS_MAX", 1)
+    assert len(shop.told("sessions")["sessions"]) == 1
+
+
+def test_a_password_stops_working_as_soon_as_it_is_dropped(teams, shop):
+    teams.change(UserAction.ADD_PASSWORD, "shop:new")
+    assert data(shop, "/teams/shop/lock") == b"shop"
+    teams.change(UserAction.DROP_OLD_PASSWORDS, "shop")
+    assert shop.get("znode", path="/teams/shop/lock")[0] == 403
+    assert data(teams.signed_in("shop:new"), "/teams/shop/lock") == b"shop"
+
+
+def test_an_acl_applies_beside_the_grant_and_matches_a_user_by_name(teams, shop):
+    for name in ("shop", "bank"):
+        acl = (Acl(31, Id("digest", digest_id(f"{name}:older".encode()))),)
+        teams.client.send(OpCode.CREATE, CreateRequest(f"/common/{name}", b"", acl, 0))
+    teams.ensemble.run(20)
+    assert [shop.get("znode", path=f"/common/{name}")[0] for name in ("shop", "bank")] == [200, 403]
+
+
+@pytest.mark.parametrize(("mode", "warned"), [("open", 0), ("warn", 1)])
+def test_until_access_is_closed_a_stranger_sees_everything_and_warn_counts_it(mode, warned):
+    teams = TwoTeams(mode)
+    assert children(teams.visitor, "/") == ["common", "q", "teams", "zookeeper"]
+    assert data(teams.visitor, "/teams/bank/lock") == b"bank"
+    assert teams.visitor.told("locks")["holders"] == 2
+    assert teams.replica.machine.refusals.warned == warned
+
+
+@pytest.mark.parametrize("mode", ["open", "closed"])
+def test_only_a_super_user_gets_the_users_and_never_a_hash(mode):
+    teams = TwoTeams(mode)
+    told = teams.signed_in(SUPER).told("users")
+    assert (told["access"], told["has_users"]) == (mode, True)
+    bank = {"name": "bank", "passwords": 1, "reads": ["/common"], "writes": ["/teams/bank"]}
+    assert told["users"][0] == bank
+    for visitor in (teams.visitor, teams.signed_in("shop:pw")):
+        status, answer = visitor.get("users")
+        assert (status, answer.keys() & {"users", "has_users"}) == (403, set())
+
+
+@pytest.mark.parametrize("editor", ["digest:shop", f"digest:{digest_id(b'shop:older')}"])
+def test_a_user_is_an_editor_by_its_name_once_it_is_proven(editor):
+    teams = TwoTeams("open")
+    teams.visitor.console.rules = EditingRules((editor,))
+    logins = ("shop:pw", "shop:guess", "bank:pw")
+    assert [teams.signed_in(each).told("timeline")["may_edit"] for each in logins] == [1, 0, 0]
+
+
+def test_a_team_can_create_the_top_of_its_grant_again(teams, shop):
+    teams.leave("/common")
+    tree = shop.console.tree(shop.authorization)
+    assert missing(tree, b"/common/a") == ([b"/common", b"/common/a"], OPEN_ACL)

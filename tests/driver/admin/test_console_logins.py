@@ -1,0 +1,69 @@
+"""The admin address is no faster way to guess a password than a client's connection."""
+
+import pytest
+import trio
+import trio.testing
+
+from coord.console.answers import NotShownError
+from coord.driver.admin.console_logins import ConsoleLogins
+from coord.status.admin_pages import AdminRequest
+from tests.console.teams import TwoTeams
+
+
+async def judged(logins, login, host="[::9]"):
+    """Return the HTTP status of a login, and how many ms it took."""
+    began, status = trio.current_time(), 200
+    try:
+        await logins.judge(AdminRequest("/console/znode", "", login.encode(), peer=f"{host}:1"))
+    except NotShownError as refused:
+        status = refused.status
+    return status, round((trio.current_time() - began) * 1000)
+
+
+@pytest.mark.parametrize(("mode", "status"), [("closed", 401), ("open", 200)])
+async def test_after_a_wrong_password_each_login_of_that_name_and_host_waits(
+    autojump_clock, mode, status
+):
+    replica = TwoTeams(mode).replica
+    logins = ConsoleLogins(replica)
+    assert [await judged(logins, "digest shop:pw") for _ in range(2)] == [(200, 0), (200, 4)]
+    guesses = [await judged(logins, f"digest shop:{number}") for number in range(3)]
+    assert guesses == [(status, 0), (status, 129), (status, 254)]
+    assert await judged(logins, "digest shop:pw") == (200, 504)
+    assert await judged(logins, "digest shop:pw", "10.0.0.8") == (200, 0)
+    assert replica.clients.logins.wait_ms(b"shop:x", "::9", replica.machine) == 500
+
+
+@pytest.mark.parametrize("name", ["shop", "super"])
+async def test_guesses_side_by_side_wait_as_long_as_those_in_a_row(autojump_clock, name):
+    logins, times = ConsoleLogins(TwoTeams().replica), []
+
+    async def guess(number):
+        times.append((await judged(logins, f"digest {name}:{number}"))[1])
+
+    async with trio.open_nursery() as nursery:
+        for number in range(8):
+            nursery.start_soon(guess, number)
+    assert [each >= 1000 for each in times] == [False] * 4 + [True] * 4
+
+
+async def test_slow_hashes_take_turns_also_from_different_hosts(autojump_clock):
+    logins = ConsoleLogins(TwoTeams().replica)
+    async with trio.open_nursery() as nursery:
+        began = trio.current_time()
+        for number in range(10):
+            nursery.start_soon(judged, logins, "digest shop:guess", f"10.0.0.{number}")
+    assert trio.current_time() - began == pytest.approx(0.036)
+
+
+async def test_a_right_password_does_not_overtake_the_guesses_that_wait(autojump_clock):
+    logins = ConsoleLogins(TwoTeams().replica)
+    await judged(logins, "digest shop:pw")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(judged, logins, "digest shop:guess")
+        await trio.testing.wait_all_tasks_blocked()
+        assert await judged(logins, "digest shop:pw") == (200, 133)
+
+
+async def test_the_login_of_a_proxy_is_not_judged(autojump_clock):
+    assert await judged(ConsoleLogins(TwoTeams().replica), "Basic shop:x") == (200, 0)
