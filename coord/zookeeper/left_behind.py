@@ -1,0 +1,66 @@
+"""Says what an export loses of users and grants, which ZooKeeper does not have."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from coord import jute
+from coord.operations.slices import descend
+from coord.state import record as znode
+from coord.state.access import AccessTable
+from coord.state.genesis import settings_of
+from coord.state.passwords import PROVEN
+from coord.state.paths import ROOT
+from coord.state.permissions import AclList, user_name
+from coord.state.record import KIND_AT, OPEN_ACL, NodeKind
+from coord.state.tree import DataTree
+from coord.storage.mapped_memory import unmapping
+from coord.storage.tree import TreeStore
+
+_UNMAP_EVERY: Final = 1000
+
+
+def left_behind(store: TreeStore) -> Iterator[str]:
+    """Yield a sentence for each loss; none if the ensemble has never had users or grants."""
+    tree = DataTree(store)
+    access = AccessTable(tree, settings_of(tree).access)
+    if access.passwords or access.grants:
+        yield (
+            f"ZooKeeper cannot hold users and grants, so these are left out (users:"
+            f" {len(access.passwords)}, grants: {access.grant_count}). It accepts any password"
+        )
+    if access.is_closed:
+        yield (
+            "access is closed here, and ZooKeeper has no such setting: there, every client may use"
+            " each znode that its own ACL does not protect. Set ACLs before you let clients in"
+        )
+    if access.is_used:
+        yield from _acl_entries(store, access)
+
+
+def _acl_entries(store: TreeStore, access: AccessTable) -> Iterator[str]:
+    """Report the entries that match by a user's name here, and only by their hash there."""
+    found: dict[bool, tuple[int, str]] = {}
+    for path, record in unmapping(store, descend(store, ROOT), _UNMAP_EVERY):
+        acl = znode.acl_of(record)
+        if acl == OPEN_ACL or record[KIND_AT] == NodeKind.EPHEMERAL:
+            continue
+        ids = (each.id for each in jute.decode_all(AclList, acl).acls or ())
+        entries = {}
+        for who in (each for each in ids if each.scheme == "digest"):
+            lacks_hash = (who.id or "").endswith(PROVEN)
+            if lacks_hash or user_name(who) in access.passwords:
+                entries[lacks_hash] = f"{user_name(who)} at {path.decode(errors='replace')}"
+        for lacks_hash, entry in entries.items():
+            count, first = found.get(lacks_hash, (0, entry))
+            found[lacks_hash] = count + 1, first
+    for lacks_hash, (count, first) in sorted(found.items(), reverse=True):
+        fate = (
+            f"digest:NAME{PROVEN} match no password in ZooKeeper"
+            if lacks_hash
+            else "digest:NAME:HASH match only the password of that hash in ZooKeeper, not a"
+            " user's later ones"
+        )
+        yield (
+            f"the ACL entries {fate} (znodes: {count}, such as for {first}). Set those ACLs again"
+            " as ZooKeeper's super user"
+        )

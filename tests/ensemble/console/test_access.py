@@ -1,0 +1,239 @@
+"""Every way into a real replica that is no ZooKeeper request, while access is closed.
+
+All names and values of one team have a marker. The tests walk the tables of routes, commands and
+words, so a new way in is tried without being named here.
+"""
+
+import http.client
+import json
+from base64 import b64encode
+from contextlib import ExitStack
+from urllib.parse import urlencode
+
+import pytest
+import trio
+from kazoo.security import ACL, Id, make_digest_acl
+
+from coord import client
+from coord.client._admin_requests import alter
+from coord.console.pages import FILES
+from coord.driver.admin.console_edits import ConsoleEdits
+from coord.state.passwords import digest_id
+from coord.status.admin_pages import COMMANDS, PLACES, SYNONYMS
+from coord.status.four_letter_words import SLICED, WORDS
+from coord.wire.numbers import OpCode, UserAction
+from coord.wire.requests import ReconfigRequest
+from tests.console.queues import QueueStage
+from tests.console.teams import SUPER, user_change
+from tests.ensemble.operating.test_admin import AdminEnsemble
+from tests.support.browser import CHROMIUM, chromium
+from tests.support.commands import coord_here, start_coord
+from tests.support.processes import wait_for
+from tests.support.servers import kazoo
+
+MARK = "mark3d"
+"""Six bytes: repeated, it is also recognised in base64."""
+THEIRS, OURS = f"/teams/{MARK}", "/teams/shop"
+PATHS = ["/", "/teams", OURS, f"{OURS}/..", "/zookeeper", THEIRS, f"{THEIRS}/{MARK}-config"]
+
+
+class Teams(AdminEnsemble):
+    def settings(self, replica):
+        return super().settings(replica) | {
+            "super_digest": digest_id(SUPER.encode()),
+            "console_editors": ["*"],
+            "console_history": str(self.folder / "kept"),
+            "history": True,
+        }
+
+    def fetch(self, path, login="", body=None):
+        headers = {"Content-Type": "application/json"}
+        headers |= {"Authorization": f"digest {login}"} if login else {}
+        connection = http.client.HTTPConnection("127.0.0.1", self.spare_ports[1], timeout=60)
+        try:
+            connection.request("POST" if body else "GET", path, body and json.dumps(body), headers)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+        finally:
+            connection.close()
+
+    def administer(self, *changes, mode=""):
+        async def send():
+            async with client.connect(self.hosts, auth=[("digest", SUPER)]) as zk:
+                for change in changes:
+                    await zk._requests.write(OpCode.CHANGE_USER, change)
+                if mode:
+                    await alter(zk, ReconfigRequest(f"access={mode}", None, None, -1))
+
+        trio.run(send)
+
+    def command_line(self, login, *words):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setenv("COORD_HOSTS", self.hosts)
+            patch.setenv("COORD_AUTH", f"digest:{login}")
+            return coord_here(*words)
+
+
+def live_in(zk, top, name):
+    """Leave a team's name in a value, a lock, a report, a watch and an ACL."""
+    config, value = f"{top}/{name}-config", name.encode() * 3
+    zk.create(config, value)
+    zk.get(config, watch=lambda _event: None)
+    zk.Lock(f"{top}/{name}-lock", name).acquire()
+    zk.create(f"{config}.coord-readers/{name}", value, ephemeral=True, makepath=True)
+    zk.set_acls(config, [ACL(31, Id("auth", "")), ACL(31, Id("world", "anyone"))])
+    zk.create(f"{top}/{name}-hashed", acl=[make_digest_acl(name, "pw", all=True)])
+
+
+@pytest.fixture(scope="module")
+def teams(tmp_path_factory):
+    with Teams(tmp_path_factory.mktemp("coord"), 1) as it, ExitStack() as stack:
+        kept = it.folder / "kept"
+        logins = {"COORD_HOSTS": it.hosts, "COORD_AUTH": f"digest:{SUPER}"}
+        follower = stack.enter_context(start_coord("backup", "--follow", str(kept), **logins))
+        stack.callback(follower.kill)
+        wait_for(lambda: list(kept.glob("*.backup")), "the backup follows")
+        added = [
+            user_change(UserAction.ADD, f"{name}:pw", writes=f"/teams/{name}")
+            for name in ("shop", MARK)
+        ]
+        it.administer(*added, mode="warn")
+        for name in ("shop", MARK):
+            zk = stack.enter_context(kazoo(it.hosts, auth_data=[("digest", f"{name}:pw")]))
+            live_in(zk, f"/teams/{name}", name)
+        zk.exists(f"/{MARK}")
+        assert MARK in it.fetch("/metrics")[1]
+        it.administer(mode="closed")
+        wait_for(lambda: MARK in it.fetch("/console/history", SUPER, {"path": PATHS[-1]})[1], "log")
+        yield it
+
+
+def tells(answer, asked=""):
+    """Tell whether an answer has the marker, other than in the path that was asked for."""
+    rest = answer.replace(asked, "") if MARK in asked else answer
+    return MARK in rest or b64encode(MARK.encode()).decode() in rest
+
+
+def pages_that_tell(teams, login):
+    console = QueueStage().visitor.console
+    pages = [
+        *(place for place, _what in PLACES),
+        *("/", "/ready"),
+        *(f"/commands/{name}" for name in (*COMMANDS, *SYNONYMS)),
+        *(f"/console{name}" for name in FILES),
+    ]
+    found = {each for each in pages if tells(teams.fetch(each, login)[1])}
+    for path in PATHS:
+        for route in console._answers:
+            status, answer = teams.fetch(f"/console{route}?{urlencode({'path': path})}", login)
+            assert status < 500, answer
+            found |= {f"/console{route}"} if tells(answer, path) else set()
+    return found
+
+
+def test_the_walk_finds_the_marker_wherever_a_super_user_may_see_it(teams):
+    views = ("znode", "search", "locks", "readers", "sessions", "users")
+    lists = ("dump", "wchc", "wchp", "watches", "watches_by_path")
+    expected = {*(f"/console/{each}" for each in views), *(f"/commands/{each}" for each in lists)}
+    assert pages_that_tell(teams, SUPER) == expected
+
+
+@pytest.mark.parametrize("login", ["", "shop:pw", "nobody:x"])
+def test_no_page_tells_a_stranger_a_name_or_a_value(teams, login):
+    assert pages_that_tell(teams, login) == set()
+
+
+@pytest.mark.parametrize("word", [*WORDS, *SLICED])
+def test_no_four_letter_word_tells_a_name(teams, word):
+    answer = teams.ask(1, word)
+    assert not tells(answer)
+    assert ("(no grant)" in answer) == (word in ("dump", "wchc", "wchp"))
+
+
+@pytest.mark.parametrize("route", [*ConsoleEdits(None, None, None)._actions])
+@pytest.mark.parametrize("login", ["shop:pw", "nobody:x"])
+def test_a_strangers_post_is_refused_alike_whether_the_znode_exists_or_not(teams, route, login):
+    answers = set()
+    for path in ("/teams", THEIRS, PATHS[-1], "/teams/none/at-all"):
+        for given in ({"data": ""}, {"zxid": "0x9"}):
+            status, answer = teams.fetch(route, login, {"path": path, **given})
+            answers.add((status, json.loads(answer)["error"].replace(path, "PATH")))
+    [(status, error)] = answers
+    assert status == 403
+    assert "run `coord user grant " in error
+
+
+def test_a_team_edits_its_own_subtree_and_its_history_shows_it_as_verified(teams):
+    edit = {"path": f"{OURS}/new/limit", "data": b64encode(b"7").decode()}
+    assert teams.fetch("/console/create", "shop:pw", edit)[0] == 200
+
+    def authors():
+        events = json.loads(teams.fetch("/console/history", "shop:pw", edit)[1])["events"]
+        return [each["users"] for each in events if "users" in each]
+
+    assert wait_for(authors, "the backup has the create") == [["digest:shop"]]
+
+
+@pytest.mark.parametrize("source", ["own", "followed"])
+def test_the_history_has_what_a_grant_created_and_is_closed_to_others(teams, source):
+    where = ("--from", str(teams.folder / "kept")) if source == "followed" else ()
+    done = teams.command_line(f"{MARK}:pw", "history", THEIRS, "--recursive", *where)
+    lines = [each for each in done.stdout.splitlines() if " by " in each]
+    assert f"{THEIRS}  version 0  created by digest:super from" in lines[0], done.stderr
+    assert f"{PATHS[-1]}  version 0  created by digest:{MARK} from" in lines[1]
+    for path in ("/", "/teams", THEIRS):
+        refused = teams.command_line("shop:pw", "history", path, "--recursive")
+        assert refused.returncode
+        assert not tells(refused.stdout + refused.stderr, path)
+
+
+def test_an_export_says_what_zookeeper_cannot_hold(teams, tmp_path):
+    assert teams.command_line(SUPER, "backup", str(tmp_path / "file")).returncode == 0
+    said = coord_here("export", str(tmp_path / "file"), str(tmp_path / "out")).stdout
+    assert "(users: 2, grants: 2)" in said
+    assert "access is closed here" in said
+    assert "digest:NAME:# match no password in ZooKeeper (znodes: 2, such as for " in said
+    assert "only the password of that hash in ZooKeeper, not a user's later ones (znodes: 2" in said
+
+
+def test_health_checks_and_status_need_no_login_and_judge_none(teams):
+    before = teams.metrics(1)["zk_coord_unproven_logins_total"]
+    for page in ("/health", "/ready", "/metrics"):
+        assert [teams.fetch(page, login)[0] for login in ("", "shop:guess")] == [200, 200]
+    assert teams.metrics(1)["zk_coord_unproven_logins_total"] == before
+    assert coord_here("status", "--hosts", teams.hosts).returncode == 0
+
+
+@pytest.mark.skipif(CHROMIUM is None, reason="chromium is not installed")
+def test_in_a_browser_a_team_finds_its_subtree_and_a_super_user_the_grants(teams, tmp_path):
+    def sign_in(login):
+        tab.click("Sign in")
+        for field, text in zip(("user", "password"), login.split(":"), strict=True):
+            tab.fill(f"[name={field}]", text)
+        tab.click("Sign in", "#user form")
+
+    with chromium(tmp_path) as tab:
+        tab.open(f"http://127.0.0.1:{teams.spare_ports[1]}/console#tree/")
+        tab.shows(".card", "a visitor who has not signed in has no grant")
+        sign_in("shop:pw")
+        tab.shows(".children", "teams")
+        tab.run("location.hash = 'tree/teams'")
+        tab.shows(".children", "shop")
+        assert tab.texts(".children a") == ["shop"]
+        tab.check_layout("on-the-way")
+        assert "Users" not in tab.texts("nav a")
+        tab.click("Sign out shop")
+        sign_in(SUPER)
+        tab.shows("nav", "Users")
+        tab.run("location.hash = 'users'")
+        tab.shows(".verdict", "2 users, 2 grants")
+        assert tab.rows("main")[1][:2] == ["shop", OURS]
+        tab.check_layout("users")
+        assert tab.errors == []
+
+
+@pytest.mark.parametrize("page", ["/console/timeline", "/console/none", "/commands/dump"])
+def test_a_wrong_password_is_refused_at_each_page_that_takes_a_login(teams, page):
+    status, answer = teams.fetch(page, f"{MARK}:guess")
+    assert status == 401
+    assert f"the password for {MARK} is wrong" in answer
