@@ -33,6 +33,7 @@ GROUPS = {
     },
     "Running servers": {
         "init": ("serve.init", "Write the files of a production ensemble."),
+        "certificates": ("serve.certificates", "Renew the certificates, or make a new member's."),
         "serve": ("serve.serve", "Run one replica."),
         "status": ("ensemble.status", "Show every replica, and say what is wrong."),
         "member": ("ensemble.member", "List or change the ensemble's members."),
@@ -41,6 +42,7 @@ GROUPS = {
             "ensemble.settings_and_leader",
             "Show or change the settings that all replicas share.",
         ),
+        "user": ("ensemble.user", "Give a team its login and its subtrees."),
         "quorum": ("ensemble.quorum", "Check, compare and change quorum systems."),
         "entrypoint": (
             "serve.entrypoint",
@@ -73,6 +75,8 @@ GUESSES = {
     "dev, or in production coord serve FILE": "start run up server agent",
     "status": "health info endpoint ping",
     "member list": "members cluster peers nodes",
+    "user --help": "users auth acl role roles grant revoke passwd password token",
+    "certificates": "cert certs tls renew",
     "backup FILE": "snapshot save dump",
     "shell": "cli zkcli repl connect",
     "dev": "console ui",
@@ -85,6 +89,7 @@ SERVICES = frozenset({"dev", "elect", "lock", "migrate", "serve", "watch"})
 NEED_UNIX = frozenset(
     {
         "backup",
+        "certificates",
         "dev",
         "entrypoint",
         "export",
