@@ -544,10 +544,11 @@ def _user_faults(config: Config) -> Iterator[str]:
 
 def _console_faults(config: Config) -> Iterator[str]:
     for user in config.console_editors:
-        if user != "*" and not (user.startswith("digest:") and hash_size(user[len("digest:") :])):
+        scheme, _, who = user.partition(":")
+        if user != "*" and not (scheme == "digest" and who and (":" not in who or hash_size(who))):
             yield (
                 'console_editors: an editor must be "*" or "digest:USER:HASH", where HASH is the'
-                " base64 of a hash of USER:PASSWORD"
+                ' base64 of a hash of USER:PASSWORD, or "digest:USER" for a user of `coord user`'
             )
     if config.console_editors and config.admin_address is None:
         yield (

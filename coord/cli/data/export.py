@@ -15,6 +15,7 @@ from coord.storage.lmdb_environment import new_folder, whole_file
 from coord.wire.frames import FRAME_BYTES_MAX
 from coord.zookeeper.export import state_in, write_snapshot
 from coord.zookeeper.folder import VERSION
+from coord.zookeeper.left_behind import left_behind
 
 
 @click.command()
@@ -38,9 +39,12 @@ def export(file: BinaryIO, folder: Path) -> None:
             with whole_file(snapshot, is_large=True) as target, progress("snapshot") as done:
                 count, longest = write_snapshot(target, store, done)
             algorithms = settings_of(DataTree(store)).digest_algorithms
+            losses = list(left_behind(store))
     print(
         f"{snapshot}: {count} znodes. Give each ZooKeeper server a copy of {folder} as its dataDir"
     )
+    for loss in losses:
+        print(f"Warning: {loss}")
     if algorithms != DEFAULT_ALGORITHMS:
         print(_digest_advice(algorithms))
     if longest > FRAME_BYTES_MAX:
