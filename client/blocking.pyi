@@ -911,7 +911,8 @@ class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings
         """The latest valid configuration. Reading it takes no request and no lock.
 
         Read it once for each piece of work: the next read may give the next release. Before the
-        first valid one it raises NotReady, or the servers' error, such as NoAuth."""
+        first valid one it raises NotReady, or the servers' error, such as NoAuth. After an error
+        has ended the client, it raises ClientClosed."""
 
     def ready(self, *, timeout: float | None=None) -> _Settings:
         """Wait for the first valid configuration, and return `current`.

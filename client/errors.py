@@ -187,7 +187,7 @@ class SessionChanged(SessionExpired):
 
 
 class ClientClosed(Exception):
-    """The client is closed, because the block of `connect` has ended.
+    """The client is closed, because the block of `connect` has ended, or an error has ended it.
 
     async with connect("host:2181") as zk:
         await zk.sync()
@@ -265,22 +265,26 @@ class NothingToGuard(LockLost, NoNode):
 class WouldBlock(trio.WouldBlock):
     """A recipe with `wait=False` would have had to wait. It holds nothing.
 
-    try:
-        async with zk.lock("/locks/nightly", wait=False):
-            ...
-    except WouldBlock as error:
-        print(error)
+    async with AsyncExitStack() as stack:
+        try:
+            await stack.enter_async_context(zk.lock("/locks/nightly", wait=False))
+        except WouldBlock as error:
+            print(error)
+        else:
+            ...  # the job, whose own errors are not caught
     """
 
 
 class TimedOut(TimeoutError, WouldBlock):
     """A recipe has given up waiting, because its `timeout` has passed. It holds nothing.
 
-        try:
-            async with zk.lock("/locks/nightly", timeout=3):
-                ...
-        except TimedOut as error:  # or TimeoutError
-            print(error)
+        async with AsyncExitStack() as stack:
+            try:
+                await stack.enter_async_context(zk.lock("/locks/nightly", timeout=3))
+            except TimedOut as error:  # or TimeoutError
+                print(error)
+            else:
+                ...  # the job, whose own timeouts are not caught
 
     The text says what the recipe waited for, and whether the servers answered.
     """
