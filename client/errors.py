@@ -49,6 +49,7 @@ from typing import Any, Final
 
 import trio
 
+from coord.client._diagnosis.viewpoint import Viewpoint, name_in
 from coord.client.session import Session
 from coord.client.znodes import parent_of
 from coord.wire.errors import (
@@ -56,6 +57,7 @@ from coord.wire.errors import (
     BadArguments,
     ConnectionLoss,
     InvalidAcl,
+    NoAuth,
     NoNode,
     SessionExpired,
     Unimplemented,
@@ -340,6 +342,8 @@ def refusal(code: int, request: object, own: Callable[[str], str]) -> ZooKeeperE
     full = getattr(request, "path", None)
     if full is None:
         return error_for(code)
+    if code == NoAuth.code and isinstance(own, Viewpoint):
+        return own.refusal(full, request)
     path = own(full)
     error = error_for(code, path)
     if code in (BadArguments.code, NoNode.code):
@@ -383,7 +387,7 @@ def fault_of_path(path: str) -> str:
     return ""
 
 
-def refused_identity(scheme: str) -> AuthFailed:
+def refused_identity(scheme: str, credential: bytes = b"") -> AuthFailed:
     """Return the error for an identity that a server has refused.
 
     An unknown scheme is not shown: if the user left the scheme out, that text is part of the
@@ -396,6 +400,8 @@ def refused_identity(scheme: str) -> AuthFailed:
         else "an identity in COORD_AUTH, auth or add_auth has an unknown scheme. For a password the"
         ' scheme is "digest", as in COORD_AUTH=digest:USER:PASSWORD'
     )
+    if scheme == "digest" and (name := name_in(scheme, credential)):
+        error.reason = f"the password of {name} is wrong, or was dropped or removed: {error.reason}"
     return error
 
 

@@ -20,7 +20,7 @@ from coord.cli.output import (
     give_up,
     with_reasons,
 )
-from coord.client import Client, ConnectionLoss, NoAuth, NoNode, ZooKeeperError
+from coord.client import AuthFailed, Client, ConnectionLoss, NoAuth, NoNode, ZooKeeperError
 from coord.client._admin_requests import alter
 from coord.frozen import define
 from coord.quorums import parse
@@ -151,6 +151,7 @@ def run_reconfig(
             " or upgrade the replicas",
         ),
         ConnectionLoss: (UNAVAILABLE, lost),
+        AuthFailed: (REFUSED, lambda error: f"AuthFailed: {error}"),
         ZooKeeperError: (
             REFUSED,
             lambda e: with_reasons(
