@@ -26,7 +26,7 @@ FAULTS = (
     "crash", "crash between effects", "restart", "pause", "clock jump", "resignation",
     "a write was done, untold", "unsynced data lost", "bit rot", "bit rot among votes",
     "slow disk", "full disk", "wiped disk", "client cut", "client death",
-    "change interrupted", "sync at a deposed leader",
+    "change interrupted", "sync at a deposed leader", "starved replica",
 )  # fmt: skip
 OTHERS = (
     "role leader", "role established", "snapshot sent", "snapshot installed",
@@ -43,7 +43,15 @@ CHANGES = (
     "one joins", "one leaves", "learner to voter", "observer to voter", "voter to observer",
     "another disk", "another address", "other quorums",
 )  # fmt: skip
-PREMISES = tuple(range(1, 15)) + tuple(n for n in range(20, 35) if n != 30) + (38,)
+ACCESS = (
+    "add", "remove", "add password", "drop old passwords", "grant", "revoke",
+    "open", "warn", "closed", "login refused", "read served", "read refused", "read by older rules",
+    "write served", "write refused", "write of a removed password", "event served",
+    "setWatches served", "setWatches refused", "barred for a password", "barred for a grant",
+    "handshake of a barred session", "write of a barred session",
+    "ping at a replica without the bar",
+)  # fmt: skip
+PREMISES = (*range(1, 15), *range(20, 30), *range(31, 35), 38, *range(42, 46))
 LIBRARY_FAULTS = (
     "power cut", "power cut in a flush", "page kept", "page lost", "page torn", "name lost",
     "rotten page", "full disk", "wiped disk", "client cut", "silent client", "late replies",
@@ -52,6 +60,7 @@ LIBRARY_FAULTS = (
 LIBRARY_OTHERS = (
     "flavour trio", "flavour asyncio", "raised LockLost", "snapshot installed", "found DamagedLog",
     "log shown up to damage", "log writes ahead", "tree distrusted",
+    "access: a holder is changed",
 )  # fmt: skip
 PARTS = {"protocol": Run, "library": LibraryRun}
 EXPECTED = {
@@ -60,6 +69,7 @@ EXPECTED = {
         *sorted(NAMES.values()),
         *OTHERS,
         *(f"change: {name}" for name in CHANGES),
+        *(f"access: {name}" for name in ACCESS),
         *(f"premise {number:02}" for number in PREMISES),
     ),
     "library": (
@@ -100,6 +110,7 @@ def parsed_options() -> argparse.Namespace:
     parser.add_argument(
         "--fast", action="store_true", help="only those where voters may commit without the leader"
     )
+    parser.add_argument("--access", action="store_true", help="only those with users and grants")
     parser.add_argument("--trace", action="store_true", help="print what happens in each seed")
     parser.add_argument("--quiet", action="store_true", help="no line for a seed that holds")
     return parser.parse_args()
@@ -111,6 +122,7 @@ def main() -> int:
     parts = [options.only] if options.only else list(PARTS)
     plans = [(part, PARTS[part].draw_plan(seed)) for seed in range(first, last) for part in parts]
     plans = [(part, plan) for part, plan in plans if plan.is_fast or not options.fast]
+    plans = [(part, plan) for part, plan in plans if plan.faults.access or not options.access]
     gc.freeze()  # what was imported is no garbage, and looking at it takes a fifth of the time
     gc.set_threshold(50_000, 20, 20)  # as the server does
     counts: Counter[str] = Counter()

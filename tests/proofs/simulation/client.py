@@ -5,15 +5,17 @@ from collections import deque
 from coord import jute
 from coord.state.permissions import digest_id
 from coord.wire.connection import ClientConnection, Notification, Reply
-from coord.wire.numbers import OpCode, Permission, Xid
+from coord.wire.errors import AuthFailed
+from coord.wire.numbers import EventType, OpCode, Permission, Xid
 from coord.wire.records import ConnectRequest, ConnectResponse, Id
 from coord.wire.requests import AuthRequest, GetChildren2Reply, SetWatchesRequest
+from tests.proofs.simulation.access import EXIST, NOBODY, READ, logins_among
 from tests.proofs.simulation.clock import MS
 from tests.proofs.simulation.history import DRIFT_SHARE, Request, Sent
 from tests.proofs.simulation.invariants import Violation, require
 from tests.proofs.simulation.model import NO_AUTH, NO_NODE, Model, ZnodeState, permits
 from tests.proofs.simulation.pipe import ClientPipe
-from tests.proofs.simulation.watches import ClientWatches
+from tests.proofs.simulation.watches import CAUGHT_UP, ClientWatches
 
 WATCHING = {OpCode.GET_DATA: "data", OpCode.EXISTS: "data", OpCode.GET_CHILDREN2: "child"}
 HOLDING = frozenset({OpCode.PING, OpCode.SYNC})
@@ -24,8 +26,11 @@ STAT_BYTES = 68
 class SimulatedClient:
     """One client; it works until it is told to rest, or dies."""
 
-    def __init__(self, world, number: int, credentials: tuple[bytes, ...]) -> None:
+    def __init__(self, world, number: int, credentials: tuple[bytes, ...], team: str = "") -> None:
         self.number = number
+        self.team = team
+        self._shown = NOBODY
+        """The password of its team's user that it shows, after the credentials."""
         self._credentials = credentials
         """What it shows on each connection, before it asks for anything."""
         self._who = frozenset(Id("digest", digest_id(each)) for each in credentials)
@@ -40,11 +45,13 @@ class SimulatedClient:
         self._sent = Sent(number, self._who)
         self._outstanding: deque[Request] = deque()
         self._pings: deque[Request] = deque()
-        self._xid = 0
+        self._xid = self._logins_left = 0
         self._heard_us = self._spoke_us = 0
         self.pace = world.random.choice((1, 1, 1, 30))
         """Some think long: their sessions live by pings."""
         self._away_until = 0
+        self.rests_until = 0
+        """Until then it only pings."""
         self._new_session()
         self._timer()
         self._work()
@@ -64,6 +71,10 @@ class SimulatedClient:
     def is_idle(self) -> bool:
         return self._is_open and not self._outstanding
 
+    @property
+    def replica(self) -> int | None:
+        return self._pipe.process.id if self._is_open else None
+
     def believes_in_lock(self, now_us: int) -> bool:
         return self.holds_lock and not self.is_dead and now_us < self._held_until_us
 
@@ -72,7 +83,7 @@ class SimulatedClient:
     def _connect(self) -> None:
         world = self._world
         running = [p for p in world.hosts.values() if p.life is not None]
-        if not running:
+        if not running or not self._take_password():
             return
         host = world.random.choice(running)
         self._sent = Sent(self.number, self._who)
@@ -83,11 +94,22 @@ class SimulatedClient:
         self._pings.clear()
         self._heard_us = self._spoke_us = world.timeline.now
         world.trace("client", self.number, "connects to", host.id, self.session)
+        zxid = max(self._zxid, self._shown[1])  # the replica must know the password
         self._pipe.send(
             self._protocol.connect_frame(
-                ConnectRequest(0, self._zxid, self._asked_ms, self.session, self._password)
+                ConnectRequest(0, zxid, self._asked_ms, self.session, self._password)
             )
         )
+
+    def _take_password(self) -> bool:
+        """Mostly take the team's newest password; return False to wait for its first one."""
+        world = self._world
+        if self._shown == NOBODY and not world.faults.access:
+            return True
+        passwords = world.history.access.now.passwords_of(self.team)
+        if passwords and (self._shown == NOBODY or world.chance(0.7)):
+            self._shown = passwords[-1]
+        return not self.team or self._shown != NOBODY
 
     def disconnected(self, pipe: ClientPipe) -> None:
         if self._pipe is pipe:
@@ -172,12 +194,14 @@ class SimulatedClient:
         if self.is_dead:
             return
         world = self._world
-        if self.is_working and self._is_open and len(self._outstanding) < 2 * world.plan.burst:
+        is_working = self.is_working and world.timeline.now >= self.rests_until
+        if is_working and self._is_open and len(self._outstanding) < 2 * world.plan.burst:
             for _ in range(world.random.randint(1, world.plan.burst)):
                 self._send(*world.workload.draw())
             self._work_on_lock()
             if world.chance(0.01):
                 self._is_open = self.holds_lock = False
+                self.watches.may_be_silent = bool(world.plan.faults.access)
                 self._send(OpCode.CLOSE_SESSION, None)
         think_us = int(world.random.expovariate(1 / world.plan.think_us)) * self.pace
         world.timeline.after(think_us, self._work)
@@ -210,10 +234,11 @@ class SimulatedClient:
             if isinstance(event, ConnectResponse):
                 self._greeted(event)
             elif isinstance(event, Notification):
+                self._check_event(event)
                 self.watches.told(event)
                 self._world.counts["event"] += 1
             elif event.xid == Xid.AUTH:
-                require(event.error == 0, "30: a credential was refused")
+                self._logged_in(event.error)
             elif event.xid == Xid.PING:
                 self._answered(self._pings.popleft(), event)
             else:
@@ -225,6 +250,31 @@ class SimulatedClient:
             if self._pipe is not pipe:
                 return
 
+    def _logged_in(self, error: int) -> None:
+        access = self._world.history.access
+        self._logins_left -= 1
+        if self._logins_left or self._shown == NOBODY:
+            require(error == 0, "30: a credential was refused")
+            return
+        require(error in (0, AuthFailed.code), f"43: a login was answered with {error}")
+        access.check_login(self._shown, logins_among(self._sent.caller.identities))
+        if error:
+            self._world.counts["access: login refused"] += 1
+            self._drop(is_silent=False)
+
+    def _check_event(self, told: Notification) -> None:
+        """A feed may send an event later than its change; setWatches answers for its own."""
+        access, event = self._world.history.access, told.event
+        right = READ if event.event_type == EventType.NODE_CHILDREN_CHANGED else EXIST
+        if told.zxid == CAUGHT_UP:
+            return
+        last = self._pipe.process.clients.machine.zxid if self._world.plan.has_feeds else told.zxid
+        is_served = any(
+            access.serves(self._sent.login, event.path, right, zxid, "event")
+            for zxid in range(told.zxid, last + 1)
+        )
+        require(is_served, f"42: {told} goes beyond the grants of {self._sent.login}")
+
     def _greeted(self, response: ConnectResponse) -> None:
         world = self._world
         if response.timeout_ms <= 0:
@@ -235,12 +285,17 @@ class SimulatedClient:
             self._new_session()
             return
         world.counts["attach"] += 1
+        world.history.check_greeted(response.session_id, self._spoke_us)
         self.session = response.session_id
         self._password = response.password or b""
         self.timeout_ms = response.timeout_ms
         self._is_open = True
         self._hold(self._spoke_us)
-        for each in self._credentials:
+        credentials = self._credentials
+        if self._shown != NOBODY:
+            credentials += (world.history.access.credentials[self._shown],)
+        self._logins_left = len(credentials)
+        for each in credentials:
             self._request(OpCode.AUTH, AuthRequest(0, "digest", each), xid=Xid.AUTH)
         kinds = self.watches.to_set_again()
         if any(kinds.values()):
@@ -253,8 +308,12 @@ class SimulatedClient:
             world.trace("reply", self.number, request.opcode.name, request.xid, reply)
         require(reply.zxid >= self._zxid, f"24: {reply.zxid} came after {self._zxid}")
         world.counts["premise 24"] += 1
+        is_served = request.is_write or self._is_served(request, reply.zxid)
         if request.opcode == OpCode.SET_WATCHES:
-            require(reply.error == 0, "28: setWatches failed")
+            require(reply.error == (0 if is_served else NO_AUTH), f"42: setWatches got {reply}")
+            if reply.error:  # the replica closes the connection, and bars the session
+                self._drop(is_silent=False)
+                return
             self.watches.set_again(request.record.relative_zxid, reply.zxid)
         self.watches.check_told(reply.zxid)
         self.watches.check_nothing_caught_up()
@@ -263,11 +322,23 @@ class SimulatedClient:
         if request.opcode not in (OpCode.PING, OpCode.SET_WATCHES):
             self.answered += 1
             world.answered += 1
-        if request.is_write or request.opcode in HOLDING:
+        if request.opcode == OpCode.PING:
+            history.check_pinged(self.session, request.sent_us, reply.zxid)
+        if request.is_write or (request.opcode in HOLDING and not reply.error):
             self._hold(request.sent_us)
         if request.is_write:
             history.check_write(request, reply.zxid, reply.error, reply.body)
             self._wrote(request, reply)
+        else:
+            self._has_read(request, reply, is_served=is_served)
+
+    def _has_read(self, request: Request, reply: Reply, *, is_served: bool) -> None:
+        world, history = self._world, self._world.history
+        if request.opcode == OpCode.SYNC and reply.error:
+            is_stale = history.access.at(reply.zxid).is_stale(self._sent.login)
+            require(is_stale, f"42: a sync got {reply}")
+        elif not is_served:
+            require((reply.error, reply.body) == (NO_AUTH, b""), f"42: {request} got {reply}")
         elif request.opcode == OpCode.SYNC:
             require(reply.zxid >= request.floor, "22: a sync shows less than was seen before it")
             world.counts["premise 22"] += 1
@@ -276,6 +347,18 @@ class SimulatedClient:
             history.check_shown(request.record.path, reply.zxid)
             world.counts["premise 23"] += 1
             self._watch(request, reply)
+
+    def _is_served(self, request: Request, zxid: int) -> bool:
+        """Whether the grants at a zxid allow a read or a setWatches."""
+        record, needs, what = request.record, [], "read"
+        if request.opcode in WATCHING:
+            needs = [(record.path, EXIST if request.opcode == OpCode.EXISTS else READ)]
+        elif request.opcode == OpCode.SET_WATCHES:
+            what = "setWatches"
+            needs = [(path, EXIST) for path in (*record.data_watches, *record.exist_watches)]
+            needs += [(path, READ) for path in record.child_watches]
+        access = self._world.history.access
+        return all(access.serves(self._sent.login, *each, zxid, what) for each in needs)
 
     def _hold(self, sent_us: int) -> None:
         self._world.history.answered(self.session, sent_us, self.timeout_ms)

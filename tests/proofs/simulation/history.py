@@ -23,7 +23,10 @@
 36. The reply to closeSession shows a state without the session's ephemeral nodes.
 37. A replica's recent changes are the model's, as far as the reader may read them then and now.
 38. The end of a session is one moment. Once it has lost one ephemeral node by its end, no reply
-    shows, lists or counts another, and no write meets one. Nobody hears "expired" before that.
+    shows, lists or counts another, and no write meets one. Nobody hears "expired" before that,
+    but the client of a barred session.
+
+Users and grants have the numbers 42 to 45: see `access`.
 """
 
 from typing import Any
@@ -35,18 +38,21 @@ from coord.consensus.configuration import Configuration
 from coord.consensus.log import EntryKind, LogEntry
 from coord.operations import batch, sessions
 from coord.operations.sessions import AttachRequest, ExpireRequest, Internal, UpgradeRequest
+from coord.state.genesis import Settings
+from coord.state.permissions import identities_of
 from coord.state.rows import listed_key
 from coord.state.sessions import BARRED, LOCAL_IDS
 from coord.wire.numbers import OpCode
 from coord.wire.records import Id
+from tests.proofs.simulation.access import NOBODY, STEADY, WRITE, AccessHistory, Login, logins_among
 from tests.proofs.simulation.clock import MS
 from tests.proofs.simulation.invariants import Violation, require
-from tests.proofs.simulation.model import Model
+from tests.proofs.simulation.model import Model, ModelError
 from tests.proofs.simulation.roll import differences
 
 WRITES = {
     OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.DELETE,
-    OpCode.SET_DATA, OpCode.SET_ACL, OpCode.MULTI, OpCode.CLOSE_SESSION,
+    OpCode.SET_DATA, OpCode.SET_ACL, OpCode.MULTI, OpCode.CLOSE_SESSION, OpCode.CHANGE_USER,
 }  # fmt: skip
 SESSION_EXPIRED, SESSION_MOVED = -112, -118
 DRIFT_SHARE = 0.97
@@ -90,6 +96,13 @@ class Sent:
     """Who the client has shown to be."""
     writes: list[Request] = attrs.field(factory=list)
     applied: int = 0
+    caller: Any = None
+    """The connection as its replica knows it."""
+
+    @property
+    def login(self) -> Login:
+        """Only the replica knows whether a password came before its removal; rule 43 checks it."""
+        return (logins_among(self.caller.identities) or [NOBODY])[0]
 
 
 class ObservedHistory:
@@ -97,6 +110,11 @@ class ObservedHistory:
 
     def __init__(self, world) -> None:
         self.model = Model()
+        self.access = AccessHistory(self.model, world.counts)
+        self.bars: dict[int, tuple[int, int]] = {}
+        """The sessions that were barred for a lost right: the zxid and the time of that."""
+        self._logins: dict[int, Login] = {}
+        """By session, as the log has recorded them."""
         self.configuration: Configuration | None = None
         """The newest one that was applied anywhere, wherever it stands."""
         self.configuration_zxid = 0
@@ -161,6 +179,7 @@ class ObservedHistory:
             self.configuration_zxid = self.model.zxid
             self._world.counts.update(differences(self.configuration, configuration))
         self.configuration = configuration
+        self.access.set_mode(jute.decode_all(Settings, configuration.settings).access)
 
     def _is_next(self, replica: int, start: int, n: int) -> bool:
         known_start, last = self._origins.get(replica, (0, 0))
@@ -170,9 +189,9 @@ class ObservedHistory:
         return True
 
     def _apply(self, payload: bytes, operation: batch.Operation) -> None:
-        session, attachment, _identities, opcode, at, _end = operation
+        session, attachment, identities, opcode, at, _end = operation
         if opcode in Internal.__members__.values():
-            self._apply_internal(payload, opcode, at)
+            self._apply_internal(payload, opcode, at, identities)
             return
         sent = self._writers.get((session, 0 if attachment == batch.OVERTAKEN else attachment))
         require(sent is not None, "20: a write of nobody is applied")
@@ -191,24 +210,43 @@ class ObservedHistory:
         elif known is not None and known[0] != attachment:
             write.error = SESSION_MOVED
             self._world.counts["write refused under an old attachment"] += 1
-        elif opcode == OpCode.CLOSE_SESSION:
+            self._world.counts["access: write of a barred session"] += session in self.bars
+        else:
+            self._write(write, session, sent)
+
+    def _write(self, write: Request, session: int, sent: Sent) -> None:
+        guard = self.access.guard(sent.login)
+        try:
+            guard(write.opcode, write.record)
+        except ModelError as refusal:
+            write.error, write.closes = refusal.code, 0
+            return
+        if write.opcode == OpCode.CLOSE_SESSION:
             del self.sessions[session]
             self._sweep(session)
+        elif write.opcode == OpCode.CHANGE_USER:
+            write.result = b"accepted" if self.access.change(write.record) else b"refused"
         else:
             for ended in [each for each in self.ending if self.ending[each]]:
                 if self.model.touches(ended, write.opcode, write.record):
                     self._world.counts["sweep finished by a write"] += 1
                     self._delete(ended, self.model.ephemerals(ended))
-            outcome = self.model.apply(write.opcode, write.record, session, sent.who)
+            outcome = self.model.apply(write.opcode, write.record, session, sent.who, guard)
             write.error, write.result = outcome
 
-    def _apply_internal(self, payload: bytes, opcode: int, at: int) -> None:
+    def _apply_internal(self, payload: bytes, opcode: int, at: int, identities: bytes) -> None:
         if opcode == Internal.ATTACH:
             self._attach(jute.decode(AttachRequest, payload, at)[0])
         elif opcode == Internal.EXPIRE:
             self._expire(jute.decode(ExpireRequest, payload, at)[0])
         elif opcode == Internal.UPGRADE:
             self._upgrade(jute.decode(UpgradeRequest, payload, at)[0])
+        elif opcode in (Internal.LOG_IN, Internal.BAR):
+            session = jute.decode(sessions.SessionRequest, payload, at)[0].session_id
+            for login in logins_among(identities_of(identities)):
+                self._logins[session] = login
+            if opcode == Internal.BAR or self._is_stale(session):
+                self._bar(session)
         elif opcode == Internal.SWEEP:
             session = jute.decode(sessions.SweepRequest, payload, at)[0].session_id
             if session in self.ending and self._deleted < self._world.plan.budget.entry:
@@ -225,6 +263,9 @@ class ObservedHistory:
             self._last_session += 1
             self.sessions[self._last_session] = (1, request.timeout_ms)
         elif session in self.sessions:
+            if self._is_stale(session):
+                self._bar(session)
+            self._world.counts["access: handshake of a barred session"] += session in self.bars
             attachment = self.sessions[session][0]
             if attachment != BARRED:
                 self.sessions[session] = (attachment + 1, request.timeout_ms)
@@ -239,6 +280,34 @@ class ObservedHistory:
         self.sessions.setdefault(session, (1, request.timeout_ms))  # unless it is barred
         self._writers[session, 1] = self._writers[session, 0]
         self._world.counts["session upgraded"] += 1
+
+    def _is_stale(self, session: int) -> bool:
+        return self.access.now.is_stale(self._logins.get(session, NOBODY))
+
+    def _bar(self, session: int) -> None:
+        if not self.lives(session):
+            return
+        world, timeout_ms = self._world, self.sessions[session][1]
+        world.trace("barred", session)
+        name = self._logins.get(session, NOBODY)[0]
+        require(name != STEADY, f"45: {session} has lost no right")
+        lost = "password" if self._is_stale(session) else "grant"
+        world.counts[f"access: barred for a {lost}"] += 1
+        self.sessions[session] = BARRED, timeout_ms
+        self.bars[session] = self.model.zxid, world.timeline.now
+        self.answered(session, world.timeline.now, timeout_ms)
+
+    def unbarred(self) -> list[int]:
+        """The living sessions whose password is removed, or whose ephemeral znode has no grant."""
+        return [
+            session
+            for session in filter(self.lives, self.sessions)
+            if self._is_stale(session)
+            or not all(
+                self.access.now.serves(self._logins.get(session, NOBODY), path, WRITE)
+                for path in self.model.ephemerals(session)
+            )
+        ]
 
     def lives(self, session: int) -> bool:
         return self.sessions.get(session, (BARRED, 0))[0] != BARRED
@@ -290,6 +359,8 @@ class ObservedHistory:
             f"29: session {session} expired {held_until_us - ended_us} us too early",
         )
         self._met(29)
+        if session in self.bars:
+            self._met(44)
 
     def expiring(self, session: int, timeout_ms: int, *, back_for_ms: int, away_ms: int) -> None:
         """A leader, back for so long after its last pause, is about to end a session."""
@@ -313,9 +384,21 @@ class ObservedHistory:
             if session in self.ended_us:
                 self._check_expiry(session)
 
+    def check_greeted(self, session: int, sent_us: int) -> None:
+        """A handshake has succeeded."""
+        is_late = session in self.bars and self.bars[session][1] < sent_us
+        require(not is_late, f"44: session {session} is resumed after its bar")
+
+    def check_pinged(self, session: int, sent_us: int, zxid: int) -> None:
+        """A ping was answered in the state `zxid`."""
+        if session in self.bars:
+            barred_zxid, barred_us = self.bars[session]
+            require(zxid < barred_zxid, f"44: session {session} has a ping answered after its bar")
+            self._world.counts["access: ping at a replica without the bar"] += barred_us < sent_us
+
     def check_expired(self, session: int) -> None:
         """A client has heard that its session has expired."""
-        is_gone = not self.model.ephemerals(session)
+        is_gone = not self.model.ephemerals(session) or session in self.bars
         require(is_gone, f"38: session {session} is said to have expired, and has znodes")
 
     def check_shown(self, path: str, zxid: int) -> None:
@@ -332,6 +415,8 @@ class ObservedHistory:
         if request.opcode == OpCode.CLOSE_SESSION and self._world.plan.has_local_sessions:
             return  # it may have ended without a write
         require(request.zxid > 0, "21: a write is answered that was never applied")
+        if request.opcode == OpCode.CHANGE_USER and not error:
+            body = b"refused" if body != bytes(4) else b"accepted"
         told = (zxid, error, body)
         require(request.closes not in self.ending, "36: a session is closed, and has znodes")
         swept_zxid = self._swept_zxids.get(request.closes, 0)

@@ -27,8 +27,10 @@ from coord.consensus.settings import Limits
 from coord.operations import recent_changes
 from coord.storage import snapshots
 from tests.proofs.simulation import crashing, programs
+from tests.proofs.simulation.administrator import CREDENTIAL
 from tests.proofs.simulation.clock import MS
 from tests.proofs.simulation.device import Devices
+from tests.proofs.simulation.evicting import Evicting
 from tests.proofs.simulation.faults import Nemesis
 from tests.proofs.simulation.flavours import (
     SECOND,
@@ -82,6 +84,9 @@ def draw_library_plan(seed: int) -> Plan:
         rot=sometimes(rng, 0.4, 250, 1000),
         client_cut=sometimes(rng, 0.8, 400, 1000),
     )
+    if PROGRAMS[seed % len(PROGRAMS)] in (programs.Locking, programs.Fencing):
+        evicts = sometimes(random.Random(f"access {seed}"), 0.5, 200, 400)
+        faults = attrs.evolve(faults, access=evicts)
     return Plan(
         seed=seed,
         voters=voters,
@@ -95,7 +100,7 @@ def draw_library_plan(seed: int) -> Plan:
         burst=0,
         think_us=0,
         operations=0,
-        faulty_ms=rng.choice((1500, 2500)),
+        faulty_ms=rng.choice((1500, 2500)) * (2 if faults.access else 1),
         flush_every=rng.choice((3, 10, 30)),
         log_kept=rng.choice((0, 0, 5)),
         faults=faults,
@@ -222,6 +227,8 @@ class LibraryUser:
 
     def connect(self, **options):
         world = self.line.world
+        if world.plan.faults.access:
+            options.setdefault("auth", [("digest", CREDENTIAL.decode())])
         return self.flavour.connect(
             ",".join(f"replica:{number}" for number in world.replicas),
             session_timeout=2 * world.plan.tick_ms / 1000,
@@ -233,6 +240,8 @@ class LibraryUser:
 
 class LibraryWorld(World):
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
+        if plan.faults.access:
+            self.settings = self.settings.with_access("closed")
         super().__init__(plan, is_traced=is_traced)
         self.clock = TimelineClock(self.timeline)
         self.renewed_at = 0.0
@@ -261,7 +270,8 @@ class LibraryRun(Run):
     def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
         super().__init__(plan, is_traced=is_traced)
         rng = random.Random(f"program {plan.seed}")
-        self.program = PROGRAMS[plan.seed % len(PROGRAMS)](rng, self.world.counts)
+        program = Evicting if plan.faults.access else PROGRAMS[plan.seed % len(PROGRAMS)]
+        self.program = program(rng, self.world.counts)
 
     def to_the_end(self) -> None:
         world = self.world
@@ -340,7 +350,7 @@ class LibraryRun(Run):
             async with user.connect() as zk:
                 await work(user, zk)
         except Exception as error:  # noqa: BLE001 - the first failure ends the run
-            self.world.clock.fail(error)
+            self.world.clock.fail(_first_in(error))
 
     def _keep_starting(self) -> None:
         """Damage may be found, and end a replica, long after the faults."""

@@ -50,6 +50,14 @@ def permits(acl: tuple[Acl, ...], who: frozenset[Id], permission: Permission) ->
     return any(each.perms & permission and each.id in who | {ANYONE} for each in acl)
 
 
+Guard = Callable[[OpCode, object], None]
+"""Raises the ModelError of a part of a multi that lacks its grant."""
+
+
+def _unguarded(_opcode: OpCode, _record: object) -> None:
+    pass
+
+
 class ModelError(Exception):
     def __init__(self, code: int) -> None:
         self.code = code
@@ -126,6 +134,7 @@ class Model:
         self._events: list[tuple[str, Trigger]] = []
         self._session = 0
         self._who: frozenset[Id] = frozenset()
+        self._guard: Guard = _unguarded
         self._undo: list[tuple[str, ModelZnode | None]] | None = None
         self._appliers: dict[OpCode, Callable[..., bytes]] = {
             OpCode.CREATE: self._create,
@@ -164,10 +173,15 @@ class Model:
     # ------------------------------------------------------------------------------ applying
 
     def apply(
-        self, opcode: OpCode, record: object, session: int, who: frozenset[Id]
+        self,
+        opcode: OpCode,
+        record: object,
+        session: int,
+        who: frozenset[Id],
+        guard: Guard = _unguarded,
     ) -> tuple[int, bytes]:
         """Do one write under the next zxid; return (error, body of the reply)."""
-        self._session, self._who = session, who
+        self._session, self._who, self._guard = session, who, guard
         try:
             outcome = (0, self._appliers[opcode](record, opcode))
         except ModelError as error:
@@ -342,6 +356,7 @@ class Model:
         code = 0
         for part in record.operations:
             try:
+                self._guard(part.opcode, part.request)
                 apply = self._appliers[part.opcode]
                 done.append((part.opcode, apply(part.request, part.opcode)))
             except ModelError as error:

@@ -8,6 +8,7 @@ one, come twice, are overtaken, and reach the receiver over a later link than th
 from collections import defaultdict
 
 from coord.consensus.messages import MESSAGES
+from coord.consensus.propose_and_ack import Propose
 from coord.replica import messages as peer_messages
 from coord.virtual.process import LinkEnd
 from coord.virtual.timeline import OrderedChannel
@@ -72,6 +73,8 @@ class SimulatedNetwork:
         self._spoilt: set[tuple[int, int]] = set()
         """Those over which something was swallowed: their links break when the cut is mended."""
         self.held_until: dict[tuple[int, int], int] = {}
+        self.starved_until: dict[int, int] = {}
+        """By replica. It gets no entries but all other messages, so it lags and keeps its lease."""
         self._sent = [0] * 256
 
     @property
@@ -173,10 +176,12 @@ class SimulatedNetwork:
         if (here, there) in self.cut:
             self._swallow(here, there, len(frames))
             return
+        if world.timeline.now < self.starved_until.get(there, 0):
+            frames = [frame for frame in frames if frame[0] != Propose.TAG]
         if faults.loss or faults.duplicates or faults.stragglers:
             frames = [frame for frame in frames if self._is_spared(here, there, frame)]
-            if not frames:
-                return
+        if not frames:
+            return
         end.channel.hold_until(self.held_until.get((here, there), 0))
         delay_us = int(world.random.expovariate(1 / faults.delay_us))
         end.channel.carry(delay_us, self._arrive, end.other, frames)

@@ -60,6 +60,7 @@ class ClientPipe(ConnectionEnd):
         connection = self.connection
         if not self._is_noted and connection is not None and connection.session_id:
             self._is_noted = True
+            self.sent.caller = connection.caller
             self._world.history.attached(connection.session_id, connection.attachment, self.sent)
 
     def _hang_up(self) -> None:

@@ -120,6 +120,8 @@ class Faults:
     """Another member, another disk, other quorums, another place."""
     second_link: int = 0
     """One of two that have a link dials the other, too."""
+    access: int = 0
+    """A user, a password, a grant or the mode of access changes."""
 
 
 @attrs.frozen
@@ -236,6 +238,7 @@ def draw_plan(seed: int, *, may_be_fast: bool = True) -> Plan:
             draw_faults(rng),
             change=sometimes(changing, 0.4, 150, 400, 1000),
             second_link=sometimes(linking, 0.3, 20, 100, 500),
+            access=sometimes(random.Random(f"access {seed}"), 0.35, 60, 150, 400),
         ),
         has_local_sessions=local.random() < 0.2,
         writes_at_once=writing.choice((1, 1, 4)),

@@ -7,6 +7,7 @@ from coord.operations.machine import StateMachine
 from coord.state.permissions import SUPER
 from coord.wire.numbers import EventType, OpCode, Permission
 from coord.wire.requests import ALL_OF_ZXID, ChangesReply, ChangesRequest
+from tests.proofs.simulation.access import NOBODY, READ
 from tests.proofs.simulation.invariants import require
 from tests.proofs.simulation.model import permits
 
@@ -36,7 +37,8 @@ def check_changes(world, machine: StateMachine) -> None:
             acls = (each.acl, model.at(path, model.zxid).acl)
             if all(permits(acl, nobody, Permission.READ) for acl in acls):
                 public.append(every[-1])
-    for identities, expected in (((SUPER,), every), ((), public)):
+    is_public = world.history.access.now.serves(NOBODY, "/", READ)
+    for identities, expected in (((SUPER,), every), ((), public))[: 1 + is_public]:
         caller = Caller(0, identities, None, lambda *_event: None)
         require(_told(machine, caller) == expected, "37: a replica tells other changes")
     world.counts["premise 37"] += bool(every)

@@ -40,14 +40,16 @@ class Run:
         world = self.world
         world.trace("calm")
         world.calm()
-        if world.administrator is not None:
-            world.administrator.die()
+        for each in filter(None, (world.administrator, world.warden)):
+            each.die()
         for client in world.clients:
             client.pace = 1  # whether all is answered is not to hang on how long they think
         self._demand("start every replica", self.world.start_all)
         self._demand("answer clients", lambda: world.answered >= self.plan.operations)
         for client in world.clients:
             client.is_working = False
+        if world.warden is not None:
+            self._bar()
         self._demand("answer everything", self._all_idle)
         living = [client for client in world.clients if not client.is_dead]
         for client in living:
@@ -71,6 +73,13 @@ class Run:
             check_changes(world, host.life.clients.machine)
             world.invariants.ended(host.life)
         world.counts["premise 32"] += 1
+
+    def _bar(self) -> None:
+        """Rule 45."""
+        world = self.world
+        self._demand("bring everybody level", self._all_applied)
+        self._demand("bar who has lost a right", lambda: not world.history.unbarred())
+        world.counts["premise 45"] += bool(world.history.bars)
 
     def _demand(self, what: str, holds) -> None:  # type: ignore[no-untyped-def]
         if not self.world.run(RECOVERY_MS, holds):

@@ -29,6 +29,8 @@ class ClientWatches:
         self.set: dict[tuple[str, str], int] = {}
         """By kind and path: the state from which on a change is due to be told."""
         self._caught_up: list[tuple[str, int]] = []
+        self.may_be_silent = False
+        """A closing session is not barred for a watch that has lost its grant: it just ends."""
 
     def add(self, kind: str, path: str, zxid: int) -> None:
         """A read with a watch was answered: it holds from that state on."""
@@ -67,7 +69,7 @@ class ClientWatches:
             self._counts["premise 25"] += 1
             if due.zxid > zxid:
                 continue
-            if self._may_know(due.acl):
+            if self._may_know(due.acl) and not self.may_be_silent:
                 raise Violation(f"25: a client knows of {zxid}, but {path} {due} was not told")
             del self.set[kind, path]
             self._counts["watch ended in silence"] += 1
@@ -84,6 +86,7 @@ class ClientWatches:
     def lost(self) -> None:
         """The connection is gone: what was caught up on it is over."""
         self._caught_up.clear()
+        self.may_be_silent = False
 
     def set_again(self, since: int, zxid: int) -> None:
         """setWatches, which named `since`, was answered in the state `zxid`."""

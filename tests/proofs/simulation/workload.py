@@ -40,9 +40,10 @@ Draw = tuple[OpCode, Any]
 
 
 class Workload:
-    def __init__(self, rng: random.Random, *, syncs: int) -> None:
+    def __init__(self, rng: random.Random, *, syncs: int, lock: str = LOCK) -> None:
         """`syncs`: how many there are among a hundred requests; each ends a window."""
         self._random = rng
+        self._lock = lock
         self._written = 0
         self._drawers = (
             (self._create, 22),
@@ -62,10 +63,10 @@ class Workload:
         return self._random.choice(self._kinds)()
 
     def lock(self) -> Draw:
-        return OpCode.CREATE, r.CreateRequest(LOCK, self._data(), OPEN, CreateFlag.EPHEMERAL)
+        return OpCode.CREATE, r.CreateRequest(self._lock, self._data(), OPEN, CreateFlag.EPHEMERAL)
 
     def unlock(self) -> Draw:
-        return OpCode.DELETE, r.DeleteRequest(LOCK, -1)
+        return OpCode.DELETE, r.DeleteRequest(self._lock, -1)
 
     def _data(self) -> bytes:
         self._written += 1

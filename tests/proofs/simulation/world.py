@@ -14,6 +14,7 @@ from coord.state.genesis import FORMAT_LEVEL, Settings
 from coord.state.permissions import digest_id
 from coord.virtual.process import leader_among
 from coord.virtual.timeline import Timeline
+from tests.proofs.simulation.access import STEADY
 from tests.proofs.simulation.administrator import CREDENTIAL, Administrator
 from tests.proofs.simulation.client import SimulatedClient
 from tests.proofs.simulation.clock import MS
@@ -23,7 +24,8 @@ from tests.proofs.simulation.host import Host
 from tests.proofs.simulation.invariants import Invariants
 from tests.proofs.simulation.network import SimulatedNetwork
 from tests.proofs.simulation.plan import Faults, Plan
-from tests.proofs.simulation.workload import USERS, Workload
+from tests.proofs.simulation.warden import TEAMS, Warden
+from tests.proofs.simulation.workload import LOCK, USERS, Workload
 
 SYNCS_MAX = 40
 """So often at the most a leader that may be deposed is looked at, every 10 ms."""
@@ -53,7 +55,8 @@ class World:
         self.genesis = jute.encode(self.settings)
         self.invariants = Invariants(self.counts)
         self.history = ObservedHistory(self)
-        self.workload = Workload(self.random, syncs=1 if plan.is_fast else 6)
+        lock = f"/b{LOCK}" if plan.faults.access else LOCK  # where teams have grants
+        self.workload = Workload(self.random, syncs=1 if plan.is_fast else 6, lock=lock)
         self.network = SimulatedNetwork(self)
         self.answered = 0
         self.pipes_made = 0
@@ -66,6 +69,7 @@ class World:
         for _ in range(plan.clients):
             self.add_client()
         self.administrator = Administrator(self) if plan.faults.change else None
+        self.warden = Warden(self) if plan.faults.access and not plan.has_files else None
 
     @property
     def replicas(self) -> tuple[int, ...]:
@@ -115,7 +119,8 @@ class World:
 
     def add_client(self) -> SimulatedClient:
         credentials = self.random.choice(((), USERS[:1], USERS[1:], USERS))
-        client = SimulatedClient(self, len(self.clients) + 1, credentials)
+        team = self.random.choice((*TEAMS, *TEAMS, STEADY, "")) if self.plan.faults.access else ""
+        client = SimulatedClient(self, len(self.clients) + 1, credentials, team)
         self.clients.append(client)
         return client
 

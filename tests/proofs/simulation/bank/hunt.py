@@ -14,7 +14,7 @@ from coord.operations.slices import BUDGET
 from coord.quorums import parse
 from coord.replica.clients.origin import OvertakenError
 from tests.proofs.simulation import crashing, programs
-from tests.proofs.simulation.bank import changes, client, disks, quorums, replicas, storage
+from tests.proofs.simulation.bank import access, changes, client, disks, quorums, replicas, storage
 from tests.proofs.simulation.invariants import Violation
 from tests.proofs.simulation.library import PROGRAMS, LibraryRun
 from tests.proofs.simulation.plan import SMALL, TINY, Plan, draw_plan
@@ -30,8 +30,9 @@ def _bugs_of(module: ModuleType) -> tuple[Bug, ...]:
     return tuple(f for f in public if f is not changes.elections_by_the_new_quorums)
 
 
-OF_LIBRARY_RUNS = _bugs_of(storage) + _bugs_of(client)
-BANK = sum(map(_bugs_of, (quorums, changes, disks, replicas)), ()) + OF_LIBRARY_RUNS
+BANK = sum(map(_bugs_of, (quorums, changes, disks, replicas, access, storage, client)), ())
+OF_LIBRARY_RUNS = (*_bugs_of(storage), *_bugs_of(client), access.a_removal_passes_a_lock_on_at_once)
+OF_ACCESS = _bugs_of(access)
 
 OF_SWEEPS = (
     replicas.the_end_of_a_session_is_seen_in_slices,
@@ -102,6 +103,7 @@ NEEDS: dict[Bug, Callable[[Plan], bool]] = {
     replicas.a_snapshot_installed_under_live_watches: _followers_need_snapshots,
     replicas.a_leader_takes_its_own_pause_for_silence: lambda plan: bool(plan.faults.pause),
     replicas.a_hello_counts_that_was_overtaken: lambda plan: bool(plan.faults.second_link),
+    **dict.fromkeys(OF_ACCESS, lambda plan: bool(plan.faults.access)),
     storage.a_received_tree_is_named_before_its_flush: _loses_power_after_a_snapshot,
     client.a_lease_counts_from_the_reply: _runs(programs.Leasing),
     client.a_session_is_proved_from_the_reply: _runs(programs.Locking),
@@ -139,8 +141,19 @@ class Catch:
 
 
 def _plan_of(seed: int, bug: Bug) -> Plan:
-    """Hosts wake every tick, and only the bugs of sweeps need work to be sliced."""
-    plan, budget = draw_plan(seed, may_be_fast=False), TINY if bug in OF_SWEEPS else BUDGET
+    """A bug of access gets the seed's own plan.
+
+    For the others there are no users, hosts wake every tick, and only the bugs of sweeps need work
+    to be sliced.
+    """
+    is_library = bug in OF_LIBRARY_RUNS
+    if bug in OF_ACCESS:
+        return (LibraryRun if is_library else Run).draw_plan(seed)
+    plan = LibraryRun.draw_plan(seed) if is_library else draw_plan(seed, may_be_fast=False)
+    plan = attrs.evolve(plan, faults=attrs.evolve(plan.faults, access=0))
+    if is_library:
+        return plan
+    budget = TINY if bug in OF_SWEEPS else BUDGET
     return attrs.evolve(plan, budget=budget, busy_ms=10, sleeps=False, has_feeds=False)
 
 
@@ -150,7 +163,7 @@ def hunt(bug: Bug, seeds: range, seconds_max: float) -> Catch | None:
     with pytest.MonkeyPatch.context() as patch:
         bug(patch)
         for seed in seeds:
-            plan = LibraryRun.draw_plan(seed) if bug in OF_LIBRARY_RUNS else _plan_of(seed, bug)
+            plan = _plan_of(seed, bug)
             if bug in NEEDS and not NEEDS[bug](plan):
                 continue
             try:

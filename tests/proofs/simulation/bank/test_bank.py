@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.proofs.simulation.bank import changes, disks, quorums, replicas
+from tests.proofs.simulation.bank import access, changes, disks, quorums, replicas
 from tests.proofs.simulation.bank.hunt import BANK, OF_LIBRARY_RUNS, hunt
 from tests.proofs.simulation.device import needs_device
 
@@ -13,15 +13,15 @@ FIRST_SEED = {
     quorums.a_follower_counts_what_it_has_not_stored: 1,
     quorums.epochs_that_nobody_owns: 40,
     quorums.a_wiped_replica_votes: 226,
-    quorums.reads_confirmed_without_asking_anybody: 5002,
+    quorums.reads_confirmed_without_asking_anybody: 5017,
     quorums.reads_confirmed_by_a_majority: 5,
     changes.no_joint_phase: 8,
     changes.commits_by_the_new_quorums: 8,
     changes.reads_confirmed_by_the_new_quorums: 758,
-    changes.a_candidate_judges_by_its_own_log: 417,
+    changes.a_candidate_judges_by_its_own_log: 502,
     changes.a_new_disk_counts_as_the_old_one: 30,
     changes.changes_that_overlap: 67,
-    changes.who_joins_takes_itself_for_removed: 82,
+    changes.who_joins_takes_itself_for_removed: 443,
     disks.current_epoch_before_the_history: 8,
     disks.uncommitted_tail_applied_at_restart: 9,
     disks.damaged_entries_taken_for_missing: 214,
@@ -31,7 +31,7 @@ FIRST_SEED = {
     replicas.a_write_under_an_old_attachment_is_applied: 14,
     replicas.an_expiry_ends_whatever_attachment_there_is: 570,
     replicas.who_comes_back_gets_no_new_time: 5017,
-    replicas.a_leader_takes_its_own_pause_for_silence: 9008,
+    replicas.a_leader_takes_its_own_pause_for_silence: 9076,
     replicas.a_deposed_leader_gives_leases: 5,
     replicas.a_watch_event_after_the_reply: 9,
     replicas.a_watch_event_is_dropped: 9,
@@ -40,6 +40,12 @@ FIRST_SEED = {
     replicas.a_childs_acl_says_who_hears_of_its_parent: 25,
     replicas.a_hello_counts_that_was_overtaken: 1025,
     replicas.the_end_of_a_session_is_seen_in_slices: 8,
+    access.one_replica_skips_the_check_of_writes: 6,
+    access.one_replica_skips_the_check_of_reads: 6,
+    access.a_watch_outlives_its_grant: 6,
+    access.a_removal_ends_sessions_at_once: 6,
+    access.a_removal_passes_a_lock_on_at_once: 20,
+    access.pings_at_a_lagging_replica_do_not_count: 22176,
 }
 """Where a bug shows soon; the command begins at 0 for all."""
 
