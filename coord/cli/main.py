@@ -19,6 +19,7 @@ GROUPS = {
         "lock": ("run.lock", "Run a command while holding a lock."),
         "elect": ("run.lock", "Run a command while being the elected leader."),
         "locks": ("znodes.locks", "Show who holds and who waits for locks and elections."),
+        "unlock": ("znodes.unlock", "Take a lock away from a holder that is stuck."),
         "put": ("znodes.put_get_options", "Store a value at a path."),
         "get": ("znodes.put_get_options", "Print the value at a path."),
         "watch": ("run.watch", "Print a value, or run a command, after each change."),
@@ -33,6 +34,7 @@ GROUPS = {
     },
     "Running servers": {
         "init": ("serve.init", "Write the files of a production ensemble."),
+        "certificates": ("serve.certificates", "Renew the certificates, or make a new member's."),
         "serve": ("serve.serve", "Run one replica."),
         "status": ("ensemble.status", "Show every replica, and say what is wrong."),
         "member": ("ensemble.member", "List or change the ensemble's members."),
@@ -41,6 +43,7 @@ GROUPS = {
             "ensemble.settings_and_leader",
             "Show or change the settings that all replicas share.",
         ),
+        "user": ("ensemble.user", "Give a team its login and its subtrees."),
         "quorum": ("ensemble.quorum", "Check, compare and change quorum systems."),
         "entrypoint": (
             "serve.entrypoint",
@@ -68,11 +71,14 @@ GUESSES = {
     "put, get, ls or rm": "kv key znode",
     "lock PATH -- COMMAND": "acquire mutex flock exec",
     "elect PATH -- COMMAND": "lead election campaign",
-    "locks": "holders who leaders observe lease leases semaphore unlock release",
+    "locks": "holders who leaders observe lease leases semaphore",
+    "unlock PATH": "release break",
     "watch PATH": "follow tail subscribe",
     "dev, or in production coord serve FILE": "start run up server agent",
     "status": "health info endpoint ping",
     "member list": "members cluster peers nodes",
+    "user --help": "users auth acl role roles grant revoke passwd password token",
+    "certificates": "cert certs tls renew",
     "backup FILE": "snapshot save dump",
     "shell": "cli zkcli repl connect",
     "dev": "console ui",
@@ -85,6 +91,7 @@ SERVICES = frozenset({"dev", "elect", "lock", "migrate", "serve", "watch"})
 NEED_UNIX = frozenset(
     {
         "backup",
+        "certificates",
         "dev",
         "entrypoint",
         "export",
