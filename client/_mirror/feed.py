@@ -28,6 +28,8 @@ from coord.wire.numbers import AddWatchMode, OpCode, WatcherType
 from coord.wire.requests import (
     AddWatchRequest,
     ExistsRequest,
+    GetAllChildrenNumberReply,
+    GetAllChildrenNumberRequest,
     GetChildren2Reply,
     GetChildren2Request,
     GetDataRequest,
@@ -57,6 +59,11 @@ QUESTIONS: dict[Need, tuple[OpCode, Callable[[str, bool], object], WatcherType]]
     Need.STAT: (OpCode.EXISTS, ExistsRequest, WatcherType.DATA),
     Need.DATA: (OpCode.GET_DATA, GetDataRequest, WatcherType.DATA),
     Need.NAMES: (OpCode.GET_CHILDREN2, GetChildren2Request, WatcherType.CHILDREN),
+    Need.COUNT: (
+        OpCode.GET_ALL_CHILDREN_NUMBER,
+        lambda path, _watch: GetAllChildrenNumberRequest(path),
+        WatcherType.ANY,  # never set: a mirror with one-time watches does not count
+    ),
 }
 """For each thing that the mirror may need: the request, and the kind of watch that it can set."""
 
@@ -269,6 +276,10 @@ class Feed(EventListener):
         self._pass_ended = trio.current_time()
 
     def _find(self, read: ZnodeRead, reply: Reply) -> None:
+        if read.need == Need.COUNT:
+            total = jute.decode(GetAllChildrenNumberReply, reply.body)[0].total
+            self.mirror.counted(read, reply.zxid, total)
+            return
         data, names = None, None
         if read.need == Need.DATA:
             data, stat = read_znode(reply.body)

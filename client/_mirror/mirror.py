@@ -32,9 +32,10 @@ reads a znode's data again only if the Stat shows that they have changed.
 import enum
 import re
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
+from coord.client._mirror.census import Census
 from coord.client.znodes import Nodes, Stat, Tree, Znode, child_of, is_mark, parent_of, writing
 from coord.frozen import define
 from coord.wire.numbers import EventType
@@ -44,6 +45,9 @@ NEEDS_MAX = 10_000
 
 PATIENCE = 2
 """The passes without a state after which a cut may omit new znodes (rule 6)."""
+
+FEW_FOLDERS = 32
+"""Up to so many folders are listed after each change. With more, the mirror counts first."""
 
 _SEQUENTIAL = re.compile(r"0\d{9}$")
 
@@ -61,7 +65,7 @@ class Sight(NamedTuple):
     may_omit: Callable[[str, bool], bool] = lambda path, is_alone: is_alone or is_sequential(path)
     """Selects new znodes for rule 6, by path and by whether their transaction only created."""
     relists: bool = False
-    """Whether to list all folders after a change. No event names a new znode that is unreadable."""
+    """Whether to look for new unreadable znodes after a change, because no event names them."""
 
 
 USUAL = Sight()
@@ -76,6 +80,8 @@ class Need(enum.IntEnum):
     """Its data and its Stat."""
     NAMES = 3
     """The names of its children, and its Stat."""
+    COUNT = 4
+    """The number of all znodes below it: see `census`."""
 
 
 class ZnodeRead(NamedTuple):
@@ -155,6 +161,8 @@ class Mirror:
         self._transaction = -1  # the zxid of the last event
         self._created: list[str] | None = None  # by that transaction; None: it did more than that
         self._is_relisted = False  # since the last reply
+        self._census = Census() if self._sight.relists else None
+        self._is_listing_all = False  # in this pass, since the last count
         self.starved = 0
         """How many passes in a row have published nothing."""
 
@@ -230,6 +238,8 @@ class Mirror:
             self._hear(read.path, Need.DATA)
         else:
             self._put(read, znode)
+        if self._census is not None:
+            self._compare(self._census, read.path, stat, names)
         if names is not None:
             self._find_children(read.path, names)
         elif self.is_piecemeal:
@@ -242,6 +252,9 @@ class Mirror:
     def missing(self, read: ZnodeRead, zxid: int) -> None:
         """Take a reply for a znode that is missing, or that the client may not read."""
         self._put(read, None)
+        census = self._census
+        if census is not None and read.path not in self.unreadable and census.remove(read.path):
+            self._list_all(census)
         if self.is_piecemeal and read.path == "/" and read.need != Need.STAT:
             self._ask(Need.STAT, "/")  # only `exists` sets a watch on a missing znode
         self._answered(read, zxid)
@@ -249,8 +262,42 @@ class Mirror:
     def refused(self, read: ZnodeRead, zxid: int) -> None:
         """Take the reply of a server that was too busy to answer."""
         self._flying.discard(read)
+        self._spoil()
         self._hear(read.path, read.need)
         self._answered(read, zxid)
+
+    def counted(self, read: ZnodeRead, zxid: int, total: int) -> None:
+        """Take the number of all znodes below the root, and list what it leaves in doubt."""
+        census = self._census
+        assert census is not None, "only a mirror with a census asks for a count"
+        self._open.discard(read)
+        self._is_listing_all = False
+        if total == census.total:
+            self._list_now({parent_of(path) for path in (*self.unreadable, *census.hidden)})
+        else:
+            self._list_all(census)
+        self._answered(read, zxid)
+
+    def _compare(self, census: Census, path: str, stat: Stat, names: Sequence[str] | None) -> None:
+        if not stat.data_length and not stat.ephemeral_owner:
+            census.folders.setdefault(path, set())
+        if names is not None:
+            if census.take_listing(path, names):
+                self._list_all(census)
+        elif not self._is_visiting and stat.num_children != len(census.folders.get(path, ())):
+            self._list_now([path])  # as for a file that has become a folder
+
+    def _list_all(self, census: Census) -> None:
+        if not (self._is_listing_all or self._is_visiting or self.is_piecemeal):
+            self._is_listing_all = True
+            self._list_now(census.folders)
+
+    def _list_now(self, folders: Collection[str]) -> None:
+        """List folders in this pass, so that no state is published before."""
+        for folder in sorted(folders):
+            read = ZnodeRead(Need.NAMES, folder)
+            if read not in self._flying and self._known(folder) is not None:
+                self._due[read] = None
 
     def _znode(self, path: str, stat: Stat, data: bytes | None) -> Znode | None:
         if not self._has_data:
@@ -288,6 +335,8 @@ class Mirror:
         for name in sorted(names):
             path = child_of(parent, name)
             if self._is_hidden(path):
+                if self._census is not None:
+                    self._census.hidden.add(path)
                 continue
             if self._is_visiting:
                 if path not in self._visited:
@@ -341,7 +390,7 @@ class Mirror:
             self._open = set(self._needs)
             self._hot &= self._named
         self._news, self._is_whole, self._omissible = {}, False, set()
-        self._is_visiting = False
+        self._is_visiting = self._is_listing_all = False
         self._visited.clear()
         self._named.clear()
 
@@ -352,6 +401,7 @@ class Mirror:
         self.heard += 1
         if not self._is_watching:
             return
+        self._count(kind, path)
         if self._is_hidden(path):
             if kind != EventType.NODE_DATA_CHANGED and not self._is_hidden(parent_of(path)):
                 self._hear(parent_of(path), Need.STAT)  # which counts its children
@@ -373,10 +423,23 @@ class Mirror:
             self.begin()
 
     def _relist(self, changed: str) -> None:
-        if self._sight.relists and not self._is_relisted and not is_sequential(changed):
-            self._is_relisted = True
-            for folder in self.nodes.names:
-                self._ask(Need.NAMES, folder)
+        if self._census is None or self._is_relisted or is_sequential(changed):
+            return
+        self._is_relisted = True
+        if len(self._census.folders) <= FEW_FOLDERS:
+            for folder in self._census.folders:
+                if self._known(folder) is not None:
+                    self._ask(Need.NAMES, folder)
+        elif not self.is_piecemeal:  # a watch on a folder's children tells of unreadable ones too
+            self._ask(Need.COUNT, "/")
+
+    def _count(self, kind: EventType, path: str) -> None:
+        if self._census is not None and kind == EventType.NODE_DELETED:
+            self._census.remove(path)
+        elif self._census is not None and kind == EventType.NODE_CREATED:
+            self._census.add(path)
+            if self._is_hidden(path):
+                self._census.hidden.add(path)
 
     def _find_omissible(self, kind: EventType, path: str, zxid: int) -> None:
         if zxid != self._transaction:

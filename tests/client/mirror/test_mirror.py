@@ -12,7 +12,7 @@ from itertools import count
 import pytest
 
 from coord import client
-from coord.client._mirror.mirror import PATIENCE, Mirror, Need, ZnodeRead, is_sequential
+from coord.client._mirror.mirror import PATIENCE, Mirror, Need, Sight, ZnodeRead, is_sequential
 from coord.client.znodes import Tree, Znode, stat_of
 from coord.operations.sessions import AttachRequest
 from coord.state.watches import WatchKind
@@ -288,3 +288,65 @@ def test_a_transaction_that_replaces_znodes_is_not_split_for_the_sake_of_a_state
 def test_a_time_in_a_name_is_no_sequence_number():
     assert is_sequential("/a/lock-0000000012")
     assert not is_sequential("/a/release-1798280000")
+
+
+class ClosingServer(MirroredServer):
+    """The client may not read the znodes named "closed", and gets no event of them."""
+
+    def __init__(self, seed):
+        super().__init__(seed)
+        self.mirror = Mirror(is_deep=True, has_data=True, sight=Sight(relists=True))
+        self.connect()
+
+    def deliver(self, event, path, zxid):
+        if not path.endswith(b"closed"):
+            super().deliver(event, path, zxid)
+
+    def release(self):
+        """Set /r/name to the paths of all closed znodes, after creating some."""
+        for folder in self.random.sample(("/r", "/r/a", "/r/b", "/r/c"), 2):
+            if self.tree[folder].data:
+                self.tree.put(folder, b"")
+            self.tree.put(f"{folder}/closed", b"")
+        closed = [path[2:] for path, _ in self.tree.items("/r") if path.endswith("closed")]
+        self.tree.put("/r/name", " ".join(closed).encode())
+
+    def serve(self):
+        if not self.requests:
+            return
+        (_, read), zxid = self.requests[0], self.tree.zxid
+        if read.need == Need.COUNT:
+            total = len(list(self.tree.items("/r"))) - 1
+            self.wire.append(lambda: self.mirror.counted(read, zxid, total))
+        elif read.path.endswith("closed") and f"/r{read.path}" in self.tree:
+            self.wire.append(lambda: self.mirror.unreadable.add(read.path))
+            self.wire.append(lambda: self.mirror.missing(read, zxid))
+        else:
+            super().serve()
+            return
+        self.requests.popleft()
+
+    def check(self):
+        if self.mirror.published:
+            named = self.mirror.tree()["/name"].data.decode().split()
+            assert set(named) <= self.mirror.unreadable
+
+
+@pytest.mark.parametrize("few", [0, 32], ids=["counted", "listed"])
+@pytest.mark.parametrize("seed", range(20))
+def test_no_state_hides_that_its_transaction_created_an_unreadable_znode(seed, few, monkeypatch):
+    monkeypatch.setattr("coord.client._mirror.mirror.FEW_FOLDERS", few)
+    world = ClosingServer(seed)
+    for path in ("/r", "/r/a", "/r/b", "/r/c", "/r/name"):
+        world.tree.put(path, b"c" if path == "/r/c" else b"")  # a file that becomes a folder
+    for _ in range(400):
+        world.random.choice([world.ask, world.serve, world.receive])()
+        if world.random.random() < 0.1:
+            world.write(("/a/x", "/a/y", "/b/x", "/b/x/1"))
+        if world.random.random() < 0.01:
+            world.release()
+    while not world.mirror.is_current or world.wire:
+        world.ask()
+        world.serve()
+        world.receive()
+    assert world.mirror.tree()["/name"].data == world.tree["/r/name"].data

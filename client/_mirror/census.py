@@ -1,0 +1,53 @@
+"""Counts the znodes that a mirror has heard of, to find those that were created without an event.
+
+A server sends no event for a znode that the client may not read. Listing every folder finds such a
+znode, but costs a request for each folder. One request tells the number of all znodes instead.
+
+1. The census has every name that a listing or an event has shown. Events precede later replies, so
+   its total is the server's, unless a znode was created or deleted without an event.
+2. A silent deletion could offset a silent creation. Only the deletion of an unreadable znode is
+   silent, so an equal total counts only if the folders of such znodes have lost no name.
+3. The children of an unreadable folder are in no listing. While it has any, the totals differ.
+"""
+
+from collections.abc import Collection
+
+from coord.client.znodes import parent_of
+
+
+class Census:
+    """The names below a root, whether or not the client may read their znodes."""
+
+    def __init__(self) -> None:
+        self.folders: dict[str, set[str]] = {}
+        """The names in each znode that has or had children, or that has no data."""
+        self.hidden: set[str] = set()
+        """The paths that the mirror never reads. So it cannot know whether they are readable."""
+
+    @property
+    def total(self) -> int:
+        """How many znodes are below the root."""
+        return sum(map(len, self.folders.values()))
+
+    def add(self, path: str) -> None:
+        """Count a new znode."""
+        if path != "/":
+            self.folders.setdefault(parent_of(path), set()).add(path.rpartition("/")[2])
+
+    def remove(self, path: str) -> bool:
+        """Forget a deleted znode; return whether it was counted."""
+        self.folders.pop(path, None)
+        self.hidden.discard(path)
+        names, name = self.folders.get(parent_of(path), set()), path.rpartition("/")[2]
+        was_counted = name in names
+        names.discard(name)
+        return was_counted
+
+    def take_listing(self, folder: str, names: Collection[str]) -> bool:
+        """Take the names in a folder; return whether one has gone without an event."""
+        gone = self.folders.get(folder, set()).difference(names)
+        for name in gone:
+            self.remove(f"{folder.rstrip('/')}/{name}")
+        if names:
+            self.folders[folder] = set(names)
+        return bool(gone)
