@@ -9,7 +9,7 @@ its consumer wants more. Rules:
    Events come before later replies. So until the bell rings, the place moves on with every zxid
    that the connection sees, and a quiet path never falls behind.
 3. If the client's replica no longer has the place, the reader visits the other replicas. Only when
-   none has it is the start too old.
+   none has it, and the znodes' Stats do not rule out a change since, is the start too old.
 """
 
 # ruff: noqa: N818  (the error bears the name of what happened)
@@ -26,6 +26,7 @@ from coord.client._pipeline import NotSent, Pending
 from coord.client._requests.abilities import ASK_ABILITIES, VISIT_FAILURES, abilities_in, visit
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
 from coord.client._requests.listeners import Change, EventListener
+from coord.client._requests.unchanged import is_unchanged
 from coord.client.connection import SessionConnection
 from coord.client.errors import PicklableError, ReplyLost
 from coord.client.instruments import State
@@ -246,6 +247,9 @@ class ChangeReader(EventListener):
             if self._place != before:
                 return
         path, since = self._calls.user_path(self._top), self.zxid or 0
+        if await is_unchanged(self._calls, self._top, since, recursive=self._is_deep):
+            self._place = max(self._place or goal, goal)
+            return
         text = (
             f"the changes of {path} after zxid {since:#x} are no longer kept, only those after"
             f" {lost_zxid:#x}. Read the present state, and go on from its zxid"

@@ -231,3 +231,28 @@ def test_threads_get_the_changes_from_coord_and_a_reason_from_zookeeper(request,
             with pytest.raises(client.Unimplemented, match="needs a newer coord"):
                 next(stream)
         assert zk.exists("/a").ephemeral_owner == zk.session.id
+
+
+@pytest.mark.parametrize("missed", [None, "set", "create", "delete", "both", "restore"])
+async def test_an_old_start_is_good_if_nothing_has_changed_since(servers, zk, missed, monkeypatch):
+    await zk.put_many({"/a/b/c": b"", "/a/d": b""})
+    since = (await zk.put("/elsewhere", b"")).mzxid
+    if missed == "set":
+        await zk.set("/a/b/c", b"1")
+    if missed in ("create", "both"):
+        await zk.create("/a/b/c/new")
+    if missed in ("delete", "both"):
+        await zk.delete("/a/b/c/new" if missed == "both" else "/a/b/c")
+    if missed == "restore":
+        monkeypatch.setattr("coord.client._requests.unchanged.RESTORED", 1)
+    await zk.set("/elsewhere", b"1")
+    await trio.sleep(1)
+    forget(servers, 1, 2, 3)
+    stream = zk.changes("/a", since=since)
+    if missed is None:
+        assert await is_quiet(stream)
+        await zk.set("/a/d", b"1")
+        assert await taken(stream) == [[(SET, "/a/d", b"1")]]
+    else:
+        with pytest.raises(client.StartTooOld):
+            await anext(stream)

@@ -1,0 +1,29 @@
+"""Finds out from the znodes' Stats that nothing has changed at or below a path since a zxid.
+
+A write raises the `mzxid` of its znode. A create or a delete raises the `pzxid` of the parent, and
+deleting that parent raises the next one. So each change leaves a trace while the top znode exists.
+"""
+
+from typing import Final
+
+from coord.client._requests.calls import Calls
+from coord.client._requests.parallel import results_of
+from coord.client.znodes import child_of
+from coord.wire.errors import NoAuth, NoNode
+
+RESTORED: Final = 1 << 39
+"""A restore undoes writes without a trace, but it makes zxids jump by more than this."""
+
+
+async def is_unchanged(calls: Calls, top: str, since: int, *, recursive: bool) -> bool:
+    """Return True only if no write after `since` and before this call has touched the znodes."""
+    level, newest = [top], 0
+    try:
+        while level and newest <= since:
+            found, level = await results_of(calls.children, level), []
+            for path, (names, stat) in found.items():
+                newest = max(newest, stat.mzxid, stat.pzxid if recursive else 0)
+                level += [child_of(path, name) for name in names if recursive]
+    except (NoNode, NoAuth):
+        return False
+    return newest == since or (newest < since and calls.loop.zxid - since < RESTORED)
