@@ -24,7 +24,7 @@ from coord.client.client import Client, connect
 from coord.client.config import Auth, ClientConfig, ClientConfigError, OpenStream, Tls, WhenAway
 from coord.client.config_watch import BadConfig, ConfigWatch, NotReady
 from coord.client.connection import PendingRequest
-from coord.client.conversion import JSON, TOML, BadData, Codec, strict_converter
+from coord.client.conversion import JSON, TOML, YAML, BadData, Codec, strict_converter
 from coord.client.errors import (
     Away,
     ClientClosed,
@@ -107,6 +107,7 @@ __all__ = [
     "JSON",
     "OPEN_ACL",
     "TOML",
+    "YAML",
     "Acl",
     "Answer",
     "ApiError",

@@ -4,11 +4,13 @@ An unknown key is an error, because it may be a misspelling. So are a duplicate 
 for a number, and NaN, which JSON does not have.
 """
 
+import binascii
 import json
 import math
 import operator
 import sys
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from contextvars import ContextVar
 from datetime import date, datetime, timedelta
@@ -21,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args, get_origin
 import attrs
 
 from coord.client._inputs.formats import from_json, from_toml, to_json, to_toml
+from coord.client._inputs.yaml_format import NoYaml, from_yaml, to_yaml
 from coord.client.errors import PicklableError
 from coord.frozen import frozen
 from coord.lazy import LazyModule
@@ -66,7 +69,9 @@ class BadData(PicklableError, ValueError):  # noqa: N818  (a public name)
         """Every problem, each with its key."""
 
 
-def strict_converter() -> "cattrs.preconf.json.JsonConverter":
+def strict_converter(
+    *, bytes_as: Literal["base85", "base64"] = "base85"
+) -> "cattrs.preconf.json.JsonConverter":
     """Return a new converter like that of `JSON`, to which you can add hooks.
 
         converter = strict_converter()
@@ -74,8 +79,12 @@ def strict_converter() -> "cattrs.preconf.json.JsonConverter":
         zk.config("/app", App, codec=Codec(converter))
 
     A type without a hook raises StructureHandlerNotFoundError when it is first decoded.
+
+    bytes_as: how a string spells a `bytes` field, except in a pydantic model. Most base64 is also
+        valid base85, of other bytes, so choose "base64" for data that other programs write.
     """
     converter = cattrs.preconf.json.make_converter(forbid_extra_keys=True, detailed_validation=True)
+    _spell_bytes(converter, bytes_as)
 
     def strict(kind: type, accepted: tuple[type, ...], make: Any = None, name: str = "") -> Any:
         def structure(value: object, cls: type) -> Any:
@@ -111,6 +120,23 @@ def strict_converter() -> "cattrs.preconf.json.JsonConverter":
         is_model, lambda model: model.model_dump(mode="json", by_alias=True, round_trip=True)
     )
     return converter
+
+
+def _spell_bytes(converter: "cattrs.Converter", encoding: str) -> None:
+    if encoding == "base64":
+        converter.register_structure_hook(bytes, lambda text, _: _from_base64(text))
+        converter.register_unstructure_hook(
+            bytes, lambda data: binascii.b2a_base64(data, newline=False).decode()
+        )
+    elif encoding != "base85":
+        raise ValueError(f'bytes_as must be "base85" or "base64", not {encoding!r:.40}')
+
+
+def _from_base64(text: object) -> bytes:
+    if isinstance(text, str):
+        with suppress(ValueError):
+            return binascii.a2b_base64("".join(text.split()), strict_mode=True)
+    raise ValueError('a value in the data is not base64: write a string such as "aGk="')
 
 
 def _duration(value: str | float) -> timedelta:
@@ -300,7 +326,7 @@ def _validate(raw: Any, cls: Any) -> Any:
         options["extra"] = "ignore" if _IS_LENIENT.get() else extra or "forbid"
     while True:
         try:
-            return cls.model_validate_json(json.dumps(raw, default=str), **options)
+            return _model_of(raw, cls, options)
         except sys.modules["pydantic"].ValidationError as error:
             faults = error.errors()
         if not [each for each in faults if _mend_duration(raw, each)]:
@@ -315,6 +341,27 @@ def _validate(raw: Any, cls: Any) -> Any:
         found,
         cls,
     )
+
+
+def _model_of(raw: Any, cls: Any, options: dict[str, Any]) -> Any:
+    """Validate as JSON, from which even a strict model takes dates and tuples; files as bytes."""
+    files: list[bytes] = []
+
+    def as_text(value: object) -> str:
+        if not isinstance(value, bytes):
+            return str(value)
+        files.append(value)
+        return value.decode(errors="replace")
+
+    text = json.dumps(raw, default=as_text)
+    if files:
+        try:
+            return cls.model_validate(raw, **options)
+        except sys.modules["pydantic"].ValidationError:
+            is_text = all(each.decode(errors="replace").encode() == each for each in files)
+            if not is_text or cls.model_config.get("val_json_bytes", "utf8") != "utf8":
+                raise
+    return cls.model_validate_json(text, **options)
 
 
 def _mend_duration(raw: Any, fault: Mapping[str, Any]) -> bool:
@@ -362,7 +409,7 @@ class Codec:
     if not TYPE_CHECKING:
 
         def __getattr__(self, name: str) -> object:
-            if name == "converter" and (self is JSON or self is TOML):
+            if name == "converter" and _is_built_in(self):
                 # If threads race here, all get the converter that the first one stored.
                 object.__setattr__(self, name, _MADE.setdefault(self.name, strict_converter()))
             return object.__getattribute__(self, name)
@@ -401,6 +448,8 @@ def parsed(codec: Codec, data: bytes) -> Any:
     """Return the dicts, lists and the like in `data`; raise BadData."""
     try:
         return codec.loads(data)
+    except NoYaml as error:
+        raise BadData([str(error)]) from None
     except (ValueError, RecursionError) as error:
         raise BadData(
             [f"the data are not {codec.name}, so correct them or use another codec: {error}"]
@@ -424,7 +473,8 @@ def structured(codec: Codec, raw: Any, cls: type[T], *, ignore_unknown: bool = F
 def readable(codec: Codec, value: object, cls: Any) -> bytes:
     """Encode an object; raise BadData unless readers will get it back.
 
-    A program's own hooks may round on purpose, so only `JSON` and `TOML` demand an equal object.
+    A program's own hooks may round on purpose, so only the built-in codecs demand an equal object.
+    All demand equal secrets, which pydantic writes as stars.
     """
     data = codec.encode(value, cls)
     try:
@@ -435,7 +485,14 @@ def readable(codec: Codec, value: object, cls: Any) -> bytes:
             " class"
         )
         raise
-    if (codec is JSON or codec is TOML) and not _is_same(value, back):
+    if lost := Counter(_secrets_in(value)) - Counter(_secrets_in(back)):
+        raise BadData(
+            [
+                f"nothing was written, because readers would get stars for {lost.total()} of the"
+                " secrets: give each such field a field_serializer that returns get_secret_value()"
+            ]
+        )
+    if _is_built_in(codec) and not _is_same(value, back):
         raise BadData(
             [
                 f"{value!r:.200} was not written, because readers would get {back!r:.200}: make"
@@ -443,6 +500,26 @@ def readable(codec: Codec, value: object, cls: Any) -> bytes:
             ]
         )
     return data
+
+
+def _secrets_in(value: Any) -> Iterator[str]:
+    """Yield the repr of what each `SecretStr` or the like in an object hides."""
+    kind = type(value)
+    parts: Any = ()
+    if hasattr(kind, "get_secret_value"):
+        yield repr(value.get_secret_value())
+    elif isinstance(value, Mapping):
+        parts = value.values()
+    elif is_many(kind):
+        parts = value
+    elif is_model(kind):  # it does not write the fields that it excludes
+        left_out = {name for name, field in kind.model_fields.items() if field.exclude}
+        parts = (each for name, each in value if name not in left_out)
+    elif is_record(kind):
+        fields: Any = attrs.fields(kind) if attrs.has(kind) else dataclasses.fields(value)
+        parts = (getattr(value, field.name) for field in fields if field.init)
+    for each in parts:
+        yield from _secrets_in(each)
 
 
 def _is_same(given: Any, back: Any) -> bool:
@@ -472,8 +549,8 @@ def _describe(error: BaseException, _cls: type | None) -> str:
         return f"missing key {error.args[0]!r}: add it to the data"
     if isinstance(error, cattrs.ForbiddenExtraKeysError):
         return (
-            f"unknown keys: {', '.join(sorted(error.extra_fields))} (correct or remove them in the"
-            " data)"
+            f"unknown keys: {', '.join(sorted(map(str, error.extra_fields)))} (correct or remove"
+            " them in the data)"
         )
     says = error.args[0] if error.args else ""  # attrs' validators add further arguments
     return says if isinstance(says, str) and says else str(error) or type(error).__name__
@@ -488,6 +565,10 @@ def _built_in(name: str, loads: Callable[[bytes], Any], dumps: Callable[[Any], b
     return codec
 
 
+def _is_built_in(codec: Codec) -> bool:
+    return codec is JSON or codec is TOML or codec is YAML
+
+
 _MADE: dict[str, object] = {}
 
 JSON = _built_in("JSON", from_json, to_json)
@@ -496,8 +577,9 @@ JSON = _built_in("JSON", from_json, to_json)
     assert JSON.decode(b'{"host": "a", "port": 80}', Service) == Service("a", 80)
 
 A `timedelta` is a string such as "1h30m", or seconds. A `Decimal` is a string or a number,
-and a `UUID` a string. A pydantic model validates by its own rules. From pydantic 2.12 on, it
-refuses unknown keys too, unless it sets `extra`.
+and a `UUID` a string. `bytes` are a string in base85; `strict_converter` offers base64. A pydantic
+model validates by its own rules. From pydantic 2.12 on, it refuses unknown keys too, unless it sets
+`extra`.
 
 The first conversion in a process imports `cattrs`, which blocks the client for 20 ms. Read
 `JSON.converter` to import it earlier.
@@ -507,4 +589,13 @@ TOML = _built_in("TOML", from_toml, to_toml)
 """The codec for TOML, with the classes of `JSON`. It leaves out a field that is None.
 
     assert TOML.decode(b'host = "a"', Service) == Service("a", 80)
+"""
+
+YAML = _built_in("YAML", from_yaml, to_yaml)
+"""The codec for YAML 1.1, with the classes of `JSON`. It needs PyYAML, or the extra `yaml`.
+
+    assert YAML.decode(b"host: a", Service) == Service("a", 80)
+
+It loads safely. It refuses duplicate keys, a second document, the tags `!!binary`, `!!omap`,
+`!!pairs` and `!!set`, and aliases that add more than about 1 MB.
 """

@@ -1,17 +1,20 @@
 """Reads the files of a subtree as the fields of a class. `ConfigWatch` states the rules."""
 
+import sys
 from collections.abc import Mapping
 from contextlib import suppress
-from types import NoneType, UnionType
-from typing import Any, NamedTuple, Union, get_args, get_origin, get_type_hints
+from types import GenericAlias, NoneType, UnionType
+from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
 
 from coord.client import conversion
-from coord.client.conversion import JSON, TOML, BadData, Codec, is_many, is_mapping, is_model
+from coord.client.conversion import JSON, TOML, YAML, BadData, Codec, is_many, is_mapping, is_model
 from coord.client.znodes import child_of, parent_of
 from coord.text.textfile import UnknownEncoding, decoded
 from coord.wire.errors import NoAuth
 
 FORMATS = {"json": JSON, "toml": TOML}
+YAML_SUFFIXES = ("yaml", "yml")
+"""These mean YAML only for a file that its field does not take otherwise, as a text or as JSON."""
 
 
 class Shape(NamedTuple):
@@ -38,6 +41,9 @@ class FileFields:
             self._names.setdefault(parent_of(path), []).append(path.rpartition("/")[2])
         self._problems: list[str] = []
         self._shapes: dict[int, Shape] = {}
+        self._yaml_files: set[str] = set()
+        self._is_in_model = False
+        """Whether pydantic will judge the current file, and not the codec's converter."""
 
     def _shape(self, cls: Any) -> Shape:
         """Look at each type once, for a folder may have a thousand files of it."""
@@ -65,25 +71,57 @@ class FileFields:
         return self._value("/", cls)
 
     def _folder(self, path: str, cls: Any) -> Any:
-        names, (_, cls, fields, _) = self._names.get(path, []), self._shape(cls)
-        if is_many(cls):
-            item = next(iter(get_args(cls)), Any)
-            return [self._value(child_of(path, name), item) for name in names]
+        cls, outer = self._shape(cls).needed, self._is_in_model
+        self._is_in_model = outer or is_model(cls)
+        try:
+            names = self._names.get(path, [])
+            if getattr(cls, "__pydantic_root_model__", False):
+                return self._folder(path, cls.model_fields["root"].annotation)
+            if is_many(cls):
+                item = next(iter(get_args(cls)), Any)
+                return [self._value(child_of(path, name), item) for name in names]
+            return self._keyed(path, names, cls)
+        finally:
+            self._is_in_model = outer
+
+    def _keyed(self, path: str, names: list[str], cls: Any) -> dict[str, Any]:
         raw: dict[str, Any] = {}
-        item = (*get_args(cls), Any, Any)[1]
+        fields, item = self._shape(cls).fields, (*get_args(cls), Any, Any)[1]
         for name in names:
             child, key = child_of(path, name), _key_of(name, fields)
+            if fields is None or key in fields:
+                value = self._value(child, item if fields is None else fields[key])
+            elif not self._has_data(child):  # it may be the folder of a lock
+                continue
+            elif is_model(cls) and cls.model_config.get("extra") == "allow":
+                key, value = _key_of(name, None), self._extra(child, cls)
+            else:
+                value = self._unknown(child)
+            if child in self._yaml_files and key not in (fields or ()):
+                key = name.rpartition(".")[0]
             if key in raw:
                 self._problems.append(
                     f"two znodes give the field {key!r}: remove {child[1:]} or the other one"
                 )
-            elif fields is None:
-                raw[key] = self._value(child, item)
-            elif key in fields:
-                raw[key] = self._value(child, fields[key])
-            elif self._has_data(child):  # else it may be the folder of a lock
-                raw[key] = None  # the codec refuses or ignores an unknown key
+            raw[key] = value
         return raw
+
+    def _extra(self, path: str, model: Any) -> Any:
+        with suppress(NameError):  # a name that only pydantic can resolve
+            if "__pydantic_extra__" in getattr(model, "__annotations__", ()):
+                kind = get_type_hints(model)["__pydantic_extra__"]
+                return self._value(path, (*get_args(_required(kind)), Any, Any)[1])
+        return self._value(path, Any)
+
+    def _unknown(self, path: str) -> Any:
+        """The codec refuses or ignores an unknown key. But a model's validator may rename it."""
+        count = len(self._problems)
+        try:
+            return self._value(path, Any) if self._is_in_model else None
+        except NoAuth:
+            return None
+        finally:
+            del self._problems[count:]
 
     def _has_data(self, path: str) -> bool:
         below = (child_of(path, name) for name in self._names.get(path, ()))
@@ -97,16 +135,44 @@ class FileFields:
         if not data and suffix != "json" and (path in self._names or is_nested):
             return self._folder(path, cls)
         if needed is bytes:
-            return self._codec.converter.unstructure(data)
+            return data if self._is_in_model else self._codec.converter.unstructure(data)
         try:
+            if suffix in YAML_SUFFIXES:
+                return self._maybe_yaml(path, data, self._shape(cls))
             if suffix in FORMATS or is_nested:
-                # TOML has no lists at its top.
-                usual = JSON if self._codec is TOML and is_many(needed) else self._codec
-                return conversion.parsed(FORMATS.get(suffix, usual), data)
+                return conversion.parsed(FORMATS.get(suffix) or self._usual(needed), data)
             return self._scalar(decoded(data), needed)
         except (BadData, UnknownEncoding) as error:
             self._problems.append(f"{path[1:]}: {error}")
             return None
+
+    def _usual(self, cls: Any) -> Codec:
+        return JSON if self._codec is TOML and is_many(cls) else self._codec  # TOML has no such top
+
+    def _maybe_yaml(self, path: str, data: bytes, shape: Shape) -> Any:
+        if not shape.is_nested:
+            plain = self._scalar(decoded(data), shape.needed)
+            if not isinstance(plain, str) or self._takes(plain, shape.needed):
+                return plain
+            if (value := conversion.parsed(YAML, data)) == plain.strip() or not data:
+                return plain
+        else:
+            if self._codec is not YAML:
+                with suppress(BadData):
+                    return conversion.parsed(self._usual(shape.needed), data)
+            value = conversion.parsed(YAML, data)
+        self._yaml_files.add(path)
+        return value
+
+    def _takes(self, text: str, cls: Any) -> bool:
+        try:
+            if self._is_in_model:
+                sys.modules["pydantic"].TypeAdapter(cls).validate_python(text)
+            else:
+                self._codec.converter.structure(text, cls)
+        except Exception:  # noqa: BLE001  (a hook may raise anything)
+            return False
+        return True
 
     def _scalar(self, text: str, cls: Any) -> Any:
         """Return the text if the field takes a text, else the number or truth that it spells."""
@@ -126,16 +192,42 @@ class FileFields:
         return text
 
 
+def fields_among(names: list[str], cls: Any) -> list[str] | None:
+    """Return the names of znodes that would be fields of a class; None if it takes any name."""
+    needed = _required(cls)
+    if (fields := _fields_of(needed)) is not None:
+        return [name for name in names if _key_of(name, fields) in fields]
+    return None if needed is Any or is_many(needed) or is_mapping(needed) else []
+
+
 def _required(cls: Any) -> Any:
-    """Return X for `X | None`."""
+    """Return X for `X | None`, and `bytes` for `bytes` with constraints."""
     others = [each for each in get_args(cls) if each is not NoneType]
-    return others[0] if get_origin(cls) in (Union, UnionType) and len(others) == 1 else cls
+    cls = others[0] if get_origin(cls) in (Union, UnionType) and len(others) == 1 else cls
+    return bytes if get_origin(cls) is Annotated and get_args(cls)[0] is bytes else cls
+
+
+def _keys_of_model(cls: Any) -> dict[str, Any]:
+    """Return the type for each key under which a model of pydantic takes a field."""
+    config = cls.model_config
+    keys: dict[str, Any] = {}
+    for name, field in cls.model_fields.items():
+        alias = field.validation_alias or field.alias
+        if alias is None or config.get("populate_by_name") or config.get("validate_by_name"):
+            keys.setdefault(name, field.annotation)
+        for choice in getattr(alias, "choices", [alias] if alias else []):
+            first, *further = getattr(choice, "path", [choice])
+            kind = field.annotation
+            for step in reversed(further):  # an AliasPath leads through dicts and lists
+                kind = GenericAlias(dict, (str, kind)) if isinstance(step, str) else list[Any]
+            keys[first] = kind if keys.get(first, kind) == kind or not further else dict[str, Any]
+    return keys
 
 
 def _fields_of(cls: Any) -> dict[str, Any] | None:
     """Return the type of each field; None for a class that takes any key."""
     if is_model(cls):
-        return {field.alias or name: field.annotation for name, field in cls.model_fields.items()}
+        return _keys_of_model(cls)
     if not conversion.is_record(cls):
         return None
     kind = get_origin(cls) or cls

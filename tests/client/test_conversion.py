@@ -69,7 +69,7 @@ def around(inner):
 
 CLASSES = st.recursive(st.sampled_from(SCALARS), around, max_leaves=3)
 ANYTHING = st.one_of(*(values for _, values in SCALARS), st.none(), st.floats(), st.text())
-CODECS = st.sampled_from([client.JSON, client.TOML])
+CODECS = st.sampled_from([client.JSON, client.TOML, client.YAML])
 
 
 @given(records(CLASSES), CODECS, st.data())
@@ -202,3 +202,36 @@ def test_a_literal_takes_its_choices_and_no_equal_value_of_another_type():
     assert client.JSON.decode(b"1", Literal["a", 1]) == 1
     with pytest.raises(client.BadData, match="expected 'a' or 1, not True"):
         client.JSON.decode(b"true", Literal["a", 1])
+
+
+def test_no_codec_writes_stars_over_a_secret():
+    class Login(pydantic.BaseModel):
+        passwords: dict[str, pydantic.SecretStr]
+
+    class Written(Login):
+        @pydantic.field_serializer("passwords")
+        def reveal(self, passwords):
+            return {name: each.get_secret_value() for name, each in passwords.items()}
+
+    with pytest.raises(client.BadData, match="stars"):
+        readable(client.Codec(), [Login(passwords={"a": "hunter2"})], list[Login])
+    assert b"hunter2" in readable(client.Codec(), Written(passwords={"a": "hunter2"}), Written)
+
+
+def test_bytes_are_base85_unless_the_converter_is_for_base64():
+    codec = client.Codec(client.strict_converter(bytes_as="base64"))
+    assert client.JSON.encode(b"hello", bytes) == b'"Xk~0{Zv"'
+    assert codec.encode(b"hello", bytes) == b'"aGVsbG8="'
+    assert codec.decode(b'"aGVs\\nbG8="', bytes) == b"hello"
+    for data in (b'"Xk~0{Zv"', b"5"):
+        with pytest.raises(client.BadData, match="not base64"):
+            codec.decode(data, bytes)
+    with pytest.raises(ValueError, match="bytes_as"):
+        client.strict_converter(bytes_as="hex")
+
+
+@pytest.mark.timeout(60)  # comparing each key with each takes ten minutes
+def test_a_duplicate_among_many_keys_is_named_quickly():
+    data = b"{%b}" % b",".join(b'"%d":0' % number for number in (*range(200_000), 7))
+    with pytest.raises(client.BadData, match=r"duplicate keys: 7\."):
+        client.JSON.decode(data, dict)

@@ -1,11 +1,20 @@
 """The files of a subtree are the fields of a class."""
 
+import json
+from datetime import date
+from typing import Any
+
 import attrs
+import pydantic
 import pytest
 import trio
+from hypothesis import given
+from hypothesis import strategies as st
 
 from coord import client
+from coord.client._configuration.file_fields import FileFields
 from coord.client.config_watch import RETRY_SECONDS
+from coord.client.conversion import structured
 from tests.client.configuration.test_readers import ANN, MINE
 from tests.client.limits import Limits
 from tests.client.waiting import until_quiet
@@ -57,3 +66,123 @@ async def test_a_field_that_may_not_be_read_does_not_get_its_default(fake, zk):
         await ann.set_acls("/app/burst", client.OPEN_ACL)
         await trio.sleep(2 * RETRY_SECONDS)
         assert config.current == Limits(1, 9)
+
+
+def read(cls, files, codec=client.JSON):
+    tree = {"/": b""} | {f"/{name}": data for name, data in files.items()}
+    tree |= {path.rpartition("/")[0] or "/": b"" for path in tree}
+    return structured(codec, FileFields(tree, codec, "/app").read(cls), cls)
+
+
+async def test_a_text_that_typed_has_put_under_a_json_name_arrives_without_quotes(zk):
+    await zk.typed("/app/motd.json", str).put("hello")
+    assert await anext(zk.config("/app", dict[str, str])) == {"motd": "hello"}
+
+
+def spelled(value):
+    return json.dumps(value).encode()
+
+
+WORDS = st.text("abc 12:", min_size=1)
+KINDS = st.sampled_from(
+    [
+        (int, st.integers(), spelled),
+        (float | None, st.floats(allow_nan=False, allow_infinity=False), spelled),
+        (bool, st.booleans(), spelled),
+        (str, WORDS, lambda text: f"{text}\n".encode()),
+        (bytes, st.binary(min_size=1), bytes),
+        (pydantic.conbytes(min_length=1) | None, st.binary(min_size=1), bytes),
+        (pydantic.Base64Bytes, st.just(b"aGVsbG8="), bytes),
+        (pydantic.SecretStr, WORDS, str.encode),
+        (date, st.dates(), lambda day: str(day).encode()),
+        (list[int], st.lists(st.integers()), spelled),
+    ]
+)
+NAMINGS = st.sampled_from(
+    [
+        ({}, {}, "max_rate"),
+        ({"alias": "RATE"}, {}, "RATE"),
+        ({"validation_alias": "RATE"}, {}, "RATE"),
+        ({"alias": "OUT", "validation_alias": "IN"}, {}, "IN"),
+        ({"validation_alias": pydantic.AliasChoices("a", "b")}, {}, "b"),
+        ({"validation_alias": pydantic.AliasPath("db", "rate")}, {}, "db/rate"),
+        ({"alias": "RATE"}, {"populate_by_name": True}, "max_rate"),
+        ({}, {"alias_generator": str.upper, "validate_by_name": True}, "max_rate"),
+        ({}, {"alias_generator": str.upper}, "MAX_RATE"),
+        ({}, {"val_json_bytes": "base64"}, "max_rate"),
+        ({}, {"strict": True}, "max_rate"),
+    ]
+)
+
+
+@given(KINDS, NAMINGS, st.dictionaries(st.sampled_from("xy"), st.booleans()), st.data())
+def test_a_model_gets_from_files_what_model_validate_makes_of_their_values(
+    kind, naming, more, data
+):
+    (annotation, values, written), (options, config, name) = kind, naming
+    model = pydantic.create_model(
+        "Model",
+        __config__=pydantic.ConfigDict(**config, extra="allow" if more else None),
+        max_rate=(annotation, pydantic.Field(None, **options)),
+    )
+    value = data.draw(values)
+    files = {name: written(value)} | {key: spelled(each) for key, each in more.items()}
+    folder, _, key = name.rpartition("/")
+    raw = {folder: {key: value}} if folder else {key: value}
+    assert read(model, files) == model.model_validate(raw | more, strict=False)
+
+
+def test_a_root_model_a_renaming_validator_and_typed_extras_get_the_files():
+    class Renamed(pydantic.BaseModel):
+        rate: int | None = 1
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def rename(cls, raw):
+            return {"rate": raw["speed"]}
+
+    class Texts(pydantic.BaseModel, extra="allow"):
+        __pydantic_extra__: dict[str, str]
+
+    assert read(pydantic.RootModel[dict[str, int | None]], {"a": b"5"}).root == {"a": 5}
+    assert read(Renamed, {"speed": b"5"}).rate == 5
+    assert read(Texts, {"a": b"5"}).a == "5"
+
+
+def test_a_model_inside_a_record_gets_bytes_and_so_does_the_record():
+    model = pydantic.create_model("Model", keys=(dict[str, bytes], ...))
+    cls = attrs.make_class("Both", {"a": attrs.field(type=model), "b": attrs.field(type=bytes)})
+    files = {"a/keys/one": b"\xff", "a/keys": b"", "b": b"\xfe"}
+    assert read(cls, files) == cls(model(keys={"one": b"\xff"}), b"\xfe")
+
+
+@pytest.mark.parametrize("is_model", [False, True])
+@pytest.mark.parametrize(
+    ("kind", "data", "value"),
+    [
+        (dict[str, int], b"rate: 5\n", {"rate": 5}),
+        (list[int], b"- 5\n", [5]),
+        (int, b"5  # why\n", 5),
+        (str, b"rate: 5\n", "rate: 5"),
+        (bytes, b"rate: 5\n", b"rate: 5\n"),
+        (Any, b"rate: 5\n", "rate: 5"),
+        (list[float], b"[1e3]", [1000.0]),  # YAML 1.1 would read a text
+    ],
+)
+def test_the_suffix_means_yaml_unless_the_field_takes_the_file_as_it_is(
+    kind, data, value, is_model
+):
+    if is_model:
+        cls = pydantic.create_model("Made", field=(kind, ...))
+    else:
+        cls = attrs.make_class("Made", {"field": attrs.field(type=kind)})
+    assert read(cls, {"field.yaml": data}).field == value
+
+
+def test_only_a_file_that_is_read_as_yaml_loses_its_suffix_as_a_key():
+    files = {"a.yml": b"rate: 1", "b.yaml": b'{"rate": 2}'}
+    assert read(dict[str, Limits], files) == {"a": Limits(1), "b.yaml": Limits(2)}
+    assert read(dict[str, Limits], files, client.YAML) == {"a": Limits(1), "b": Limits(2)}
+    assert read(dict, files) == {"a.yml": "rate: 1", "b.yaml": {"rate": 2}}
+    with pytest.raises(client.BadData, match="two znodes give"):
+        read(dict[str, Limits], files | {"a.json": b'{"rate": 3}'})

@@ -1,0 +1,112 @@
+"""YAML, by PyYAML's safe loader: between bytes and dicts, lists and the like.
+
+Beyond that loader it refuses duplicate keys, aliases that blow a text up, and the types that a
+conversion would misread.
+"""
+
+import json
+from typing import TYPE_CHECKING, Any
+
+from coord.client._inputs.formats import to_json
+from coord.lazy import LazyModule
+from coord.text.textfile import decoded
+
+if TYPE_CHECKING:
+    import yaml
+else:
+    yaml = LazyModule("yaml")
+
+GROWTH_MAX = 1_000_000
+"""How many characters the aliases may add to a text. Each value counts as 10 more than it has."""
+
+DIGITS_MAX = 4300
+"""Python's own limit. The loader needs quadratic time for a longer number such as 1:2:3."""
+
+_PREFIX = "tag:yaml.org,2002:"
+_REFUSED = ("binary", "omap", "pairs", "set")
+
+
+class NoYaml(ValueError):  # noqa: N818  (says what is missing)
+    """PyYAML is not installed."""
+
+
+def _demand_package() -> None:
+    try:
+        yaml.SafeLoader  # noqa: B018  (imports it)
+    except ImportError:
+        raise NoYaml(
+            "YAML needs the package PyYAML, which this program lacks: pip install PyYAML"
+        ) from None
+
+
+def from_yaml(data: bytes) -> Any:
+    """Parse one YAML document; raise ValueError if it is invalid."""
+    _demand_package()
+    try:
+        loader = yaml.SafeLoader(decoded(data))
+        if (node := loader.get_single_node()) is None:
+            return None
+        _Inspection(loader).size_of(node)
+        return loader.construct_document(node)
+    except yaml.MarkedYAMLError as error:
+        place = f" in line {error.problem_mark.line + 1}" if error.problem_mark else ""
+        raise ValueError(", ".join(filter(None, (error.context, error.problem))) + place) from None
+    except (yaml.YAMLError, LookupError, AttributeError, TypeError, OverflowError) as error:
+        raise ValueError(f"a character or a value is invalid: {error}") from None
+
+
+def to_yaml(raw: Any) -> bytes:
+    """Return YAML; raise ValueError for a value that JSON lacks."""
+    _demand_package()
+    return yaml.safe_dump(json.loads(to_json(raw)), sort_keys=False).encode()
+
+
+class _Inspection:
+    """Checks the nodes of a document before the loader expands its aliases and merges."""
+
+    def __init__(self, loader: Any) -> None:
+        self._loader = loader
+        self._sizes: dict[yaml.Node, int] = {}
+        self._growth = 0
+
+    def size_of(self, node: "yaml.Node") -> int:
+        if node in self._sizes:
+            self._growth += self._sizes[node]
+            if self._growth > GROWTH_MAX:
+                raise ValueError(
+                    f"the aliases contain themselves, or add more than {GROWTH_MAX:,} characters"
+                    f" to the text: use fewer aliases of the value in {_line(node)}"
+                )
+            return self._sizes[node]
+        self._sizes[node] = GROWTH_MAX + 1  # what an alias inside this node would add
+        kind = node.tag.removeprefix(_PREFIX)
+        if kind in _REFUSED:
+            raise ValueError(f"the tag !!{kind} in {_line(node)} is not supported: remove it")
+        if isinstance(node, yaml.ScalarNode):
+            size = len(node.value)
+            if kind in ("int", "float") and size > DIGITS_MAX:
+                raise ValueError(f"the number in {_line(node)} is too long: put it in quotes")
+        elif isinstance(node, yaml.MappingNode):
+            size = sum(self.size_of(key) + self.size_of(value) for key, value in node.value)
+            self._refuse_duplicates([key for key, _ in node.value])
+        else:
+            size = sum(map(self.size_of, node.value))
+        self._sizes[node] = size + 10
+        return size + 10
+
+    def _refuse_duplicates(self, keys: "list[yaml.Node]") -> None:
+        seen: set[object] = set()
+        for key in keys:
+            if isinstance(key, yaml.ScalarNode):  # the loader refuses other keys
+                is_special = key.tag in (f"{_PREFIX}merge", f"{_PREFIX}value")
+                made = key.value if is_special else self._loader.construct_object(key)
+                if made in seen:
+                    raise ValueError(
+                        f"the key {key.value:.100} in {_line(key)} is a duplicate: write each key"
+                        " once"
+                    )
+                seen.add(made)
+
+
+def _line(node: "yaml.Node") -> str:
+    return f"line {node.start_mark.line + 1}"
