@@ -130,6 +130,7 @@ from coord.client import WhenAway as WhenAway
 from coord.client import WorkQueue as WorkQueue
 from coord.client import WouldBlock as WouldBlock
 from coord.client import WouldDeadlock as WouldDeadlock
+from coord.client import YAML as YAML
 from coord.client import Znode as Znode
 from coord.client import ZooKeeperError as ZooKeeperError
 from coord.client import strict_converter as strict_converter

@@ -112,6 +112,7 @@ from coord.client import WatcherType as WatcherType
 from coord.client import WhenAway as WhenAway
 from coord.client import WouldBlock as WouldBlock
 from coord.client import WouldDeadlock as WouldDeadlock
+from coord.client import YAML as YAML
 from coord.client import Znode as Znode
 from coord.client import ZooKeeperError as ZooKeeperError
 from coord.client import strict_converter as strict_converter
@@ -196,8 +197,8 @@ def shared(hosts: str | ClientConfig | None=None, *, wait: bool=True, **override
 
     Use it in request handlers and modules. The client needs no block. It connects at its first use,
     which waits for a session, reconnects after a fork, and closes its session when the process
-    ends. You may pass it to a child of `multiprocessing`. Its queues, counters and similar objects
-    may be module globals too.
+    ends. You may pass it to a child of `multiprocessing`. Its configurations, queues, counters and
+    similar objects may be module globals too: they follow into a fork.
 
     hosts: as for `connect`.
     wait: with False only requests wait for the session, so `zk.config` can use its `cache_file`."""
@@ -604,7 +605,7 @@ class Client(Operations):
         slow; NoAuth if this client may not read `path`; ValueError for a `since` that the ensemble
         has not reached; and Unimplemented with ZooKeeper or an older coord."""
 
-    def config(self, path: str, cls: type[_T], *, codec: Codec=..., on_change: Callable[[_T], object] | None=None, ignore_unknown: bool=False, cache_file: str | PathLike[str] | None=None, name: str | None=None) -> ConfigWatch[_T]:
+    def config(self, path: str, cls: type[_T], *, codec: Codec=..., on_change: Callable[[_T], object] | None=None, ignore_unknown: bool=False, cache_file: str | PathLike[str] | None=None, name: str | None=None, allow_empty: bool=False) -> ConfigWatch[_T]:
         """Follow the configuration at `path`, as an object of the class `cls`.
 
             with zk.config("/settings", Settings) as config:
@@ -614,7 +615,7 @@ class Client(Operations):
         The znode's data are the object. If the znode has no data, its children are the fields: see
         `ConfigWatch`. An invalid or missing configuration is refused, and the last valid one stays.
 
-        codec: the format of the data, `JSON` or `TOML`.
+        codec: the format of the data: `JSON`, `TOML` or `YAML`.
         on_change: is called with the first valid object, and with the latest after each change, one
             call at a time. It may be async. With threads it runs in a thread of its own, with
             asyncio in the caller's loop. Its errors are logged. Without a block, the calls go on
@@ -625,7 +626,10 @@ class Client(Operations):
             invalid, but not after NoAuth. Give `connect` the option `wait=False`.
         name: report under this name which release the program uses and which it refuses, for
             `coord config status`. The report is an ephemeral znode below `PATH.coord-readers`.
-            Words from znodes that not everybody may read are left out of it."""
+            A release counts as used once `on_change` has returned. Only the log has the reason
+            for refusing a znode that not everybody may read.
+        allow_empty: whether a znode without any data in or below it gives the defaults of `cls`.
+            Otherwise it is refused, because `ensure_path` makes such a znode too."""
 
     def typed(self, path: str, cls: type[_T], *, codec: Codec=...) -> Typed[_T]:
         """Return the znode at `path` as an object of a class, to get, put, create and update.
@@ -897,11 +901,13 @@ class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings
     * A name that ends in `.json` or `.toml` gives the format. Other files for a class, a dict or a
       list have the format of the codec. The rest are plain text, such as `80`, `true` or `10s`; a
       single line loses its line end. A field for `bytes` gets the data as they are.
+    * A name that ends in `.yaml` or `.yml` means YAML, unless the field takes the file by the rule
+      above. So a `str` or `Any` gets the text, and such a file keeps its suffix as a key of a dict.
     * Ephemeral znodes are ignored, and so are unknown znodes that have no data in or below them.
     * A field that this client may not read raises NoAuth, even if it has a default. No event tells
       that an ACL has closed a file. Until a check finds that, within 5 s for each eight znodes, a
       release may still have that file's old data.
-    * A subtree without any data counts as an empty znode, which is invalid JSON."""
+    * A subtree without any data is refused, unless `allow_empty` is set or the codec is `TOML`."""
 
     def __enter__(self) -> Self:
         ...

@@ -283,6 +283,7 @@ class Client(Operations):
         ignore_unknown: bool = False,
         cache_file: str | PathLike[str] | None = None,
         name: str | None = None,
+        allow_empty: bool = False,
     ) -> ConfigWatch[T]:
         """Follow the configuration at `path`, as an object of the class `cls`.
 
@@ -293,7 +294,7 @@ class Client(Operations):
         The znode's data are the object. If the znode has no data, its children are the fields: see
         `ConfigWatch`. An invalid or missing configuration is refused, and the last valid one stays.
 
-        codec: the format of the data, `JSON` or `TOML`.
+        codec: the format of the data: `JSON`, `TOML` or `YAML`.
         on_change: is called with the first valid object, and with the latest after each change, one
             call at a time. It may be async. With threads it runs in a thread of its own, with
             asyncio in the caller's loop. Its errors are logged. Without a block, the calls go on
@@ -304,12 +305,15 @@ class Client(Operations):
             invalid, but not after NoAuth. Give `connect` the option `wait=False`.
         name: report under this name which release the program uses and which it refuses, for
             `coord config status`. The report is an ephemeral znode below `PATH.coord-readers`.
-            Words from znodes that not everybody may read are left out of it.
+            A release counts as used once `on_change` has returned. Only the log has the reason
+            for refusing a znode that not everybody may read.
+        allow_empty: whether a znode without any data in or below it gives the defaults of `cls`.
+            Otherwise it is refused, because `ensure_path` makes such a znode too.
         """
-        refuse_odd_flags(ignore_unknown=ignore_unknown)
+        refuse_odd_flags(ignore_unknown=ignore_unknown, allow_empty=allow_empty)
         if on_change is not None:
             refuse_no_function("on_change", on_change)
-        options = ConfigOptions(on_change, bool(ignore_unknown), cache_file, name)
+        options = ConfigOptions(on_change, bool(ignore_unknown), cache_file, name, allow_empty)
         return ConfigWatch(self._calls, self._full(path), cls, codec, options)
 
     def typed(self, path: str, cls: type[T], *, codec: Codec = JSON) -> Typed[T]:

@@ -6,19 +6,24 @@
 4. The cache file stands in only while the servers have given no valid release, and never once they
    have refused this client.
 5. A plain iteration reads when its consumer asks. A block, `ready` or an option starts a task.
+6. A report says that the program uses a release only once `on_change` has returned for it, and only
+   if the znode's data hide no files below it.
 """
 
+# ruff: noqa: SLF001  (in a fork, a watch and its reader take over from those of the parent)
+
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from inspect import isawaitable, isroutine
 from typing import Any, Generic, NamedTuple, Self, TypeVar
 
+import attrs
 import trio
 
 from coord.client import conversion
 from coord.client._configuration.cache_file import CacheFile
-from coord.client._configuration.file_fields import FileFields
+from coord.client._configuration.file_fields import FileFields, fields_among
 from coord.client._configuration.readers import ReleaseReporter
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._process.worker_threads import run_blocking, run_users_code
@@ -29,10 +34,10 @@ from coord.client.conversion import BadData, Codec
 from coord.client.errors import FORKED, Away, ClientClosed, ForeignUse, WouldBlock
 from coord.client.instruments import State
 from coord.client.releases import Release, Releases, files_of, release_of
-from coord.client.watches import Iteration, Watch
-from coord.client.znodes import Stat, Znode
+from coord.client.watches import ChildrenWatch, Iteration, Watch
+from coord.client.znodes import Stat, Znode, child_of
 from coord.frozen import frozen
-from coord.wire.errors import AuthFailed, NoAuth, SessionClosedRequireSaslAuth
+from coord.wire.errors import AuthFailed, NoAuth, SessionClosedRequireSaslAuth, ZooKeeperError
 
 Settings = TypeVar("Settings")
 
@@ -42,11 +47,22 @@ START_SECONDS = 3.0
 RETRY_SECONDS = 5.0
 """The pause after an error, such as NoAuth."""
 
+PROBED_MAX = 20
+"""How many children of a znode with data a named reader examines, if any name may be a field."""
+
 _REFUSALS = (NoAuth, AuthFailed, SessionClosedRequireSaslAuth)
 _WAITS = "waiting until a valid configuration is published at %s, so publish one: %s"
 _KEEPS = (
     "the configuration at %s is refused, and the last valid one stays in use until you publish a"
     " corrected one: %s"
+)
+_EMPTY = (
+    "there are no data at or below %s: publish some, or pass allow_empty=True to zk.config() if"
+    " that means the defaults"
+)
+_IGNORES = (
+    "the reader ignores the files below %s, such as %s, because that znode has data itself: empty"
+    " the znode, or delete the files"
 )
 _log = LibraryLog("readers")
 
@@ -89,6 +105,7 @@ class ConfigOptions(NamedTuple):
     ignore_unknown: bool = False
     cache_file: str | os.PathLike[str] | None = None
     name: str | None = None
+    allow_empty: bool = False
 
 
 PLAIN = ConfigOptions()
@@ -100,6 +117,20 @@ class ValidRelease(NamedTuple):
     value: Any
     release: Release
     is_from_file: bool = False
+
+
+class Refusal(NamedTuple):
+    """What a report says of a release that the program does not use."""
+
+    release: Release
+    problems: Sequence[str]
+    quoted: Mapping[str, Znode] | None = None
+
+
+def _tell(reporter: ReleaseReporter, using: Release | None, refusal: Refusal | None) -> None:
+    reporter.uses(using)
+    if refusal is not None:
+        reporter.refuses(*refusal)
 
 
 class ReleaseSource:
@@ -155,6 +186,17 @@ class ConfigReader:
         self.is_started = self.has_ended = False
         self.news = trio.Event()
         self._unjudged: tuple[dict[str, Znode], list[str]] | None = None
+        self._full = full
+        self._refusal: Refusal | None = None
+        """Of the servers' latest state."""
+        self._applied: Release | None = None
+        """The last release for which `on_change` has returned."""
+        self._told: str | None = None
+        """The digest of the last release for which `on_change` has returned or raised."""
+        self._raised: str | None = None
+        """What a report says of that call, if it has raised."""
+        self._below: tuple[bool, list[str]] | None = None
+        """Whether the znode has children, and those that would be fields if it had no data."""
         self._may_recall = self._file is not None
         self._reading, self._recalling = trio.Lock(), trio.Lock()
         self._scope = trio.CancelScope()
@@ -177,7 +219,26 @@ class ConfigReader:
         self.source.watch.stop()
         self.news.set()
 
+    def inherit(self, parent: "ConfigReader") -> None:
+        """Begin with what the reader of the parent process knew at the fork."""
+        self.valid, self._file = parent.valid, parent._file
+        self._applied, self._told, self._raised = parent._applied, parent._told, parent._raised
+        self._may_recall = parent._may_recall
+
+    async def first_answer(self) -> None:
+        """Wait until the servers have answered or failed, but not for long."""
+        with trio.move_on_after(START_SECONDS):
+            while not self.number and not self.has_ended:
+                await self.news.wait()
+        if not self.number and self.valid is not None:
+            _log.warning(
+                "no server has answered since the fork, so this process keeps its parent's"
+                " configuration for %s. It switches by itself when a server answers",
+                self.path,
+            )
+
     def _announce(self) -> None:
+        self._report()
         self.number += 1
         self.news.set()
         self.news = trio.Event()
@@ -188,6 +249,7 @@ class ConfigReader:
                 async with trio.open_nursery() as tasks:
                     if self._reporter is not None:
                         spawn(tasks, self._reporter.run)
+                        spawn(tasks, self._watch_below)
                     if self._file is not None:
                         spawn(tasks, self._start_without_servers)
                     if self._options.on_change is not None:
@@ -226,8 +288,9 @@ class ConfigReader:
                 self.path,
                 error,
             )
-            if self._reporter is not None:
-                self._reporter.refuses(release_of({}), [repr(error)])
+            # Another error is a hook's, and its text may quote the data.
+            told = repr(error) if isinstance(error, ZooKeeperError | Away) else type(error).__name__
+            self._refusal = Refusal(release_of({}), [told])
             self.failure = error
             self._announce()
 
@@ -257,8 +320,7 @@ class ConfigReader:
             )
             if self.is_started:  # else the consumer hears of it
                 _log.warning(_WAITS if self.valid is None else _KEEPS, self.path, error)
-            if self._reporter is not None:
-                self._reporter.refuses(release, error.problems, znodes)
+            self._refusal = Refusal(release, error.problems, znodes)
             return
         if self._file is not None:
             await run_blocking(self._file.store, release, files)
@@ -272,21 +334,74 @@ class ConfigReader:
         make = partial(
             conversion.structured, codec, cls=self._cls, ignore_unknown=self._options.ignore_unknown
         )
-        if any(each != b"" for path, each in files.items() if path != "/"):
+        has_files = any(each != b"" for path, each in files.items() if path != "/")
+        if has_files or (self._options.allow_empty and not data):
             return make(fields.read(self._cls))
         try:
             if self._options.ignore_unknown:
                 return make(conversion.parsed(codec, data))
             return codec.decode(data, self._cls)
-        except BadData:
+        except BadData as error:
+            if not data:
+                raise BadData([_EMPTY % self.path]) from error
             if (plain := fields.plain_value(self._cls)) is None:
                 raise
         return make(plain)
 
     def _use(self, valid: ValidRelease) -> None:
         self.valid, self.refused, self._may_recall = valid, None, False
-        if self._reporter is not None:
-            self._reporter.uses(valid.release)
+        self._refusal = None
+
+    def _report(self) -> None:
+        """Tell the reporter what the program uses and refuses (rule 6)."""
+        if self._reporter is None:
+            return
+        using, refusal = None if self.valid is None else self.valid.release, self._refusal
+        if using is not None and self._options.on_change is not None:
+            if using.digest != self._told:
+                if refusal is None:
+                    return  # until `on_change` has ended
+                using = self._applied
+            elif self._raised is not None:
+                refusal = refusal or Refusal(using, [self._raised])
+                using = self._applied
+        if using is not None and not using.is_subtree and refusal is None:
+            if self._below is None:
+                return
+            if ignored := self._below[1]:
+                refusal = Refusal(using, [_IGNORES % (self.path, ignored[0])])
+            elif not self._below[0]:  # so a folder that is published below finds this reader behind
+                using = attrs.evolve(using, is_subtree=True)
+        _tell(self._reporter, using, refusal)
+
+    async def _watch_below(self) -> None:
+        """Once the configuration is the znode's own data, watch for files that these hide."""
+        while self.valid is None or self.valid.release.is_subtree:
+            await self.news.wait()
+        async with ChildrenWatch(self._calls, self._full) as listings:
+            while True:
+                try:
+                    names = await anext(listings) or []
+                    self._below = bool(names), await self._fields_among(names)
+                    self._report()
+                except ClientClosed:
+                    return
+                except Exception:  # noqa: BLE001  (`_follow` logs what also hinders reading)
+                    self._below = True, []
+                    self._report()
+                    await trio.sleep(RETRY_SECONDS)
+
+    async def _fields_among(self, names: list[str]) -> list[str]:
+        if (fields := fields_among(names, self._cls)) is not None:
+            return fields
+        value = None if self.valid is None else self.valid.value
+        if keys := [name for name in names if isinstance(value, Mapping) and name in value]:
+            return keys
+        for name in names[:PROBED_MAX]:
+            stat = await self._calls.exists(child_of(self._full, name))
+            if stat is not None and stat.data_length and not stat.ephemeral_owner:
+                return [name]
+        return []
 
     async def _start_without_servers(self) -> None:
         loop = self._calls.loop
@@ -323,20 +438,24 @@ class ConfigReader:
             self._may_recall = False
 
     async def _call_back(self, on_change: Callable[[Any], object]) -> None:
-        told = None
         while True:
             news, valid = self.news, self.valid
-            if valid is not None and valid.release.digest != told:
-                told = valid.release.digest
+            if valid is not None and valid.release.digest != self._told:
+                self._told = None
                 try:
                     if isawaitable(result := on_change(valid.value)):
                         await result
-                except Exception:  # noqa: BLE001  (it is logged)
+                    self._applied, self._raised = valid.release, None
+                except Exception as error:  # noqa: BLE001  (it is logged)
+                    kind = type(error).__name__  # its text may quote any secret of the program
+                    self._raised = f"on_change has raised {kind}: see the reader's log"
                     _log.exception(
                         "the on_change function for the configuration at %s has raised an error;"
                         " correct the function. It will be called again at the next change",
                         self.path,
                     )
+                self._told = valid.release.digest
+                self._report()
             await news.wait()
 
 
@@ -359,11 +478,13 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
     * A name that ends in `.json` or `.toml` gives the format. Other files for a class, a dict or a
       list have the format of the codec. The rest are plain text, such as `80`, `true` or `10s`; a
       single line loses its line end. A field for `bytes` gets the data as they are.
+    * A name that ends in `.yaml` or `.yml` means YAML, unless the field takes the file by the rule
+      above. So a `str` or `Any` gets the text, and such a file keeps its suffix as a key of a dict.
     * Ephemeral znodes are ignored, and so are unknown znodes that have no data in or below them.
     * A field that this client may not read raises NoAuth, even if it has a default. No event tells
       that an ACL has closed a file. Until a check finds that, within 5 s for each eight znodes, a
       release may still have that file's old data.
-    * A subtree without any data counts as an empty znode, which is invalid JSON.
+    * A subtree without any data is refused, unless `allow_empty` is set or the codec is `TOML`.
     """
 
     _outlives_references = False
@@ -385,14 +506,23 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         self._reader = ConfigReader(calls, full, cls, codec, options)
         super().__init__(calls, full, self._reader.stop)
         self._seen = 0
-        self._needs_task = options._replace(ignore_unknown=False) != PLAIN
+        self._needs_task = options._replace(ignore_unknown=False, allow_empty=False) != PLAIN
         if options.on_change is not None:
             self._outlives_references = True
             self._reader.start()
 
     def _dropped(self) -> None:
-        if not self._outlives_references:
+        if not (self._outlives_references or self._is_closed or self._calls.loop.is_forked):
             self.stop()
+
+    def _succeed(self, parent: "ConfigWatch[Settings]") -> bool:
+        """Go on in a fork where the parent's watch was; return whether a task follows it."""
+        self._reader.inherit(parent._reader)
+        if parent._is_closed:
+            self.stop()
+        elif parent._reader.is_started:
+            self._reader.start()
+        return self._reader.is_started and not self._reader.has_ended
 
     async def __aenter__(self) -> Self:
         self._reader.start()

@@ -209,7 +209,8 @@ CLOSED = (
 
 FORKED = (
     "this client belongs to the parent process and cannot be used after a fork: connect again in"
-    " the child, or use a shared() client"
+    " the child. A shared() client and its configurations follow into the child by themselves; open"
+    " its watches, caches and locks there again"
 )
 
 

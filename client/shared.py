@@ -15,6 +15,7 @@ from outcome import Value
 from coord.client import Away, Client, ClientConfig, connect
 from coord.client._diagnosis.usage_errors import refuse_block
 from coord.client._flavours.bridge import TrioThread, trio_thread
+from coord.client._flavours.forked_config import following_config
 from coord.client._flavours.proxies import Flavour
 from coord.client._flavours.thread_calls import ThreadBlock, seconds_left
 from coord.client._network.dev_addresses import config_of
@@ -69,7 +70,8 @@ def shared_class(flavour: Flavour) -> Any:
     """Return the base class of shared clients for threads, or for asyncio."""
     remote = flavour.remote_class(Client)
     assert remote is not None
-    cls = type("Client", (remote,), {each.__name__: _lasting(flavour, each) for each in LASTING})
+    methods = {each.__name__: _lasting(flavour, each) for each in LASTING}
+    cls = type("Client", (remote,), methods | {"config": following_config(flavour)})
     refuse_block(cls, "needs no `with`: write `zk = shared()`, or call connect() for a block")
     return cls
 
@@ -151,6 +153,10 @@ class Sharing:
     def _connect(self) -> AbstractAsyncContextManager[Client]:
         return connect(self._config)
 
+    def _early(self) -> "Sharing":
+        """Return the shared client for these settings that does not wait for a session."""
+        return self
+
     def close(self) -> None:
         """Close the session, unless it holds a lock or leadership."""
         if (opened := self._working()) is not None:
@@ -177,6 +183,9 @@ class EarlySharing(Sharing):
 
 class SharedClient(Sharing, shared_class(THREADS)):  # type: ignore[misc]  # made at run time
     """A shared client for threads."""
+
+    def _early(self) -> Sharing:
+        return EarlySharedClient.of(self._config, {})
 
     def __reduce__(self) -> tuple[Any, ...]:
         return shared, (self._config,)  # unpickles as the other process's own shared client
@@ -205,8 +214,8 @@ def shared(
 
     Use it in request handlers and modules. The client needs no block. It connects at its first use,
     which waits for a session, reconnects after a fork, and closes its session when the process
-    ends. You may pass it to a child of `multiprocessing`. Its queues, counters and similar objects
-    may be module globals too.
+    ends. You may pass it to a child of `multiprocessing`. Its configurations, queues, counters and
+    similar objects may be module globals too: they follow into a fork.
 
     hosts: as for `connect`.
     wait: with False only requests wait for the session, so `zk.config` can use its `cache_file`.

@@ -6,13 +6,11 @@ A report of PATH is the ephemeral znode `PATH.coord-readers/NAME@MARKER`, with J
 2. Each session of a reader writes a znode of its own. So readers may share a name, and a reader
    that restarts need not wait for its old session to expire.
 3. Reporting never delays or stops a reader. A refusal by the servers is logged once, and retried.
-4. Others may read a report, and a reason may quote values. So a report omits the words that occur
-   in znodes which not everybody may read.
+4. Others may read a report, so it tells nothing of closed znodes: see `discretion`.
 """
 
 import json
 import math
-import re
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Literal, Self
@@ -20,28 +18,24 @@ from typing import Literal, Self
 import attrs
 import trio
 
+from coord.client._configuration.discretion import discreet
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
-from coord.client._requests.parallel import for_each
 from coord.client._spawning import spawn
 from coord.client.errors import ClientClosed, ReplyLost, SessionChanged
 from coord.client.operations import Operations
-from coord.client.releases import REPORTS, Release, release_in, release_of
+from coord.client.releases import REPORTS, Release, files_of, release_in, release_of
 from coord.client.session import Session
 from coord.client.watches import Iteration, TreeWatch
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import frozen
-from coord.wire.errors import NoAuth, NodeExists, NoNode, SessionExpired, ZooKeeperError
-from coord.wire.numbers import CreateFlag, OpCode, Permission, WatcherType
-from coord.wire.records import Id
-from coord.wire.requests import GetAclRequest
+from coord.wire.errors import NodeExists, NoNode, SessionExpired, ZooKeeperError
+from coord.wire.numbers import CreateFlag, WatcherType
 
 RETRY_SECONDS = 10.0
 PROBLEMS_MAX = 20
 PROBLEM_LETTERS_MAX = 2000
-TAIL = 5
-"""A word of a reason quotes a znode if its last so many letters occur in that znode."""
 
 _log = LibraryLog("readers")
 
@@ -101,8 +95,8 @@ class ReleaseReporter:
         self._written: ReaderReport | None = None
         self._quoted: Mapping[str, Znode] = {}
 
-    def uses(self, release: Release) -> None:
-        """Report that the reader uses this release."""
+    def uses(self, release: Release | None) -> None:
+        """Report that the reader uses this release, or none so far."""
         self.report, self._quoted = ReaderReport(self.report.name, release), {}
         self._wake()
 
@@ -113,7 +107,7 @@ class ReleaseReporter:
 
         tree: the znodes whose data the problems may quote (rule 4).
         """
-        self._quoted = tree or {}
+        self._quoted = files_of(tree or {})
         told = tuple(each[:PROBLEM_LETTERS_MAX] for each in problems[:PROBLEMS_MAX])
         self.report = attrs.evolve(self.report, refused=release, problems=told)
         self._wake()
@@ -161,7 +155,8 @@ class ReleaseReporter:
             self._session, self._written = session, None
         while self._written != (report := self.report):
             raw = attrs.asdict(report, filter=lambda field, _: field.name != "since_ms")
-            data = json.dumps(raw | {"problems": await self._discreet(report.problems)}).encode()
+            problems = await discreet(calls, self._full, report.problems, self._quoted)
+            data = json.dumps(raw | {"problems": problems}).encode()
             exists, self._written = self._written is not None, None
             try:
                 if not exists:
@@ -173,33 +168,6 @@ class ReleaseReporter:
                 self._written = report
             except NoNode:
                 await calls.ensure(self._folder, container=True)
-
-    async def _discreet(self, problems: Sequence[str]) -> list[str]:
-        """Return the problems without the words of closed znodes, except in the key at the end."""
-        told = set(re.findall(r"\w+", " ".join(problems)))
-        secret: set[str] = set()
-
-        async def check_secrecy(file: tuple[str, Znode]) -> None:
-            path = (self._full.rstrip("/") + file[0]).rstrip("/") or "/"
-            text = file[1].data.decode(errors="replace")
-            quoted = told.intersection(re.findall(r"\w+", text))
-            # A reason may have cut a word short, or put an escape such as \n before it.
-            quoted |= {word for word in told if len(word) >= TAIL and word[-TAIL:] in text}
-            if not quoted:
-                return
-            with suppress(NoNode, NoAuth):
-                reply = await self._calls.read(OpCode.GET_ACL, GetAclRequest(path))
-                anyone = Id("world", "anyone")
-                if any(each.id == anyone and each.perms & Permission.READ for each in reply.acl):
-                    return
-            secret.update(quoted)
-
-        await for_each(check_secrecy, self._quoted.items())
-        parts = (each.partition(" @ $") for each in problems)
-        return [
-            re.sub(r"\w+", lambda word: "…" if word[0] in secret else word[0], text) + at + key
-            for text, at, key in parts
-        ]
 
 
 @scope

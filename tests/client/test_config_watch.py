@@ -13,6 +13,7 @@ import trio
 
 from coord import client
 from coord.client._configuration.readers import read_reports
+from coord.client._mirror.mirror import FEW_FOLDERS
 from coord.wire.numbers import OpCode
 from tests.client.configuration.test_readers import ANN, MINE
 from tests.client.conftest import at_real_servers
@@ -276,3 +277,135 @@ async def test_on_change_needs_no_block_and_no_reference(zk):
     assert await told.receive() == 5
     await zk.put("/rate", b"6")
     assert await told.receive() == 6
+
+
+@dataclass
+class Overrides:
+    rate: int = 10
+    maintenance: bool = False
+
+
+async def test_an_empty_subtree_gives_the_defaults_only_if_the_program_allows_it(zk):
+    await zk.put("/app/maintenance", b"true")
+    async with (
+        zk.config("/app", Overrides, allow_empty=True) as lenient,
+        zk.config("/app", Overrides) as strict,
+    ):
+        assert await lenient.ready() == await strict.ready() == Overrides(maintenance=True)
+        await zk.delete("/app/maintenance")
+        await until_quiet()
+        assert (lenient.current, strict.current.maintenance) == (Overrides(), True)
+        assert "allow_empty=True" in strict.refused.problems[0]
+        assert await anext(zk.config("/app", Overrides, allow_empty=True)) == Overrides()
+        await zk.delete("/app")
+        await until_quiet()
+        assert "does not exist" in lenient.refused.problems[0]
+
+
+async def standing(zk):
+    await until_quiet()
+    (report,) = await read_reports(zk, "/app")
+    return report.standing(await state_of(zk)), report
+
+
+async def test_a_release_is_in_use_once_on_change_has_returned(zk, other):
+    async def on_change(limits):
+        await trio.sleep(60)
+        if limits.rate == 2:
+            raise ValueError("the password hunter2 is wrong")
+
+    await other.put("/app/rate", b"1")
+    async with zk.config("/app", Limits, name="web", on_change=on_change) as config:
+        await config.ready()
+        first = config.release.digest
+        for rate, outcome in ((b"1", "uses"), (b"2", "refuses")):
+            await other.set("/app/rate", rate)
+            assert (await standing(other))[0] == "behind"
+            await trio.sleep(60)
+            assert (await standing(other))[0] == outcome
+        for rate in (b"0", b"2"):  # invalid, and back to the release that has failed
+            await other.set("/app/rate", rate)
+            outcome, report = await standing(other)
+            assert (outcome, report.using.digest) == ("refuses", first)
+        assert report.problems == ("on_change has raised ValueError: see the reader's log",)
+        await other.set("/app/rate", b"1")
+        assert (await standing(other))[0] == "behind"
+        await trio.sleep(60)
+        assert (await standing(other))[0] == "uses"
+
+
+@pytest.mark.parametrize(("cls", "file"), [(Limits, "burst.txt"), (dict, "rate"), (dict, "new")])
+async def test_a_reader_refuses_files_that_the_data_of_their_folder_hide(zk, other, cls, file):
+    await other.put("/app", b'{"rate": 1}')
+    async with zk.config("/app", cls, name="web"):
+        outcome, before = await standing(other)
+        assert outcome == "uses"
+        await other.create(f"/app/{file}", b"9")
+        assert before.standing(await state_of(other)) == "behind"
+        outcome, report = await standing(other)
+        assert outcome == "refuses"
+        assert f"such as {file}" in report.problems[0]
+        await other.delete(f"/app/{file}")
+        assert (await standing(other))[0] == "uses"
+
+
+async def test_znodes_below_a_value_that_are_no_fields_leave_it_in_use(zk, other):
+    await other.put_many({"/app": b'{"rate": 1}', "/app/workers": b'{"rate": 2}'})
+    async with zk.config("/app", Limits, name="web"), other.lock("/app/locks/job"):
+        assert (await standing(other))[0] == "uses"
+
+
+Folders = dict[str, Limits]
+
+
+async def put_folders(zk, count):
+    await zk.put_many({f"/app/{number}/rate": b"1" for number in range(count)})
+
+
+@at_real_servers
+async def test_one_changed_file_among_a_thousand_folders_costs_few_requests(fake, zk, other):
+    await put_folders(other, 1000)
+    await zk.sync()
+    async with zk.config("/app", Folders) as config:
+        await anext(config)
+        for path, limits in (("rate", Limits(2)), ("burst", Limits(2, 2))):
+            before = fake.requests.total()
+            await other.put(f"/app/7/{path}", b"2")
+            assert (await anext(config))["7"] == limits
+            assert fake.requests.total() - before <= 50
+
+
+@at_real_servers
+@pytest.mark.parametrize("count", [3, 2 * FEW_FOLDERS])
+@pytest.mark.parametrize("gone", [None, "/app/0/old", "/app/0/old/below", "/app/1/burst"])
+async def test_a_new_closed_file_is_found_even_if_another_znode_goes(fake, zk, count, gone):
+    async with fake.connect(auth=ANN) as ann:
+        await put_folders(ann, count)
+        await ann.create("/app/0/old", acl=MINE)
+        if gone not in (None, "/app/0/old"):
+            await ann.create(gone, b"1", acl=MINE if "old" in gone else None)
+        await zk.sync()
+        async with zk.config("/app", Folders) as config:
+            before = await anext(config)
+            async with ann.transaction() as release:
+                release.set_data("/app/1/rate", b"2")
+                release.create("/app/2/burst", b"9", acl=MINE)
+                if gone is not None:
+                    release.delete(gone)
+            with pytest.raises(client.NoAuth, match="2/burst"):
+                await anext(config)
+            assert config.current == before
+
+
+@pytest.mark.parametrize("count", [3, 2 * FEW_FOLDERS])
+async def test_a_closed_file_in_a_folder_that_was_empty_is_found(fake, zk, count):
+    await put_folders(zk, count)
+    await zk.create("/app/empty")
+    cls = dict[str, dict[str, int]]
+    async with fake.connect(auth=ANN) as ann, zk.config("/app", cls) as config:
+        await anext(config)
+        async with ann.transaction() as release:
+            release.set_data("/app/1/rate", b"2")
+            release.create("/app/empty/rate", b"9", acl=MINE)
+        with pytest.raises(client.NoAuth):
+            await anext(config)

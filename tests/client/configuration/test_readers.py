@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from coord import client
+from coord.client._configuration.discretion import WITHHELD
 from coord.client._configuration.readers import ReaderReport, read_reports, reporting, watch_reports
 from coord.client.releases import Release, release_of
 from coord.wire.numbers import OpCode
@@ -62,25 +63,50 @@ async def test_a_reader_that_may_not_report_logs_that_once_and_reports_later(fak
             await reported(ann, bool)
 
 
-async def test_a_reason_does_not_quote_what_an_acl_closes(fake, other):
+async def told(fake, other, secret, problem):
+    """Return what a report says of a problem, in a tree with one closed file."""
     async with fake.connect(auth=ANN) as ann, reporting(ann, "/app", "web") as reporter:
-        await ann.put("/app/open", b"plain")
-        await ann.create("/app/db", b'{"key": "hunter2"}', acl=MINE)
+        await ann.put_many({"/app/max-rate.txt": b"plain", "/app/db/host": b"a"})
+        await ann.create("/app/db/login.json", secret, acl=MINE)
         tree = await state_of(ann)
-        reporter.refuses(release_of(tree), ["'hunter2' is not plain @ $.db.key"], tree)
+        reporter.refuses(release_of(tree), [problem], tree)
         (report,) = await reported(other, lambda now: now and now[0].refused)
-        assert report.problems == ("'…' is not plain @ $.db.key",)
+        (said,) = report.problems
+        return said
+
+
+@pytest.mark.parametrize(
+    "problem",
+    [
+        "expected a number @ $.db.login['customer-7']",
+        "expected a number @ $.db['login']",
+        "the login has 7 letters @ $.db",
+        "expected a number @ $.db[1]",
+        "db/login.json: duplicate keys: 7",
+        "max-rate.txt: is too low @ $.db.login",
+        "aHVudGVyMg== is refused",
+        "refused @ $.alias",
+    ],
+)
+async def test_a_reason_that_may_be_about_a_closed_znode_is_withheld(fake, other, problem):
+    assert await told(fake, other, b'{"customer-7": "hunter2"}', problem) == WITHHELD
+
+
+@pytest.mark.parametrize("problem", ["no @ $.max_rate", "no @ $.db.host", "max-rate.txt: no"])
+async def test_a_reason_about_an_open_znode_is_told(fake, other, problem):
+    assert await told(fake, other, b"hunter2", problem) == problem
+
+
+async def test_a_reason_does_not_quote_what_an_acl_closes(fake, other):
+    said = await told(fake, other, b'{"key": "hunter2"}', "'hunter2' is not plain @ $.max_rate")
+    assert said == "'…' is not plain @ $.max_rate"
 
 
 @pytest.mark.parametrize("quoted", ["'hunter2hun", "ter2hunter3", r"'\nhunter2hunter3'"])
 async def test_a_reason_does_not_quote_a_secret_that_was_cut_or_escaped(fake, other, quoted):
-    async with fake.connect(auth=ANN) as ann, reporting(ann, "/app", "web") as reporter:
-        await ann.create("/app", b"\nhunter2hunter3", acl=MINE)
-        tree = await state_of(ann)
-        reporter.refuses(release_of(tree), [f"{quoted} is no hue"], tree)
-        (report,) = await reported(other, lambda now: now and now[0].refused)
-        assert "ter2" not in report.problems[0]
-        assert report.problems[0].endswith(" is no hue")
+    said = await told(fake, other, b"\nhunter2hunter3", f"{quoted} is no hue @ $.max_rate")
+    assert "ter2" not in said
+    assert " is no hue" in said
 
 
 @pytest.mark.parametrize("data", [b"", b"[]", b'{"name": 1}', b"\xff", b'{"using": 1}'])

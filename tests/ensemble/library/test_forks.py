@@ -76,14 +76,138 @@ print(zk.session.id == parent, zk.exists("/parent") is not None)
 """
 """Forks as uWSGI does."""
 
+SETTINGS = """
+import asyncio, os, queue, sys, threading
+from coord import client
+from coord.client._flavours import forked_config
+
+def in_child(work):
+    read, write = os.pipe()
+    if not (child := os.fork()):
+        os.read(read, 1)
+        print(work(), flush=True)
+        sys.exit()
+    return lambda: (os.write(write, b"!"), os.waitpid(child, 0))
+
+def until(rate):
+    while (found := told.get(timeout=60)) != rate:
+        assert found != 1, "on_change was called twice for one release"
+    return rate
+
+forked_config.START_SECONDS = client.config_watch.START_SECONDS = 60
+zk = client.blocking.shared(os.environ["COORD_HOSTS"])
+zk.put("/rate", b"1")
+told = queue.SimpleQueue()
+zk.config("/rate", int, on_change=lambda rate: told.put(rate))
+plain, unstarted = zk.config("/rate", int), zk.config("/rate", int)
+of_asyncio = client.asyncio.shared(os.environ["COORD_HOSTS"]).config("/rate", int)
+assert told.get() == plain.ready() == asyncio.run(of_asyncio.ready()) == 1
+while forked_config._calling_back[0].latest.watch._reader._told is None:
+    zk.sync()
+children = [
+    in_child(lambda: until(2)),
+    in_child(lambda: plain.current),
+    in_child(lambda: unstarted.__enter__() is unstarted and unstarted.ready()),
+    in_child(lambda: of_asyncio.current),
+    in_child(lambda: in_child(lambda: plain.current)()[1][1]),
+]
+zk.put("/rate", b"2")
+for run in children:
+    run()
+"""
+
+SETTINGS_WITHOUT_SERVERS = """
+import os, sys
+from coord import client
+
+zk = client.blocking.shared(os.environ["COORD_HOSTS"])
+zk.put("/kept", b"1")
+config = zk.config("/kept", int)
+config.ready()
+if not (child := os.fork()):
+    def refuse(event, _arguments):
+        if event == "socket.connect":
+            raise ConnectionRefusedError
+    sys.addaudithook(refuse)
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    print(config.current, config.ready(), config.is_stale, flush=True)
+    os._exit(0)
+os.waitpid(child, 0)
+"""
+
+FORKING_CALLBACK = """
+import os, threading
+from coord import client
+
+def on_change(_rate):
+    if not (child := os.fork()):
+        os._exit(len(threading.enumerate()))
+    print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+    done.set()
+
+done = threading.Event()
+zk = client.blocking.shared(os.environ["COORD_HOSTS"])
+zk.put("/forking", b"1")
+zk.config("/forking", int, on_change=on_change)
+done.wait()
+"""
+
+IN_UWSGI = """
+import ctypes, os, pathlib, queue, sys, time, types
+from coord import client
+
+def runs_alone():
+    time.sleep(0.2)
+    threads = pathlib.Path("/proc/self/task").glob("*/stat")
+    return sum(") R " in each.read_text() for each in threads) == 1
+
+uwsgi = sys.modules["uwsgi"] = types.SimpleNamespace(post_fork_hook=lambda: print("own", end=" "))
+zk = client.blocking.shared(os.environ["COORD_HOSTS"])
+zk.put("/uwsgi", b"1")
+told = queue.SimpleQueue()
+zk.config("/uwsgi", int, on_change=lambda rate: told.put(rate))
+told.get()
+while not runs_alone():
+    pass
+if not (child := ctypes.PyDLL(None).fork()):
+    uwsgi.post_fork_hook()
+    while (rate := told.get(timeout=60)) == 1:
+        pass
+    print(rate, flush=True)
+    os._exit(0)
+zk.put("/uwsgi", b"2")
+os.waitpid(child, 0)
+"""
+"""Forks as uWSGI does, and then calls its hook."""
+
+QUIET = "-Wignore:This process:DeprecationWarning"
+"""Python's own warning, of a fork with threads."""
+
+
+def test_a_configuration_follows_into_children_and_grandchildren(coord):
+    said = run_python(QUIET, "-c", SETTINGS, COORD_HOSTS=coord.hosts)
+    assert said.split() == ["2", "2", "2", "2", "2", "0"]
+
+
+def test_a_child_that_reaches_no_server_keeps_its_parents_configuration(coord):
+    said = run_python(QUIET, "-c", SETTINGS_WITHOUT_SERVERS, COORD_HOSTS=coord.hosts)
+    assert said == "1 1 True\n"
+
+
+def test_on_change_resumes_in_a_worker_of_uwsgi(coord):
+    assert run_python("-c", IN_UWSGI, COORD_HOSTS=coord.hosts) == "own 2\n"
+
+
+def test_a_child_of_on_change_starts_no_thread_that_would_call_it_again(coord):
+    assert run_python(QUIET, "-c", FORKING_CALLBACK, COORD_HOSTS=coord.hosts) == "1\n"
+
 
 def test_a_fork_without_pythons_hooks_has_its_own_session_and_spares_its_parents(coord):
     assert run_python("-c", WITHOUT_HOOKS, COORD_HOSTS=coord.hosts) == "True True True\n"
 
 
 def test_each_process_has_a_session_of_its_own_and_leaves_nothing(coord):
-    quiet = "-Wignore:This process:DeprecationWarning"  # Python's own, of a fork with threads
-    assert run_python(quiet, "-c", PROGRAM, COORD_HOSTS=coord.hosts) == "3 served {0} ()\n"
+    assert run_python(QUIET, "-c", PROGRAM, COORD_HOSTS=coord.hosts) == "3 served {0} ()\n"
 
 
 def test_a_process_ends_in_silence_and_leaves_nothing_held(coord):

@@ -1,0 +1,95 @@
+"""Keeps what *closed* znodes hold out of a reader's report. Not everybody may read such a znode.
+
+Whoever may read a configuration may read its reports, and a reason may quote keys and values.
+
+1. A reason is *about* the file or the field that it names, with all above and below that. A reason
+   that names none is about all znodes.
+2. A reason about a closed znode is replaced by a fixed text. The reader's log has the real one.
+3. A validator may quote another field. So the remaining reasons omit the words of closed znodes.
+"""
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+
+from coord.client._requests.calls import Calls
+from coord.client._requests.parallel import results_of
+from coord.client.znodes import Znode
+from coord.wire.errors import NoAuth, NoNode
+from coord.wire.numbers import OpCode, Permission
+from coord.wire.records import Id
+from coord.wire.requests import GetAclRequest
+
+TAIL = 5
+"""A word of a reason quotes a znode if its last so many letters occur in that znode."""
+
+WITHHELD = "the reason may quote a znode that not everybody may read: see the reader's log"
+
+
+async def discreet(
+    calls: Calls, root: str, problems: Sequence[str], tree: Mapping[str, Znode]
+) -> list[str]:
+    """Return the problems as everybody may see them. tree: the znodes that they may quote."""
+
+    async def is_closed(below: str) -> bool:
+        path = (root.rstrip("/") + below).rstrip("/") or "/"
+        with suppress(NoNode, NoAuth):
+            acl = (await calls.read(OpCode.GET_ACL, GetAclRequest(path))).acl
+            anyone = Id("world", "anyone")
+            return not any(each.id == anyone and each.perms & Permission.READ for each in acl)
+        return True
+
+    spellings = {path: _spellings(path) for path in tree}
+    subjects = [_subjects(each, spellings) for each in problems]
+    told = set(re.findall(r"\w+", " ".join(problems)))
+    quotes = {path: words for path in tree if (words := _quoted(told, tree[path]))}
+    closed = await results_of(is_closed, sorted(set(quotes).union(*subjects)))
+    secret: set[str] = set()
+    for path, quoted in quotes.items():
+        if closed[path]:
+            secret.update(quoted)
+    reasons = [
+        WITHHELD if any(map(closed.get, about)) else _without(secret, problem)
+        for problem, about in zip(problems, subjects, strict=True)
+    ]
+    return list(dict.fromkeys(reasons))
+
+
+def _plain(text: str) -> str:
+    """Spell a path and the key of its field alike: `/db/max-rate` and `.db['max_rate']`."""
+    return "".join(f"{word}/" for word in re.findall(r"[^\W_]+", text))
+
+
+def _spellings(path: str) -> tuple[str, str]:
+    return _plain(path), _plain(re.sub(r"\.[^./]*(?=/|$)", "", path))
+
+
+def _subjects(problem: str, spellings: Mapping[str, tuple[str, str]]) -> Collection[str]:
+    """Return the paths that a reason is about (rule 1)."""
+    places = []
+    if f"/{(file := problem.partition(': ')[0])}" in spellings:
+        places.append(file)
+    if " @ $" in problem:  # an index of a list is no name of a file
+        places.append(re.split(r"[.\[]\d+\b", problem.rpartition(" @ $")[2])[0])
+    return {path for place in places or [""] for path in _around(_plain(place), spellings)}
+
+
+def _around(place: str, spellings: Mapping[str, tuple[str, str]]) -> set[str]:
+    above = [path for path, both in spellings.items() if any(map(place.startswith, both))]
+    # A field may have another name than its file, so take all below the last znode that matches.
+    matches = (each for path in above for each in spellings[path] if place.startswith(each))
+    last = max(matches, key=len, default="")
+    below = [path for path, both in spellings.items() if any(e.startswith(last) for e in both)]
+    return {*above, *below}
+
+
+def _quoted(told: set[str], znode: Znode) -> set[str]:
+    text = znode.data.decode(errors="replace")
+    # A reason may have cut a word short, or put an escape such as \n before it.
+    cut = {word for word in told if len(word) >= TAIL and word[-TAIL:] in text}
+    return cut | told.intersection(re.findall(r"\w+", text))
+
+
+def _without(secret: set[str], problem: str) -> str:
+    text, at, key = problem.partition(" @ $")
+    return re.sub(r"\w+", lambda word: "…" if word[0] in secret else word[0], text) + at + key
