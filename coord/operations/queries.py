@@ -24,10 +24,11 @@ from coord.operations.slices import (
     work_of,
 )
 from coord.state import record as znode
+from coord.state.access_rows import Whereabouts
 from coord.state.genesis import ACCESS_LEVEL
 from coord.state.paths import ROOT
 from coord.state.record import ACL_LENGTH_AT, OPEN_ACL_PREFIXED, OPEN_BODY_AT, STAT_SIZE
-from coord.state.sessions import Whereabouts, path_in
+from coord.state.sessions import path_in
 from coord.state.store import Listing, Store
 from coord.state.watches import WatchKind
 from coord.wire.errors import BadArguments, MarshallingError, NoNode

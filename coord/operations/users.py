@@ -19,9 +19,9 @@ from coord.state.access import (
     TO_READ,
     TO_WRITE,
     AccessTable,
-    Password,
     ancestors_of,
 )
+from coord.state.access_rows import Password
 from coord.state.passwords import SALT_BYTES, SALTED_BYTES
 from coord.state.paths import is_path
 from coord.state.permissions import SUPER, identities_of

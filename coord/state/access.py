@@ -17,8 +17,7 @@ from hashlib import blake2b
 from typing import Final
 
 from coord import jute
-from coord.frozen import frozen
-from coord.jute import Bytes, Int, Items, Long, Name
+from coord.state.access_rows import GrantRow, Password, UserRow
 from coord.state.genesis import CLOSED, CONFIG_PATH, OPEN
 from coord.state.passwords import SALT_BYTES, Proof, proven_id, proven_in, salted
 from coord.state.paths import ROOT
@@ -53,29 +52,6 @@ _PUBLIC: Final = {
 }
 _CACHED: Final = 4096
 _USER, _GRANT, _USED = b"u", b"g", b"!"
-
-
-@frozen
-class Password:
-    """One of a user's passwords."""
-
-    number: Long
-    """The zxid of the write that has set it."""
-    hashed: Bytes
-    """As `salted` returns it."""
-
-
-@frozen
-class _UserRow:
-    name: Name
-    passwords: Items[Password]
-
-
-@frozen
-class _GrantRow:
-    grantee: Name
-    path: Bytes
-    rights: Int
 
 
 class Grants:
@@ -173,10 +149,10 @@ class AccessTable:
         for key, value in tree.store.rows(Table.ACCESS):
             self._has_rows = True
             if key.startswith(_USER):
-                user = jute.decode_all(_UserRow, value[4:])
+                user = jute.decode_all(UserRow, value[4:])
                 self.passwords[user.name] = user.passwords
             elif key.startswith(_GRANT):
-                grant = jute.decode_all(_GrantRow, value[4:])
+                grant = jute.decode_all(GrantRow, value[4:])
                 self._index(grant.grantee, grant.path, grant.rights)
         self.set_mode(mode)
 
@@ -247,7 +223,7 @@ class AccessTable:
             self._proven.pop(each.hashed, None)
         if passwords:
             self.passwords[name] = passwords
-        row = jute.encode(_UserRow(name, passwords)) if passwords else b""
+        row = jute.encode(UserRow(name, passwords)) if passwords else b""
         self._write(_USER + name.encode(), row)
         self._changed(narrows=bool(dropped))
 
@@ -257,7 +233,7 @@ class AccessTable:
         if rights != before:
             self._index(grantee, path, rights)
             key = _GRANT + blake2b(grantee.encode() + b"\0" + path, digest_size=16).digest()
-            self._write(key, jute.encode(_GrantRow(grantee, path, rights)) if rights else b"")
+            self._write(key, jute.encode(GrantRow(grantee, path, rights)) if rights else b"")
             self._changed(narrows=rights < before)
 
     def granted(self, grantee: str, path: bytes) -> int:

@@ -17,8 +17,8 @@ import attrs
 
 from coord import jute
 from coord.frozen import frozen
-from coord.jute import Items, Long, Name
 from coord.state import rows
+from coord.state.access_rows import Whereabouts
 from coord.state.store import Listing, Table
 from coord.state.tree import DataTree
 from coord.state.undeleted_ephemerals import Remains
@@ -40,19 +40,6 @@ class SessionRecord:
 
     attachment: int
     timeout_ms: int
-
-
-@frozen
-class Whereabouts:
-    """The rest of that row, from format level 11 on. What is not known is empty, or 0."""
-
-    address: Name = ""
-    """The host:port from which the session has connected last."""
-    host: Name = ""
-    pid: Long = 0
-    """These two are the client's own words."""
-    logins: Items[Id] = ()
-    """The verified identities that the session has shown since the first user or grant."""
 
 
 def password_of(password_key: bytes, session_id: int) -> bytes:

@@ -6,9 +6,11 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from typing import Annotated, get_origin
 
 import pytest
 
+from coord import jute
 from tests.support.commands import run
 from tests.support.pages import ROOT, blocks, page
 
@@ -142,6 +144,16 @@ def test_the_gate_finds_a_new_exception_in_the_handler_of_a_group(handler, count
 
 def test_a_module_keeps_the_rules():
     assert [f"{path}: {fault}" for path in SOURCES + TESTS for fault in faults(path)] == []
+
+
+def test_no_compiled_module_declares_a_record_of_jute():
+    """mypyc turns the annotation `Long` into `int`, which does not tell jute the encoding."""
+    patterns = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["coord"]["compiled"]
+    kinds = [name for name, kind in vars(jute).items() if get_origin(kind) is Annotated]
+    assert {"Long", "Items"} <= {*kinds}
+    field = re.compile(rf"^    \w+: (jute\.)?({'|'.join(kinds)})\b", re.MULTILINE)
+    paths = [path for pattern in patterns for path in ROOT.glob(pattern)]
+    assert [path for path in paths if field.search(path.read_text(encoding="utf-8"))] == []
 
 
 def test_the_top_level_holds_the_named_things_only():
