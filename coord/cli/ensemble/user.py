@@ -206,16 +206,18 @@ def _change(
 ) -> str:
     """Make a change, or exit. Return the mode of access."""
     _refuse_chroot(hosts, [*reads, *writes])
-    proof, salt = proof_of(f"{name}:{password}".encode()), secrets.token_bytes(SALT_BYTES)
-    hashed = salted(proof, salt) if password else b""
-    request = ChangeUserRequest(action, name, hashed, "\n".join(reads), "\n".join(writes))
+    proof, new_salt = proof_of(f"{name}:{password}".encode()), secrets.token_bytes(SALT_BYTES)
     access = ""
 
     async def work(reconfig: ReconfigClient) -> None:
         nonlocal access
         users = UsersClient(reconfig)
         access = await reconfig.access() or OPEN  # first: nothing may fail once a password is set
-        await users.change(request)
+        known = await users.grantee(name) if action == UserAction.ADD_PASSWORD else None
+        hashed = salted(proof, (known and known.salt) or new_salt) if password else b""
+        await users.change(
+            ChangeUserRequest(action, name, hashed, "\n".join(reads), "\n".join(writes))
+        )
         if action == UserAction.REVOKE:
             _say_what_remains((await users.listed()).grantees, name, reads, writes)
 

@@ -117,6 +117,13 @@ async def test_the_old_password_works_until_it_is_dropped(operator):
     assert [await operator.logs_in(f"shop:{each}") for each in (old, new)] == [False, True]
 
 
+async def test_a_password_that_is_adopted_again_stays_the_one_of_its_sessions(operator):
+    """As by a provisioning script. As a second password, it would bar them at --drop-old."""
+    for verb in ("add", "passwd", "passwd"):
+        await operator.done(f"{verb} shop --password-stdin", b"same")
+    assert (await operator.users())["shop"]["passwords"] == 1
+
+
 @pytest.mark.parametrize(
     "saved",
     [
