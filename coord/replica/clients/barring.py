@@ -113,8 +113,9 @@ class Barring:
             caller = connection.caller
             if connection.ending:
                 continue
-            hashes = sum(each.name in access.passwords for each in caller.unproven)
-            if hashes and prove_again(access, caller):
+            named = [each for each in caller.unproven if each.name in access.passwords]
+            hashes = sum(access.recognise(each) is None for each in named)
+            if named and prove_again(access, caller):
                 connection.identify()
             if rights_of(access, caller).is_stale:
                 connection.bar(f"its session is barred, because {STALE}")

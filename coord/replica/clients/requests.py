@@ -56,12 +56,13 @@ from coord.replica.disk_reserve import TOO_LONG, DiskReserve
 from coord.replica.driver_interface import ClientLimits
 from coord.replica.measurements import Latency, RequestCounts
 from coord.state.genesis import CONFIG_PATH
+from coord.state.record import body_of
 from coord.wire.connection import Command, ServerEvent
 from coord.wire.errors import DISK_FULL_ZXID, BadArguments, NoAuth, QuotaExceeded, ZooKeeperError
 from coord.wire.frames import FrameError, encode_reply
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, Id
-from coord.wire.requests import GetDataRequest, SaslReply
+from coord.wire.requests import SaslReply
 
 # Plain numbers: compiled code compares them without a look-up.
 MARSHALLING_ERROR: Final = -5
@@ -87,9 +88,6 @@ PART_BYTES_MIN: Final = 64 << 10
 """A client with many watches restores them in several setWatches, all but the last of 128 KiB."""
 NO_TOKEN: Final = jute.encode(SaslReply(None))
 """The body of a failed SASL reply: ZooKeeper's own client reads a token there, too."""
-READ_CONFIGURATION: Final = bytes(BODY_AT) + jute.encode(
-    GetDataRequest(CONFIG_PATH.decode(), watch=False)
-)
 UNAUTHENTICATED: Final = (
     "it has not logged in, and this replica's require_auth demands a login; give that client"
     " credentials"
@@ -493,7 +491,8 @@ class Clients:
             return
         is_reconfigured = not error and request.opcode == RECONFIG
         if is_reconfigured:
-            body = self._whole_answer(connection, GET_DATA, READ_CONFIGURATION)
+            # Not read as the client, which may have lost its login since it has asked.
+            body = body_of(self.machine.store.get(CONFIG_PATH) or b"")
         self.log_audit(request, self.machine.zxid, error, body)
         # Curator expects the event of a reconfig well before the reply, so the reply is delayed.
         # A replica that was removed answers at once: it is about to end.

@@ -3,6 +3,7 @@
 import pytest
 
 from coord.replica.clients import barring
+from coord.replica.clients.connections import InFlightRequest
 from coord.state.sessions import BARRED
 from coord.wire import requests as r
 from coord.wire.errors import NoAuth
@@ -201,3 +202,32 @@ def test_a_large_session_is_looked_at_in_several_ticks(monkeypatch):
     company.change("revoke shop w:/last")
     company.run(2000, *holders)
     assert [company.is_barred(each) for each in holders] == [False] * 9 + [True]
+
+
+def test_many_sessions_with_one_adopted_password_are_proven_at_once(monkeypatch):
+    """Only the first takes a slow hash. If they were slow, closing would bar the last ones."""
+    monkeypatch.setattr(barring, "WORK_IN_A_TICK", 2 * barring.HASH_WORK)
+    company = Company("open")
+    holders = [company.client("blog:had-before") for _ in range(10)]
+    replica = holders[0].served.replica
+    with monkeypatch.context() as patch:
+        patch.setattr(barring, "_go_on", lambda steps: steps)
+        company.change("add blog had-before w:/shop")
+        company.ensemble.run(100)
+    replica.clients.barring.tick(replica.machine, replica.now_ms, leads=False)
+    assert not any(each.connection.caller.unproven for each in holders)
+
+
+def test_a_reconfig_is_answered_although_its_user_was_removed_meanwhile(monkeypatch):
+    company = Company()
+    operator = company.client()
+    monkeypatch.setattr(barring, "_go_on", lambda steps: steps)
+    monkeypatch.setattr(barring, "RECORDED_MS", 60_000)
+    company.change("remove shop")
+    company.ensemble.run(100)
+    request = InFlightRequest(operator.connection, 1, OpCode.RECONFIG, 0, 0)
+    operator.connection.add_sync(request)
+    operator.served.clients.change_answered(request, 0, b"")
+    company.ensemble.run(1000)
+    [(_xid, error, body)] = operator.replies()
+    assert (error, b"server.1=" in body) == (0, True)
