@@ -6,7 +6,8 @@ and adds the rules by which a team needs nothing but its grant:
 1. A create of a znode on the way to a grant fails with NodeExists, which `ensure_path` expects.
 2. The reports of a configuration on the way to a grant do not exist. `coord config` asks for them.
 3. A client that may read a configuration may report: it may create the empty folder of the reports,
-   and create, change and delete its own ephemeral znodes there.
+   and create, change and delete its own ephemeral znodes there. Not among the quotas: a report
+   could define one.
 
 While access is `warn`, a request without its grant is counted, and served.
 """
@@ -18,6 +19,7 @@ from coord.operations.context import Caller, Context, ReadView
 from coord.operations.request_fields import BODY_AT, Fields, first_path
 from coord.state import record as znode
 from coord.state.access import REPORTS, TO_EXIST, TO_READ, TO_WRITE, AccessTable, Rights
+from coord.state.genesis import QUOTA_PATH
 from coord.state.paths import ROOT, last_slash
 from coord.state.watches import WatchKind
 from coord.wire.errors import NoAuth, NodeExists, NoNode
@@ -92,7 +94,7 @@ def _is_reporting(
 
 def _is_report_folder(path: bytes) -> bool:
     is_beside_a_znode = path.endswith(REPORTS) and not path.endswith(ROOT + REPORTS)
-    return is_beside_a_znode and REPORTS + ROOT not in path
+    return is_beside_a_znode and REPORTS + ROOT not in path and not path.startswith(QUOTA_PATH)
 
 
 def may_own(rights: Rights, path: bytes) -> bool:

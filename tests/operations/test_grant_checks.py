@@ -106,6 +106,11 @@ test_quotas = closed(
     ("a team cannot change one", "create /zookeeper/quota/teams", "-102"),
     ("not with a grant on the root", "user grant shop w:/; create /zookeeper/quota/a", "-102"),
     ("which covers all else", "user grant shop w:/; create /zookeepers", "/zookeepers"),
+    (
+        "nor by a report there, which could be named as the limits of an inner quota",
+        "user grant shop r:/; create /zookeeper/quota/a.coord-readers null",
+        "-102",
+    ),
     ("but with a grant there", "user grant shop w:/zookeeper/quota; set /zookeeper/quota x", "1"),
 )
 
