@@ -1,0 +1,235 @@
+"""What a program hears when a grant is missing, or is taken away."""
+
+import shlex
+from contextlib import nullcontext
+
+import pytest
+import trio
+
+from coord.cli.ensemble.reconfiguration import ReconfigClient
+from coord.cli.ensemble.user_requests import UsersClient
+from coord.client import Acl, AuthFailed, Id, LockLost, NoAuth, Permission, testing
+from coord.state.passwords import SALT_BYTES, proof_of, salted
+from coord.wire.numbers import OpCode, UserAction
+from coord.wire.requests import ChangeUserRequest
+from tests.cli.in_memory import SUPER
+from tests.migration.test_digest_algorithm import with_super_user
+
+__all__ = ["with_super_user"]
+
+SHOP = ["digest:shop:hush"]
+TIMEOUT_S = 10
+
+
+async def change(root, action, name="shop", *, read="", write="", password=""):
+    hashed = salted(proof_of(f"{name}:{password}".encode()), bytes(SALT_BYTES))
+    request = ChangeUserRequest(action, name, hashed, read, write)
+    await UsersClient(ReconfigClient(root)).change(request)
+
+
+@pytest.fixture
+async def servers(with_super_user, autojump_clock):
+    async with testing.ensemble(3) as made:
+        yield made
+
+
+@pytest.fixture
+async def root(servers):
+    """The super user of a closed ensemble, where shop may write /teams/shop."""
+    async with servers.connect(auth=SUPER) as zk:
+        await change(zk, UserAction.ADD, write="/teams/shop", password="hush")
+        await zk.create("/teams/pay/it's", b"{}", makepath=True)
+        await ReconfigClient(zk).change("access=closed")
+        yield zk
+
+
+async def entered(block):
+    async with block:
+        pass
+
+
+async def in_transaction(zk, path):
+    transaction = zk.transaction()
+    transaction.set_data("/shop", b"")
+    transaction.set_data(path, b"")
+    await transaction.commit()
+
+
+async def in_batch(zk, path):
+    async with zk.batch() as batch:
+        answers = [batch.get(path), *(batch.get("/shop") for _ in range(50))]
+    answers[0].result()
+
+
+async def in_snapshot(zk, path):
+    snapshot = zk.snapshot()
+    snapshot.get(path)
+    if isinstance(found := (await snapshot.read())[0], Exception):
+        raise found
+
+
+async def in_hold(zk, path):
+    async with zk.lock("/shop/lock") as held:
+        await held.client.set(path, b"")
+
+
+async def configured(zk, path):
+    async with zk.config(path, dict) as config:
+        await config.ready()
+
+
+WORK = {
+    "get": lambda zk, path: zk.get(path),
+    "exists": lambda zk, path: zk.exists(path),
+    "set": lambda zk, path: zk.set(path, b""),
+    "put": lambda zk, path: zk.put(f"{path}/a/b", b""),
+    "create": lambda zk, path: zk.create(f"{path}/a", b"1"),
+    "sequence": lambda zk, path: zk.create(f"{path}/a", sequence=True, ephemeral=True),
+    "delete": lambda zk, path: zk.delete(path, recursive=True),
+    "transaction": in_transaction,
+    "batch": in_batch,
+    "snapshot": in_snapshot,
+    "hold": in_hold,
+    "config": configured,
+    "watch": lambda zk, path: anext(zk.watch(path)),
+    "tree": lambda zk, path: anext(zk.watch_tree(path)),
+    "members": lambda zk, path: anext(zk.members(path)),
+    "observe": lambda zk, path: anext(zk.observe(path)),
+    "cache": lambda zk, path: entered(zk.cache(path)),
+    "lock": lambda zk, path: entered(zk.lock(path)),
+    "zk's lock": lambda zk, path: entered(zk.lock(path, layout="zk")),
+    "lead": lambda zk, path: entered(zk.lead(path)),
+    "semaphore": lambda zk, path: entered(zk.semaphore(f"{path}/s", 2)),
+    "lease": lambda zk, path: entered(zk.lease(path, 10)),
+    "member": lambda zk, path: entered(zk.member(path)),
+    "keep": lambda zk, path: entered(zk.keep(f"{path}/k", b"1")),
+    "barrier": lambda zk, path: entered(zk.double_barrier(path, 1)),
+    "queue": lambda zk, path: zk.queue(path).put(b""),
+    "counter": lambda zk, path: zk.counter(f"{path}/n").add(1),
+}
+
+
+@pytest.mark.parametrize("work", WORK)
+async def test_a_refusal_names_the_command_after_which_the_work_succeeds(
+    servers, root, work, caplog
+):
+    commands = []
+    async with servers.connect(chroot="/teams", auth=SHOP) as zk:
+        while len(commands) < 3:  # some read first, and then write
+            try:
+                await WORK[work](zk, "/pay/it's")
+                break
+            except NoAuth as error:
+                said = str(error)
+            assert ("shop may not " in said, "hush" in said) == (True, False), said
+            commands.append(shlex.split(said.split("`")[1]))
+            *command, option, path = commands[-1]
+            assert command == ["coord", "user", "grant", "shop"]
+            assert path.startswith("/teams/pay/it's")
+            await change(root, UserAction.GRANT, **{option.removeprefix("--"): path})
+            await zk.sync()
+    assert len(commands) in (1, 2), commands
+    assert "stays behind" not in caplog.text
+
+
+async def test_grants_are_named_only_once_access_is_closed(servers, root):
+    await ReconfigClient(root).change("access=warn")
+    await root.set_acls("/teams/shop", [Acl(Permission.READ, Id("world", "anyone"))])
+    async with servers.connect(auth=SHOP) as zk:
+        with pytest.raises(NoAuth, match=r"^/teams/shop$"):
+            await zk.set("/teams/shop", b"")
+        await ReconfigClient(root).change("access=closed")
+        with pytest.raises(NoAuth, match="lacks a grant, or an ACL forbids it"):
+            await zk.set("/teams/shop", b"")
+
+
+@pytest.mark.parametrize("auth", [[], ["digest:hush"]])
+async def test_a_client_without_a_name_is_told_to_log_in(servers, root, auth):
+    async with servers.connect(auth=auth) as zk:
+        with pytest.raises(NoAuth, match=r"COORD_AUTH.*grant anyone --read /teams/shop`") as told:
+            await zk.get("/teams/shop")
+    assert "hush" not in str(told.value)
+
+
+async def test_replies_keep_their_order_behind_a_refusal(servers, root):
+    async with servers.connect(auth=SHOP) as zk:
+        servers.drop_next_reply(zk, OpCode.EXISTS)
+        async with zk.batch() as batch:
+            refused, written = batch.get("/teams/pay"), batch.set("/teams/shop", b"1")
+            read = batch.get("/teams/shop")
+    with pytest.raises(NoAuth, match="coord user grant"):
+        refused.result()
+    assert read.result().stat == written.result()
+
+
+async def test_a_wrong_password_names_its_user(servers, root):
+    with pytest.raises(AuthFailed, match="the password of shop is wrong") as told:
+        async with servers.connect(auth=["digest:shop:guess"]) as zk:
+            await zk.get("/teams/shop")
+    assert "guess" not in str(told.value)
+
+
+async def followed(states):
+    async for _ in states:
+        pass
+
+
+async def stayed(block):
+    async with block:
+        await trio.sleep_forever()
+
+
+async def followed_config(zk):
+    async with zk.config("/teams/shop", dict) as config:
+        await followed(config)
+
+
+FOLLOW = {
+    "watch": lambda zk: followed(zk.watch("/teams/shop")),
+    "children": lambda zk: followed(zk.watch_children("/teams/shop")),
+    "tree": lambda zk: followed(zk.watch_tree("/teams/shop")),
+    "events": lambda zk: followed(zk.events("/teams/shop", recursive=True)),
+    "changes": lambda zk: followed(zk.changes("/teams/shop")),
+    "members": lambda zk: followed(zk.members("/teams/shop")),
+    "observe": lambda zk: followed(zk.observe("/teams/shop")),
+    "config": followed_config,
+    "cache": lambda zk: stayed(zk.cache("/teams/shop")),
+    "discover": lambda zk: stayed(zk.discover("/teams/shop")),
+    "member": lambda zk: stayed(zk.member("/teams/shop")),
+    "keep": lambda zk: stayed(zk.keep("/teams/shop/k", b"", 5)),
+    "lock": lambda zk: stayed(zk.lock("/teams/shop")),
+    "lease": lambda zk: stayed(zk.lease("/teams/shop", 5)),
+    "claim": lambda zk: stayed(zk.queue("/teams/shop").claim()),
+    "barrier": lambda zk: stayed(zk.double_barrier("/teams/shop", 2)),
+    "leader": lambda zk: zk.run_leader("/teams/shop", lambda _term: stayed(nullcontext())),
+}
+
+
+async def revoke(root):
+    await change(root, UserAction.REVOKE, write="/teams/shop")
+
+
+async def remove(root):
+    await change(root, UserAction.REMOVE)
+
+
+async def drop_password(root):
+    await change(root, UserAction.ADD_PASSWORD, password="new")
+    await change(root, UserAction.DROP_OLD_PASSWORDS)
+
+
+@pytest.mark.parametrize("take", [revoke, remove, drop_password])
+@pytest.mark.parametrize("follow", FOLLOW)
+async def test_work_that_loses_its_right_ends_with_an_error(servers, root, nursery, follow, take):
+    async def later():
+        await trio.sleep(3)
+        servers.requests.clear()
+        await take(root)
+
+    await root.set("/teams/shop", b"{}")
+    ends = (LockLost,) if follow in ("lock", "lease") else (NoAuth, AuthFailed)
+    async with servers.connect(auth=SHOP, session_timeout=TIMEOUT_S) as zk:
+        nursery.start_soon(later)
+        with trio.fail_after(3 * TIMEOUT_S), pytest.raises(ends):
+            await FOLLOW[follow](zk)
+    assert servers.requests.total() < 100

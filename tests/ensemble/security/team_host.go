@@ -1,0 +1,59 @@
+// Does with go-zookeeper what each line says, and answers "done" or the error.
+package main
+
+import (
+	"bufio"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/samuel/go-zookeeper/zk"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func obey(conn *zk.Conn, verb, path string) (err error) {
+	acl := zk.WorldACL(zk.PermAll)
+	switch verb {
+	case "lock", "elect": // the library elects by its lock
+		lock := zk.NewLock(conn, path, acl)
+		if err = lock.Lock(); err == nil {
+			err = lock.Unlock()
+		}
+	case "publish":
+		if _, err = conn.Create(path, []byte("1"), 0, acl); err == zk.ErrNodeExists {
+			_, err = conn.Set(path, []byte("1"), -1)
+		}
+	default:
+		_, _, err = conn.Get(path)
+	}
+	return err
+}
+
+func main() {
+	authority := x509.NewCertPool()
+	authority.AppendCertsFromPEM(must(os.ReadFile(os.Args[3])))
+	dial := func(network, address string, timeout time.Duration) (net.Conn, error) {
+		return tls.DialWithDialer(&net.Dialer{Timeout: timeout}, network, address, &tls.Config{RootCAs: authority})
+	}
+	conn, _, err := zk.Connect(strings.Split(os.Args[1], ","), 10*time.Second, zk.WithDialer(dial))
+	defer must(conn, err).Close()
+	must(0, conn.AddAuth("digest", []byte(os.Args[2])))
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+		verb, path, _ := strings.Cut(lines.Text(), " ")
+		if err := obey(conn, verb, path); err != nil {
+			fmt.Println(err)
+		} else {
+			fmt.Println("done")
+		}
+	}
+}

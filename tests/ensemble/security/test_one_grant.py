@@ -1,0 +1,211 @@
+"""While access is closed, a team needs nothing but its grant, and hears which one it lacks."""
+
+import asyncio  # noqa: TID251 - one test is about that flavour
+import re
+import sys
+from itertools import count
+from pathlib import Path
+
+import attrs
+import pytest
+from kazoo.exceptions import NoAuthError
+
+from coord.client import NoAuth, blocking
+from coord.client import asyncio as aio
+from tests.ensemble.security.teams import closed_ensemble, coord_as, operate
+from tests.ensemble.upgrade import RELEASES, has, unpack
+from tests.ensemble.zkcli import SHELL, needs_zkcli
+from tests.support.commands import ROOT, run
+from tests.support.servers import kazoo
+
+TODAY = "today"
+RECIPES = Path(__file__).with_name("every_recipe.py").read_text()
+COMMANDS = """
+import os, shlex, sys
+from coord.cli.main import main
+
+os.environ.pop("COORD_SCRATCH_DATA", None)  # the first release refuses it
+for line in sys.stdin.read().splitlines():
+    words = shlex.split(line)
+    if words[0] == "config" and not os.path.exists("coord/publishing/reader_reports.py"):
+        if "status" in words:
+            continue
+        words = [word for word in words if word != "--wait"]
+    if words[0] in main.list_commands(None):
+        try:
+            main(words)
+        except SystemExit as end:
+            assert not end.code, line
+"""
+"""Runs the commands that its release has, in one process to save time."""
+_numbers = count()
+
+
+@attrs.frozen
+class Team:
+    hosts: str
+    """With the chroot, if the team has one."""
+    top: str
+    """The path of the grant, as the team writes it; "" below a chroot."""
+    full: str
+    login: str
+
+    @property
+    def auth(self):
+        return f"digest:{self.login}"
+
+
+@pytest.fixture(scope="module")
+def closed(tmp_path_factory):
+    with closed_ensemble(tmp_path_factory.mktemp("closed"), ttl=True, history=True) as ensemble:
+        yield ensemble
+
+
+@pytest.fixture(params=["full paths", "chroot"])
+def team(closed, request):
+    name = f"shop{next(_numbers)}"
+    full = f"/teams/{name}"
+    login = f"{name}:{operate(closed.hosts, 'user', 'add', name, '--write', full)}"
+    if request.param == "chroot":
+        return Team(closed.hosts + full, "", full, login)
+    return Team(closed.hosts, full, full, login)
+
+
+@pytest.fixture(scope="module", params=[*RELEASES, TODAY])
+def release(request, tmp_path_factory):
+    """The folder of a release's packages."""
+    if request.param == TODAY:
+        return ROOT
+    if not has(request.param):
+        pytest.skip(f"this clone has no history: {request.param} is not in it")
+    return unpack(request.param, tmp_path_factory.mktemp("release"))
+
+
+def python_of(release, *arguments, **more):
+    done = run(sys.executable, "-c", *arguments, folder=release, PYTHONPATH=str(release), **more)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "NoAuth" not in done.stderr
+    return done.stdout
+
+
+def test_every_recipe_of_every_release(release, team):
+    python_of(release, RECIPES, team.hosts, team.top, team.login)
+
+
+def test_every_command_of_every_release(release, team, tmp_path):
+    (tmp_path / "files").mkdir()
+    (tmp_path / "files" / "rate").write_text("5")
+    top, own = team.top, team.top or "/"
+    lines = f"""
+        config apply --yes --wait {tmp_path}/files {own}
+        config apply --yes --wait {tmp_path}/files {top}/app/settings
+        config diff {tmp_path}/files {top}/app/settings
+        config fetch --yes {tmp_path}/fetched {top}/app/settings
+        config status {own}
+        shell -- create {top}/made 1
+        shell -- ls -R {own}
+        put {top}/a/b 1
+        get {top}/a/b
+        ls --recursive {own}
+        rm --recursive {top}/a
+        lock {top}/locks/a -- true
+        elect {top}/leader -- true
+        locks {own}
+        watch --once {top}/made
+    """.strip()
+    said = python_of(release, COMMANDS, typed=lines, COORD_HOSTS=team.hosts, COORD_AUTH=team.auth)
+    assert f"{top}/made" in said
+
+
+def test_a_reader_reports_with_the_right_to_read_alone(closed, team, tmp_path):
+    name = f"reader{next(_numbers)}"
+    password = operate(closed.hosts, "user", "add", name, "--read", team.full)
+    own, path = team.top or "/", f"{team.top}/rate"
+    assert coord_as(team.auth, team.hosts, "put", path, "5").returncode == 0
+    with (
+        blocking.connect(team.hosts, auth=[f"digest:{name}:{password}"]) as zk,
+        zk.config(path, int, name="inner") as inner,
+        zk.config(own, dict[str, int], name="whole") as whole,
+    ):
+        inner.ready()
+        whole.ready()
+        with pytest.raises(NoAuth, match=f"`coord user grant {name} --write {team.full}/rate`"):
+            zk.set(path, b"6")
+        (tmp_path / "rate").write_text("6")
+        words = ("config", "apply", "--yes", "--wait", "--readers=2", str(tmp_path), own)
+        done = coord_as(team.auth, team.hosts, *words)
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert (inner.current, whole.current) == (6, {"rate": 6})
+
+
+def test_kazoos_recipes_also_at_the_path_of_the_grant(team):
+    with kazoo(team.hosts, auth_data=[("digest", team.login)]) as client:
+        client.ensure_path(f"{team.top}/a/b")
+        client.create(f"{team.top}/c/d", makepath=True)
+        with client.Lock(f"{team.top}/lock"), client.Semaphore(f"{team.top}/semaphore"):
+            client.Party(f"{team.top}/party").join()
+        for child in client.get_children(team.top or "/"):
+            client.delete(f"{team.top}/{child}", recursive=True)
+        if team.top:
+            with client.Semaphore(team.top), pytest.raises(NoAuthError):
+                client.get_children("/teams")
+
+
+def test_threads_and_asyncio_hear_the_grant_from_a_lock(closed):
+    async def lock():
+        async with aio.connect(closed.hosts) as zk, zk.lock("/teams/pay"):
+            pass
+
+    told = "`coord user grant anyone --write /teams/pay`"
+    with pytest.raises(NoAuth, match=told):
+        asyncio.run(lock())
+    with (
+        blocking.connect(closed.hosts) as zk,
+        pytest.raises(NoAuth, match=told),
+        zk.lock("/teams/pay"),
+    ):
+        pass
+
+
+@needs_zkcli
+def test_zkcli(team):
+    lines = f"addauth digest {team.login}\ncreate {team.top}/a 1\nls -R {team.top or '/'}\nquit\n"
+    done = run(str(SHELL), "-server", team.hosts, typed=lines)
+    assert f"Created {team.top}/a" in done.stdout + done.stderr
+    assert "Insufficient permission" not in done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "get /pay",
+        "put /pay 1",
+        "ls /pay",
+        "rm /pay",
+        "lock /pay -- true",
+        "elect /pay -- true",
+        "locks /pay",
+        "unlock /pay",
+        "watch --once /pay",
+        "watch --once --recursive /pay",
+        "shell -- get /pay",
+        "history /pay",
+        "config diff FOLDER /pay",
+        "config apply --yes FOLDER /pay",
+        "config fetch --yes FOLDER /pay",
+        "config status /pay",
+    ],
+)
+def test_the_last_line_of_a_refused_command_names_the_grant(closed, words, tmp_path):
+    name = f"stranger{next(_numbers)}"
+    password = operate(closed.hosts, "user", "add", name)
+    (tmp_path / "rate").write_text("5")
+    words = words.replace("FOLDER", str(tmp_path)).split()
+    for secret, told in (
+        (password, f"`coord user grant {name} --(read|write) /teams/pay`"),
+        ("guessed", f"the password of {name} is wrong"),
+    ):
+        done = coord_as(f"digest:{name}:{secret}", f"{closed.hosts}/teams", *words)
+        assert done.returncode
+        assert re.search(told, done.stderr.splitlines()[-1]), done.stderr
+        assert secret not in done.stdout + done.stderr

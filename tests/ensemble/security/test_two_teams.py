@@ -1,0 +1,191 @@
+"""The story of two teams on an ensemble of `coord init --secure`, each with four libraries."""
+
+import os
+import shutil
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.exceptions import KazooException
+
+from coord.client import AuthFailed, LockLost, NoAuth, Tls, blocking
+from tests.client.flavours.obedient import obedient
+from tests.client.flavours.test_beside_curator import CLASSPATH, JAVA, JVM
+from tests.client.flavours.test_beside_go import GOPATH
+from tests.ensemble.security.test_secure_ensemble import await_health, serve, succeeds
+from tests.support.processes import PATIENCE_S, wait_for
+
+__all__ = ["serve"]
+
+HERE = Path(__file__).parent
+AUTHORITY = "coord-ensemble/authority.pem"
+NETTY = [
+    f"{JAVA}/netty-{name}.jar" for name in ("codec", "resolver", "transport-native-unix-common")
+]
+"""Java's client needs these for TLS, and Debian's zookeeper.jar does not name them."""
+LIBRARIES = ("coord", "kazoo", "curator", "go")
+VERBS = ("lock", "elect", "publish", "read")
+DONE = "done"
+REFUSALS = ("NoAuth", "not authenticated")
+
+
+def connect(login):
+    return blocking.connect(os.environ["COORD_HOSTS"], auth=[("digest", login)], tls=Tls(AUTHORITY))
+
+
+def hold(block):
+    with block:
+        pass
+
+
+def answer(ways, line):
+    verb, path = line.split()
+    try:
+        ways[verb](path)
+    except (NoAuth, KazooException) as error:
+        return repr(error)
+    return DONE
+
+
+@contextmanager
+def coords_host(login):
+    with connect(login) as zk:
+        ways = {
+            "lock": lambda path: hold(zk.lock(path)),
+            "elect": lambda path: hold(zk.lead(path)),
+            "publish": lambda path: zk.put(path, b"1"),
+            "read": zk.get,
+        }
+        yield partial(answer, ways)
+
+
+@contextmanager
+def kazoos_host(login):
+    hosts = os.environ["COORD_HOSTS"]
+    zk = KazooClient(hosts, auth_data=[("digest", login)], use_ssl=True, ca=AUTHORITY)
+    ways = {
+        "lock": lambda path: hold(zk.Lock(path)),
+        "elect": lambda path: zk.Election(path).run(lambda: None),
+        "publish": lambda path: (zk.ensure_path(path), zk.set(path, b"1")),
+        "read": zk.get,
+    }
+    zk.start(PATIENCE_S)
+    try:
+        yield partial(answer, ways)
+    finally:
+        zk.stop()
+        zk.close()
+
+
+@pytest.fixture
+def start(tmp_path):
+    """Returns the block in which a team's program runs with one library and one login."""
+    if shutil.which("javac") is None or not (JAVA / "curator-recipes.jar").exists():
+        pytest.skip("no Curator to contend with: javac or libcurator-recipes-java is missing")
+    if shutil.which("go") is None or not Path(GOPATH, "src/github.com/samuel").exists():
+        pytest.skip("golang-go or golang-github-samuel-go-zookeeper-dev is missing")
+    built, environment = str(tmp_path / "go"), os.environ | {"GO111MODULE": "off", "GOPATH": GOPATH}
+    subprocess.run(["go", "build", "-o", built, HERE / "team_host.go"], env=environment, check=True)
+    subprocess.run(["javac", "-cp", CLASSPATH, "-d", tmp_path, HERE / "TeamHost.java"], check=True)
+    java = ["java", *JVM, "-cp", ":".join((str(tmp_path), CLASSPATH, *NETTY)), "TeamHost"]
+
+    def program(command, login):
+        return obedient([*command, os.environ["COORD_HOSTS"], login, AUTHORITY])
+
+    ways = (coords_host, kazoos_host, partial(program, java), partial(program, [built]))
+    return lambda library, login: ways[LIBRARIES.index(library)](login)
+
+
+def work(tell, team, library):
+    """Return the answers to each kind of work in a team's subtree."""
+    names = ("lock", "leader", "value", "value")
+    lines = zip(VERBS, names, strict=True)
+    return [tell(f"{verb} /teams/{team}/{library}-{name}") for verb, name in lines]
+
+
+def is_refused(answers):
+    return all(any(word in each for word in REFUSALS) for each in answers)
+
+
+class BusyHost:
+    """One of shop's programs, which works until it is stopped."""
+
+    def __init__(self, block, library, threads):
+        self._rounds, self._is_stopped = 0, threading.Event()
+        self._outcome = threads.submit(self._run, block, library)
+
+    def _run(self, block, library):
+        with block as tell:
+            while not self._is_stopped.is_set():
+                assert work(tell, "shop", library) == [DONE] * len(VERBS), library
+                self._rounds += 1
+
+    def await_work(self):
+        wanted = self._rounds + 2
+        wait_for(lambda: self._rounds >= wanted or self._outcome.done(), "the program works")
+        assert not self._outcome.done(), self._outcome.result()
+
+    def stop(self):
+        self._is_stopped.set()
+        self._outcome.result()
+
+
+def change_password_under_load(start, old):
+    with ThreadPoolExecutor(2 * len(LIBRARIES)) as threads, ExitStack() as stops:
+
+        def busy(library, login):
+            stops.callback((host := BusyHost(start(library, login), library, threads)).stop)
+            host.await_work()
+            return host
+
+        hosts = {library: busy(library, old) for library in LIBRARIES}
+        new = f"shop:{succeeds('user', 'passwd', 'shop').strip()}"
+        for library, before in hosts.items():
+            before.await_work()
+            hosts[library] = busy(library, new)
+            before.stop()
+        succeeds("user", "passwd", "shop", "--drop-old")
+        wait_for(partial(is_wrong, old), "the old password is refused")
+        for each in hosts.values():
+            each.await_work()
+
+
+def is_wrong(login):
+    try:
+        with connect(login) as zk:
+            zk.sync()
+    except AuthFailed:
+        return True
+    return False
+
+
+def remove_while_leading(login):
+    """The leader gives up while its znode is still there, and only then can another one lead."""
+    path = "/teams/pay/leader"
+    with blocking.connect() as root, connect(login) as zk:
+        with pytest.raises(LockLost), zk.lead(path, b"pay"):  # noqa: PT012
+            succeeds("user", "remove", "pay")
+            wait_for(lambda: not zk.sync(), "a call of the leader is cancelled")
+        assert [each.data for each in root.describe_lock(path).holders] == [b"pay"]
+        with root.lead(path, timeout=PATIENCE_S), pytest.raises(NoAuth):
+            zk.get(path)
+
+
+def test_two_teams_share_an_ensemble(serve, start):
+    serve(1, 2, 3)
+    await_health()
+    logins = {
+        team: f"{team}:{succeeds('user', 'add', team, '--write', f'/teams/{team}').strip()}"
+        for team in ("shop", "pay")
+    }
+    for library in LIBRARIES:
+        with start(library, logins["shop"]) as shop, start(library, logins["pay"]) as pay:
+            assert work(shop, "shop", library) == work(pay, "pay", library) == [DONE] * len(VERBS)
+            assert is_refused(told := work(shop, "pay", library) + work(pay, "shop", library)), told
+    change_password_under_load(start, logins["shop"])
+    remove_while_leading(logins["pay"])

@@ -1,0 +1,100 @@
+"""Users, grants and access outlast backups and restores, and arrive with a rolling upgrade."""
+
+import json
+import shutil
+
+import pytest
+
+from tests.ensemble.conftest import require_zookeeper
+from tests.ensemble.security.teams import SUPER, SUPER_DIGEST, closed_ensemble, coord_as, operate
+from tests.ensemble.upgrade import OldEnsemble, has, unpack
+from tests.support.commands import coord_here, start_coord
+from tests.support.processes import wait_for
+from tests.support.servers import CoordEnsemble, ZooKeeperEnsemble
+
+BEFORE_USERS = "06a257f5"
+
+
+def add_shop(hosts):
+    return f"digest:shop:{operate(hosts, 'user', 'add', 'shop', '--write', '/shop')}"
+
+
+def serves(auth, hosts, path):
+    return coord_as(auth, hosts, "put", path, "1").returncode == 0
+
+
+@pytest.mark.parametrize("is_followed", [False, True])
+def test_a_restored_ensemble_has_the_users_and_is_closed(tmp_path, is_followed):
+    backup, new = tmp_path / "backup", CoordEnsemble(tmp_path / "new", 1)
+    config = tmp_path / "new" / "1" / "coord.toml"
+
+    def change(hosts):
+        dropped = add_shop(hosts)
+        kept = f"digest:shop:{operate(hosts, 'user', 'passwd', 'shop')}"
+        operate(hosts, "user", "passwd", "shop", "--drop-old")
+        operate(hosts, "user", "grant", "anyone", "--read", "/common")
+        operate(hosts, "settings", "--access", "closed")
+        operate(hosts, "put", "/last", "1")  # a restore goes up to a write
+        return dropped, kept
+
+    def restore(*options):
+        shutil.rmtree(config.parent / "data", ignore_errors=True)
+        return coord_here("restore", str(backup), str(config), *options).returncode == 0
+
+    with closed_ensemble(tmp_path / "old") as old:
+        operate(old.hosts, "settings", "--access", "open")
+        if is_followed:  # so every change is in the log alone
+            variables = {"COORD_AUTH": SUPER, "COORD_HOSTS": old.hosts}
+            with start_coord("backup", "--follow", str(backup), **variables) as follower:
+                wait_for(lambda: list(backup.glob("*.backup")), "it follows")
+                dropped, kept = change(old.hosts)
+                zxid = old.metrics(1)["zk_coord_zxid"]
+                wait_for(lambda: restore("--zxid", zxid), "it has all")
+                follower.kill()
+        else:
+            dropped, kept = change(old.hosts)
+            operate(old.hosts, "backup", str(backup))
+            assert restore()
+        listed = operate(old.hosts, "user", "list", "--json")
+    with new:
+        assert operate(new.hosts, "user", "list", "--json") == listed
+        assert json.loads(listed)["access"] == "closed"
+        tried = ((kept, "/shop/a"), (kept, "/common"), (dropped, "/shop/a"), ("", "/shop/a"))
+        assert [serves(auth, new.hosts, path) for auth, path in tried] == [True] + [False] * 3
+
+
+class GuardedOldEnsemble(OldEnsemble):
+    def settings(self, replica):
+        return {"super_digest": SUPER_DIGEST}
+
+
+def test_the_commands_refuse_until_the_last_replica_is_upgraded(tmp_path):
+    if not has(BEFORE_USERS):
+        pytest.skip(f"this clone has no history: {BEFORE_USERS} is not in it")
+    with GuardedOldEnsemble(tmp_path / "run", unpack(BEFORE_USERS, tmp_path / "old")) as ensemble:
+        hosts = ensemble.hosts
+        operate(hosts, "put", "/shop/kept", "old")
+        for upgraded in ensemble.ids:
+            for at in (ensemble.hosts_of([each]) for each in ensemble.ids):
+                for words in ("user add shop", "user list", "settings --access closed"):
+                    done = coord_as(SUPER, at, *words.split())
+                    assert (done.returncode, done.stdout) == (1, "")
+                    assert "Upgrade every replica first" in done.stderr
+            assert "access: open" in operate(hosts, "settings")
+            ensemble.upgrade(upgraded)
+        wait_for(lambda: coord_as(SUPER, hosts, "user", "list").returncode == 0, "the new level")
+        shop = add_shop(hosts)
+        operate(hosts, "settings", "--access", "closed")
+        assert operate(hosts, "get", "/shop/kept", auth=shop) == "old"
+        assert not serves("", hosts, "/shop/kept")
+        ensemble.agree()
+
+
+def test_zookeeper_is_sent_no_request_about_users_and_is_blamed_for_no_grant(tmp_path):
+    require_zookeeper()
+    with ZooKeeperEnsemble(tmp_path, 1) as zookeeper:
+        done = coord_as(SUPER, zookeeper.hosts, "user", "add", "shop")
+        assert (done.returncode, done.stdout, "it is ZooKeeper" in done.stderr) == (1, "", True)
+        operate(zookeeper.hosts, "shell", "--", "create", "/a", "1", "world:anyone:r")
+        said = coord_as(SUPER, zookeeper.hosts, "put", "/a", "2").stderr
+        assert ("an ACL does not allow this" in said, "grant" in said) == (True, False)
