@@ -754,12 +754,12 @@ class Client(Operations):
         See `StoredFence.admit`; `client.Fence` is the same in memory."""
 
     def describe_lock(self, path: str, *, layout: LayoutName='coord') -> LockDescription:
-        """Return the holders and the waiters of the lock or election at `path`, in queue order.
+        """Return the holders and the waiters of a lock, election, semaphore or lease, in order.
 
             lock = zk.describe_lock("/locks/nightly")
             print([(each.data, each.age_seconds()) for each in lock.holders])
 
-        layout: as for `lock`."""
+        layout: as for `lock`. A client that waits for a lease has no znode, and is not listed."""
 
     def value(self, path: str) -> Value:
         """Return the shared bytes at `path`. Each change is applied exactly once.
@@ -911,7 +911,8 @@ class ConfigWatch(Iteration[_Settings | BadConfig[_Settings]], Generic[_Settings
         """The latest valid configuration. Reading it takes no request and no lock.
 
         Read it once for each piece of work: the next read may give the next release. Before the
-        first valid one it raises NotReady, or the servers' error, such as NoAuth."""
+        first valid one it raises NotReady, or the servers' error, such as NoAuth. After an error
+        has ended the client, it raises ClientClosed."""
 
     def ready(self, *, timeout: float | None=None) -> _Settings:
         """Wait for the first valid configuration, and return `current`.

@@ -12,6 +12,7 @@ from coord.console.sessions import Whereabouts, whereabouts
 from coord.console.tree import VisibleTree, text_of
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
+from coord.state.sessions import SessionTable
 
 QUEUES_MAX: Final = 50
 CONTENDERS_MAX: Final = 20
@@ -25,9 +26,14 @@ class LockView:
     """Builds the answer for one user."""
 
     def __init__(
-        self, tree: VisibleTree, reader: QueueReader, clients: Mapping[int, Whereabouts]
+        self,
+        tree: VisibleTree,
+        reader: QueueReader,
+        clients: Mapping[int, Whereabouts],
+        sessions: SessionTable,
     ) -> None:
         self._tree, self._reader, self._clients = tree, reader, clients
+        self._sessions = sessions
 
     def queues(self, census: Census, text: str, kind: str) -> Steps:
         """Sum up all queues, and describe the first that have this kind and this text in a path."""
@@ -37,7 +43,8 @@ class LockView:
         described = []
         for parent in first:
             queue = yield from self._reader.read(parent)
-            if queue.holders or queue.waiters:
+            places = queue.path, queue.holders_at, queue.waiters_at
+            if (queue.holders or queue.waiters) and all(map(self._tree.is_granted, places)):
                 described.append(self._queue(queue))
             yield
         return {
@@ -63,7 +70,7 @@ class LockView:
             if work >= NAMES_AT_ONCE:
                 work, first = 0, sorted(first)[:QUEUES_MAX]
                 yield
-            if kind == "lease" and not self._may_find(path):
+            if not self._tree.is_granted(path) or (kind == "lease" and not self._may_find(path)):
                 continue
             sums["holders"] += holders
             sums["waiting"] += waiters
@@ -75,12 +82,12 @@ class LockView:
         return {**sums, "kinds": kinds}, [each[-1] for each in sorted(first)[:QUEUES_MAX]]
 
     def _may_find(self, path: bytes) -> bool:
-        """Whether the user could reach a path from the root. Only ephemeral paths are public."""
+        """Whether the user could reach a path from the root, or from the top of its grant."""
         while self._tree.readable(path or ROOT):
             if path in (b"", ROOT):
                 return True
             path = path.rpartition(b"/")[0]
-        return False
+        return not self._tree.is_granted(path or ROOT)
 
     def _queue(self, queue: RecipeQueue) -> dict[str, Any]:
         holders, waiters = (queue.holders, queue.waiters) if queue.is_complete else ([], [])
@@ -98,10 +105,16 @@ class LockView:
             "contenders": shown,
         }
 
+    def _recorded(self, session: int) -> dict[str, str]:
+        """Return a session's last address, and the host and the process that its client names."""
+        if (known := self._sessions.whereabouts(session)) is None:
+            return {}
+        return {"address": known.address, "host": known.host, "pid": str(known.pid or "")}
+
     def _znode(
         self, queue: RecipeQueue, each: QueuedZnode, hold: QueueHolder | None
     ) -> dict[str, Any]:
-        """Describe a queued znode. Its name is public, as in `dump`; the rest needs READ."""
+        """Describe a queued znode. Its name needs only the grant; the rest needs READ."""
         path = child_of(queue.holders_at if hold else queue.waiters_at, each.name)
         now_ms, is_term = self._reader.now_ms, hold is not None and queue.what == "lease"
         named = {
@@ -125,6 +138,7 @@ class LockView:
         return {
             **named,
             **whereabouts(self._clients, stat.ephemeral_owner),
+            **self._recorded(stat.ephemeral_owner),
             "session": in_hex(stat.ephemeral_owner) if stat.ephemeral_owner else "",
             "token": str(stat.czxid) if has_token else None,  # JavaScript's numbers are too short
             "since": stat.ctime,

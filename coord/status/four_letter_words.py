@@ -227,6 +227,7 @@ def figures(status: Status) -> Figures:
         *_durations("fsynctime", measurements.log_syncs),
         *_durations("election_time", measurements.elections),
         *_own_figures(status),
+        *_access_figures(status),
     ]
     if status.mode in ("leader", "standalone"):
         rows += _leaders_figures(status)
@@ -309,6 +310,17 @@ def _own_figures(status: Status) -> Figures:
     ]
 
 
+def _access_figures(status: Status) -> Figures:
+    machine = status.replica.machine
+    return [
+        ("coord_access", machine.access.mode),
+        ("coord_access_closed", int(machine.access.is_closed)),
+        ("coord_access_refused_total", machine.refusals.refused),
+        ("coord_access_warned_total", machine.refusals.warned),
+        ("coord_unproven_logins_total", machine.refusals.unproven_logins),
+    ]
+
+
 def _spaced(replicas: Iterable[int]) -> str:
     return " ".join(map(str, replicas))
 
@@ -341,6 +353,7 @@ def _tell(status: Status) -> str:
         ("coord_counting", _spaced(sorted(status.voters.counting))),
         ("coord_without_vote", _spaced(sorted(status.voters.lost))),
         *((f"coord_client_{member.id}", member.client_address or "") for member in status.members),
+        *((f"coord_door_{place}", door) for place, door in enumerate(status.server.open_doors, 1)),
     ]
     return _lines([*figures(status), *rows])
 
