@@ -38,6 +38,20 @@ for line in sys.stdin.read().splitlines():
             assert not end.code, line
 """
 """Runs the commands that its release has, in one process to save time."""
+READER = """
+import client, sys, trio
+
+async def main():
+    async with client.connect(sys.argv[1], auth=[sys.argv[3]]) as zk:
+        async with zk.config(sys.argv[2], dict, name="reader") as config:
+            await config.ready()
+            with trio.fail_after(60):
+                while not await zk.get_ephemerals():
+                    await trio.sleep(0.05)
+
+trio.run(main)
+"""
+"""Ends when its report exists."""
 _numbers = count()
 
 
@@ -136,6 +150,15 @@ def test_a_reader_reports_with_the_right_to_read_alone(closed, team, tmp_path):
         done = coord_as(team.auth, team.hosts, *words)
         assert done.returncode == 0, done.stdout + done.stderr
         assert (inner.current, whole.current) == (6, {"rate": 6})
+
+
+@pytest.mark.parametrize("release", ["06a257f5"], indirect=True)
+def test_a_released_reader_reports_too(closed, team, release):
+    name = f"reader{next(_numbers)}"
+    password = operate(closed.hosts, "user", "add", name, "--read", team.full)
+    path = team.top or "/app"  # `get_ephemerals` would not list a report beside the chroot
+    operate(team.hosts, "put", path, "{}")
+    python_of(release, READER, team.hosts, path, f"digest:{name}:{password}")
 
 
 def test_kazoos_recipes_also_at_the_path_of_the_grant(team):
