@@ -29,6 +29,7 @@ from coord.wire.errors import (
     DISK_FULL_ZXID,
     BadVersion,
     ConnectionLoss,
+    NoAuth,
     NoChildrenForEphemerals,
     NodeExists,
     NoNode,
@@ -37,11 +38,12 @@ from coord.wire.errors import (
     SessionExpired,
     SessionMoved,
 )
-from coord.wire.numbers import CreateFlag, OpCode, Xid
+from coord.wire.numbers import ABILITIES_PATH, CreateFlag, OpCode, Xid
 from coord.wire.opcodes import EXCHANGES
 from coord.wire.requests import (
     AuthRequest,
     CreateRequest,
+    GetDataRequest,
     PingRequest,
 )
 
@@ -76,6 +78,9 @@ ORDERED: Final = frozenset(
 
 _PROVING: Final = ORDERED | {OpCode.PING}
 _REFUSALS: Final = (SessionExpired.code, SessionMoved.code)
+_NO_AUTH: Final[int] = NoAuth.code
+_MULTIS: Final = frozenset({OpCode.MULTI, OpCode.MULTI_READ})
+_REFUSED_PART: Final = b"\xff\xff\xff\xff\0" + 2 * _NO_AUTH.to_bytes(4, "big", signed=True)
 
 DECIDED: Final = frozenset(
     {0, NoNode.code, BadVersion.code, NoChildrenForEphemerals.code, NodeExists.code, NotEmpty.code}
@@ -216,7 +221,7 @@ class Pending:
 class Pipeline:
     """The requests that were sent on one stream, or are about to be, and have no reply."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0915 - one for each field
         self,
         stream: trio.abc.Stream,
         zxid: int,
@@ -256,8 +261,14 @@ class Pipeline:
         self._afterwards: deque[Callable[[], None]] = deque()
         self.refused = ""
         """Why the server refused a credential, after which it closes the connection; else ""."""
+        self.on_abilities: Callable[[Reply], bool] | None = None
+        """Hears the server's abilities before a NoAuth; returns whether to ask at the next too."""
+        self._held: list[ClientEvent] = []
+        """That refusal and all after it, until the abilities come. They keep their order."""
+        self._abilities_xid = 0
 
     def _settle_all(self) -> None:
+        self._held.clear()  # as if the connection had broken before they came
         sent = len(self._pending) - self._unsent
         for number, pending in enumerate(self._pending):
             pending.settle(self._loss_of(pending) if number < sent else NotSent())
@@ -413,7 +424,10 @@ class Pipeline:
             self._afterwards.append(function)
         return self._is_taking
 
-    def _take(self, item: ClientEvent) -> None:
+    def _take(self, item: ClientEvent) -> None:  # noqa: C901 - every reply passes here
+        if self._held:
+            Pipeline._hold(self, item)
+            return
         if type(item) is not Reply:
             assert isinstance(item, Notification)
             self._on_event(item)
@@ -428,6 +442,14 @@ class Pipeline:
                 f"the server broke the protocol: it sent a reply out of order (xid {xid}). The"
                 " client reconnects; if this repeats, check any proxy between the two"
             )
+        is_refused = error == _NO_AUTH or (
+            queue[0].opcode in _MULTIS and _REFUSED_PART in item.body
+        )
+        if is_refused and self.on_abilities is not None and not self._abilities_xid:
+            self.post(Pending(OpCode.GET_DATA, GetDataRequest(ABILITIES_PATH, watch=False)))
+            self._abilities_xid = self._xid
+            self._held.append(item)
+            return
         pending = queue.popleft()
         if error in _REFUSALS:
             self._refused(item, pending)
@@ -440,6 +462,16 @@ class Pipeline:
         if not error and self.session is not None and self.session.doubts:
             self.session.doubt_beside(pending.ephemerals)
         pending.settle(item)
+
+    def _hold(self, item: ClientEvent) -> None:
+        self._held.append(item)
+        if isinstance(item, Reply) and item.xid == self._abilities_xid:
+            if self.on_abilities is not None and not self.on_abilities(item):
+                self.on_abilities = None
+            held, self._held = self._held, []
+            for each in held:
+                Pipeline._take(self, each)
+            self._abilities_xid = 0
 
     def _prove(self, pending: Pending, error: int) -> None:
         is_ordered = pending.opcode in ORDERED

@@ -653,6 +653,7 @@ class Client(Operations):
         if not isinstance(unique, str) or "/" in unique:
             raise ValueError(f"name must be a string without slashes, not {name!r}")
         own = f"{path.rstrip('/')}/{unique}"
+        self._calls.loop.user_path.recipes.append(self._full(path))
         make = partial(Member, self._calls, own, self._full(own), data, self._members)
         if check is not None:
             refuse_no_function("check", check)
@@ -792,6 +793,7 @@ class Client(Operations):
                 "path must not be the root '/' for a lock or another recipe: name a znode below"
                 " it, such as '/locks/job'"
             )
+        self._calls.loop.user_path.recipes.append(full)
         return full
 
 

@@ -46,7 +46,7 @@ from coord.client.recipes._writes import exactly_once, multi
 from coord.client.transactions import Guard, demanded
 from coord.client.znodes import MARK, Stat, child_of, new_marker, read_stat
 from coord.frozen import frozen
-from coord.wire.errors import BadVersion, NoNode, ThrottledOp, error_for
+from coord.wire.errors import BadVersion, NoAuth, NoNode, ThrottledOp, error_for
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.records import Acl
@@ -232,6 +232,8 @@ class Typed(Generic[T]):
         if is_throttled or create.is_lost or look.is_lost:
             raise exactly_once.NotDone
         self._demand_same(stat, look.decoded(read_stat, calls.user_path))
+        if create.error == NoAuth.code:
+            raise calls.user_path.refusal(self._full, request)
         if create.error:
             raise error_for(create.error, self._path)
 

@@ -248,6 +248,8 @@ class Feed(EventListener):
             self.mirror.missing(read, reply.zxid)
         elif reply.error == ThrottledOp.code:
             self.mirror.refused(read, reply.zxid)
+        elif reply.error == NoAuth.code:
+            self._failure = self._calls.user_path.refusal(self.path)
         else:
             self._failure = error_for(reply.error, self._calls.user_path(self.path))
         if self.mirror.passes != passes:

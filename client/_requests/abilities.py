@@ -14,9 +14,10 @@ from coord import jute
 from coord.client._pipeline import ConnectionBroken, Pending
 from coord.client._requests.session_loop import SessionLoop
 from coord.client.connection import FAILURES, SASL, SessionConnection, attach, log_in
+from coord.client.errors import refused_identity
 from coord.frozen import frozen
 from coord.wire.connection import Reply
-from coord.wire.errors import NoNode, error_for
+from coord.wire.errors import NoAuth, NoNode, error_for
 from coord.wire.numbers import ABILITIES_PATH, OpCode
 from coord.wire.requests import AuthRequest, CloseSessionRequest, GetDataReply, GetDataRequest
 
@@ -47,6 +48,8 @@ class ServerVisit:
         """Return the reply's record. Raises its error, or one of VISIT_FAILURES."""
         pending = Pending(opcode, request)
         pending.settle(await self._reply(opcode, request))
+        if pending.error == NoAuth.code:
+            self._loop.user_path.learn(await self._reply(OpCode.GET_DATA, ASK_ABILITIES))
         return pending.decoded(None, self._loop.user_path)
 
     async def can(self, ability: str) -> bool:
@@ -77,7 +80,8 @@ async def visit(loop: SessionLoop, address: tuple[str, int]) -> AsyncIterator[Se
                     await log_in(connection, each.credential)
                 else:
                     auth = AuthRequest(0, each.scheme, each.credential)
-                    await connection.ask_first(OpCode.AUTH, auth)
+                    if (await connection.ask_first(OpCode.AUTH, auth)).error:
+                        raise refused_identity(each.scheme, each.credential)
         is_attached = True
         yield ServerVisit(loop, connection)
     finally:

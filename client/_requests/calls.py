@@ -14,6 +14,7 @@ from typing import Any, Final, Self, TypeVar
 import attrs
 import trio
 
+from coord.client._diagnosis.viewpoint import Viewpoint
 from coord.client._inputs.acls import OPEN_ACL as OPEN_ACL  # programs import it from here
 from coord.client._inputs.arguments import refuse_no_number, refuse_odd_flags
 from coord.client._pipeline import Decode, Pending
@@ -73,9 +74,10 @@ class Calls:
         refuse_odd_flags(sync=sync)
         return attrs.evolve(self, syncs=True)
 
-    def user_path(self, full: str) -> str:
-        """Return a server path without the chroot, for errors."""
-        return self.loop.user_path(full)
+    @property
+    def user_path(self) -> Viewpoint:
+        """Returns a server path without the chroot, for errors."""
+        return self.loop.user_path
 
     @property
     def default_acl(self) -> tuple[Acl, ...]:

@@ -21,6 +21,7 @@ from typing import Any
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
+from coord.client._diagnosis.viewpoint import Viewpoint
 from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, Unreachable
 from coord.client._pipeline import ConnectionBroken, Decode, NotSent, Pending
@@ -100,10 +101,11 @@ class SessionLoop(Sender[SessionConnection]):
         Sender.__init__(self, None if given is None else given._resumable(), clock, instruments)
         self.config = config
         self.servers = servers
-        self.user_path = config.hosts.user_path
         self.lifelines = Lifelines(self.session, is_wanted=config.release_on_crash)
         self._identities = list(config.auth)
         """Sent on every connection; `add_auth` appends to it."""
+        shows = config.tls is not None and config.tls.certificate is not None
+        self.user_path = Viewpoint(config.hosts.user_path, self._identities, has_certificate=shows)
         self.watchdog = Watchdog(clock)
         self._zxid = 0 if given is None else given.zxid
         self._told_state = State.AWAY
@@ -195,7 +197,7 @@ class SessionLoop(Sender[SessionConnection]):
                 reply = await self._aside(post, None)
         if reply.error:
             is_refused = reply.error == AuthFailed.code
-            raise refused_identity(scheme) if is_refused else error_for(reply.error)
+            raise refused_identity(scheme, credential) if is_refused else error_for(reply.error)
         self._identities.append(Auth(scheme, credential))
 
     # Requests go out in order, on the current connection or the next one.
@@ -670,7 +672,8 @@ class SessionLoop(Sender[SessionConnection]):
         for identity in self._identities:
             if identity.scheme != SASL:
                 posted = connection.post_auth(identity.scheme, identity.credential)
-                posted.then = partial(self._check_credential, connection, identity.scheme)
+                posted.then = partial(self._check_credential, connection, identity)
+        connection.on_abilities = self.user_path.learn
         self._connection, self._was_connected = connection, True
         for path in sorted(self._discarded):
             self.discard(path)
@@ -686,10 +689,10 @@ class SessionLoop(Sender[SessionConnection]):
                 except AuthFailed as error:
                     self._fail(error)
 
-    def _check_credential(self, connection: SessionConnection, scheme: str, reply: Reply) -> None:
+    def _check_credential(self, connection: SessionConnection, login: Auth, reply: Reply) -> None:
         """Fail the client if the server refuses a credential: no connection would work."""
         if reply.error:
-            error = refused_identity(scheme)
+            error = refused_identity(login.scheme, login.credential)
             connection.refused = error.reason
             self._fail(error)
 

@@ -19,7 +19,7 @@ from coord.virtual.ensemble import MemoryProcess
 from coord.virtual.network import Party, Pipe, VirtualNetwork
 from coord.virtual.process import ConnectionEnd
 from coord.wire.frames import FrameBuffer, encode_frame, encode_reply
-from coord.wire.numbers import OpCode
+from coord.wire.numbers import ABILITIES_PATH, OpCode
 
 LOG = LibraryLog("testing")
 
@@ -227,7 +227,8 @@ class KitConnection(ConnectionEnd):
             xid = int.from_bytes(frame[:4], signed=True)
             opcode = int.from_bytes(frame[4:8], signed=True)
         self._is_greeted = True
-        mishap = self._network.meet(self.dialer, opcode)
+        is_unasked = frame[12:-1] == ABILITIES_PATH.encode()
+        mishap = None if is_unasked else self._network.meet(self.dialer, opcode)
         if mishap is not None:
             self._network.trace(self.dialer, mishap.kind, opcode)
             if mishap.kind == "drop reply":

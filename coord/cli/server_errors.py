@@ -32,6 +32,6 @@ def refusal_text(error: ZooKeeperError, path: str) -> str:
     meaning = _MEANINGS.get(name)
     if name == "NotEmpty":  # the library's note names an argument of Python
         return visible(f"{name}: {path}: {meaning}")
-    if name in ("BadArguments", "BadVersion") and error.reason:
+    if name in ("BadArguments", "BadVersion", "NoAuth") and error.reason:
         meaning = None
     return visible(with_reasons(": ".join(filter(None, (name, path, meaning))), error))

@@ -64,12 +64,9 @@ class FolderFollower:
                     pause_s = await self._watch(zk, reporter, pause_s)
                 except ConnectionLoss:
                     continue
-                except NoAuth:
-                    self._refuse(
-                        reporter,
-                        {},
-                        f"{self.path} is {UNREADABLE}: change its ACL, or log in with COORD_AUTH",
-                    )
+                except NoAuth as error:
+                    way = error.reason or "change its ACL, or log in with COORD_AUTH"
+                    self._refuse(reporter, {}, f"{self.path} is {UNREADABLE}: {way}")
                     await trio.sleep(pause_s)
                 pause_s = min(2 * pause_s, RETRY_S[1])
 

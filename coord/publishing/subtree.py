@@ -43,7 +43,9 @@ async def read_subtree(zk: Client, root: str, *, has_chroot: bool = False) -> Li
         return LiveSubtree(root, {}, {root: RESERVED}, {})
     try:
         tree, unreadable = await read_tree(zk, root)
-    except NoAuth:
+    except NoAuth as error:
+        if error.reason:  # it names the grant
+            raise
         return LiveSubtree(root, {}, {root: UNREADABLE}, {})
     live = await subtree_of(zk, root, tree, unreadable)
     if root == "/" and not has_chroot:

@@ -34,6 +34,7 @@ from coord.jute import EncodeError
 from coord.wire.errors import (
     AuthFailed,
     BadVersion,
+    NoAuth,
     NoNode,
     SessionExpired,
     Unimplemented,
@@ -313,8 +314,10 @@ class Janitor:
             except EncodeError:
                 pass  # its create could not be sent either
             except ZooKeeperError as error:
-                if isinstance(error, AuthFailed) and place.is_owned:
-                    return  # the client has ended, and the znode goes with its session
+                # The znode goes with the ended client's session, or no grant let it be made.
+                lacks_grant = isinstance(error, NoAuth) and error.reason != "" and not place.token
+                if (isinstance(error, AuthFailed) and place.is_owned) or lacks_grant:
+                    return
                 where = place.path or f"{place.parent}/{place.marker}"
                 _log.warning(
                     "the znode %s stays behind, because the servers refused to delete it: %r."

@@ -131,7 +131,7 @@ class Survey:
         self._znodes: dict[str, Znode] = {}
         self._whereabouts: dict[int, WhereaboutsReply] = {}
         """By session."""
-        self.forbidden: set[str] = set()
+        self.forbidden: dict[str, NoAuth] = {}
         """The znodes that this client may not read."""
 
     async def below(self, root: str, most: float = math.inf) -> list[Lock]:
@@ -200,8 +200,8 @@ class Survey:
             for path, answer in answers.items():
                 try:
                     known[path] = answer.result()
-                except NoAuth:
-                    self.forbidden.add(path)
+                except NoAuth as error:
+                    self.forbidden[path] = error
                 except NoNode:
                     continue
 

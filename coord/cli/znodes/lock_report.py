@@ -11,7 +11,7 @@ from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record
 from coord.cli.znodes.holders import Lock, Party, Survey, is_queued, kazoos_door
 from coord.cli.znodes.put_get import catch_up
-from coord.client import Client, Event, NoAuth
+from coord.client import Client, Event
 from coord.client.znodes import parent_of
 from coord.host.clock import time_of_day
 
@@ -64,7 +64,7 @@ class LockReport:
         survey = Survey(zk)
         locks = await survey.below(self._path)
         if self._path in survey.forbidden:
-            raise NoAuth(self._path)
+            raise survey.forbidden[self._path]
         if hidden := survey.forbidden:
             warn(
                 f"warning: the list may be incomplete: ACLs forbid reading {min(hidden)}"

@@ -11,7 +11,7 @@ from coord.cli.output import REFUSED, WRONG, explained, give_up, warn
 from coord.cli.znodes.breaking import blockers, evict
 from coord.cli.znodes.holders import Lock, Party, Survey
 from coord.cli.znodes.reviewing import confirm, in_session, show
-from coord.client import Client, NoAuth
+from coord.client import Client
 from coord.text.difference import visible
 
 _Holder = tuple[Lock, list[Party]]
@@ -58,7 +58,7 @@ async def _holders(path: str, zk: Client) -> list[_Holder]:
     survey = Survey(zk)
     locks = await survey.of(path)
     if path in survey.forbidden and not locks:
-        raise NoAuth(path)
+        raise survey.forbidden[path]
     return [(lock, holder) for lock in locks for holder in blockers(lock)]
 
 
