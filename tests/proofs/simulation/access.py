@@ -5,7 +5,8 @@
 43. A login is proven by the password that it has shown, unless that password was removed.
 44. A barred session gets no handshake, no answer to a ping from the bar's state on, and no write.
     It expires no earlier than its timeout after the bar: rule 29 counts the bar as an answer.
-45. A session that has lost no right is not barred. In the end, every other session is.
+45. No session of the user `STEADY` is barred. In the end, no session lives whose password is
+    removed, or whose ephemeral znode has no grant.
 """
 
 from bisect import bisect_right
@@ -129,7 +130,7 @@ class AccessHistory:
         if not hasattr(record, "path"):
             return
         is_create = hasattr(record, "flags")
-        path = record.path + "0" * 10 * (is_create and record.flags in SEQUENTIAL_FLAGS)
+        path = record.path + "#" * (is_create and record.flags in SEQUENTIAL_FLAGS)  # any number
         right = READ if opcode == OpCode.CHECK else WRITE
         if not self.serves(login, path, right, self._model.zxid, "write"):
             is_there = path in self._model.nodes and self.now.serves(login, path, EXIST)

@@ -263,15 +263,15 @@ class SimulatedClient:
             self._drop(is_silent=False)
 
     def _check_event(self, told: Notification) -> None:
-        """A feed may send an event later than its change; setWatches answers for its own."""
+        """A feed may send an event later than its change, and setWatches does."""
         access, event = self._world.history.access, told.event
         right = READ if event.event_type == EventType.NODE_CHILDREN_CHANGED else EXIST
-        if told.zxid == CAUGHT_UP:
-            return
-        last = self._pipe.process.clients.machine.zxid if self._world.plan.has_feeds else told.zxid
+        first = last = told.zxid
+        if told.zxid == CAUGHT_UP or self._world.plan.has_feeds:
+            first, last = max(first, self._zxid), self._pipe.process.clients.machine.zxid
         is_served = any(
             access.serves(self._sent.login, event.path, right, zxid, "event")
-            for zxid in range(told.zxid, last + 1)
+            for zxid in range(first, last + 1)
         )
         require(is_served, f"42: {told} goes beyond the grants of {self._sent.login}")
 

@@ -14,6 +14,21 @@ def test_a_seed_keeps_every_rule_and_ends_with_everything_at_work():
     assert run.world.answered >= 200
 
 
+def test_a_seed_that_changes_users_bars_sessions_while_a_replica_lags():
+    run = Run.of(22176)
+    run.to_the_end()
+    met = {name for name, count in run.world.counts.items() if count}
+    assert {"access: barred for a password", "access: barred for a grant", "premise 44"} <= met
+    assert {"access: read refused", "access: ping at a replica without the bar"} <= met
+
+
+@needs_device
+def test_a_holder_that_is_evicted_gives_up_before_its_lock_passes_on():
+    run = LibraryRun.of(20)
+    run.to_the_end()
+    assert run.world.counts["access: a holder is changed"] > 0 < run.world.counts["raised LockLost"]
+
+
 def test_a_seed_has_one_trace_whatever_strings_hash_to_and_compiled_or_not():
     """The other process runs the compiled modules, where there are any."""
     run = Run.of(16, is_traced=True)

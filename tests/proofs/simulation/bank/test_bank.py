@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.proofs.simulation.bank import access, changes, disks, quorums, replicas
+from tests.proofs.simulation.bank import access, changes, client, disks, quorums, replicas, storage
 from tests.proofs.simulation.bank.hunt import BANK, OF_LIBRARY_RUNS, hunt
 from tests.proofs.simulation.device import needs_device
 
@@ -40,12 +40,15 @@ FIRST_SEED = {
     replicas.a_childs_acl_says_who_hears_of_its_parent: 25,
     replicas.a_hello_counts_that_was_overtaken: 1025,
     replicas.the_end_of_a_session_is_seen_in_slices: 8,
+    replicas.expired_is_said_before_the_sweep: 3,
     access.one_replica_skips_the_check_of_writes: 6,
     access.one_replica_skips_the_check_of_reads: 6,
     access.a_watch_outlives_its_grant: 6,
     access.a_removal_ends_sessions_at_once: 6,
     access.a_removal_passes_a_lock_on_at_once: 20,
     access.pings_at_a_lagging_replica_do_not_count: 22176,
+    storage.a_received_tree_is_named_before_its_flush: 883,
+    client.a_put_whose_reply_is_lost_counts_as_done: 184,
 }
 """Where a bug shows soon; the command begins at 0 for all."""
 
