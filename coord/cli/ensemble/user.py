@@ -206,21 +206,27 @@ def _change(
 ) -> str:
     """Make a change, or exit. Return the mode of access."""
     _refuse_chroot(hosts, [*reads, *writes])
-    proof, salt = proof_of(f"{name}:{password}".encode()), secrets.token_bytes(SALT_BYTES)
-    hashed = salted(proof, salt) if password else b""
-    request = ChangeUserRequest(action, name, hashed, "\n".join(reads), "\n".join(writes))
     access = ""
 
     async def work(reconfig: ReconfigClient) -> None:
         nonlocal access
         users = UsersClient(reconfig)
         access = await reconfig.access() or OPEN  # first: nothing may fail once a password is set
-        await users.change(request)
+        hashed = await _hashed(users, action, name, password) if password else b""
+        paths = "\n".join(reads), "\n".join(writes)
+        await users.change(ChangeUserRequest(action, name, hashed, *paths))
         if action == UserAction.REVOKE:
             _say_what_remains((await users.listed()).grantees, name, reads, writes)
 
     run_reconfig(hosts, work, dry_run=False)
     return access
+
+
+async def _hashed(users: UsersClient, action: UserAction, name: str, password: str) -> bytes:
+    """Hash with the user's salt, by which the servers recognise a password that it has already."""
+    known = None if action == UserAction.ADD else await users.grantee(name)
+    salt = (known and known.salt) or secrets.token_bytes(SALT_BYTES)
+    return salted(proof_of(f"{name}:{password}".encode()), salt)
 
 
 def _say_what_remains(

@@ -54,13 +54,14 @@ class UsersClient:
         """Make a change, also if replies are lost."""
         await say_if_guessed()
         is_repeatable = request.action not in _NOT_REPEATABLE
-        before = None if is_repeatable else await self._grantee(request.name)
+        before = None if is_repeatable else await self.grantee(request.name)
         refusal = (await self._ask(OpCode.CHANGE_USER, request)).refusal
         is_repeated = refusal and self._is_in_doubt and not is_repeatable
-        if refusal and not (is_repeated and await self._grantee(request.name) != before):
+        if refusal and not (is_repeated and await self.grantee(request.name) != before):
             raise ReconfigError(f"refused: {refusal}")
 
-    async def _grantee(self, name: str) -> GranteeTold | None:
+    async def grantee(self, name: str) -> GranteeTold | None:
+        """Return what a name has now, if anything."""
         return next((each for each in (await self.listed()).grantees if each.name == name), None)
 
     async def _ask(self, opcode: OpCode, request: object) -> Any:

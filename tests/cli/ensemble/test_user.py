@@ -225,3 +225,9 @@ async def test_access_is_shown_and_a_dry_run_leaves_it(operator):
     assert [await shown(), await shown("--access warn"), await shown()] == ["open", "warn", "warn"]
     assert [await shown("--access closed --dry-run"), await shown()] == ["closed", "warn"]
     assert [await shown("--access closed"), await shown("--access open")] == ["closed", "open"]
+
+
+async def test_a_password_that_is_adopted_twice_is_one_password(operator):
+    await operator.done("add shop --password-stdin", b"had-before")
+    await operator.done("passwd shop --password-stdin", b"had-before")
+    assert (await operator.users())["shop"]["passwords"] == 1
