@@ -61,7 +61,7 @@ class UsersClient:
             raise ReconfigError(f"refused: {refusal}")
 
     async def grantee(self, name: str) -> GranteeTold | None:
-        """Return one user or identity; None if it has no password and no grant."""
+        """Return what a name has now, if anything."""
         return next((each for each in (await self.listed()).grantees if each.name == name), None)
 
     async def _ask(self, opcode: OpCode, request: object) -> Any:

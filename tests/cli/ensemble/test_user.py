@@ -117,13 +117,6 @@ async def test_the_old_password_works_until_it_is_dropped(operator):
     assert [await operator.logs_in(f"shop:{each}") for each in (old, new)] == [False, True]
 
 
-async def test_a_password_that_is_adopted_again_stays_the_one_of_its_sessions(operator):
-    """As by a provisioning script. As a second password, it would bar them at --drop-old."""
-    for verb in ("add", "passwd", "passwd"):
-        await operator.done(f"{verb} shop --password-stdin", b"same")
-    assert (await operator.users())["shop"]["passwords"] == 1
-
-
 @pytest.mark.parametrize(
     "saved",
     [
@@ -232,3 +225,9 @@ async def test_access_is_shown_and_a_dry_run_leaves_it(operator):
     assert [await shown(), await shown("--access warn"), await shown()] == ["open", "warn", "warn"]
     assert [await shown("--access closed --dry-run"), await shown()] == ["closed", "warn"]
     assert [await shown("--access closed"), await shown("--access open")] == ["closed", "open"]
+
+
+async def test_a_password_that_is_adopted_twice_is_one_password(operator):
+    await operator.done("add shop --password-stdin", b"had-before")
+    await operator.done("passwd shop --password-stdin", b"had-before")
+    assert (await operator.users())["shop"]["passwords"] == 1
