@@ -271,7 +271,7 @@ class SimulatedClient:
             first, last = max(first, self._zxid), self._pipe.process.clients.machine.zxid
         is_served = any(
             access.serves(self._sent.login, event.path, right, zxid, "event")
-            for zxid in range(first, last + 1)
+            for zxid in range(last, first - 1, -1)
         )
         require(is_served, f"42: {told} goes beyond the grants of {self._sent.login}")
 
