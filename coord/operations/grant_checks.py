@@ -8,6 +8,7 @@ and adds the rules by which a team needs nothing but its grant:
 3. A client that may read a configuration may report: it may create the empty folder of the reports,
    and create, change and delete its own ephemeral znodes there. Not among the quotas: a report
    could define one.
+   The folder gets the open ACL, so that its maker cannot keep other readers from reporting.
 
 While access is `warn`, a request without its grant is counted, and served.
 """
@@ -83,7 +84,10 @@ def _is_reporting(
     if _is_report_folder(path):
         is_create = is_plain_create or opcode == OpCode.CREATE_CONTAINER
         is_folder = is_create and len(fields[1]) == _LENGTH_BYTES and fields[3] not in _EPHEMERAL
-        return is_folder and rights.allow(path, TO_READ)
+        is_allowed = is_folder and rights.allow(path, TO_READ)
+        if is_allowed and context.access.is_closed:
+            fields[2] = znode.OPEN_ACL
+        return is_allowed
     if not may_own(rights, path):
         return False
     if opcode in (OpCode.SET_DATA, OpCode.DELETE):

@@ -95,6 +95,11 @@ test_siblings = closed(
         "-102",
     ),
     ("nor closes the folder", f"{REPORTED}; setacl /common.coord-readers :1", "-102"),
+    (
+        "nor makes it closed",
+        "create /common.coord-readers null auth::31; acl /common.coord-readers",
+        "world:anyone:31",
+    ),
     ("it leaves nothing that lasts", f"{REPORTED}; create /common.coord-readers/b", "-102"),
     ("not as a container", f"{REPORTED}; container:1 /common.coord-readers/b", "-102"),
     ("and no data in the folder", "create /common.coord-readers data", "-102"),
