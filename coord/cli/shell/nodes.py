@@ -8,6 +8,7 @@ from coord.cli.shell import walks
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, command
 from coord.cli.znode_format import data_record, record, stat_record, stat_text
+from coord.cli.znodes.breaking import delete_with_locks
 from coord.client import Acl, BadVersion, NodeExists, NoNode
 from coord.client._inputs.acls import acl_of_text
 from coord.client.typed import from_json
@@ -163,7 +164,8 @@ async def delete(shell: Shell, given: Arguments) -> None:
     """Delete a znode, with -r its descendants too."""
     version, zk = given.version(place=1), await shell.zk()
     if "r" in given.flags:
-        await walks.delete_recursively(zk, given.path, version, shell.output.bar)
+        if not await delete_with_locks(zk, given.path, version):
+            await walks.delete_recursively(zk, given.path, version, shell.output.bar)
     else:
         await zk.delete(given.path, version)
     shell.output.show({"deleted": given.path}, [])

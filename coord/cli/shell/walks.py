@@ -7,6 +7,8 @@ from typing import Final, NamedTuple
 import trio
 
 from coord.cli.shell.output import Output, ProgressBar
+from coord.cli.znodes.breaking import delete_with_locks
+from coord.cli.znodes.holders import is_queued
 from coord.client import Acl, Answer, Client, NoNode, NotEmpty, ZooKeeperError
 from coord.client._requests.parallel import for_each
 
@@ -94,6 +96,9 @@ async def show_paths(zk: Client, root: str, output: Output) -> None:
 async def delete_all(zk: Client, root: str, batch: int, bar: ProgressBar) -> None:
     """Delete a subtree, `batch` znodes at a time. Deletes nothing unless all can be listed."""
     paths = await all_paths(zk, root, bar)
+    may_have_locks = any(is_queued(path.rpartition("/")[2]) for path in paths)
+    if may_have_locks and await delete_with_locks(zk, root, -1):
+        return
     with bar.counting("deleting", len(paths)) as advance:
         while paths:
             some = paths[-batch:]

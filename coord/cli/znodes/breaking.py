@@ -1,4 +1,4 @@
-"""Deletes the znodes of locks that are in use, for `coord unlock` and `coord rm`.
+"""Deletes the znodes of locks that are in use, for `coord unlock`, `coord rm` and the shell.
 
 Each deletion is one transaction. Between two deletes a waiter could begin, and the second delete
 would take its lock too.
@@ -18,6 +18,7 @@ from coord.client._requests.parallel import for_each
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.layouts import BARE_KAZOO
 from coord.client.znodes import parent_of
+from coord.console.deletion_order import in_order_of_deletion
 from coord.text.difference import visible
 
 ADVICE_LISTINGS: Final = 2000
@@ -145,8 +146,7 @@ async def _delete_together(
             (last if is_last else branches).append(child)
     await for_each(partial(zk.delete, recursive=True), branches)
     deletes = zk.transaction()
-    # The highest numbers first: a waiter hears of its own end before that of its blockers.
-    for path in sorted(last, key=lambda each: (each.count("/"), each[-10:]), reverse=True):
+    for path in in_order_of_deletion(last):
         deletes.delete(path)
     deletes.delete(root, version)
     await deletes.commit()

@@ -21,6 +21,7 @@ import trio
 
 from coord import jute
 from coord.console.answers import NotShownError
+from coord.console.deletion_order import in_order_of_deletion
 from coord.console.editing import CHANGED, missing, revision_of_all, subtree, unchanged
 from coord.console.pages import ROOT, Console
 from coord.console.tree import VisibleTree, text_of
@@ -264,8 +265,8 @@ class ConsoleEdits:
             if revision_of_all(znodes) != edit.seen:
                 raise NotShownError(409, CHANGED.format(f"{edit.path} or a znode below it"))
             await session.multi(
-                MultiOperation(OpCode.DELETE, DeleteRequest(path.decode(), stat.version))
-                for path, stat in reversed(znodes.items())
+                MultiOperation(OpCode.DELETE, DeleteRequest(path, znodes[path.encode()].version))
+                for path in in_order_of_deletion(map(bytes.decode, znodes))
             )
         return {"deleted": len(znodes)}
 

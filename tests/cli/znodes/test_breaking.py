@@ -5,6 +5,9 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
+from coord.cli.shell.output import Output
+from coord.cli.shell.shell import Shell
+from coord.cli.shell.table import COMMANDS
 from coord.cli.znodes import breaking
 from coord.cli.znodes.holders import Survey
 from coord.client import LockLost
@@ -143,6 +146,27 @@ async def test_a_recursive_rm_takes_the_lock_from_no_waiter(
 
     def take(zk, name):
         return getattr(zk, recipe)("/app/x", *arguments, name, layout=layout)
+
+    ends = await queue_up(servers, take, remove)
+    assert sorted(ends) == ["a done", "b done", "c done", "stuck lost"]
+    assert "use `coord unlock`" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("line", ["delete -r /app", "deleteall /app", "deleteall /app -b 1"])
+@pytest.mark.parametrize(("recipe", "arguments"), [("lock", ()), ("semaphore", (1,))])
+async def test_the_shell_takes_the_lock_from_no_waiter(servers, capfd, recipe, arguments, line):
+    async def remove(zk):
+        async def own_client():
+            return zk
+
+        async with trio.open_nursery() as nursery:
+            shell = Shell(nursery, COMMANDS, "one:1", Output(as_json=False, colours=False))
+            shell.zk = own_client
+            await shell.run_line(line)
+        assert shell.status == 0
+
+    def take(zk, name):
+        return getattr(zk, recipe)("/app/x", *arguments, name)
 
     ends = await queue_up(servers, take, remove)
     assert sorted(ends) == ["a done", "b done", "c done", "stuck lost"]
