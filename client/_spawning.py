@@ -9,6 +9,7 @@ started unprotected, and `run_users_code` lifts the protection. Instruments, clo
 `open_stream` are part of the connection, and stay protected.
 """
 
+import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import TypeVarTuple
@@ -60,10 +61,11 @@ async def _reported(
 ) -> None:
     try:
         await function(*arguments)
-    except (trio.Cancelled, GeneratorExit):
+    except trio.Cancelled:
         raise
     except BaseException as error:
-        tell = _supervisors.get(nursery)
+        # Only at Python's end is a supervised task closed: else its GeneratorExit is an error too.
+        tell = None if sys.is_finalizing() else _supervisors.get(nursery)
         if tell is not None and (cause := without(error, trio.Cancelled)) is not None:
             tell(cause)
         raise

@@ -122,10 +122,10 @@ class ProcessClients:
             if thread is threading.current_thread():
                 del self._clients[loop]
                 holds = [*(loop.session.holds if loop.session else ()), *loop.leases]
-                with suppress(Exception):  # a crashed Trio refuses to wake tasks
+                with suppress(BaseException):  # Trio may have crashed, or a log handler may exit
                     loop.abort(error)
                 for hold in holds:
-                    with suppress(Exception):
+                    with suppress(BaseException):
                         hold._lose(str(loop.closed()))
                 with suppress(Exception):
                     loop.watchdog.lookout.end()

@@ -5,6 +5,7 @@ One program runs in every flavour. Each of its holds and waits has a thread or t
 
 import asyncio
 import inspect
+import logging
 import sys
 import threading
 import time
@@ -345,6 +346,7 @@ FAULTS = {
     "exit in a health check": exit_in("health check"),
     **OF_CONNECT,
     **{f"bug in {name}": raise_in(name, kind) for name, kind in TASKS.items()},
+    "GeneratorExit in a task": raise_in("Member._be_checked", GeneratorExit),
     **OF_THE_THREAD,
 }
 
@@ -411,7 +413,8 @@ def test_a_client_that_dies_tells_every_holder_and_waiter(flavour, fault, hosts,
     elif fault.startswith("exit"):
         assert (type(program.error), program.error.code) == (SystemExit, 7)
     else:
-        kind = client.ClientClosed if fault in OF_THE_THREAD else BugError | Unhandled
+        raised = BugError | Unhandled | GeneratorExit
+        kind = client.ClientClosed if fault in OF_THE_THREAD else raised
         assert isinstance(program.error, kind)
 
 
@@ -426,6 +429,16 @@ def test_a_shared_client_refuses_its_old_caches_and_instances(hosts, other):
                 read()
     assert next(zk.watch("/settings")) == other.get("/settings")
     zk.close()
+
+
+def test_a_log_handler_that_exits_keeps_no_news_from_a_holder(hosts, other, monkeypatch):
+    exiting, told = logging.Handler(logging.ERROR), threading.Event()
+    exiting.emit = sys.exit
+    monkeypatch.setattr(logging.root, "handlers", [exiting])
+    with pytest.raises(client.LockLost), blocking.shared(hosts).lock("/lock") as held:
+        held.on_lost(told.set)
+        bridge.trio_thread().soon(bug)
+        wait_for(told.is_set, "on_lost")
 
 
 def test_a_refused_login_loses_the_holds_and_a_shared_client_connects_anew(hosts, other):
