@@ -90,11 +90,19 @@ def failed_output(error: BaseException) -> OSError | None:
 class _ClosedOutput(io.TextIOBase):
     """Standard output after `>&-`. It drops text, as `print` does then, but a result fails."""
 
+    encoding = "utf-8"
+
     def __init__(self) -> None:
         self.buffer = io.FileIO(os.open(os.devnull, os.O_RDONLY), "w")
 
     def write(self, text: str) -> int:
         return len(text)
+
+
+def allow_closed_output() -> None:
+    """After `>&-`, drop results too: a script may want only the exit status."""
+    if sys.stdout is None or isinstance(sys.stdout, _ClosedOutput):
+        sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115
 
 
 def _name_output_in_errors() -> None:

@@ -1,6 +1,5 @@
 """Runs `coord put`, `get`, `ls` and `rm`, each in a session of its own, with the shell's output."""
 
-import os
 import sys
 from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
@@ -19,6 +18,7 @@ from coord.cli.output import (
     REFUSED,
     UNAVAILABLE,
     WRONG,
+    allow_closed_output,
     end_after_failed_output,
     first_error,
     warn,
@@ -38,8 +38,7 @@ class Access:
     """One run of a command on one path."""
 
     def __init__(self, hosts: str, path: str, *, as_json: bool) -> None:
-        if sys.stdout is None:  # closed, as by `>&-`
-            sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115
+        allow_closed_output()
         self.hosts, self.path, self._writes = hosts, path, False
         self._advice = ""
         """Replaces the usual meaning of the servers' refusal."""

@@ -52,7 +52,7 @@ def confirm(question: str) -> None:
     sys.stdout.flush()
     print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
     with explained({}):
-        answer = sys.stdin.readline()
+        answer = sys.stdin.readline() if sys.stdin else ""  # None after `<&-`
     if not answer.endswith("\n") or not sys.stdin.isatty():
         print(file=sys.stderr)
     if answer.strip().lower() not in ("y", "yes"):

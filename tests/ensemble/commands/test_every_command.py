@@ -103,6 +103,18 @@ def test_a_full_output_takes_one_line(run, name):
     assert all(line.startswith("coord: ") for line in done.stderr.splitlines()), done.stderr
 
 
+@pytest.mark.parametrize(
+    "line", ["get {base}", "ls /", "locks {base}", "config apply --dry-run folder {base}"]
+)
+def test_a_script_may_close_the_output_and_take_only_the_status(run, line):
+    assert run(line, ">&-").returncode == 0
+
+
+def test_a_closed_input_answers_a_question_with_no(run):
+    done = run("config apply folder {base}", "<&-")
+    assert (done.returncode, done.stderr[-23:]) == (1, "In a script, add --yes\n")
+
+
 @pytest.mark.parametrize("line", ["watch {base}", "watch --json {base}", "shell -- get {base}"])
 @pytest.mark.parametrize("redirection", [">/dev/full", ">&-"])
 @pytest.mark.parametrize("unbuffered", ["", "1"])
