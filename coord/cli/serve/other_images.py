@@ -1,7 +1,7 @@
 """Finds the members and the data of a container that was set up for another vendor's image.
 
 Skipping either would split an ensemble into single servers, or start one empty beside its data.
-Confluent's and Bitnami's folders are known by their paths, and variables by their names' endings.
+The folders of common images are known by their paths, and variables by their names' endings.
 """
 
 import os
@@ -12,8 +12,13 @@ from typing import Final
 
 HOME: Final = "coord"
 """The subfolder of ZooKeeper's dataDir that holds all that coord writes."""
-DATA: Final = ("/bitnami/zookeeper/data", "/var/lib/zookeeper/data")
-LOGS: Final = ("/bitnami/zookeeper/dataLog", "/var/lib/zookeeper/log")
+DATA: Final = (
+    "/bitnami/zookeeper/data",
+    "/var/lib/zookeeper/data",  # Confluent's
+    "/zookeeper/data",  # Debezium's
+    "/opt/zookeeper-3.4.13/data",  # wurstmeister's
+)
+LOGS: Final = ("/bitnami/zookeeper/dataLog", "/var/lib/zookeeper/log", "/zookeeper/txns")
 FILES: Final = (
     "/bitnami/zookeeper/conf/zoo.cfg",
     "/opt/bitnami/zookeeper/conf/zoo.cfg",
@@ -26,7 +31,7 @@ _DATA: Final = r".*_(DATA_?DIR|DATA)"
 _LOGS: Final = r".*_(DATA_?LOG|TXN_?LOG)(_?DIR)?"
 _LIST: Final = (
     r".*_(SERVERS|SERVER_LIST|ENSEMBLE|PEERS|MEMBERS|NODES|HOSTS|QUORUM|REPLICAS|GROUPS|WEIGHTS)"
-    r"(_COUNT|_SIZE)?|.*_CLUSTER_SIZE"
+    r"(_COUNT|_SIZE)?|.*_CLUSTER_SIZE|(.*_)?(SERVER|NODE|MEMBER|PEER|REPLICA)_COUNT"
 )
 _PEER: Final = r"(?<![^\s,;=])[^\s,;=|]+:\d+:\d+"
 """A server's address with both ports. Its further addresses, behind `|`, do not count."""

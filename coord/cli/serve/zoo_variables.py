@@ -126,7 +126,8 @@ class ZooImage:
         return found + self._skipped_data()
 
     def _skipped_members(self) -> list[str]:
-        named = self._unknown | {"ZOO_SERVERS": os.environ.get("ZOO_SERVERS", "")}
+        others = ("ZOO_SERVERS", "SERVER_COUNT")  # the second is Debezium's
+        named = self._unknown | {name: os.environ.get(name, "") for name in others}
         found = []
         if self.is_single and (names := other_images.showing_members(named)):
             way = (

@@ -44,6 +44,8 @@ def image(tmp_path, monkeypatch):
         ("ZOO_SERVERS_FILE", "/members"),
         ("ZK_ENSEMBLE", "zk-0;zk-1;zk-2"),
         ("ZK_REPLICAS", "3"),
+        ("ZOOKEEPER_NODE_COUNT", "3"),
+        ("SERVER_COUNT", "3"),
         ("ZK_ANYTHING", "[::1]:2888:3888,[::2]:2888:3888"),
     ],
 )
@@ -79,7 +81,7 @@ def test_another_images_id_counts(image, name):
 
 
 @pytest.mark.parametrize(
-    "folder", ["bitnami/zookeeper/data", "var/lib/zookeeper/data", "data/zookeeper/data", "named"]
+    "folder", [*(each[1:] for each in other_images.DATA), "data/zookeeper/data", "named"]
 )
 def test_data_elsewhere_is_served_unless_there_is_other_data(image, folder, tmp_path):
     found = image(f"/{folder}/version-2/snapshot.0", ZOOKEEPER_DATA_DIR="/named")
