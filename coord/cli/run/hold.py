@@ -25,7 +25,7 @@ from coord.frozen import define
 
 if TYPE_CHECKING:
     from coord.cli.child.session_closing import Farewell
-    from coord.cli.znodes.holders import Party
+    from coord.cli.locks.holders import Party
 
 GRACE_SHARE: Final = 0.1
 """The time between SIGTERM and the deadline, as a share of the session timeout."""
@@ -157,7 +157,7 @@ class Holding(Running):
         )
 
     async def _other_holder(self, zk: Client) -> "Party | None":
-        from coord.cli.znodes.holders import Survey  # a free lock needs none of it
+        from coord.cli.locks.holders import Survey  # a free lock needs none of it
 
         with suppress(ZooKeeperError):
             holder = await Survey(zk).first_holder(self.path)

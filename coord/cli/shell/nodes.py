@@ -4,11 +4,11 @@ from base64 import b64decode, b64encode
 from collections.abc import Iterator
 from typing import Final, TypeVar
 
+from coord.cli.locks.breaking import delete_with_locks
 from coord.cli.shell import walks
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, command
 from coord.cli.znode_format import data_record, record, stat_record, stat_text
-from coord.cli.znodes.breaking import delete_with_locks
 from coord.client import Acl, BadVersion, NodeExists, NoNode
 from coord.client._inputs.acls import acl_of_text
 from coord.client.typed import from_json

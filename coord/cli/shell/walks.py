@@ -6,9 +6,9 @@ from typing import Final, NamedTuple
 
 import trio
 
+from coord.cli.locks.breaking import delete_with_locks
+from coord.cli.locks.holders import is_queued
 from coord.cli.shell.output import Output, ProgressBar
-from coord.cli.znodes.breaking import delete_with_locks
-from coord.cli.znodes.holders import is_queued
 from coord.client import Acl, Answer, Client, NoNode, NotEmpty, ZooKeeperError
 from coord.client._requests.parallel import for_each
 

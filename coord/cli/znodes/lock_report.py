@@ -6,10 +6,10 @@ from typing import Any, Final
 import attrs
 import trio
 
+from coord.cli.locks.holders import Lock, Party, Survey, is_queued, kazoos_door
 from coord.cli.output import shown_time, warn
 from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record
-from coord.cli.znodes.holders import Lock, Party, Survey, is_queued, kazoos_door
 from coord.cli.znodes.put_get import catch_up
 from coord.client import Client, Event
 from coord.client.znodes import parent_of

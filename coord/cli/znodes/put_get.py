@@ -13,6 +13,7 @@ from coord.cli.connecting import (
     run_connected,
     say_if_guessed,
 )
+from coord.cli.locks import breaking
 from coord.cli.output import (
     INTERRUPTED,
     REFUSED,
@@ -27,7 +28,6 @@ from coord.cli.server_errors import refusal_text
 from coord.cli.shell import walks
 from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record, print_bytes, stat_record
-from coord.cli.znodes import breaking
 from coord.client import Client, ConnectionLoss, NoNode, NotEmpty, State, ZooKeeperError
 
 CHECK_S: Final = 1.0

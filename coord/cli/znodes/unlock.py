@@ -6,10 +6,10 @@ from functools import partial
 import click
 
 from coord.cli.connecting import client_config, hosts_option, say_if_guessed
+from coord.cli.locks.breaking import blockers, evict
+from coord.cli.locks.holders import Lock, Party, Survey
 from coord.cli.options import flag, path_argument
 from coord.cli.output import REFUSED, WRONG, explained, give_up, warn
-from coord.cli.znodes.breaking import blockers, evict
-from coord.cli.znodes.holders import Lock, Party, Survey
 from coord.cli.znodes.reviewing import confirm, in_session, show
 from coord.client import Client
 from coord.text.difference import visible

@@ -13,7 +13,7 @@ import attrs
 import pytest
 import trio
 
-from coord.cli.znodes.holders import Survey
+from coord.cli.locks.holders import Survey
 from coord.client import testing
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.go_strays import SHIELD, Sweep

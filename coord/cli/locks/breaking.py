@@ -11,8 +11,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from coord.cli.locks.holders import Lock, Party, Survey
 from coord.cli.output import warn
-from coord.cli.znodes.holders import Lock, Party, Survey
 from coord.client import BadVersion, Client, NoNode, NotEmpty, Transaction
 from coord.client._requests.parallel import for_each
 from coord.client.recipes._locking import kazoo_lease
@@ -85,7 +85,7 @@ async def advice_for_rm(zk: Client, path: str) -> str:
     if not locks:
         return ""
     lock, command = locks[0], f"coord unlock {shlex.quote(locks[0].path)}"
-    where = "it" if lock.path == path else f"{lock.path} below it"
+    where = "it" if lock.path == path else lock.path
     return visible(
         f"NotEmpty: {path}: {where} is in use as {_a(lock.kind)}, so nothing was deleted. To take"
         f" it from a holder that is stuck, run `{command}`"

@@ -5,11 +5,11 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
+from coord.cli.locks import breaking
+from coord.cli.locks.holders import Survey
 from coord.cli.shell.output import Output
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.table import COMMANDS
-from coord.cli.znodes import breaking
-from coord.cli.znodes.holders import Survey
 from coord.client import LockLost
 from coord.client.recipes._locking.go_strays import SHIELD
 

@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
-from coord.cli.znodes.holders import Survey
+from coord.cli.locks.holders import Survey
 from coord.client import Acl, Id, Instrument, Permission
 
 UUID = "_c_01234567-0123-4123-8123-0123456789ab"

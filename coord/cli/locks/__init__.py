@@ -1,0 +1,1 @@
+"""Finds and deletes the znodes of locks, for the commands and the shell."""
