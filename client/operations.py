@@ -20,6 +20,7 @@ from coord.client._requests import puts
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl, until_answered
 from coord.client._requests.lost_replies import LostWrite
 from coord.client._requests.parallel import for_each
+from coord.client._requests.subtree_delete import delete_at_once
 from coord.client._requests.versions import CONFIG, explain_version, mismatch
 from coord.client._requests.waiting import waiting_for
 from coord.client.config import refuse_odd_path
@@ -229,6 +230,8 @@ class Operations(Curated):
             await zk.delete("/a", stat.version)
 
         version: the expected version; -1 for any. With `recursive` it is checked first.
+        recursive: in one transaction. If the paths take over 1 MiB, or others keep changing the
+            subtree, the znodes are deleted one by one, and readers may see a part of it.
         idempotent: after a lost reply, accept another client's write with the same effect.
 
         Raises NoNode, BadVersion, NotEmpty.
@@ -239,7 +242,10 @@ class Operations(Curated):
             found = None if version == -1 else await self._requests.exists(full)
             if found is not None and found.version != version:
                 raise mismatch(path, version, found.version)
-            await self._delete_all(full)
+            refused: list[str] = []
+            await self._delete_one(refused, full)
+            if refused and not await delete_at_once(self._requests, full, version):
+                await self._delete_all(full)
             return
         while True:
             try:

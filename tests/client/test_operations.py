@@ -15,7 +15,8 @@ from tests.client.conftest import at_real_servers
 ACL = [client.Acl(client.Permission.READ | client.Permission.CREATE, client.OPEN_ACL[0].id)]
 
 
-async def test_delete_recursive_deletes_a_subtree_and_accepts_a_missing_one(fake, zk):
+async def test_delete_recursive_deletes_a_subtree_and_accepts_a_missing_one(fake, zk, monkeypatch):
+    monkeypatch.setattr("coord.client._requests.subtree_delete.TRIES", 0)
     await zk.put_many({f"/a/{name}/{number}": b"" for name in "bcd" for number in range(300)})
     for _ in range(3):
         fake.before(OpCode.DELETE, lambda: fake.tree.put("/a/b/late", b""))
@@ -25,7 +26,8 @@ async def test_delete_recursive_deletes_a_subtree_and_accepts_a_missing_one(fake
         assert fake.tree.names("/") == []
 
 
-async def test_delete_recursive_tolerates_a_concurrent_delete(fake, zk):
+async def test_delete_recursive_tolerates_a_concurrent_delete(fake, zk, monkeypatch):
+    monkeypatch.setattr("coord.client._requests.subtree_delete.TRIES", 0)
     await zk.create("/a/b", makepath=True)
     fake.before(OpCode.GET_CHILDREN2, lambda: [fake.tree.delete(each) for each in ("/a/b", "/a")])
     await zk.delete("/a", recursive=True)

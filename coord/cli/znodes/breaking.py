@@ -15,6 +15,7 @@ from coord.cli.output import warn
 from coord.cli.znodes.holders import Lock, Party, Survey
 from coord.client import BadVersion, Client, NoNode, NotEmpty, Transaction
 from coord.client._requests.parallel import for_each
+from coord.client._requests.subtree_delete import delete_at_once
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.layouts import BARE_KAZOO
 from coord.client.znodes import parent_of
@@ -99,24 +100,39 @@ def _within(path: str, locks: Iterable[Lock]) -> list[Lock]:
     return [each for each in locks if any(e.path.startswith(f"{path}/") for e in each.parties)]
 
 
-async def delete_with_locks(zk: Client, root: str, version: int) -> bool:
-    """Delete a subtree that has locks in use, so that their waiters join anew.
+async def delete_whole(zk: Client, root: str, version: int) -> bool:
+    """Delete a subtree in one transaction; or else warn, and return False."""
+    if await delete_at_once(zk._requests, zk._full(root), version):  # noqa: SLF001
+        return True
+    warn(
+        f"warning: {visible(root)} is too large for one transaction, or others keep changing it."
+        " It is deleted in steps, so readers may see parts of it, and keep them: check them with"
+        " `coord config status`"
+    )
+    return False
 
-    Return False if the subtree is still there: it has no such lock, or one transaction cannot do.
+
+async def delete_with_locks(zk: Client, root: str, version: int) -> bool:
+    """Delete a subtree at once, or else so that the waiters of its locks join anew.
+
+    Return False if the subtree is still there, because no transaction can do either.
     """
     for attempt in range(TRIES):
         survey = Survey(zk)
-        if not (locks := _within(root, await survey.below(root))):
-            break
+        locks = _within(root, await survey.below(root))
         stat = await zk.exists(root)
         if stat is None or version not in (-1, stat.version):
             break  # the caller's own delete reports it
-        if attempt == 0:
+        if attempt == 0 and locks:
             warn(
                 f"warning: {visible(locks[0].path)} is in use as {_a(locks[0].kind)}: a holder"
                 " loses it but may still work, and waiters lose their places. To remove only a"
                 " stuck holder, use `coord unlock`"
             )
+        if attempt == 0 and await delete_whole(zk, root, version):
+            return True
+        if not locks:
+            break
         try:
             await _delete_together(zk, root, version, survey, locks)
         except (NoNode, NotEmpty):

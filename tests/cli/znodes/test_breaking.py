@@ -149,9 +149,9 @@ async def test_a_recursive_rm_takes_the_lock_from_no_waiter(
     assert "use `coord unlock`" in capfd.readouterr().err
 
 
-async def test_rm_leaves_a_subtree_without_locks_or_with_another_version_to_the_usual_way(servers):
+async def test_rm_needs_no_lock_and_leaves_another_version_to_the_usual_way(servers):
     async with servers.connect() as zk, zk.lock("/app/x"):
         await zk.put("/data/a", b"")
         assert await breaking.advice_for_rm(zk, "/data") == ""
-        assert not await breaking.delete_with_locks(zk, "/data", -1)
+        assert await breaking.delete_with_locks(zk, "/data", -1)
         assert not await breaking.delete_with_locks(zk, "/app", 7)
