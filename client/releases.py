@@ -78,13 +78,21 @@ def release_of(
     tree: Mapping[str, Znode], *, is_subtree: bool = True, unreadable: Sequence[str] = ()
 ) -> Release:
     """Return the release in a `tree`, or without `is_subtree` that in its root alone."""
-    digest, zxid = hashlib.sha256(), 0
+    files, zxid = {}, 0
     closed = tuple(f"{path}/" for path in unreadable)
     for path, (data, stat) in files_of(tree).items():
         if path == "/" or (is_subtree and not f"{path}/".startswith(closed)):
-            digest.update(b"%b\0%d\0%b" % (path.encode(), len(data), data))
+            files[path] = data
             zxid = max(zxid, stat.mzxid, stat.pzxid if is_subtree else 0)
-    return Release(digest.hexdigest()[:12], zxid, is_subtree, tuple(unreadable))
+    return Release(digest_of(files), zxid, is_subtree, tuple(unreadable))
+
+
+def digest_of(files: Mapping[str, bytes]) -> str:
+    """Return the name of the release with these data, by path below its root (rule 2)."""
+    digest = hashlib.sha256()
+    for path, data in sorted(files.items()):
+        digest.update(b"%b\0%d\0%b" % (path.encode(), len(data), data))
+    return digest.hexdigest()[:12]
 
 
 def release_in(raw: Any) -> Release:
@@ -114,6 +122,15 @@ class Releases(TreeWatch):
     def keeps_up(self) -> bool:
         """Whether it has caught up on this connection, and lags by a few round trips at most."""
         return self._feed.mirror.is_visited and self._feed.mirror.starved < STARVED_PASSES
+
+    async def newest(self) -> Tree:
+        """Return a state with all writes that ended before this call. It reads what has changed."""
+        await self._calls.sync()  # the events of those writes precede its reply
+        mirror = self._feed.mirror
+        heard = mirror.heard
+        while not (mirror.is_visited and (mirror.is_current or mirror.included >= heard)):
+            await self._feed.work()
+        return mirror.tree()
 
     async def _next(self) -> Tree:
         while True:

@@ -15,13 +15,13 @@ from hashlib import sha256
 
 import attrs
 
-from coord.client import Acl, Client, NoAuth, NoNode, Permission
-from coord.client._requests.parallel import results_of
+from coord.client import Acl, Client
 from coord.client.typed import from_json
 from coord.client.znodes import parent_of, writing
 from coord.frozen import frozen
 from coord.publishing.edits import ChangedMeanwhile, PublishError, ZnodeEdit
-from coord.publishing.folder import LocalZnode
+from coord.publishing.folder import LocalZnode, too_long
+from coord.publishing.permissions import is_masked
 from coord.publishing.subtree import LiveSubtree
 from coord.wire.frames import FRAME_BYTES_MAX
 
@@ -112,10 +112,7 @@ def require_publishable(
         if file is None or file.data is None:
             continue
         if edit.request_bytes > FRAME_BYTES_MAX:
-            raise PublishError(
-                f"{file.file} has {len(file.data):,} bytes; a znode holds a little less than 1 MiB:"
-                " split the file, or take it out of the folder"
-            )
+            raise too_long(file.file, len(file.data))
         if checks_json and file.file.suffix.lower() == ".json":
             try:
                 from_json(file.data)
@@ -149,22 +146,9 @@ async def with_acls(zk: Client, plan: ApplyPlan, acl: Sequence[Acl] | None) -> A
     return attrs.evolve(plan, edits=edits)
 
 
-async def closed_among(zk: Client, acls: Mapping[str, Sequence[Acl] | None]) -> set[str]:
-    """Return the paths that not everybody may read. An ACL that is None is read from the znode."""
-
-    async def is_closed(path: str) -> bool:
-        try:
-            acl = acls[path] or (await zk.get_acls(path))[0]
-        except (NoAuth, NoNode):
-            return True
-        return not any(each.id.scheme == "world" and each.perms & Permission.READ for each in acl)
-
-    return {path for path, closed in (await results_of(is_closed, acls)).items() if closed}
-
-
 async def _inheritable(zk: Client, path: str) -> Sequence[Acl]:
     acl, _stat = await zk.get_acls(path)
-    if any(each.id.scheme == "digest" and (each.id.id or "").endswith(":x") for each in acl):
+    if any(map(is_masked, acl)):
         raise PublishError(
             f"new znodes get the ACL of {path}, whose password hashes you may not read: log in as a"
             " user with the ADMIN permission on it, or name an ACL with --acl"

@@ -14,7 +14,7 @@ from coord.frozen import frozen
 from coord.wire.frames import FRAME_BYTES_MAX
 
 TRANSACTION_EDITS_MAX: Final = 1000
-_PART_BYTES: Final = 64
+PART_BYTES: Final = 64
 """An upper bound of the bytes that one operation adds to a multi, besides path, data and ACL."""
 
 
@@ -39,30 +39,40 @@ class ZnodeEdit:
     """For a create; None permits everything to everybody."""
     only_checks: bool = False
     """Whether it writes nothing, and only demands the version of `before`."""
+    is_passing: bool = False
+    """Whether the transaction deletes the new znode again, so that only the history has it."""
 
     @property
     def request_bytes(self) -> int:
         """An upper bound of its size in a request."""
         acl = sum(12 + len(f"{each.id.scheme}{each.id.id}".encode()) for each in self.acl or ())
         written = 0 if self.only_checks else len(self.after or b"") + acl
-        return _PART_BYTES + len(self.path.encode()) + written
+        return (PART_BYTES + len(self.path.encode())) * (1 + self.is_passing) + written
 
 
-def transactions_of(edits: Sequence[ZnodeEdit], spare: int = 0) -> Iterator[Sequence[ZnodeEdit]]:
-    """Cut edits into as few transactions as possible, with `spare` extra bytes for each edit."""
-    first = size = 0
+def transactions_of(
+    edits: Sequence[ZnodeEdit], spare: int = 0, reserve: int = 0
+) -> Iterator[Sequence[ZnodeEdit]]:
+    """Cut edits into as few transactions as possible.
+
+    spare, reserve: extra bytes for each edit, and for each transaction.
+    """
+    first, size = 0, reserve
     for number, edit in enumerate(edits):
         size += edit.request_bytes + spare
         if number > first and (size > FRAME_BYTES_MAX or number - first == TRANSACTION_EDITS_MAX):
             yield edits[first:number]
-            first, size = number, edit.request_bytes + spare
+            first, size = number, reserve + edit.request_bytes + spare
     if edits:
         yield edits[first:]
 
 
-def fitting(guards: Sequence[ZnodeEdit], edits: Sequence[ZnodeEdit], spare: int) -> list[ZnodeEdit]:
+def fitting(
+    guards: Sequence[ZnodeEdit], edits: Sequence[ZnodeEdit], spare: int, reserve: int = 0
+) -> list[ZnodeEdit]:
     """Return the guards for which a transaction of these edits has room."""
-    room, found = FRAME_BYTES_MAX - sum(edit.request_bytes + spare for edit in edits), []
+    room = FRAME_BYTES_MAX - reserve - sum(edit.request_bytes + spare for edit in edits)
+    found = []
     for guard in guards:
         if (size := guard.request_bytes + spare) <= room:
             room -= size
@@ -86,8 +96,11 @@ async def require_unchanged(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
 
 
 async def commit(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
-    """Make all edits or none, in one transaction; raises ChangedMeanwhile and ZooKeeperError."""
-    await require_unchanged(zk, edits)
+    """Make all edits or none, in one transaction; raises ChangedMeanwhile and ZooKeeperError.
+
+    It compares the zxids of the znodes that it writes. The caller compares those that it checks.
+    """
+    await require_unchanged(zk, [edit for edit in edits if not edit.only_checks])
     transaction = zk.transaction()
     for edit in edits:
         if edit.before is None:
@@ -98,6 +111,9 @@ async def commit(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
             transaction.delete(edit.path, edit.before.stat.version)
         else:
             transaction.set_data(edit.path, edit.after, edit.before.stat.version)
+    for edit in edits:
+        if edit.is_passing:
+            transaction.delete(edit.path)
     try:
         results = await transaction.commit()
     except (BadVersion, NodeExists, NoNode, NotEmpty) as error:
@@ -105,7 +121,7 @@ async def commit(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
             f"somebody has changed a znode meanwhile ({error!r}): run the command again to see the"
             " new diff"
         ) from error
-    for edit, result in zip(edits, results, strict=True):
+    for edit, result in zip(edits, results, strict=False):
         if edit.before and isinstance(result, Stat) and result.czxid != edit.before.stat.czxid:
             raise PublishError(
                 f"{edit.path} was deleted and created again between the last check and the write,"

@@ -4,6 +4,7 @@ import secrets
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
+from stat import S_IROTH
 
 from coord.client.znodes import parent_of
 from coord.frozen import frozen
@@ -11,6 +12,7 @@ from coord.publishing.edits import ChangedMeanwhile, PublishError
 from coord.publishing.folder import (
     DATA_FILE,
     LocalZnode,
+    contents,
     file_name,
     folded,
     inherit,
@@ -95,6 +97,13 @@ def files_for(folder: Path, live: LiveSubtree) -> dict[Path, bytes | None]:
     return files
 
 
+def public_files(folder: Path, live: LiveSubtree) -> dict[str, Path]:
+    """Return, by path, the files with data in a fetched folder that every user may read."""
+    places = _places(folder, {}, live)
+    files = {p: at / DATA_FILE if at.is_dir() else at for p, at in places.items()}
+    return {p: f for p, f in files.items() if live.znodes[p].data and f.stat().st_mode & S_IROTH}
+
+
 def _parents(live: LiveSubtree) -> set[str]:
     """Return the znodes that are directories. Raise PublishError if the subtree is not whole."""
     for path, reason in live.left_alone.items():
@@ -145,24 +154,27 @@ def _places(folder: Path, local: Mapping[str, LocalZnode], live: LiveSubtree) ->
     return places
 
 
-def carry_out(plan: FetchPlan) -> None:
-    """Write the files; raises OSError. If a file changed since the plan, raise ChangedMeanwhile."""
+def carry_out(plan: FetchPlan, modes: Mapping[str, int] | None = None) -> None:
+    """Write the files; raises OSError. If a file changed since the plan, raise ChangedMeanwhile.
+
+    modes: by the znode's path, for new files. Existing files keep theirs.
+    """
     for edit in plan.edits:
         file, seen = (edit.before.file, edit.before.data) if edit.before else (edit.file, None)
-        if (file.read_bytes() if file.is_file() else None) != seen:
+        if (contents(file) if file.is_file() else None) != seen:
             raise ChangedMeanwhile(
                 f"somebody has changed {file} meanwhile: run the command again to see the new diff"
             )
     for edit in plan.edits:
         if edit.after is not None:
-            _write(edit.after)
+            _write(edit.after, (modes or {}).get(edit.path))
         elif edit.before is not None:
             edit.before.file.unlink(missing_ok=True)
             with suppress(OSError):  # it was a file, or dotfiles are left in it
                 edit.before.place.rmdir()
 
 
-def _write(local: LocalZnode) -> None:
+def _write(local: LocalZnode, mode: int | None) -> None:
     place = local.place
     if local.is_directory and place.is_file():
         aside = place.rename(place.with_name(f".coord-{secrets.token_hex(4)}"))
@@ -173,4 +185,4 @@ def _write(local: LocalZnode) -> None:
         place.mkdir(parents=True)
         inherit(place, None)
     if local.data is not None:
-        write_file(local.file, local.data)
+        write_file(local.file, local.data, None if local.file.exists() else mode)

@@ -5,6 +5,7 @@
 2. Names that begin with a dot, as `.git`, are not part of the subtree.
 3. In a file's name, `%XX` stands for a byte of the znode's name. Existing files are never renamed.
 4. A symbolic link is read if it stays inside the folder. Nothing is ever written through one.
+5. Of several folders, the *layers*, a later one's file replaces an earlier one's.
 """
 
 import os
@@ -13,7 +14,7 @@ import secrets
 import shutil
 import subprocess
 import unicodedata
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -28,6 +29,8 @@ from coord.state.paths import is_name
 
 DATA_FILE: Final = "@data"
 NAME_BYTES_MAX: Final = 255
+READ_BYTES_MAX: Final = 4 << 20
+"""A longer file is not read, because it cannot equal a znode."""
 _UNSAFE: Final = re.compile(
     r'[<>:"\\|?*]|%(?=[0-9a-f]{2})|^\.|[. ]$|^@(?=data$)'
     r"|^(?=(?:con|prn|aux|nul|com\d|lpt\d)(?:\.|$)).",
@@ -65,16 +68,62 @@ def read_folder(folder: Path, root: str) -> dict[str, LocalZnode]:
         if place != folder:
             _require_readable(place, top)
         if not place.is_dir():
-            found[path] = LocalZnode(place, is_directory=False, data=place.read_bytes())
+            found[path] = LocalZnode(place, is_directory=False, data=contents(place))
             continue
         data = None
         for inner in sorted(place.iterdir()):
             if inner.name == DATA_FILE:
                 _require_readable(inner, top)
-                data = inner.read_bytes()
+                data = contents(inner)
             elif not inner.name.startswith("."):
                 waiting.append((child_of(path, _znode_name(inner)), inner))
         found[path] = LocalZnode(place, is_directory=True, data=data)
+    return found
+
+
+def contents(file: Path) -> bytes:
+    """Return a file's bytes; for a huge file, a stand-in that changes when the file does."""
+    stat = file.stat()
+    if stat.st_size > READ_BYTES_MAX:
+        return f"(a file of {stat.st_size:,} bytes, written at {stat.st_mtime_ns} ns)\n".encode()
+    return file.read_bytes()
+
+
+def too_long(file: Path, size: int) -> PublishError:
+    """Return the error for a file that no znode can hold."""
+    return PublishError(
+        f"{file} has {size:,} bytes; a znode holds a little less than 1 MiB: split the file, or"
+        " take it out of the folder"
+    )
+
+
+def read_layers(folders: Sequence[Path], root: str) -> dict[str, LocalZnode]:
+    """Return the znodes to publish (rule 5), parents first; raises PublishError and OSError."""
+    found: dict[str, LocalZnode] = {}
+    for folder in folders:
+        for path, new in read_folder(folder, root).items():
+            old = found.get(path, new)
+            if old.is_directory != new.is_directory:
+                raise PublishError(
+                    f"one of {old.place} and {new.place} is a file and the other a directory, so"
+                    " neither replaces the other: make them alike"
+                )
+            found[path] = old if new.data is None else new
+    for each in found.values():
+        if each.data is not None and (size := each.file.stat().st_size) > READ_BYTES_MAX:
+            raise too_long(each.file, size)
+    return found
+
+
+def dotfiles(folders: Iterable[Path]) -> list[Path]:
+    """Return what rule 2 leaves out of folders, except git's own files."""
+    found, waiting = [], [*folders]
+    for place in waiting:
+        for inner in sorted(place.iterdir()):
+            if inner.name.startswith("."):
+                found += [] if inner.name.startswith(".git") else [inner]
+            elif inner.is_dir() and not inner.is_symlink():
+                waiting.append(inner)
     return found
 
 
@@ -135,28 +184,31 @@ def is_behind_link(file: Path, folder: Path) -> bool:
     return file.resolve() != folder.resolve() / file.relative_to(folder)
 
 
-def write_file(file: Path, data: bytes) -> None:
-    """Replace a file in one step, and keep its owner and permissions."""
+def write_file(file: Path, data: bytes, mode: int | None = None) -> None:
+    """Replace a file in one step. Keep its owner, and its permissions unless `mode` is given."""
     new = file.with_name(f".coord-{secrets.token_hex(4)}")
     try:
-        with create_like(new, file) as opened:
+        with create_like(new, file, mode) as opened:
             opened.write(data)
         new.replace(file)
     finally:
         new.unlink(missing_ok=True)
 
 
-def create_like(new: Path, old: Path) -> BinaryIO:
+def create_like(new: Path, old: Path, mode: int | None = None) -> BinaryIO:
     """Create and open a file that takes the place of `old`, which may be missing."""
-    mode = 0o600 if old.is_file() else 0o666  # nobody else may open it before it has its mode
+    # Nobody else may open it before it has its mode.
+    first = 0o600 if old.is_file() or mode is not None else 0o666
     with ExitStack() as failing:
-        opened = failing.enter_context(open(new, "xb", opener=partial(os.open, mode=mode)))
-        inherit(new, old)
+        opened = failing.enter_context(open(new, "xb", opener=partial(os.open, mode=first)))
+        inherit(new, old, keeps_mode=mode is None)
+        if mode is not None:
+            new.chmod(mode)
         failing.pop_all()
     return opened
 
 
-def inherit(new: Path, old: Path | None) -> None:
+def inherit(new: Path, old: Path | None, *, keeps_mode: bool = True) -> None:
     """Give `new` the owner and permissions of `old`, as far as this user may.
 
     Without `old`, what root creates belongs to the owner of the directory.
@@ -167,7 +219,7 @@ def inherit(new: Path, old: Path | None) -> None:
         for owner in ((-1, model.st_gid), (model.st_uid, -1)):
             with suppress(OSError):  # not permitted, or an id that this container lacks
                 unix.chown(new, *owner, follow_symlinks=False)
-    if old is not None and old.is_dir() == new.is_dir():
+    if keeps_mode and old is not None and old.is_dir() == new.is_dir():
         shutil.copystat(old, new)  # with POSIX ACLs and labels, and with the times
         os.utime(new)
 

@@ -18,17 +18,20 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any, Final
 
+import attrs
 import trio
 
-from coord.client import Client, ConnectionLoss, NoAuth, Znode
+from coord.client import Client, ConnectionLoss, NoAuth, Stat, Znode
 from coord.client._configuration.readers import ReleaseReporter, reporting
 from coord.client.releases import Release, release_of, watch_releases
 from coord.frozen import frozen
 from coord.host import unix
 from coord.publishing.edits import PublishError
-from coord.publishing.fetching import files_for
+from coord.publishing.fetching import files_for, public_files
+from coord.publishing.permissions import secrets_among
 from coord.publishing.release_folder import StraysError, SwitchedFolder
 from coord.publishing.subtree import UNREADABLE, LiveSubtree, subtree_of
+from coord.text.difference import first_few
 
 RETRY_S: Final = 10.0, 300.0
 """The first and the longest pause before a refused release is tried again."""
@@ -52,6 +55,8 @@ class FolderFollower:
     allows_empty: bool = False
     tell: Callable[[str], None]
     warn: Callable[[str], None]
+    _judged: dict[str, Stat] = attrs.field(factory=dict, init=False)
+    """The znodes whose ACLs were read, as they were then."""
 
     async def run(self, zk: Client) -> None:
         """Follow until cancelled. Raises StraysError."""
@@ -89,6 +94,8 @@ class FolderFollower:
                 else:
                     reporter.uses(release_of(tree))
                     self.tell(f"{self.folder.link} has release {release_of(tree)}")
+                    with suppress(OSError):  # somebody has removed a file
+                        await self._warn_of_secrets(zk, live)
                 with suppress(OSError):  # the next release is refused with this error
                     await trio.to_thread.run_sync(self.folder.discard_staged)
                 with trio.move_on_after(pause_s if reporter.report.refused else math.inf) as pause:
@@ -96,6 +103,22 @@ class FolderFollower:
                 if pause.cancelled_caught:
                     return pause_s
                 pause_s = RETRY_S[0]
+
+    async def _warn_of_secrets(self, zk: Client, live: LiveSubtree) -> None:
+        """Name each new or changed file that is more open than its znode."""
+        if self.folder.mode is not None:
+            return
+        files = await trio.to_thread.run_sync(public_files, self.folder.link, live)
+        stats = {path: live.znodes[path].stat for path in files}
+        changed = [path for path, stat in stats.items() if self._judged.get(path) != stat]
+        if closed := await secrets_among(zk, changed):
+            named = first_few([str(files[path]) for path in sorted(closed)])
+            self.warn(
+                f"warning: every user of this host may read {named}, but not everybody may read"
+                " their znodes: add --mode 600, or --mode 640"
+            )
+        self._judged.clear()
+        self._judged.update(stats)
 
     def _refuse(self, reporter: ReleaseReporter, tree: Mapping[str, Znode], reason: str) -> None:
         reporter.refuses(release_of(tree), [reason], tree)

@@ -3,20 +3,25 @@
 1. A reader counts if it reads the subtree, a part of it, or a subtree that contains it.
 2. A reader whose report vanishes before it has taken the release is *gone*, and has not taken it:
    the release may have crashed it. A new reader with its name takes its place.
+3. A program reads a znode that has data as one value, and ignores the files below it. A wait
+   for such files takes that for a refusal, unless they have readers of their own.
 """
 
-from collections.abc import Mapping, Sequence
-from functools import partial
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import cache, partial
 from typing import Final, NamedTuple
 
+import attrs
 import trio
 
-from coord.client import Client, Tree
+from coord.client import Client, NoAuth, NoNode, Znode
 from coord.client._configuration.readers import ReaderReport, read_reports, watch_reports
 from coord.client._requests.parallel import AT_ONCE, for_each, results_of
 from coord.client.releases import REPORTS
-from coord.client.znodes import parent_of
-from coord.publishing.subtree import REPORTED, read_subtree, read_tree
+from coord.client.znodes import child_of, parent_of
+from coord.publishing.subtree import REPORTED, Copies, read_subtree
+from coord.text.difference import first_few
 
 OTHERS_S: Final = 2.0
 """After the first refusal the other readers get this long to answer."""
@@ -31,24 +36,27 @@ class ReaderRow(NamedTuple):
     report: ReaderReport
 
 
-async def read_readers(zk: Client, root: str) -> list[ReaderRow]:
+async def read_readers(zk: Client, root: str, copies: Copies | None = None) -> list[ReaderRow]:
     """Return the readers of a subtree (rule 1), sorted by path and name."""
-    inner = (await read_subtree(zk, root)).left_alone
+    if copies is None:
+        with Copies(zk) as own:
+            return await read_readers(zk, root, own)
+    inner = (await read_subtree(zk, root, copies=copies)).left_alone
     paths = {root, *(path.removesuffix(REPORTS) for path, why in inner.items() if why == REPORTED)}
     above = root
     while above != "/":
         above = parent_of(above)
         if above != "/" and await zk.exists(above + REPORTS):
             paths.add(above)
-
-    async def rows_of(path: str) -> list[ReaderRow]:
-        reports = await read_reports(zk, path)
-        return _rows(root, path, (await read_tree(zk, path))[0], reports) if reports else []
-
-    return [row for rows in (await results_of(rows_of, sorted(paths))).values() for row in rows]
+    reports = await results_of(lambda path: read_reports(zk, path), sorted(paths))
+    read = [path for path, its in reports.items() if its]
+    rows = [_rows(root, path, await copies.files(path), reports[path]) for path in read]
+    return [row for some in rows for row in some]
 
 
-def _rows(root: str, path: str, tree: Tree, reports: Sequence[ReaderReport]) -> list[ReaderRow]:
+def _rows(
+    root: str, path: str, tree: Mapping[str, Znode], reports: Sequence[ReaderReport]
+) -> list[ReaderRow]:
     rows, standings = [], {}
     for report in reports:
         latest = report.refused or report.using
@@ -59,22 +67,72 @@ def _rows(root: str, path: str, tree: Tree, reports: Sequence[ReaderReport]) -> 
     return rows
 
 
+def with_ignorers(rows: Sequence[ReaderRow], files: Collection[str]) -> list[ReaderRow]:
+    """Apply rule 3. `files` are the published paths that have data."""
+
+    @cache
+    def ignored_below(path: str) -> list[str]:
+        others = tuple({f"{row.path}/" for row in rows if len(row.path) > len(path)})
+        below = (each for each in files if each != path and each.startswith(child_of(path, "")))
+        return sorted(each for each in below if not f"{each}/".startswith(others))
+
+    def judged(row: ReaderRow) -> ReaderRow:
+        using = row.report.using
+        if row.standing != "uses" or not using or using.is_subtree or not ignored_below(row.path):
+            return row
+        problem = (
+            f"{row.path} has data, so this reader ignores {first_few(ignored_below(row.path))}."
+            " Remove the data, as `coord config apply --delete` does, or put the settings into them"
+        )
+        return ReaderRow(row.path, "refuses", attrs.evolve(row.report, problems=(problem,)))
+
+    return [judged(row) for row in rows]
+
+
+async def unreadable_reports(zk: Client, root: str, rows: Sequence[ReaderRow]) -> list[str]:
+    """Return the paths of the reports that `rows` lack because this client may not read them."""
+    found = []
+
+    async def look(path: str) -> None:
+        with suppress(NoNode):
+            try:
+                await zk.get(path)
+            except NoAuth:
+                found.append(path)
+
+    for path in sorted({root, *(row.path for row in rows)}):
+        with suppress(NoNode):
+            names = await zk.get_children(folder := path + REPORTS)
+            if len(names) > sum(row.path == path and row.standing != "gone" for row in rows):
+                await for_each(look, [child_of(folder, name) for name in names])
+    return sorted(found)
+
+
 async def await_readers(
-    zk: Client, root: str, before: Sequence[ReaderRow], at_least: int, timeout_s: float
+    zk: Client,
+    root: str,
+    before: Sequence[ReaderRow],
+    at_least: int,
+    timeout_s: float,
+    *,
+    copies: Copies | None = None,
 ) -> list[ReaderRow]:
     """Wait until all readers use the subtree as it is now, or one refuses; return the readers.
 
     before: the readers from before the release was written.
     """
+    if copies is None:
+        with Copies(zk) as own:
+            return await await_readers(zk, root, before, at_least, timeout_s, copies=own)
     paths = {root, *(row.path for row in before)}
     rows = {p: [r._replace(standing="behind") for r in before if r.path == p] for p in paths}
     unheard = set(paths)
 
     async def follow(path: str) -> None:
-        tree, _ = await read_tree(zk, path)
+        tree = await copies.files(path)
         async with watch_reports(zk, path) as lists:
             async for reports in lists:
-                rows[path] = _with_gone(_rows(root, path, tree, reports), rows[path])
+                rows[path] = _rows(root, path, tree, reports) + _gone(reports, rows[path])
                 unheard.discard(path)
                 standings = [row.standing for row in _flat(rows)]
                 if "refuses" in standings:
@@ -89,13 +147,11 @@ async def await_readers(
     return _flat(rows)
 
 
-def _with_gone(now: list[ReaderRow], earlier: Sequence[ReaderRow]) -> list[ReaderRow]:
-    """Keep the readers that have left without taking the release (rule 2)."""
-    names = {row.report.name for row in now}
+def _gone(now: Sequence[ReaderReport], earlier: Sequence[ReaderRow]) -> list[ReaderRow]:
+    """Return the readers that have left without taking the release (rule 2)."""
+    names = {report.name for report in now}
     left = [row for row in earlier if row.report.name not in names and row.standing != "uses"]
-    return now + [
-        row if row.standing == "refuses" else row._replace(standing="gone") for row in left
-    ]
+    return [row if row.standing == "refuses" else row._replace(standing="gone") for row in left]
 
 
 def _flat(rows: Mapping[str, Sequence[ReaderRow]]) -> list[ReaderRow]:

@@ -22,7 +22,7 @@ from typing import Final
 
 from coord.host import unix
 from coord.publishing.edits import PublishError
-from coord.publishing.folder import create_like, inherit, write_file
+from coord.publishing.folder import contents, create_like, inherit, write_file
 from coord.storage.flushes import flush_file
 from coord.text.difference import first_few
 
@@ -41,7 +41,9 @@ class StraysError(PublishError):
 class SwitchedFolder:
     """A symbolic link, and the directories of releases beside it. Methods raise OSError."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, mode: int | None = None) -> None:
+        """mode: of all files; None: each keeps that of the release before."""
+        self.mode = mode
         self.link = Path(os.path.abspath(folder))
         if os.path.ismount(self.link):
             raise PublishError(
@@ -96,10 +98,12 @@ class SwitchedFolder:
         """Whether the folder has this release, and nobody has edited its files."""
         with suppress(OSError):
             return self.digest == digest and all(
-                data is None or (self.link / name).read_bytes() == data
-                for name, data in files.items()
+                data is None or self._has(self.link / name, data) for name, data in files.items()
             )
         return False
+
+    def _has(self, file: Path, data: bytes) -> bool:
+        return contents(file) == data and self.mode in (None, stat.S_IMODE(file.stat().st_mode))
 
     def require_no_strays(self, files: Files) -> None:
         """Raise StraysError if the first release would take files out of the user's folder."""
@@ -131,7 +135,7 @@ class SwitchedFolder:
                 inherit(new / name, self.link / name)
                 _open_to_owner(new / name)
             else:
-                with create_like(new / name, self.link / name) as file:
+                with create_like(new / name, self.link / name, self.mode) as file:
                     file.write(data)
         return new
 

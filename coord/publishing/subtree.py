@@ -4,12 +4,15 @@ It leaves out ephemeral and unreadable znodes, `/zookeeper`, the marks of `updat
 of readers.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from typing import Self
+
+import trio
 
 from coord.client import Client, NoAuth, NoNode, Tree, Znode
 from coord.client._requests.parallel import for_each
-from coord.client.releases import files_of, is_report, watch_releases
+from coord.client.releases import Releases, files_of, is_report, watch_releases
 from coord.client.znodes import child_of, is_mark, parent_of
 from coord.frozen import frozen
 
@@ -37,12 +40,49 @@ class LiveSubtree:
         return len(self.znodes) <= 1 and not any(each.data for each in self.znodes.values())
 
 
-async def read_subtree(zk: Client, root: str, *, has_chroot: bool = False) -> LiveSubtree:
+class Copies:
+    """Keeps subtrees in memory while a block runs, so that a second reading costs only the changes.
+
+    Its methods return the newest state, and raise NoAuth.
+    """
+
+    def __init__(self, zk: Client) -> None:
+        self._zk = zk
+        self._watches: dict[str, Releases] = {}
+        self._reading = trio.Lock()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        for watch in self._watches.values():
+            watch.stop()
+
+    async def tree(self, root: str) -> tuple[Tree, list[str]]:
+        """Return the release at a path, and the paths below it that it lacks as unreadable."""
+        async with self._reading:
+            if root not in self._watches:
+                self._watches[root] = watch_releases(self._zk, root)
+            return await self._watches[root].newest(), self._watches[root].unreadable
+
+    async def files(self, root: str) -> Mapping[str, Znode]:
+        """Return the znodes of the release at a path, from a copy around it if there is one."""
+        around = (each for each in self._watches if root.startswith(child_of(each, "")))
+        top = min(around, key=len, default=root)
+        tree, _ = await self.tree(top)
+        inner = root[len(top.rstrip("/")) :].rstrip("/")
+        below = (path for path in tree if f"{path}/".startswith(f"{inner}/"))
+        return {path[len(inner) :] or "/": tree[path] for path in below}
+
+
+async def read_subtree(
+    zk: Client, root: str, *, has_chroot: bool = False, copies: Copies | None = None
+) -> LiveSubtree:
     """Return the znodes at and below a path; none if it does not exist."""
     if not has_chroot and f"{root}/".startswith("/zookeeper/"):
         return LiveSubtree(root, {}, {root: RESERVED}, {})
     try:
-        tree, unreadable = await read_tree(zk, root)
+        tree, unreadable = await (copies.tree(root) if copies else read_tree(zk, root))
     except NoAuth as error:
         if error.reason:  # it names the grant
             raise
@@ -55,9 +95,8 @@ async def read_subtree(zk: Client, root: str, *, has_chroot: bool = False) -> Li
 
 async def read_tree(zk: Client, root: str) -> tuple[Tree, list[str]]:
     """Return the newest release at a path, and the paths below it that it lacks as unreadable."""
-    await zk.sync()
-    async with watch_releases(zk, root) as releases:
-        return await anext(releases), releases.unreadable
+    with Copies(zk) as copies:
+        return await copies.tree(root)
 
 
 async def subtree_of(zk: Client, root: str, tree: Tree, unreadable: Iterable[str]) -> LiveSubtree:

@@ -84,3 +84,13 @@ def test_a_folder_has_one_follower_and_is_no_mount_point(folder):
         pass
     with pytest.raises(PublishError, match="mount point"):
         SwitchedFolder(Path("/"))
+
+
+def test_a_mode_replaces_that_of_the_release_before(folder):
+    switch(folder, "a")
+    (folder.link / "cert").chmod(0o644)
+    strict = SwitchedFolder(folder.link, 0o640)
+    assert not strict.holds("a", release(b"a"))
+    switch(strict, "a")
+    assert {(folder.link / name).stat().st_mode & 0o777 for name in ("cert", "tls/key")} == {0o640}
+    assert strict.holds("a", release(b"a"))

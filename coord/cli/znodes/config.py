@@ -1,14 +1,13 @@
 """`coord config`: synchronizes a folder of files and a subtree of znodes, in either direction."""
 
+import re
 import signal
 import socket
 import sys
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-import attrs
 import click
 import trio
 
@@ -21,21 +20,24 @@ from coord.cli.options import (
     flag,
     json_option,
     option,
+    parsed,
 )
-from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, Ends, explained, give_up, progress, warn
+from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, Ends, explained, give_up, warn
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.shell.syntax import UsageError
+from coord.cli.znodes.apply_job import ApplyJob, Outcome
 from coord.cli.znodes.readers import print_json, print_readers, require_taken, summary
-from coord.cli.znodes.reviewing import HIDDEN, confirm, error_text, in_session, review_options, show
+from coord.cli.znodes.reviewing import (
+    confirm,
+    error_text,
+    hidden_among,
+    in_session,
+    review_options,
+    show_changes,
+)
 from coord.client import (
-    OPEN_ACL,
-    Acl,
     Away,
     Client,
-    ClientConfig,
-    ConnectionLoss,
-    NoAuth,
-    NoNode,
     ZooKeeperError,
     connect,
 )
@@ -43,33 +45,25 @@ from coord.client.config import refuse_odd_path
 from coord.host import unix
 from coord.publishing.applying import (
     ApplyPlan,
-    closed_among,
-    plan_apply,
-    require_applied,
-    require_as_compared,
-    require_publishable,
-    with_acls,
-    with_parents,
 )
 from coord.publishing.edits import (
     ChangedMeanwhile,
     PublishError,
-    ZnodeEdit,
-    commit,
-    fitting,
-    transactions_of,
 )
 from coord.publishing.fetching import FetchPlan, carry_out, plan_fetch
-from coord.publishing.folder import LocalZnode, ignored, read_folder, uncommitted
+from coord.publishing.folder import read_folder, uncommitted
 from coord.publishing.following import FolderFollower
-from coord.publishing.reader_reports import ReaderRow, await_readers, read_readers
+from coord.publishing.notes import MESSAGE_BYTES_MAX
+from coord.publishing.permissions import secrets_among
+from coord.publishing.reader_reports import read_readers
 from coord.publishing.release_folder import SwitchedFolder
-from coord.publishing.subtree import LiveSubtree, read_subtree
-from coord.text.difference import difference, first_few, visible
+from coord.publishing.subtree import Copies, LiveSubtree, read_subtree
+from coord.text.difference import first_few, visible
 
 DIFFERS: Final = 1
 """The exit status of `diff`, as in diff(1)."""
 TIMEOUT_S: Final = 60.0
+SECRET_MODE: Final = 0o600
 _ERASES: Final = (
     "{}, so this would erase {}; nothing was written. If you want that, add --allow-empty"
 )
@@ -88,6 +82,18 @@ def config() -> None:
     """
 
 
+def _message(text: str) -> str:
+    if len(text.encode(errors="replace")) > MESSAGE_BYTES_MAX:
+        raise ValueError(f"a message has at most {MESSAGE_BYTES_MAX:,} bytes: shorten it")
+    return text
+
+
+def _mode(text: str) -> int:
+    if not re.fullmatch("0?[4-7][0-7]{2}", text):
+        raise ValueError(f"{text} is not a mode that lets the owner read: write 600 or 640")
+    return int(text, 8)
+
+
 _path = combined(click.argument("path"), hosts_option)
 _values = combined(
     flag("--hide-values", help="Show only the paths in the diff, and no values."),
@@ -95,7 +101,7 @@ _values = combined(
 )
 _allow_empty = flag("--allow-empty", help="Let an empty folder or subtree erase the other side.")
 _comparison = combined(
-    click.argument("folder", type=EXISTING_FOLDER),
+    click.argument("folders", metavar="FOLDER...", type=EXISTING_FOLDER, nargs=-1, required=True),
     _path,
     flag("--delete", help="Delete the znodes that FOLDER lacks."),
     flag("--no-check", help="Accept *.json files that are not valid JSON."),
@@ -105,14 +111,15 @@ _comparison = combined(
 
 @config.command()
 @_comparison
-def diff(folder: Path, path: str, hosts: str, **flags: bool) -> None:
+def diff(folders: Sequence[Path], path: str, hosts: str, **flags: bool) -> None:
     """Show what `coord config apply` would change at and below PATH.
 
     Exit status: 0 no difference; 1 a difference; 2 FOLDER or the znodes cannot be used; 69 no
     server answers.
     """
     with explained(ENDS):
-        plan = _shown_plan(_read_folder(folder, path), path, hosts, WRONG, None, **flags)
+        job = ApplyJob.of(folders, path, hosts, None, flags)
+        plan = job.show(in_session(hosts, job.settings, job.review, WRONG))
         sys.stdout.flush()  # a failure must not look like a difference
     sys.exit(DIFFERS if plan.edits else 0)
 
@@ -129,6 +136,13 @@ def diff(folder: Path, path: str, hosts: str, **flags: bool) -> None:
     "--acl",
     help="The ACL of new znodes: scheme:id:cdrwa,...  [default: COORD_DEFAULT_ACL or the parent's]",
 )
+@option(
+    "--message",
+    "-m",
+    metavar="TEXT",
+    callback=parsed(_message, ""),
+    help="Keep this text with the release, for `coord history --recursive`.",
+)
 @_allow_empty
 @flag(
     "--wait",
@@ -141,50 +155,63 @@ def diff(folder: Path, path: str, hosts: str, **flags: bool) -> None:
     help="With --wait, fail unless at least this many readers report.",
 )
 @review_options
-def apply(
-    folder: Path, path: str, hosts: str, approved: str | None, acl: str | None, **flags: Any
-) -> None:
+def apply(folders: Sequence[Path], path: str, hosts: str, acl: str | None, **flags: Any) -> None:
     """Write the files of FOLDER to the znodes at and below PATH, after showing the diff and asking.
+
+    Of several folders, a later one's file replaces an earlier one's: apply base prod /shop.
 
     Exit status: 0 PATH matches FOLDER; 1 you or the servers refuse, or a znode has changed
     meanwhile; 2 FOLDER or PATH cannot be used; 3 PATH matches FOLDER, but with --wait a reader
-    refuses it or stays behind; 69 no server answers.
+    refuses it, stays behind or cannot report; 69 no server answers.
     """
     _refuse_without("wait", flags, "timeout", "readers")
+    is_approved = flags["yes"] or flags["approved"] is not None
+
+    async def review_and_publish(zk: Client) -> tuple[ApplyPlan, Outcome | None]:
+        """Without a question in between, one reading of the subtree serves all steps."""
+        with Copies(zk) as copies:
+            plan = job.show(await job.review(zk, copies))
+            await say_if_guessed()
+            if _objection(job, plan) or (plan.edits and not is_approved):
+                return plan, None
+            return plan, await job.publish(zk, copies, plan)
+
+    async def publish(zk: Client) -> Outcome:
+        with Copies(zk) as copies:
+            return await job.publish(zk, copies, plan)
+
     with explained(ENDS):
-        named: Sequence[Acl] | None = parse_acl(acl) if acl else None
-        local = _read_folder(folder, path)
-        plan = _shown_plan(local, path, hosts, REFUSED, named, **flags)
-        trio.run(say_if_guessed)
-    if flags["dry_run"] or not (plan.edits or flags["wait"]):
-        return
+        flags["timeout"] = flags["timeout"] or TIMEOUT_S
+        job = ApplyJob.of(folders, path, hosts, parse_acl(acl) if acl else None, flags)
+        if flags["dry_run"] or not (is_approved or flags["wait"]):
+            plan, outcome = job.show(in_session(hosts, job.settings, job.review)), None
+            trio.run(say_if_guessed)
+            if flags["dry_run"] or not plan.edits:
+                return
+        else:
+            plan, outcome = in_session(hosts, job.settings, review_and_publish)
+    if outcome is None:
+        if objection := _objection(job, plan):
+            give_up(objection, REFUSED)
+        confirm("Apply?")
+        outcome = in_session(hosts, job.settings, publish)
+    if flags["wait"]:
+        require_taken(outcome.rows, flags["readers"], outcome.doubt)
+
+
+def _objection(job: ApplyJob, plan: ApplyPlan) -> str:
+    """Return why a plan must not be written, or ""."""
+    approved = job.flags["approved"]
     if plan.edits and approved not in (None, plan.fingerprint):
-        give_up(
+        return (
             f"files or znodes have changed since plan {approved}; nothing was written. Run `coord"
-            " config diff` again, and review the new plan",
-            REFUSED,
+            " config diff` again, and review the new plan"
         )
     erases = any(edit.before and edit.after in (None, b"") for edit in plan.edits)
-    if erases and all(each.data is None for each in local.values()) and not flags["allow_empty"]:
-        give_up(_ERASES.format(f"{visible(str(folder))} has no files", visible(path)), REFUSED)
-    if plan.edits and approved is None and not flags["yes"]:
-        confirm("Apply?")
-    settings, at_least = client_config(hosts), flags["readers"] or 0
-
-    async def replan(zk: Client) -> ApplyPlan:
-        return plan_apply(local, await _read(zk, path, settings), deletes=flags["delete"])
-
-    async def publish(zk: Client) -> list[ReaderRow] | None:
-        before = await read_readers(zk, path) if flags["wait"] else None
-        if plan.edits:
-            await _write(zk, plan, named, settings, replan)
-            print("applied", flush=True)
-        if before is None:
-            return None
-        return await await_readers(zk, path, before, at_least, flags["timeout"] or TIMEOUT_S)
-
-    if (rows := in_session(hosts, settings, publish)) is not None:
-        require_taken(rows, at_least)
+    is_empty = all(each.data is None for each in job.local.values())
+    if erases and is_empty and not job.flags["allow_empty"]:
+        return _ERASES.format(f"{visible(str(job.folders[-1]))} has no files", visible(job.path))
+    return ""
 
 
 @config.command()
@@ -213,6 +240,11 @@ def status(path: str, hosts: str, *, as_json: bool) -> None:
 @_allow_empty
 @_values
 @review_options
+@option(
+    "--mode",
+    callback=parsed(_mode),
+    help="The permissions of new files, such as 640; with --follow, of all files.",
+)
 @flag("--follow", help="Keep FOLDER current until stopped, without asking.")
 @option(
     "--check",
@@ -275,7 +307,7 @@ def _follow(folder: Path, path: str, hosts: str, **flags: Any) -> None:
     ends: Ends = {Away: (UNAVAILABLE, error_text), ZooKeeperError: (REFUSED, error_text), **ENDS}
     with explained(ends):
         refuse_odd_path(path)
-        switched = SwitchedFolder(folder)
+        switched = SwitchedFolder(folder, flags["mode"])
         follower = FolderFollower(
             folder=switched,
             path=path,
@@ -295,20 +327,26 @@ def _follow(folder: Path, path: str, hosts: str, **flags: Any) -> None:
                 raise group.exceptions[0] from None
 
 
-def _fetch_once(folder: Path, path: str, hosts: str, **flags: bool) -> None:
+def _fetch_once(folder: Path, path: str, hosts: str, **flags: Any) -> None:
     with explained(ENDS):
         refuse_odd_path(path)
         settings = client_config(hosts)
         local = read_folder(folder, path) if folder.exists() else {}
+        modes: dict[str, int] = {}
 
         async def compare(zk: Client) -> tuple[FetchPlan, LiveSubtree, Collection[str]]:
-            live = await _read(zk, path, settings)
+            live = await read_subtree(zk, path, has_chroot=bool(settings.hosts.chroot))
             plan = plan_fetch(folder, local, live, deletes=flags["delete"])
-            return plan, live, await _hidden(zk, {edit.path: None for edit in plan.edits}, **flags)
+            new = [e.path for e in plan.edits if e.before is None or e.before.data is None]
+            if flags["mode"] is None:
+                modes.update(dict.fromkeys(await secrets_among(zk, new), SECRET_MODE))
+            else:
+                modes.update(dict.fromkeys(new, flags["mode"]))
+            return plan, live, await hidden_among(zk, {e.path: None for e in plan.edits}, flags)
 
         plan, live, hidden = in_session(hosts, settings, compare)
         changes = [(str(e.file), e.before, e.after, e.path in hidden) for e in plan.edits]
-        _show(changes, plan.kept, live.left_alone)
+        show_changes(changes, plan.kept, live.left_alone)
         if not plan.edits or flags["dry_run"]:
             return
         if live.is_empty and any(e.after is None for e in plan.edits) and not flags["allow_empty"]:
@@ -322,128 +360,5 @@ def _fetch_once(folder: Path, path: str, hosts: str, **flags: bool) -> None:
             )
         if not flags["yes"]:
             confirm("Fetch?")
-        carry_out(plan)
+        carry_out(plan, modes)
     print("fetched")
-
-
-async def _read(zk: Client, path: str, settings: ClientConfig) -> LiveSubtree:
-    return await read_subtree(zk, path, has_chroot=bool(settings.hosts.chroot))
-
-
-def _default_acl(settings: ClientConfig) -> Sequence[Acl] | None:
-    return None if settings.default_acl == OPEN_ACL else settings.default_acl
-
-
-def _read_folder(folder: Path, path: str) -> dict[str, LocalZnode]:
-    refuse_odd_path(path)
-    return read_folder(folder, path)
-
-
-async def _hidden(
-    zk: Client, acls: Mapping[str, Sequence[Acl] | None], **flags: bool
-) -> Collection[str]:
-    """Return the paths whose data must not be printed."""
-    if flags["hide_values"]:
-        return acls
-    return () if flags["show_values"] else await closed_among(zk, acls)
-
-
-def _shown_plan(
-    local: Mapping[str, LocalZnode],
-    path: str,
-    hosts: str,
-    refused: int,
-    acl: Sequence[Acl] | None,
-    **flags: bool,
-) -> ApplyPlan:
-    settings = client_config(hosts)
-
-    async def compare(zk: Client) -> tuple[ApplyPlan, LiveSubtree, int, Collection[str]]:
-        live = await _read(zk, path, settings)
-        plan = plan_apply(local, live, deletes=flags["delete"])
-        plan = sent = plan if live.znodes else await with_parents(zk, plan, path)
-        # ACLs take room too. If one cannot be read, count without them: the write will say why.
-        with suppress(PublishError, NoAuth, NoNode):
-            sent = await with_acls(zk, plan, acl or _default_acl(settings))
-        hidden = await _hidden(zk, {edit.path: edit.acl for edit in sent.edits}, **flags)
-        return plan, live, len(_transactions(sent.edits, settings)), hidden
-
-    plan, live, count, hidden = in_session(hosts, settings, compare, refused)
-    require_publishable(plan, local, checks_json=not flags["no_check"])
-    changes = [(e.path, e.before, e.after, e.path in hidden) for e in plan.edits]
-    _show(changes, plan.kept, live.left_alone)
-    files = [local[edit.path].file for edit in plan.edits if edit.path in local]
-    if strays := ignored(local[path].place, files):
-        show(
-            "these files will be written, although git ignores them:"
-            f" {first_few([*map(str, strays)])}. Move them out of the folder if they do not belong"
-            " there"
-        )
-    if plan.edits:
-        print(f"plan {plan.fingerprint}")
-    if count > 1:
-        print(f"this takes {count} transactions: clients may see the states between them")
-        print("the release is not atomic: a transaction holds at most 1,000 changes and 1 MiB")
-    return plan
-
-
-def _show(
-    changes: Sequence[tuple[str, Any, Any, bool]],
-    kept: Sequence[str],
-    left_alone: Mapping[str, str],
-) -> None:
-    """Print each (name, before, after, is hidden). A side is None, bytes, or has `data`."""
-    counts = dict.fromkeys(("create", "change", "delete"), 0)
-    for name, before, after, is_hidden in changes:
-        verb = "create" if before is None else "delete" if after is None else "change"
-        counts[verb] += 1
-        old, new = (getattr(side, "data", side) for side in (before, after))
-        show(f"{verb} {name}", [HIDDEN] if is_hidden and (old or new) else difference(old, new))
-    if kept:
-        show(f"kept, though the other side lacks it: {first_few(kept)} (--delete removes it)")
-    for reason in dict.fromkeys(left_alone.values()):
-        paths = [path for path, its in left_alone.items() if its == reason]
-        show(f"left alone, {reason}: {first_few(paths)}")
-    told = ", ".join(f"{count} to {verb}" for verb, count in counts.items() if count)
-    print(told or "nothing to change")
-
-
-def _transactions(edits: Sequence[ZnodeEdit], settings: ClientConfig) -> list[Sequence[ZnodeEdit]]:
-    """Cut edits into transactions. The client puts the chroot before each path."""
-    return [*transactions_of(edits, len(settings.hosts.chroot.encode()))]
-
-
-async def _write(
-    zk: Client,
-    plan: ApplyPlan,
-    acl: Sequence[Acl] | None,
-    settings: ClientConfig,
-    replan: Callable[[Client], Awaitable[ApplyPlan]],
-) -> None:
-    """Carry a plan out, by the rules of `applying`."""
-    edits = (await with_acls(zk, plan, acl or _default_acl(settings))).edits
-    transactions, done = _transactions(edits, settings), 0
-    guards = fitting(plan.guards, transactions[0], len(settings.hosts.chroot.encode()))
-    try:
-        require_as_compared(plan, await replan(zk))
-        with progress("apply") as advance:
-            for some in transactions:
-                try:
-                    await commit(zk, some if done else [*guards, *some])
-                except NoAuth:
-                    if done or all(each.only_checks for each in guards):
-                        raise
-                    guards = [attrs.evolve(each, only_checks=True) for each in guards]
-                    await commit(zk, [*guards, *some])
-                done += len(some)
-                advance(done, len(edits))
-        if len(transactions) > 1 or guards != plan.guards:
-            require_applied(plan, await replan(zk))
-    except Exception as error:
-        if isinstance(error, ConnectionLoss):
-            error.add_note("`coord config diff` shows what is left to write")
-        elif done:
-            error.add_note(f"the first {done:,} of {len(edits):,} changes were written")
-        elif isinstance(error, ChangedMeanwhile):
-            error.add_note("nothing was written")
-        raise

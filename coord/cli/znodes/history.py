@@ -1,9 +1,11 @@
 """`coord history`: lists the versions of a znode, or reverts to one."""
 
 import json
+import math
+import re
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -28,15 +30,31 @@ from coord.cli.options import (
 )
 from coord.cli.output import REFUSED, WRONG, Ends, explained, give_up, progress, shown_time, warn
 from coord.cli.znode_format import data_record, for_terminal
-from coord.cli.znodes.reverting import acl_to_restore, before_last_release, edits_for, undone_since
+from coord.cli.znodes.releases import (
+    Files,
+    changes_of,
+    earliest_possible,
+    names_in,
+    note_in,
+    releases_in,
+)
+from coord.cli.znodes.reverting import (
+    acl_to_restore,
+    before_last_release,
+    edits_for,
+    is_behind,
+    undone_since,
+    zxid_named,
+)
 from coord.cli.znodes.reviewing import HIDDEN, confirm, error_text, in_session, review_options, show
 from coord.client import Client, ClientConfig, NoAuth, NoNode, Znode
 from coord.client._admin_requests import kept_history
+from coord.client.releases import files_of
 from coord.client.znodes import parent_of, writing
 from coord.history.audit_log import with_audit
 from coord.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
 from coord.history.queries import decoded, request_for
-from coord.history.reading import NoSuchVersion, ZnodeHistory, read_history
+from coord.history.reading import ANY_TIME, NoSuchVersion, ZnodeHistory, read_history
 from coord.publishing.edits import (
     PublishError,
     ZnodeEdit,
@@ -45,6 +63,8 @@ from coord.publishing.edits import (
     require_unchanged,
     transactions_of,
 )
+from coord.publishing.notes import Note, commit_with, room_for
+from coord.publishing.subtree import read_tree
 from coord.state.genesis import NewerReleaseError
 from coord.state.paths import is_path
 from coord.state.record import NodeKind
@@ -52,6 +72,10 @@ from coord.storage.errors import StorageError
 from coord.text.difference import difference, visible
 from coord.text.duration import seconds_of
 
+NAMED_ZNODES_MAX: Final = 50_000
+NAMING_S: Final = 10.0
+NAMING_BYTES_MAX: Final = 1 << 30
+"""Names need all data of the subtree. A list spends at most this much on them."""
 ENDS: Final[Ends] = {
     (NoSuchVersion, NewerReleaseError, NoAuth): (REFUSED, error_text),
     (StorageError, ValueError, PublishError): (WRONG, lambda error: visible(str(error))),
@@ -87,6 +111,16 @@ def _version(text: str) -> dict[str, int]:
         raise ValueError(
             f"{text} is not a version: write a number such as 3, or a zxid such as 0x1f"
         ) from None
+
+
+def _target(text: str) -> dict[str, Any]:
+    """Parse --to, which may also be the name of a release."""
+    if re.fullmatch("[0-9a-fA-F]{12}", text):
+        return {"name": text.lower()}
+    try:
+        return _version(text)
+    except ValueError as error:
+        raise ValueError(f"{error}, or the 12 letters of a release's name") from None
 
 
 _first = parsed(_time_or_zxid, WantedState())
@@ -132,11 +166,13 @@ def history() -> None:
 def list_(version: Any, audit: Sequence[Path], *, as_json: bool, **source: Any) -> None:
     """Show each version of PATH, oldest first, with its time, author and diff.
 
+    With --recursive, a line after each release has its name and its message.
+
     Exit status: 0 done; 1 there is no such znode or version, or the servers refuse; 2 the history
     cannot be used; 69 no server answers.
     """
     with explained(ENDS):
-        plain = _read(**source)
+        plain, names = _listed(source) if version is None else (_read(**source), None)
         found = with_audit(plain, audit)
         if audit and found == plain:
             warn("no audit line is about these changes: name the log of each replica with --audit")
@@ -146,13 +182,7 @@ def list_(version: Any, audit: Sequence[Path], *, as_json: bool, **source: Any) 
         told = json.dumps(data_record(data)).encode() if as_json else for_terminal(data)
         sys.stdout.buffer.write(told + b"\n" if is_text else told)
         return
-    for event in found.events:
-        if as_json:
-            print(json.dumps(_record(event)))
-        elif isinstance(event, Gap):
-            show(_gap_text(event))
-        else:
-            show(_heading(event), _lines(event))
+    _print(found, names, as_json=as_json)
     if found.closed_zxid >= 0:
         warn("versions that you may not read are left out. To log in, set COORD_AUTH")
     elif all(isinstance(event, Gap) for event in found.events):
@@ -169,10 +199,69 @@ def list_(version: Any, audit: Sequence[Path], *, as_json: bool, **source: Any) 
         )
 
 
+def _print(past: ZnodeHistory, names: Mapping[int, str] | None, *, as_json: bool) -> None:
+    """Print the events; with `names`, by zxid, also the releases."""
+    releases = [] if names is None else releases_in(past)
+    by_zxid = {write.zxid: release for release in releases for write in release}
+    events = [each for each in past.events if isinstance(each, Gap) or not note_in(each)]
+    zxids = [None if isinstance(each, Gap) else each.zxid for each in events]
+    for event, zxid, following in zip(events, zxids, [*zxids[1:], None], strict=False):
+        release = by_zxid.get(zxid or 0)
+        name = (names or {}).get(release[-1].zxid) if release else None
+        message = release[-1].note.message if release else ""
+        if as_json:
+            more = {"release": name, "message": message or None} if release else {}
+            print(json.dumps(_record(event) | more))
+        elif isinstance(event, Gap):
+            show(_gap_text(event))
+        else:
+            show(_heading(event), _lines(event))
+            if release and zxid == release[-1].zxid != following and (name or message):
+                parts = f" in {len(release):,} transactions" * (len(release) > 1)
+                show(f"release {name or '(name unknown)'}{parts}{': ' * bool(message)}{message}")
+
+
+def _listed(source: dict[str, Any]) -> tuple[ZnodeHistory, dict[int, str] | None]:
+    """Return the history to list; for a subtree also the names that a bounded effort finds."""
+    if not source["is_recursive"]:
+        return _read(**source), None
+    whole, files = _with_files(source, is_bounded=True)
+    is_same = source["until"] == ANY_TIME and (not source["folder"] or source["since"] == ANY_TIME)
+    names = {} if files is None else names_in(whole, files, NAMING_BYTES_MAX)
+    return whole if is_same else _read(**source), names
+
+
+def _with_files(
+    source: dict[str, Any], *, is_bounded: bool = False
+) -> tuple[ZnodeHistory, Files | None]:
+    """Return a history up to its end, and the files from which its states follow, if known."""
+    path, hosts = source["path"], source["hosts"]
+    if source["folder"] is not None:  # its backups list all znodes
+        return _read_with(source, since=ANY_TIME, until=ANY_TIME), Files({}, -1)
+
+    _require_path(path)
+
+    async def read(zk: Client) -> Files | None:
+        with suppress(NoAuth), trio.move_on_after(NAMING_S if is_bounded else math.inf):
+            with suppress(NoNode):
+                if is_bounded and await zk.get_all_children_number(path) > NAMED_ZNODES_MAX:
+                    return None
+            tree, unreadable = await read_tree(zk, path)
+            files = {inner: znode.data for inner, znode in files_of(tree).items()}
+            return None if unreadable else Files(files, tree.zxid)
+        return None
+
+    files = in_session(hosts, client_config(hosts), read)  # first, so that the history reaches it
+    past = _read_with(source, until=ANY_TIME)
+    return past, None if is_behind(past) else files
+
+
 @history.command()
 @_source_options
 @option(
-    "--to", callback=parsed(_version), help="The version to go back to (3), or its zxid (0x1f)."
+    "--to",
+    callback=parsed(_target),
+    help="The version to go back to (3), its zxid (0x1f), or a release's name (3f1c09a7be52).",
 )
 @option(
     "--if-version",
@@ -189,8 +278,9 @@ def revert(
     It writes only if the znode has not changed since the last write in the history. With --from,
     PATH is the full path: a chroot in --hosts is ignored.
 
-    With --recursive it undoes the last write at or below PATH, such as a release of `coord config
-    apply`. With --to ZXID too, it brings the subtree back to its state after that zxid.
+    With --recursive it undoes the last release at or below PATH, such as one of `coord config
+    apply` or a `coord rm -r`. With --to ZXID too, it brings the subtree back to its state after
+    that zxid. --to NAME implies --recursive.
 
     Exit status: 0 the znode has that data; 1 there is no such version, the znode has changed
     meanwhile, or you or the servers refuse; 2 the history cannot be used; 69 no server answers.
@@ -200,6 +290,7 @@ def revert(
         settings = client_config(hosts)
         if source["folder"] is not None:
             settings = attrs.evolve(settings, hosts=attrs.evolve(settings.hosts, chroot=""))
+    source["is_recursive"] |= "name" in (to or ())
     if source["is_recursive"]:
         if if_version is not None or source["until"] != WantedState():
             raise click.UsageError(
@@ -239,17 +330,11 @@ def revert(
 
 
 def _revert_subtree(
-    settings: ClientConfig, to: dict[str, int] | None, source: dict[str, Any], **flags: bool
+    settings: ClientConfig, to: dict[str, Any] | None, source: dict[str, Any], **flags: bool
 ) -> None:
     with explained(ENDS):
-        if to is None:
-            past = _read(**source)
-            zxid = before_last_release(past)
-        else:
-            [zxid] = to.values()
-            source["since"] = WantedState(zxid=zxid + 1)
-            past = _read(**source)
-        undone = undone_since(past, zxid)
+        past, zxid, is_subtree = _state_wanted(to, source)
+        undone = [each for each in undone_since(past, zxid) if is_subtree or each.path == past.path]
     plan = partial(edits_for, past=past, zxid=zxid, undone=undone)
     edits, checks = in_session(source["hosts"], settings, plan)
     trio.run(say_if_guessed)
@@ -263,7 +348,7 @@ def _revert_subtree(
         lines = difference(edit.before and edit.before.data, edit.after) if is_shown else [HIDDEN]
         show(f"{verb} {edit.path}", lines)
     spare = len(settings.hosts.chroot.encode())
-    first, *later = transactions_of(edits, spare)
+    first, *later = transactions_of(edits, spare, room_for(""))
     if later:
         warn(
             f"the revert needs {1 + len(later)} transactions, so readers may see the states"
@@ -277,22 +362,80 @@ def _revert_subtree(
     async def write(zk: Client) -> None:
         await plan(zk)  # the user may have taken long
         await require_unchanged(zk, checks)
-        for part in ([*fitting(checks, first, spare), *first], *later):
-            await commit(zk, part)
+        for number, part in enumerate(([*fitting(checks, first, spare), *first], *later), 1):
+            try:
+                await commit_with(zk, part, past.path, Note(part=number), spare)
+            except Exception as error:
+                if number > 1:
+                    error.add_note(f"only a part is reverted: run it again with --to {zxid:#x}")
+                raise
 
     in_session(source["hosts"], settings, write)
     show(f"reverted: {len(edits)} znode{'s' * (len(edits) > 1)}")
+
+
+def _state_wanted(
+    to: dict[str, Any] | None, source: dict[str, Any]
+) -> tuple[ZnodeHistory, int, bool]:
+    """Return the history, the zxid to go back to, and whether more than the root goes back."""
+    if to is None:
+        past = _read(**source)
+        return past, before_last_release(past, _beginning_above(past, source)), True
+    if "name" in to:
+        past, files = _with_files(source)
+        try:
+            return past, *zxid_named(past, files, to["name"])
+        except NoSuchVersion:
+            newest = max((each.zxid for each in changes_of(past)), default=-1)
+            if not to["name"].isdigit() or int(to["name"]) > newest:
+                raise
+            to = {"zxid": int(to["name"])}
+    [zxid] = to.values()
+    return _read_with(source, since=WantedState(zxid=zxid + 1)), zxid, True
+
+
+def _beginning_above(past: ZnodeHistory, source: dict[str, Any]) -> int | None:
+    """Return the first zxid of the last release, if only an ancestor's history shows its parts."""
+    releases, path = releases_in(past), past.path
+    if not releases or (began := earliest_possible(releases)) is releases[-1][0]:
+        return None
+    last = releases[-1][-1]
+    bounds = {"since": WantedState(zxid=began.zxid), "until": WantedState(zxid=last.zxid)}
+    first = last.zxid
+    with suppress(NoAuth):  # the writer could not read more either
+        while path != "/" and first > began.zxid:
+            path = parent_of(path)
+            around = releases_in(_read_with(source, path=path, **bounds))
+            first = min([first, *(each[0].zxid for each in around if each[-1].zxid == last.zxid)])
+    return first
+
+
+def _read_with(source: dict[str, Any], **changed: Any) -> ZnodeHistory:
+    return _read(**source | changed)
+
+
+def _require_path(path: str) -> None:
+    if not is_path(path.encode(errors="surrogateescape")):
+        raise ValueError(f"{path!r} is not a valid znode path: write it as /app/config")
 
 
 def _read(folder: Path | None, path: str, hosts: str, **options: Any) -> ZnodeHistory:
     if folder is not None:
         with progress("history") as advance:
             return read_history(folder, path, advance=advance, **options)
-    if not is_path(path.encode(errors="surrogateescape")):
-        raise ValueError(f"{path!r} is not a valid znode path: write it as /app/config")
+    _require_path(path)
     settings = client_config(hosts)
     request = request_for((settings.hosts.chroot + path).rstrip("/") or "/", **options)
-    answer = in_session(hosts, settings, lambda zk: kept_history(zk, request))
+
+    async def ask(zk: Client) -> bytes | NoAuth | None:
+        try:
+            return await kept_history(zk, request)
+        except NoAuth as error:
+            return error
+
+    answer = in_session(hosts, settings, ask)
+    if isinstance(answer, NoAuth):
+        raise answer
     if answer is None:
         give_up(
             "no server keeps a history: write `history = true` into the file of a replica of coord,"

@@ -46,11 +46,14 @@ def print_json(rows: Sequence[ReaderRow]) -> None:
         print(json.dumps({**told, "problems": report.problems, "since_ms": report.since_ms}))
 
 
-def require_taken(rows: Sequence[ReaderRow], at_least: int) -> None:
-    """Print the result of a wait, and exit unless enough readers report and all use the release."""
+def require_taken(rows: Sequence[ReaderRow], at_least: int | None, doubt: str = "") -> None:
+    """Print the result of a wait, and exit unless enough readers report and all use the release.
+
+    doubt: why `rows` may lack readers. A user who has counted them, in `at_least`, knows better.
+    """
     failed = [row for row in rows if row.standing != "uses"]
     print_readers(failed)
-    print(summary(rows), flush=True)
+    print(summary(rows) + ("" if rows else ", so nothing was checked"), flush=True)
     if failed:
         names = visible(first_few([row.report.name for row in failed]))
         give_up(
@@ -58,7 +61,13 @@ def require_taken(rows: Sequence[ReaderRow], at_least: int) -> None:
             " and apply again, or run `coord history revert -r`",
             NOT_TAKEN,
         )
-    if len(rows) < at_least:
+    if at_least is None and doubt:
+        give_up(
+            f"the release is written, but not every reader was checked: {visible(doubt)}. Change"
+            " that ACL, or say with --readers how many readers must report",
+            NOT_TAKEN,
+        )
+    if len(rows) < (at_least or 0):
         give_up(
             f"the release is written, but only {len(rows)} of at least {at_least} readers report."
             " Check that the others run, and report under a name (`coord config status` lists"

@@ -2,8 +2,8 @@
 
 import os
 import sys
-from collections.abc import Awaitable, Callable, Iterable
-from typing import Final
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any, Final
 
 import click
 import trio
@@ -12,9 +12,18 @@ from coord.cli.connecting import Result, no_answer, run_connected
 from coord.cli.options import combined, flag
 from coord.cli.output import REFUSED, UNAVAILABLE, WRONG, Ends, explained, give_up, with_reasons
 from coord.cli.server_errors import refusal_text
-from coord.client import Client, ClientConfig, ConnectionLoss, NoAuth, QuotaExceeded, ZooKeeperError
+from coord.client import (
+    Acl,
+    Client,
+    ClientConfig,
+    ConnectionLoss,
+    NoAuth,
+    QuotaExceeded,
+    ZooKeeperError,
+)
 from coord.publishing.edits import ChangedMeanwhile, PublishError
-from coord.text.difference import visible
+from coord.publishing.permissions import closed_among
+from coord.text.difference import difference, first_few, visible
 
 HIDDEN: Final = "@ values hidden"
 """Stands for the diff of a znode that not everybody may read."""
@@ -33,6 +42,36 @@ def show(heading: str, lines: Iterable[str] = ()) -> None:
     text = "\n".join(click.style(t, fg=c) if c and has_colours else t for t, c in told)
     encoding = sys.stdout.encoding
     print(text.encode(encoding, "backslashreplace").decode(encoding))
+
+
+def show_changes(
+    changes: Sequence[tuple[str, Any, Any, bool]],
+    kept: Sequence[str],
+    left_alone: Mapping[str, str],
+) -> None:
+    """Print each (name, before, after, is hidden). A side is None, bytes, or has `data`."""
+    counts = dict.fromkeys(("create", "change", "delete"), 0)
+    for name, before, after, is_hidden in changes:
+        verb = "create" if before is None else "delete" if after is None else "change"
+        counts[verb] += 1
+        old, new = (getattr(side, "data", side) for side in (before, after))
+        show(f"{verb} {name}", [HIDDEN] if is_hidden and (old or new) else difference(old, new))
+    if kept:
+        show(f"kept, though the other side lacks it: {first_few(kept)} (--delete removes it)")
+    for reason in dict.fromkeys(left_alone.values()):
+        paths = [path for path, its in left_alone.items() if its == reason]
+        show(f"left alone, {reason}: {first_few(paths)}")
+    told = ", ".join(f"{count} to {verb}" for verb, count in counts.items() if count)
+    print(told or "nothing to change")
+
+
+async def hidden_among(
+    zk: Client, acls: Mapping[str, Sequence[Acl] | None], flags: Mapping[str, Any]
+) -> Collection[str]:
+    """Return the paths whose data must not be printed."""
+    if flags["hide_values"]:
+        return acls
+    return () if flags["show_values"] else await closed_among(zk, acls)
 
 
 def error_text(error: Exception) -> str:

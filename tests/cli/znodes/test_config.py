@@ -1,22 +1,22 @@
 """`coord config` writes only what the user has seen and approved."""
 
 import io
-from contextlib import suppress
-from functools import partial
+from contextlib import AsyncExitStack, nullcontext, suppress
 
 import pytest
 import trio
 
-from coord.cli.connecting import client_config, no_answer
+from coord.cli.connecting import no_answer
 from coord.cli.shell.nodes import parse_acl
-from coord.cli.znodes import config as module
-from coord.cli.znodes.config import _show, config
-from coord.cli.znodes.reviewing import confirm
+from coord.cli.znodes import apply_job as module
+from coord.cli.znodes.config import config
+from coord.cli.znodes.readers import require_taken
+from coord.cli.znodes.reviewing import confirm, show_changes
 from coord.client import ConnectionLoss, NoAuth, NoNode, testing
-from coord.publishing.applying import plan_apply
+from coord.client._configuration.readers import reporting
+from coord.client.releases import release_of
 from coord.publishing.edits import ChangedMeanwhile, PublishError
-from coord.publishing.folder import read_folder
-from coord.publishing.subtree import read_subtree
+from coord.publishing.subtree import Copies
 from tests.cli.in_memory import KitCommands
 from tests.publishing.folders import data_below, write
 
@@ -78,7 +78,7 @@ def test_the_plan_of_diff_approves_apply(kit):
 
 def test_a_znode_that_changes_while_the_user_decides_stops_all_writes(kit):
     kit.preparations = [prepare, change_meanwhile]
-    status, lines = kit.run(config, "apply app /app --yes")
+    status, lines = kit.run(config, "apply app /app", "y\n")
     assert (status, kit.found) == (1, BEFORE | {"port": b"9"})
     assert lines[-1].endswith("; nothing was written")
 
@@ -146,7 +146,7 @@ def one_by_one(monkeypatch):
 @pytest.mark.usefixtures("one_by_one")
 def test_several_transactions_begin_only_if_no_znode_has_changed(kit):
     kit.preparations = [prepare, change_meanwhile]
-    status, lines = kit.run(config, "apply app /app --yes")
+    status, lines = kit.run(config, "apply app /app", "y\n")
     assert "this takes 2 transactions: clients may see the states between them" in lines
     assert any(line.startswith("the release is not atomic") for line in lines)
     assert (status, kit.found) == (1, BEFORE | {"port": b"9"})
@@ -162,17 +162,17 @@ def test_several_transactions_begin_only_if_no_znode_has_changed(kit):
     ],
 )
 def test_a_failure_halfway_says_what_was_written(kit, monkeypatch, error, note):
-    async def commit(_zk, edits):
+    async def commit(_zk, edits, *_note):
         if edits[0].path == "/app/port":
             raise error
 
-    monkeypatch.setattr(module, "commit", commit)
+    monkeypatch.setattr(module, "commit_with", commit)
     assert kit.run(config, "apply app /app --yes")[1][-1].endswith(note)
 
 
 @pytest.mark.parametrize(("option", "status", "port"), [("", 1, b"2"), ("--force", 0, b"1")])
 def test_only_force_overwrites_uncommitted_files(kit, tmp_path, monkeypatch, option, status, port):
-    monkeypatch.setattr(module, "uncommitted", lambda _folder, files: files)
+    monkeypatch.setattr("coord.cli.znodes.config.uncommitted", lambda _folder, files: files)
     assert kit.run(config, f"fetch app /app --yes {option}")[0] == status
     assert (tmp_path / "app/port").read_bytes() == port
 
@@ -184,11 +184,11 @@ def test_an_odd_path_is_refused_before_a_session_opens(kit, command, path):
 
 
 def test_a_transaction_leaves_room_for_the_chroot_in_each_path(kit, tmp_path, monkeypatch):
-    async def commit(_zk, edits):
+    async def commit(_zk, edits, *_note):
         sizes.append(sum(edit.path != "/app" for edit in edits))
 
     sizes = []
-    monkeypatch.setattr(module, "commit", commit)
+    monkeypatch.setattr(module, "commit_with", commit)
     monkeypatch.setattr(module, "require_applied", lambda *_: None)
     for name in ("new", "port"):
         (tmp_path / "app" / name).write_bytes(bytes(520_000))
@@ -233,22 +233,22 @@ def test_only_without_a_chroot_is_zookeeper_left_alone(kit, chroot, has_chroot):
 async def at_once(tmp_path, commits, root_acl="world:anyone:cdrwa"):
     """Two pipelines compare, then write at the same moment: the commits that succeed, and /app."""
 
-    async def plan(number, zk):
-        local = read_folder(tmp_path / str(number), "/app")
-        return plan_apply(local, await read_subtree(zk, "/app"), deletes=False)
+    def job(number):
+        flags = {"delete": False, "message": "", "hide_values": True}
+        return module.ApplyJob.of([tmp_path / str(number)], "/app", "a:1", OPEN, flags)
 
     async def apply(number):
-        with suppress(ChangedMeanwhile):
-            await module._write(zk, plans[number], OPEN, settings, partial(plan, number))
+        with suppress(ChangedMeanwhile), Copies(zk) as copies:
+            await job(number).write(zk, copies, plans[number])
             applied.append({"": b""} | {f"/{k}": v for k, v in commits[number].items()})
 
-    applied, settings = [], client_config("a:1")
+    applied = []
     for number, files in enumerate(commits):
         write(tmp_path / str(number), files)
     async with testing.ensemble(1) as servers, servers.connect() as zk:
         await zk.put_many({"/app/a": b"0", "/app/b": b"0"})
         await zk.set_acls("/app", parse_acl(root_acl))
-        plans = [await plan(number, zk) for number in (0, 1)]
+        plans = [(await job(number).review(zk)).plan for number in (0, 1)]
         async with trio.open_nursery() as nursery:
             for number in (0, 1):
                 nursery.start_soon(apply, number)
@@ -304,7 +304,7 @@ def test_a_kept_znode_may_change_while_the_user_decides(kit):
         await zk.set("/app/kept", b"9")
 
     kit.preparations = [prepare, count]
-    assert kit.run(config, "apply app /app --yes")[0] == 0
+    assert kit.run(config, "apply app /app", "y\n")[0] == 0
 
 
 @pytest.mark.parametrize("left", [".git/HEAD", "db/.gitkeep"])
@@ -357,7 +357,7 @@ def test_new_znodes_get_the_default_acl_and_their_values_are_hidden(kit, monkeyp
 @pytest.mark.parametrize(
     ("options", "status", "last_line"),
     [
-        ("--wait", 0, "no program reports as a reader"),
+        ("--wait", 0, "no program reports as a reader, so nothing was checked"),
         ("--wait --readers 1", 3, "only 0 of at least 1 readers report"),
         ("--timeout 5s", 2, "--timeout needs --wait"),
     ],
@@ -376,5 +376,158 @@ def test_only_yes_confirms(monkeypatch, answer):
 
 
 def test_an_empty_file_is_changed_and_neither_created_nor_deleted(capsys):
-    _show([("/a", b"", b"x", False), ("/b", b"x", b"", False), ("/c", None, b"", False)], [], {})
+    show_changes(
+        [("/a", b"", b"x", False), ("/b", b"x", b"", False), ("/c", None, b"", False)], [], {}
+    )
     assert capsys.readouterr().out.endswith("1 to create, 2 to change\n")
+
+
+def test_a_later_folders_file_replaces_an_earlier_ones(kit, tmp_path):
+    write(tmp_path / "base", {"@data": b"root", "port": b"huge" * 2_000_000, "db/host": b"h"})
+    write(tmp_path / "app", {"db/user": b"u"})
+    kit.inspect = lambda zk: data_below(zk, "/app")
+    plan = kit.run(config, "diff base app /app")[1][-1]
+    assert kit.run(config, f"apply base app /app --{plan}")[0] == 0
+    layered = {"": b"root", "/db": b"", "/db/host": b"h", "/db/user": b"u"}
+    assert kit.found == layered | {f"/{name}": data for name, data in AFTER.items()}
+
+
+def test_a_layer_replaces_no_directory_by_a_file(kit, tmp_path):
+    write(tmp_path / "base", {"port/http": b"80"})
+    for layers in ("base app", "app base"):
+        status, lines = kit.run(config, f"apply {layers} /app --yes")
+        assert (status, "the other a directory" in lines[-1]) == (2, True)
+
+
+def test_a_huge_file_is_not_read(kit, tmp_path):
+    with (tmp_path / "app/port").open("wb") as sparse:
+        sparse.truncate(1 << 36)
+    status, lines = kit.run(config, "apply app /app --yes")
+    assert (status, "app/port has 68,719,476,736 bytes" in lines[-1]) == (2, True)
+    assert kit.run(config, "fetch app /app --yes --force")[0] == 0
+    assert (tmp_path / "app/port").read_bytes() == b"1"
+
+
+def test_dotfiles_are_named_except_those_of_git(kit, tmp_path):
+    write(tmp_path / "app", {".env": b"1", "db/.pgpass": b"2", ".gitignore": b""})
+    assert (
+        "begins with a dot: app/.env, app/db/.pgpass. " in kit.run(config, "diff app /app")[1][-1]
+    )
+
+
+@pytest.mark.parametrize(
+    ("option", "modes"), [("", {"secret": 0o600}), ("--mode 640", {"secret": 0o640, "kept": 0o640})]
+)
+def test_only_the_owner_may_read_the_new_file_of_a_closed_znode(kit, tmp_path, option, modes):
+    async def close(zk):
+        await prepare(zk)
+        await zk.create("/app/secret", b"s", closed := parse_acl("auth::cdrwa"))
+        await zk.set_acls("/app/port", closed)
+
+    kit.preparations, kit.auth = [close], [("digest", "ann:word")]
+    usual = (tmp_path / "app/new").stat().st_mode & 0o777
+    assert kit.run(config, f"fetch app /app --yes --force {option}")[0] == 0
+    found = {each.name: each.stat().st_mode & 0o777 for each in (tmp_path / "app").iterdir()}
+    assert found == dict.fromkeys(("kept", "new", "port"), usual) | modes
+
+
+async def applied(zk, folder, path="/app", **changed):
+    """Run the steps of `apply --yes --wait`; return the readers' standings, and the doubt."""
+    flags = dict.fromkeys(("delete", "hide_values", "show_values", "no_check", "readers"))
+    flags |= {"wait": True, "timeout": 60, "message": ""} | changed
+    job = module.ApplyJob.of([folder], path, "a:1", None, flags)
+    with Copies(zk) as copies:
+        rows, doubt = await job.publish(zk, copies, (await job.review(zk, copies)).plan)
+    return {row.report.name: row.standing for row in rows}, doubt
+
+
+def test_one_changed_file_among_a_thousand_costs_at_most_1200_requests(kit, tmp_path):
+    files = {f"flag-{number}": b"off" for number in range(1000)}
+    write(tmp_path / "flags", files | {"flag-7": b"on"})
+
+    async def publish(zk):
+        await zk.put_many({f"/app/{name}": data for name, data in files.items()})
+        reader = await stack.enter_async_context(kit.servers.connect())
+        await (await stack.enter_async_context(reader.config("/app", dict, name="web"))).ready()
+        await trio.sleep(1)
+        kit.servers.requests.clear()
+
+    async def count(_zk):
+        requests = kit.servers.requests.total()  # with the reader's
+        await stack.aclose()
+        return requests
+
+    stack, kit.preparations, kit.inspect = AsyncExitStack(), [publish], count
+    assert kit.run(config, "apply flags /app --yes --wait")[1][-1] == "1 reader: 1 up to date"
+    assert 1000 < kit.found <= 1200
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_reader_of_the_roots_data_has_not_taken_the_folder(servers, tmp_path):
+    write(tmp_path, {"rate": b"9"})
+    async with servers.connect() as zk, reporting(zk, "/app", "old") as reporter:
+        await zk.put("/app", b'{"rate": 2}')
+        reporter.uses(release_of({"/": await zk.get("/app")}, is_subtree=False))
+        for _ in range(2):
+            assert await applied(zk, tmp_path) == ({"old": "refuses"}, "")
+        async with zk.config("/app/rate", int, name="rate"):
+            await trio.sleep(1)
+            assert await applied(zk, tmp_path) == ({"old": "uses", "rate": "uses"}, "")
+
+
+GUIDES_ACL = parse_acl("auth::cdrwa,world:anyone:r")
+
+
+def login(servers, name, acl=GUIDES_ACL):
+    return servers.connect(auth=[("digest", f"{name}:secret")], default_acl=acl)
+
+
+@pytest.mark.parametrize("rate", [b"2", b"1"])
+@pytest.mark.usefixtures("autojump_clock")
+async def test_the_wait_lets_readers_report_below_a_protected_parent(servers, tmp_path, rate):
+    write(tmp_path, {"rate": rate})
+    async with login(servers, "ci") as ci, login(servers, "web") as web:
+        await ci.put("/prod/app/rate", b"1")
+        async with web.config("/prod/app", dict, name="web"):
+            await trio.sleep(1)
+            assert await applied(ci, tmp_path, "/prod/app") == ({"web": "uses"}, "")
+
+
+@pytest.mark.parametrize(("owner", "is_in_doubt"), [("ci", False), ("web", True)])
+@pytest.mark.usefixtures("autojump_clock")
+async def test_the_wait_doubts_a_folder_of_reports_that_it_cannot_open(
+    servers, tmp_path, owner, is_in_doubt
+):
+    write(tmp_path, {"rate": b"2"})
+    async with login(servers, "ci") as ci, login(servers, owner) as first:
+        await ci.put("/app/rate", b"1")
+        await first.create("/app.coord-readers")
+        doubt = (await applied(ci, tmp_path))[1]
+    assert bool(doubt) == is_in_doubt
+    require_taken([], 0, doubt)
+    with pytest.raises(SystemExit, match="3") if is_in_doubt else nullcontext():
+        require_taken([], None, doubt)
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_the_wait_doubts_a_report_that_it_may_not_read(servers, tmp_path):
+    write(tmp_path, {"rate": b"2"})
+    async with servers.connect() as ci, login(servers, "web", parse_acl("auth::cdrwa")) as web:
+        await ci.put_many({"/app/rate": b"1", "/app.coord-readers": b""})
+        await web.create("/app.coord-readers/web@1", b"{}", ephemeral=True)
+        assert "may not read the reports" in (await applied(ci, tmp_path))[1]
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_a_message_leaves_no_znode_and_needs_the_right_to_create_one(servers, tmp_path):
+    async with servers.connect() as zk:
+        await zk.put("/app/rate", b"1")
+        write(tmp_path, {"rate": b"2"})
+        await applied(zk, tmp_path, message="why")
+        assert await zk.get_children("/app") == ["rate"]
+        await zk.set_acls("/app", parse_acl("world:anyone:rw"))
+        write(tmp_path, {"rate": b"3"})
+        with pytest.raises(NoAuth) as refused:
+            await applied(zk, tmp_path, message="why")
+        assert "--message needs" in refused.value.__notes__[-1]
+        assert (await zk.get("/app/rate")).data == b"2"

@@ -1,0 +1,247 @@
+"""Finds the releases in the history of a subtree, and their names. It does no I/O.
+
+A release is one transaction, or several of one session:
+
+1. `apply` and `revert` number their transactions in notes (see `coord.publishing.notes`).
+2. Older commands leave no notes. Their transactions follow each other, write different znodes, and
+   are too large to be one.
+3. A recursive delete that was not one transaction is a burst of deletes. A short burst is one
+   release only as far as it ends with the parent of what it has deleted.
+"""
+
+from collections.abc import Iterator, Mapping
+from itertools import groupby
+from typing import Final
+
+from coord.client.releases import digest_of, is_any_mark, is_report
+from coord.client.znodes import is_mark, parent_of
+from coord.frozen import frozen
+from coord.history.changes import Action, Gap, ZnodeChange, ZnodeVersion
+from coord.history.reading import ZnodeHistory
+from coord.publishing.edits import PART_BYTES, TRANSACTION_EDITS_MAX
+from coord.publishing.notes import Note
+from coord.state.record import NodeKind
+from coord.wire.frames import FRAME_BYTES_MAX
+
+PAUSE_MS_MAX: Final = 30_000
+"""The longest pause within a release of rule 2 or 3. It outlasts an election."""
+BURST: Final = 10
+"""So many deletes are one release, even if the command was killed before it reached the parent."""
+BURST_PAUSE_MS: Final = 1000
+_FULL: Final = 0.9
+"""A history does not show all that took room in a transaction, such as the chroot."""
+
+
+def data_of(version: ZnodeVersion | None) -> bytes | None:
+    """Return the data of a persistent znode; None for any other."""
+    return version.data if version and version.kind == NodeKind.PERSISTENT else None
+
+
+def is_forgotten(version: ZnodeVersion | None) -> bool:
+    """Whether the history no longer has the data of a version."""
+    return getattr(version, "is_forgotten", False)
+
+
+def differ(old: ZnodeVersion | None, new: ZnodeVersion | None) -> bool:
+    """Whether two versions differ for a release, or may differ."""
+    if old and new and data_of(new) is not None and (is_forgotten(old) or is_forgotten(new)):
+        return old.mzxid != new.mzxid
+    return data_of(old) != data_of(new)
+
+
+def note_in(change: ZnodeChange) -> Note | None:
+    """Return the note that a change creates or deletes."""
+    side = change.after or change.before
+    return Note.read(side.data) if side and is_mark(change.path) else None
+
+
+def changes_of(past: ZnodeHistory) -> list[ZnodeChange]:
+    """Return the changes, without those of marks and reports."""
+    changes = (each for each in past.events if isinstance(each, ZnodeChange))
+    return [
+        each
+        for each in changes
+        if not is_any_mark(each.path, data_of(each.after or each.before) or b"")
+        and not is_report(each.path)
+    ]
+
+
+@frozen
+class Write:
+    """One transaction that has changed persistent znodes."""
+
+    changes: list[ZnodeChange]
+    note: Note
+
+    @property
+    def zxid(self) -> int:
+        """Its number."""
+        return self.changes[0].zxid
+
+    @property
+    def time_ms(self) -> int:
+        """When it was applied."""
+        return self.changes[0].time_ms
+
+    @property
+    def session(self) -> int | None:
+        """Its author; None if that is not known."""
+        author = self.changes[0].author
+        return author.session if author else None
+
+    @property
+    def only_deletes(self) -> bool:
+        """Whether it may be a step of a recursive delete."""
+        return all(each.action == Action.DELETED for each in self.changes)
+
+    def overflows(self, earlier: "Write") -> bool:
+        """Whether it continues an earlier transaction by rule 2."""
+        both = [*earlier.changes, *self.changes]
+        sizes = (len(e.after.data) + len(e.after.encoded_acl) for e in both if e.after)
+        size = sum(sizes) + sum(PART_BYTES + len(each.path.encode()) for each in both)
+        is_full = len(both) > _FULL * TRANSACTION_EDITS_MAX or size > _FULL * FRAME_BYTES_MAX
+        is_soon = self.time_ms - earlier.time_ms <= PAUSE_MS_MAX
+        return is_full and is_soon and len({each.path for each in both}) == len(both)
+
+
+def writes_in(past: ZnodeHistory) -> list[Write]:
+    """Return the transactions that have changed a release, oldest first."""
+    told = (each for each in past.events if isinstance(each, ZnodeChange))
+    notes = {each.zxid: note for each in told if (note := note_in(each))}
+    changes = sorted((e for e in changes_of(past) if differ(e.before, e.after)), key=_zxid)
+    return [Write([*some], notes.get(zxid, Note())) for zxid, some in groupby(changes, _zxid)]
+
+
+def _zxid(change: ZnodeChange) -> int:
+    return change.zxid
+
+
+def releases_in(past: ZnodeHistory) -> list[list[Write]]:
+    """Return the transactions of each release. The release that ended last is the last."""
+    by_session: dict[int | None, list[Write]] = {}
+    for each in writes_in(past):
+        by_session.setdefault(each.session, []).append(each)
+    found = [[each] for each in by_session.pop(None, ())]
+    for writes in by_session.values():
+        while writes:
+            count = max(_parts_at_end(writes), _deletes_at_end(writes))
+            found.append(writes[-count:])
+            del writes[-count:]
+    return sorted(found, key=lambda release: release[-1].zxid)
+
+
+def _parts_at_end(writes: list[Write]) -> int:
+    """Count the transactions of a session's last release, by rules 1 and 2."""
+    count = 1
+    while count < len(writes):
+        later, earlier = writes[-count], writes[-count - 1]
+        if later.note.part == 1 and not later.overflows(earlier):
+            break
+        count += 1
+    return count
+
+
+def _deletes_at_end(writes: list[Write]) -> int:
+    """Count the transactions of a session's last release, by rule 3."""
+    last = writes[-1]
+    if not last.only_deletes:
+        return 1
+    deleted = {each.path for each in last.changes}
+    below = burst = 1
+    for count in range(2, len(writes) + 1):
+        each = writes[-count]
+        pause_ms = writes[1 - count].time_ms - each.time_ms
+        if not each.only_deletes or pause_ms > PAUSE_MS_MAX:
+            break
+        deleted.update(change.path for change in each.changes)
+        if below == count - 1 and all(parent_of(e.path) in deleted for e in each.changes):
+            below = count
+        if burst == count - 1 and (pause_ms <= BURST_PAUSE_MS or count > BURST):
+            burst = count
+        if max(below, burst) < count:
+            break
+    return max(below, burst if burst >= BURST else 1)
+
+
+def earliest_possible(releases: list[list[Write]]) -> Write:
+    """Return the first write that may belong to the last release, if that wrote a larger tree."""
+    first = releases[-1][0]
+    written = {change.path for write in releases[-1] for change in write.changes}
+    for release in reversed(releases[:-1]):
+        paths = {change.path for write in release for change in write.changes}
+        if first.time_ms - release[-1].time_ms > PAUSE_MS_MAX or first.session is None:
+            break
+        if release[-1].session == first.session:
+            if paths & written:
+                break
+            first, written = release[0], written | paths
+    return first
+
+
+def lacks_beginning(past: ZnodeHistory, release: list[Write]) -> bool:
+    """Whether the first transactions of a release are missing from the history, or may be."""
+    first = release[0]
+    if first.note.part > 1:
+        return True
+    if len(release) == 1 or not first.only_deletes:
+        return False
+    known = [each.zxid for each in changes_of(past) if each.author and each.zxid < first.zxid]
+    return any(
+        max(known, default=0) <= gap.zxids[1] < first.zxid
+        and first.time_ms - (gap.until_ms or 0) <= BURST_PAUSE_MS
+        for gap in past.events
+        if isinstance(gap, Gap) and gap.zxids
+    )
+
+
+@frozen
+class Files:
+    """The files of a subtree by relative path, as they were after a zxid."""
+
+    data: Mapping[str, bytes]
+    zxid: int
+
+
+def states_of(past: ZnodeHistory, files: Files) -> Iterator[tuple[int, Mapping[str, bytes]]]:
+    """Yield a zxid and the files after it, newest first, as far back as nothing is missing.
+
+    `past` must reach up to `files`. Each mapping is valid until the next.
+    """
+    top = len(past.path.rstrip("/"))
+    state = dict(files.data)
+    gaps = [each.zxids[1] for each in past.events if isinstance(each, Gap) and each.zxids]
+    oldest, forgotten = max([past.closed_zxid, *gaps]), set[str]()
+
+    def put(change: ZnodeChange, version: ZnodeVersion | None) -> None:
+        path = change.path[top:] or "/"
+        (forgotten.add if is_forgotten(version) else forgotten.discard)(path)
+        if version is None:
+            state.pop(path, None)
+        else:
+            state[path] = version.data
+
+    sides = ((each, each.after or each.before) for each in changes_of(past))
+    changes = sorted((e for e, it in sides if it and it.kind != NodeKind.EPHEMERAL), key=_zxid)
+    for each in changes:
+        if each.zxid > files.zxid:
+            put(each, each.after)
+    zxid = max([files.zxid, oldest])
+    for zxid, some in groupby(reversed(changes), _zxid):
+        if not forgotten and "/" in state:
+            yield max(zxid, oldest), state
+        if zxid <= oldest:
+            return
+        for each in some:
+            put(each, each.before)
+    if not forgotten and "/" in state:
+        yield zxid - bool(changes), state
+
+
+def names_in(past: ZnodeHistory, files: Files, bytes_max: int) -> dict[int, str]:
+    """Return the names of the releases by their last zxid: the newest, until so much is hashed."""
+    ends, names = {release[-1].zxid for release in releases_in(past)}, {}
+    for zxid, state in states_of(past, files):
+        if zxid in ends and bytes_max > 0:
+            names[zxid] = digest_of(state)
+            bytes_max -= sum(500 + len(data) for data in state.values())
+    return names

@@ -1,0 +1,51 @@
+"""What ACLs and grants say about who may read a configuration."""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from coord.client import Acl, Client, NoAuth, NoNode, Permission
+from coord.client._requests.abilities import ASK_ABILITIES
+from coord.client._requests.parallel import results_of
+from coord.state.genesis import CLOSED, OPEN
+from coord.wire.numbers import ACCESS, OpCode
+
+
+def is_public(acl: Iterable[Acl], permission: Permission = Permission.READ) -> bool:
+    """Whether an ACL gives everybody a permission."""
+    return any(each.id.scheme == "world" and each.perms & permission for each in acl)
+
+
+def is_masked(entry: Acl) -> bool:
+    """Whether the servers have hidden the entry's password hash, so that it cannot be copied."""
+    return entry.id.scheme == "digest" and (entry.id.id or "").endswith(":x")
+
+
+async def closed_among(zk: Client, acls: Mapping[str, Sequence[Acl] | None]) -> set[str]:
+    """Return the paths that not everybody may read. An ACL that is None is read from the znode."""
+
+    async def is_closed(path: str) -> bool:
+        try:
+            return not is_public(acls[path] or (await zk.get_acls(path))[0])
+        except (NoAuth, NoNode):
+            return True
+
+    return {path for path, closed in (await results_of(is_closed, acls)).items() if closed}
+
+
+async def access_mode(zk: Client) -> str:
+    """Return the ensemble's setting `access`. ZooKeeper and older replicas are open."""
+    try:
+        reply = await zk._calls.read(OpCode.GET_DATA, ASK_ABILITIES)  # noqa: SLF001 - no chroot
+    except (NoNode, NoAuth):
+        return OPEN
+    words = (reply.data or b"").decode(errors="replace").split()
+    return next((each.removeprefix(ACCESS) for each in words if each.startswith(ACCESS)), OPEN)
+
+
+async def secrets_among(zk: Client, paths: Iterable[str]) -> set[str]:
+    """Return the paths that an ACL closes; all paths if only a grant lets a client read.
+
+    Only a super user can ask whether `anyone` has such a grant.
+    """
+    if await access_mode(zk) == CLOSED:
+        return set(paths)
+    return await closed_among(zk, dict.fromkeys(paths))

@@ -1,0 +1,113 @@
+"""Releases have names and messages, and a revert undoes each whole."""
+
+import json
+
+import pytest
+
+from coord import client
+from tests.publishing.folders import write
+from tests.support.commands import coord_here
+from tests.support.servers import CoordEnsemble
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory):
+    with CoordEnsemble(tmp_path_factory.mktemp("releases"), 1, history=True) as running:
+        yield running
+
+
+@pytest.fixture
+def zk(servers, tmp_path):
+    """A client in the test's own chroot."""
+    with client.blocking.connect(servers.hosts) as top:
+        top.create(f"/{tmp_path.name}")
+    with client.blocking.connect(f"{servers.hosts}/{tmp_path.name}") as connected:
+        yield connected
+
+
+@pytest.fixture
+def coord(servers, zk, tmp_path):
+    def run(*words, status=0):
+        done = coord_here(*map(str, words), "--hosts", f"{servers.hosts}/{tmp_path.name}")
+        assert done.returncode == status, done.stderr
+        return done
+
+    return run
+
+
+@pytest.fixture
+def apply(coord, zk, tmp_path_factory):
+    """Publish files at /app, and return the name under which a reader knows them."""
+
+    def run(files, *words):
+        write(folder := tmp_path_factory.mktemp("files"), files)
+        coord("config", "apply", folder, "/app", "--yes", "--delete", *words)
+        return name_at(zk)
+
+    return run
+
+
+def name_at(zk):
+    zk.sync()
+    with zk.config("/app", dict) as config:
+        config.ready()
+        return str(config.release)
+
+
+def test_releases_are_listed_with_name_and_message_and_a_name_brings_one_back(coord, apply, zk):
+    first = apply({"a": b"1", "db/b": b"1"}, "--message", "begin\x1b")
+    second = apply({"a": b"2", "c": b"1"})
+    third = apply({"a": b"3", "c": b"1"}, "-m", "Grüße")
+    said = coord("history", "/app", "-r").stdout
+    assert [line for line in said.splitlines() if line.startswith("release")] == [
+        rf"release {first}: begin\x1b",
+        f"release {second}",
+        f"release {third}: Grüße",
+    ]
+    assert "op-once" not in said
+    last = json.loads(coord("history", "/app", "-r", "--json").stdout.splitlines()[-1])
+    assert (last["path"], last["release"], last["message"]) == ("/app/a", third, "Grüße")
+    bounded = coord("history", "/app", "-r", "--until", hex(last["zxid"] - 1)).stdout
+    assert bounded.splitlines()[-1] == f"release {second}"
+    for name in (first, third, third):
+        coord("history", "revert", "/app", "--to", name, "--yes")
+        assert name_at(zk) == name
+    unknown = coord("history", "revert", "/app", "--to", "123456789012", "--yes", status=1)
+    assert "has no release 123456789012" in unknown.stderr
+
+
+def test_the_name_of_one_value_brings_back_no_child(coord, zk):
+    zk.put_many({"/app": b'{"rate": 1}', "/app/child": b"1"})
+    name = name_at(zk)
+    zk.put_many({"/app": b'{"rate": 2}', "/app/child": b"2"})
+    coord("history", "revert", "/app", "--to", name, "--yes")
+    assert (name_at(zk), zk.get("/app/child").data) == (name, b"2")
+
+
+@pytest.mark.parametrize("path", ["/app", "/app/big"])
+def test_a_release_of_several_transactions_is_undone_whole_and_so_is_its_undo(
+    coord, apply, zk, path
+):
+    names = [apply({f"big/{n}": letter * 400_000 for n in "abc"}) for letter in (b"x", b"y")]
+    for name in names:
+        coord("history", "revert", path, "-r", "--yes")
+        assert name_at(zk) == name
+
+
+@pytest.mark.parametrize("is_whole", [True, False])
+def test_a_recursive_delete_is_undone_whole(coord, apply, zk, monkeypatch, is_whole):
+    name = apply({"a": b"1"} | {f"d/{n}": b"1" for n in range(20)})
+    if not is_whole:
+        monkeypatch.setattr("coord.client._requests.subtree_delete.FRAME_BYTES_MAX", 100)
+    warned = coord("rm", "-r", "/app").stderr
+    assert ("readers may see parts" in warned) != is_whole
+    coord("history", "revert", "/app", "-r", "--yes")
+    assert name_at(zk) == name
+
+
+def test_a_subtree_with_a_lock_in_use_is_deleted_at_once_too(coord, apply, zk):
+    apply({"a": b"1", "d/b": b"1"})
+    zk.create(f"/app/lock/{'a' * 32}__lock__", ephemeral=True, sequence=True, makepath=True)
+    assert "is in use as a lock" in coord("rm", "-r", "/app").stderr
+    told = map(json.loads, coord("history", "/app", "-r", "--json").stdout.splitlines())
+    assert len({each["zxid"] for each in told if each["action"] == "deleted"}) == 1

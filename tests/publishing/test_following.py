@@ -1,0 +1,49 @@
+"""`fetch --follow` keeps the last release of a deleted subtree, and warns of open secrets."""
+
+import pytest
+import trio
+
+from coord.client import Acl, Id, Permission
+from coord.publishing.following import FolderFollower
+from coord.publishing.release_folder import SwitchedFolder
+from tests.publishing.folders import files_in
+
+
+async def follow(zk, nursery, folder):
+    """Return a channel with what the follower tells, and what it warns of."""
+    send, lines = trio.open_memory_channel(100)
+    say = {"tell": send.send_nowait, "warn": send.send_nowait}
+    nursery.start_soon(FolderFollower(folder=folder, path="/app", name="f", **say).run, zk)
+    assert "has release" in await lines.receive()
+    return lines
+
+
+@pytest.mark.parametrize(("mode", "warnings"), [(None, 1), (0o600, 0)])
+async def test_a_closed_znode_in_an_open_file_is_warned_of_once(servers, tmp_path, mode, warnings):
+    folder = SwitchedFolder(tmp_path / "conf", mode)
+    async with servers.connect(auth=[("digest", "ann:word")]) as zk, trio.open_nursery() as nursery:
+        await zk.put_many({"/app/open": b"1", "/app/secret": b"2"})
+        await zk.set_acls("/app/secret", [Acl(Permission.ALL, Id("auth", ""))])
+        folder.link.mkdir()
+        (folder.link / "secret").touch()
+        (folder.link / "secret").chmod(0o644)
+        with folder.locked():
+            lines, told = await follow(zk, nursery, folder), []
+            for data in (b"2", b"3"):
+                await zk.set("/app/open", data)
+                while "has release" not in (line := await lines.receive()):
+                    told.append(line)
+            nursery.cancel_scope.cancel()
+    assert [f"may read {folder.link}/secret, but" in line for line in told] == [True] * warnings
+
+
+async def test_a_recursive_delete_leaves_the_last_release(servers, tmp_path):
+    folder, files = SwitchedFolder(tmp_path / "conf"), {f"d/{n}": b"1" for n in range(20)}
+    async with servers.connect() as zk, trio.open_nursery() as nursery:
+        await zk.put_many({f"/app/{name}": data for name, data in files.items()})
+        with folder.locked():
+            lines = await follow(zk, nursery, folder)
+            await zk.delete("/app", recursive=True)
+            assert "does not exist" in await lines.receive()
+            nursery.cancel_scope.cancel()
+    assert files_in(folder.link) == files
