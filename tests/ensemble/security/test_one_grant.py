@@ -131,6 +131,28 @@ def test_every_command_of_every_release(release, team, tmp_path):
     assert f"{top}/made" in said
 
 
+def test_releases_are_published_named_deleted_and_reverted(team, tmp_path):
+    def coord(*words):
+        done = coord_as(team.auth, team.hosts, *map(str, words))
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    own, files = team.top or "/", tmp_path / "files"
+    (files / "db").mkdir(parents=True)
+    (files / "db/port").write_text("5")
+    coord("config", "apply", "--yes", "--wait", "--message", "first", files, own)
+    [name] = re.findall(r"release (\w+): first", coord("history", "-r", own))
+    coord("rm", "-r", f"{team.top}/db")
+    coord("history", "revert", own, "--to", name, "--yes")
+    with blocking.connect(team.hosts, auth=[team.auth]) as zk:  # the revert asks above the grant
+        zk.set(f"{team.top}/db/port", b"6")
+        zk.create(f"{team.top}/db/host")
+    coord("history", "revert", "-r", f"{team.top}/db", "--yes")
+    coord("config", "fetch", "--yes", tmp_path / "fetched", own)
+    port = tmp_path / "fetched/db/port"
+    assert (port.read_text(), port.stat().st_mode & 0o777) == ("6", 0o600)
+
+
 def test_a_reader_reports_with_the_right_to_read_alone(closed, team, tmp_path):
     name = f"reader{next(_numbers)}"
     password = operate(closed.hosts, "user", "add", name, "--read", team.full)
