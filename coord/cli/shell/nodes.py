@@ -4,6 +4,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Iterator
 from typing import Final, TypeVar
 
+from coord.cli.locks.breaking import delete_with_locks
 from coord.cli.shell import walks
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, command
@@ -163,7 +164,8 @@ async def delete(shell: Shell, given: Arguments) -> None:
     """Delete a znode, with -r its descendants too."""
     version, zk = given.version(place=1), await shell.zk()
     if "r" in given.flags:
-        await walks.delete_recursively(zk, given.path, version, shell.output.bar)
+        if not await delete_with_locks(zk, given.path, version):
+            await walks.delete_recursively(zk, given.path, version, shell.output.bar)
     else:
         await zk.delete(given.path, version)
     shell.output.show({"deleted": given.path}, [])

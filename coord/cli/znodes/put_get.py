@@ -1,6 +1,5 @@
 """Runs `coord put`, `get`, `ls` and `rm`, each in a session of its own, with the shell's output."""
 
-import os
 import sys
 from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
@@ -14,11 +13,13 @@ from coord.cli.connecting import (
     run_connected,
     say_if_guessed,
 )
+from coord.cli.locks import breaking
 from coord.cli.output import (
     INTERRUPTED,
     REFUSED,
     UNAVAILABLE,
     WRONG,
+    allow_closed_output,
     end_after_failed_output,
     first_error,
     warn,
@@ -27,7 +28,6 @@ from coord.cli.server_errors import refusal_text
 from coord.cli.shell import walks
 from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record, print_bytes, stat_record
-from coord.cli.znodes import breaking
 from coord.client import Client, ConnectionLoss, NoNode, NotEmpty, State, ZooKeeperError
 
 CHECK_S: Final = 1.0
@@ -38,8 +38,7 @@ class Access:
     """One run of a command on one path."""
 
     def __init__(self, hosts: str, path: str, *, as_json: bool) -> None:
-        if sys.stdout is None:  # closed, as by `>&-`
-            sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115
+        allow_closed_output()
         self.hosts, self.path, self._writes = hosts, path, False
         self._advice = ""
         """Replaces the usual meaning of the servers' refusal."""

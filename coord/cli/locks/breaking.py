@@ -1,4 +1,4 @@
-"""Deletes the znodes of locks that are in use, for `coord unlock` and `coord rm`.
+"""Deletes the znodes of locks that are in use, for `coord unlock`, `coord rm` and the shell.
 
 Each deletion is one transaction. Between two deletes a waiter could begin, and the second delete
 would take its lock too.
@@ -11,14 +11,15 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from coord.cli.locks.holders import Lock, Party, Survey
 from coord.cli.output import warn
-from coord.cli.znodes.holders import Lock, Party, Survey
 from coord.client import BadVersion, Client, NoNode, NotEmpty, Transaction
 from coord.client._requests.parallel import for_each
 from coord.client._requests.subtree_delete import delete_at_once
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.layouts import BARE_KAZOO
 from coord.client.znodes import parent_of
+from coord.console.deletion_order import in_order_of_deletion
 from coord.text.difference import visible
 
 ADVICE_LISTINGS: Final = 2000
@@ -85,7 +86,7 @@ async def advice_for_rm(zk: Client, path: str) -> str:
     if not locks:
         return ""
     lock, command = locks[0], f"coord unlock {shlex.quote(locks[0].path)}"
-    where = "it" if lock.path == path else f"{lock.path} below it"
+    where = "it" if lock.path == path else lock.path
     return visible(
         f"NotEmpty: {path}: {where} is in use as {_a(lock.kind)}, so nothing was deleted. To take"
         f" it from a holder that is stuck, run `{command}`"
@@ -120,8 +121,7 @@ async def delete_with_locks(zk: Client, root: str, version: int) -> bool:
     for attempt in range(TRIES):
         survey = Survey(zk)
         locks = _within(root, await survey.below(root))
-        stat = await zk.exists(root)
-        if stat is None or version not in (-1, stat.version):
+        if version != -1 and ((stat := await zk.exists(root)) is None or stat.version != version):
             break  # the caller's own delete reports it
         if attempt == 0 and locks:
             warn(
@@ -129,7 +129,7 @@ async def delete_with_locks(zk: Client, root: str, version: int) -> bool:
                 " loses it but may still work, and waiters lose their places. To remove only a"
                 " stuck holder, use `coord unlock`"
             )
-        if attempt == 0 and await delete_whole(zk, root, version):
+        if attempt == 0 and root != "/" and await delete_whole(zk, root, version):
             return True
         if not locks:
             break
@@ -161,8 +161,7 @@ async def _delete_together(
             (last if is_last else branches).append(child)
     await for_each(partial(zk.delete, recursive=True), branches)
     deletes = zk.transaction()
-    # The highest numbers first: a waiter hears of its own end before that of its blockers.
-    for path in sorted(last, key=lambda each: (each.count("/"), each[-10:]), reverse=True):
+    for path in in_order_of_deletion(last):
         deletes.delete(path)
     deletes.delete(root, version)
     await deletes.commit()
