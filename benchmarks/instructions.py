@@ -191,12 +191,14 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("--clients", nargs="+", type=int, default=[1, 64], metavar="N")
     parser.add_argument("--writes", type=int, default=400, metavar="N", help="that count in a line")
     parser.add_argument("--users", type=int, default=0, metavar="N", help="with ten grants each")
+    parser.add_argument("--history", action="store_true", help="let the replicas keep theirs")
     parser.add_argument("--keep", type=Path, metavar="FOLDER", help="leave callgrind's files there")
     options = parser.parse_args(arguments)
     if shutil.which("valgrind") is None:
         sys.exit("valgrind is not installed")
     with tempfile.TemporaryDirectory() as folder:
-        ensemble = CoordEnsemble(Path(folder), 3, tick_ms=TICK_MS, super_digest=digest_id(SUPER))
+        settings = {"super_digest": digest_id(SUPER), "history": options.history}
+        ensemble = CoordEnsemble(Path(folder), 3, tick_ms=TICK_MS, **settings)
         try:
             profiled = Profiled(ensemble)
         except NotCompiled as reason:

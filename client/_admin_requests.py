@@ -1,9 +1,11 @@
 """The requests that only coord's commands send: members, log entries, backups, history, holders."""
 
+import json
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import takewhile
-from typing import Final
+from typing import Any, Final
 
 import attrs
 import trio
@@ -29,6 +31,8 @@ from coord.wire.requests import (
     BackupRequest,
     EntriesReply,
     EntriesRequest,
+    ForgetReply,
+    ForgetRequest,
     HistoryRequest,
     ReconfigRequest,
     SyncRequest,
@@ -93,27 +97,92 @@ async def whereabouts(zk: Client, paths: Sequence[str]) -> dict[str, Whereabouts
 
 
 async def kept_history(zk: Client, request: HistoryRequest) -> bytes | None:
-    """Return the answer of the first replica that keeps a history; None if no replica does.
+    """Return the best answer of the replicas that keep a history; None if no replica does.
 
-    The request's path includes the chroot. Raises NoAuth, and Away if a replica that may keep one
-    does not answer.
+    It asks until one has no gap. The request's path includes the chroot. Raises NoAuth, and Away if
+    none answers but one that is silent may keep a history.
     """
+    answers, silent = await history_answers(zk, request)
+    if silent and not answers:
+        raise Away(
+            f"cannot read the history, because these replicas do not answer: {', '.join(silent)}."
+            " Start them, or try again later"
+        )
+    return json.dumps(_joined(answers)).encode() if answers else None
+
+
+async def history_answers(
+    zk: Client, request: HistoryRequest, *, asks_all: bool = False
+) -> tuple[list[Any], list[str]]:
+    """Return the replicas' answers as JSON's types, and the addresses of the silent ones."""
     loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
-    silent = []
+    answers, silent = [], []
     for address in loop.servers:
         try:
             async with visit(loop, address) as server:
                 with suppress(Unimplemented):
                     if await server.can("history"):
-                        return await _history_pieces(server, request)
+                        answers.append(json.loads(await _history_pieces(server, request)))
         except (*VISIT_FAILURES, BadArguments):  # the latter: this process stood still
             silent.append("{}:{}".format(*address))
-    if silent:
-        raise Away(
-            f"cannot read the history, because these replicas do not answer: {', '.join(silent)}."
-            " Start them, or try again later"
-        )
-    return None
+        if answers and _lack_of(answers[-1]) == (0, 0) and not asks_all:
+            break
+    return answers, silent
+
+
+def _lack_of(answer: Any) -> tuple[int, float]:
+    """Rank an answer by its failure, and by the zxid at which its last gap ends."""
+    if "events" not in answer:
+        return 1 + ("error" in answer), math.inf
+    return 0, max([0, *(_place_of(each) for each in answer["events"] if "reason" in each)])
+
+
+def _place_of(event: Any) -> float:
+    if "reason" not in event:
+        return float(event["zxid"])
+    return math.inf if event["until_ms"] is None else (event["zxids"] or [0, 0])[1] + 0.5
+
+
+def _joined(answers: list[Any]) -> Any:
+    """Return the answer that lacks least, with the changes that others have of its gaps."""
+    best, *others = sorted(answers, key=_lack_of)
+    for other in (each for each in others if "events" in each):
+        told = [each for each in best["events"] if "action" in each]
+        known = {(each["zxid"], each["path"]) for each in told}
+        more = [
+            each
+            for each in other["events"]
+            if "action" in each
+            and (each["zxid"], each["path"]) not in known
+            and each["zxid"] < _lack_of(best)[1]
+            and each["zxid"] > best["closed_zxid"]
+        ]
+        if more:
+            best["events"] = sorted(best["events"] + more, key=_place_of)
+    return best
+
+
+async def set_forget_mark(zk: Client, path: str, *, is_recursive: bool) -> ForgetReply:
+    """Set a mark of `coord history forget`. The path includes the chroot; raises NoAuth."""
+    loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
+    silent = []
+    for address in loop.servers:
+        try:
+            async with visit(loop, address) as server:
+                if not await server.can("forget"):
+                    return ForgetReply(
+                        -1, "the servers cannot forget: upgrade coord on every replica"
+                    )
+                reply: ForgetReply = await server.ask(
+                    OpCode.FORGET, ForgetRequest(path, is_recursive)
+                )
+                return reply
+        except VISIT_FAILURES:  # a second mark does no harm
+            silent.append("{}:{}".format(*address))
+    raise Away(
+        f"cannot forget, because these replicas do not answer: {', '.join(silent)}. Start"
+        " them, and run the command again"
+    )
 
 
 async def _history_pieces(server: ServerVisit, request: HistoryRequest) -> bytes:

@@ -54,6 +54,7 @@ from coord.replica.peers.links import ForeignEnsembleError, OutdatedFolderError,
 from coord.replica.replica import Replica
 from coord.state.genesis import FORMAT_LEVEL, OPEN, WRITE_AHEAD_LEVEL, NewerReleaseError, Settings
 from coord.state.store import Store
+from coord.state.unwritten_changes import UnwrittenChanges
 from coord.status.event_log import Level, Line
 from coord.status.quorums import is_spare
 from coord.storage.errors import (
@@ -237,7 +238,7 @@ class Server:
             self.config.data_dir / HISTORY,
             self.config.history_bytes_max,
             self._checkpointer,
-            self.replica.disk_reserve,
+            self.replica,
             self.complain,
         )
         nursery.start_soon(keeper.run)
@@ -477,6 +478,7 @@ def _settings_of(config: Config, disk_id: int, wall_ms: int) -> ReplicaSettings:
         super_users=frozenset(Id(*user.split(":", 1)) for user in config.super_users),
         begin_login=logins(config.sasl_users, config.sasl_keytab, config.sasl_names),
         audit=partial(_audit, config.id) if config.audit else None,
+        history=UnwrittenChanges() if config.history else None,
     )
 
 

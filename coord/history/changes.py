@@ -43,6 +43,8 @@ class ZnodeVersion:
     """A `NodeKind`."""
     encoded_acl: bytes = attrs.field(repr=False)
     """Contains the hashes of passwords: never show it."""
+    is_forgotten: bool = False
+    """Whether the history no longer has the data. `data` is empty then: never write it back."""
 
     @classmethod
     def of(cls, record: bytes) -> "ZnodeVersion":
@@ -107,7 +109,7 @@ class ZnodeChange:
 
 @frozen
 class Gap:
-    """A period whose writes are missing from the backup folder."""
+    """A period whose writes are missing from a history."""
 
     since_ms: int | None
     """None: all time before `until_ms`."""
@@ -115,4 +117,5 @@ class Gap:
     """None: all time after `since_ms`."""
     reason: str
     zxids: tuple[int, int] | None = attrs.field(default=None, eq=False)
-    """The states between these two zxids are not known; None for a gap without an end."""
+    """The states between these two zxids are not known; None for a gap without an end, and for
+    one in which no persistent znode lacks a change."""

@@ -1,7 +1,8 @@
 """Answers one query of a replica's own history, in a process of its own, and decodes the answer.
 
-The process reads the job as JSON from standard input, and writes JSON to standard output. A reader
-sees a version only if both its ACL of that time and the znode's last ACL allow it.
+The process and the replica exchange lines of JSON: the job, the paths whose live ACLs it needs,
+those ACLs, and the answer. The process holds one stretch of each share, and the answer. Only the
+followed backup of earlier releases needs more, up to `MEMORY_BYTES_MAX`.
 """
 
 import json
@@ -9,8 +10,11 @@ import os
 import signal
 import sys
 from base64 import b64decode, b64encode
-from collections.abc import Callable
+from bisect import insort
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from heapq import merge
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,18 +22,25 @@ import attrs
 
 from coord.backups.followed_backup import FollowedBackupError
 from coord.backups.replay import WantedState
+from coord.frozen import frozen
 from coord.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
-from coord.history.reading import ZnodeHistory, is_within, read_history
+from coord.history.own_reading import OwnReader
+from coord.history.reading import ZnodeHistory, is_within
+from coord.history.tidying import marks_in
+from coord.history.visibility import Live, Visibility, upwards
+from coord.state.forget_marks import ForgetMark
 from coord.state.genesis import NewerReleaseError
-from coord.state.permissions import masked_acl, may_read, permits
+from coord.state.permissions import SUPER
+from coord.state.record import NodeKind
 from coord.storage.errors import StorageError
 from coord.wire.errors import NoAuth
-from coord.wire.numbers import Permission
 from coord.wire.records import Id
 from coord.wire.requests import HistoryRequest
 
 ANSWER_BYTES_MAX: Final = 32 << 20
 """Of data and paths. A longer answer loses its oldest changes."""
+FLEETING_BYTES_MAX: Final = 16 << 20
+"""The same for znodes that are not persistent, so that they push no release out of an answer."""
 CHANGE_BYTES: Final = 400
 MEMORY_BYTES_MAX: Final = 1 << 30
 """The process shares its host, and often its container's memory, with the replica."""
@@ -50,66 +61,176 @@ def _bound(time_ms: int, zxid: int) -> WantedState:
     return WantedState(time_ms=None if time_ms < 0 else time_ms, zxid=None if zxid < 0 else zxid)
 
 
-def shown_to(who: tuple[Id, ...], folder: Path, request: HistoryRequest) -> ZnodeHistory:
-    """Return the history as far as these identities may read it; raises NoAuth for its root."""
+@frozen
+class Query:
+    """A request, with what the replica knew when it came."""
+
+    folder: Path
+    request: HistoryRequest
+    who: tuple[Id, ...]
+    zxid: int
+    record: bytes | None
+    """Of the request's path, at that zxid."""
+    marks: Sequence[ForgetMark] = ()
+    lack: str = ""
+    """Why the folder lacks the newest writes."""
+
+
+def shown_to(query: Query, look_up: Callable[[list[str]], Live]) -> ZnodeHistory:
+    """Return the history as far as the reader may see it; raises NoAuth for its root."""
+    request, top = query.request, query.request.path
     since = _bound(request.since_ms, request.since_zxid)
     until = _bound(request.until_ms, request.until_zxid)
-    past = read_history(folder, request.path, is_recursive=request.is_recursive, since=since)
-    changes = (each for each in past.events if isinstance(each, ZnodeChange))
-    last = {each.path: each.after or each.before for each in changes}
-
-    def shown(version: ZnodeVersion | None) -> ZnodeVersion | None:
-        if version is None or not may_read(acl := version.encoded_acl, who):
-            return None
-        is_admin = permits(acl, who, int(Permission.ADMIN))
-        return version if is_admin else attrs.evolve(version, encoded_acl=masked_acl(acl))
-
-    if (root := past.latest or last.get(past.path)) and not shown(root):
+    reader = OwnReader(
+        query.folder, top.encode(), request.is_recursive, since, query.zxid, query.marks
+    )
+    window = _Window(top)
+    for each in reader.events():
+        window.take(each, since, until)
+    latest = ZnodeVersion.of(query.record) if query.record else None
+    changes = window.changes()
+    if latest and not window.has_top:
+        found = ZnodeChange(top, Action.FOUND, latest.mtime_ms, latest.mzxid, None, latest)
+        if is_within(found, since, until):
+            insort(changes, found, key=lambda each: each.zxid)
+    paths = {top}.union(*(upwards(path, top) for path in {each.path for each in changes}))
+    live = {} if SUPER in query.who else look_up(sorted(paths))
+    visibility = Visibility(query.who, top, live)
+    visibility.learn(window.gaps)
+    visibility.learn(_about(paths, changes, reader.events()) if window.is_partial else changes)
+    if visibility.is_closed(top):
         raise NoAuth
-    events: list[ZnodeChange | Gap] = []
-    closed = set()
-    for each in (each for each in past.events if is_within(each, since, until)):
-        if isinstance(each, Gap):
-            events.append(each)
-        elif shown(last[each.path]) and shown(each.after or each.before):
-            events.append(attrs.evolve(each, before=shown(each.before), after=shown(each.after)))
-            if each.before and not shown(each.before):
-                closed.add(each.zxid)
-        else:
-            closed.add(each.zxid)
-    return ZnodeHistory(past.path, _newest(events), shown(past.latest), max(closed, default=-1))
+    shown, closed = [], -1
+    for each in changes:
+        before, after = (visibility.shown(each.path, side) for side in (each.before, each.after))
+        if after or (before and not each.after):
+            shown.append(attrs.evolve(each, before=before, after=after))
+        if (each.before and not before) or (each.after and not after):
+            closed = max(closed, each.zxid)
+    gaps = [each for each in window.told_gaps(query.lack) if _concerns(each, since, until)]
+    return ZnodeHistory(top, _interleaved(shown, gaps), visibility.shown(top, latest), closed)
 
 
-def _newest(events: list[ZnodeChange | Gap]) -> list[ZnodeChange | Gap]:
-    size = 0
-    for number, each in reversed(list(enumerate(events))):
-        if isinstance(each, ZnodeChange):
-            sides = (side for side in (each.before, each.after) if side)
-            size += CHANGE_BYTES + len(each.path)
-            size += sum(len(side.data) + len(side.encoded_acl) for side in sides)
-            if size > ANSWER_BYTES_MAX:
-                reason = f"the answer would be too long: {NARROW}"
-                return [Gap(None, each.time_ms, reason, (-1, each.zxid)), *events[number + 1 :]]
+class _Window:
+    """The newest changes within the bounds that fit into an answer, and all gaps."""
+
+    def __init__(self, top: str) -> None:
+        self._top = top
+        self.has_top = self.is_partial = False
+        """Whether the root has a change, and whether a change was left out that may be newer."""
+        self.gaps: list[Gap] = []
+        self._kept: tuple[deque[tuple[int, int, ZnodeChange]], ...] = deque(), deque()
+        """Number, size and change: the persistent ones, and the others."""
+        self._room = [ANSWER_BYTES_MAX, FLEETING_BYTES_MAX]
+        self._cuts: dict[int, Gap] = {}
+        self._count = 0
+
+    def take(self, event: ZnodeChange | Gap, since: WantedState, until: WantedState) -> None:
+        if isinstance(event, Gap):
+            self.gaps.append(event)
+            return
+        self.has_top |= event.path == self._top
+        if not is_within(event, since, until):
+            self.is_partial |= bool(self._count)
+            return
+        sides = [side for side in (event.before, event.after) if side]
+        size = CHANGE_BYTES + len(event.path) + sum(len(e.data) + len(e.encoded_acl) for e in sides)
+        share = int(sides[0].kind != NodeKind.PERSISTENT)
+        kept, self._count = self._kept[share], self._count + 1
+        kept.append((self._count, size, event))
+        self._room[share] -= size
+        cut = None
+        while kept and (self._room[share] < 0 or (cut and kept[0][2].zxid == cut.zxid)):
+            _number, size, cut = kept.popleft()
+            self._room[share] += size
+        if cut:
+            reason = f"the answer would be too long: {NARROW}"
+            self._cuts[share] = Gap(None, cut.time_ms, reason, None if share else (-1, cut.zxid))
+            self.is_partial |= bool(share)
+
+    def changes(self) -> list[ZnodeChange]:
+        return [each for _number, _size, each in merge(*self._kept)]
+
+    def told_gaps(self, lack: str) -> list[Gap]:
+        """Return the gaps. That of the fleeting share is told only where it may matter."""
+        is_lasting = bool(self._kept[0]) and not self._kept[1]
+        gaps = [e for e in self.gaps if e.until_ms is not None and (e.zxids or not is_lasting)]
+        ends = [each for each in self.gaps if each.until_ms is None]
+        return [
+            *gaps,
+            *self._cuts.values(),
+            *(attrs.evolve(e, reason=lack or e.reason) for e in ends),
+        ]
+
+
+def _about(
+    paths: set[str], changes: list[ZnodeChange], events: Iterable[ZnodeChange | Gap]
+) -> Iterator[ZnodeChange]:
+    """Yield the changes of those znodes at the paths that lived during one of the `changes`."""
+    czxids = sorted(side.czxid for each in changes for side in (each.before, each.after) if side)
+    for each in events:
+        if isinstance(each, ZnodeChange) and each.path in paths:
+            side = each.before or each.after
+            if side and czxids and side.czxid <= czxids[-1] and each.zxid >= czxids[0]:
+                yield each
+
+
+def _concerns(gap: Gap, since: WantedState, until: WantedState) -> bool:
+    is_earlier = gap.zxids is not None and gap.zxids[1] < (since.zxid or 0)
+    return gap.until_ms is None or (is_within(gap, since, until) and not is_earlier)
+
+
+def _interleaved(changes: list[ZnodeChange], gaps: list[Gap]) -> list[ZnodeChange | Gap]:
+    """Put each gap before the first change that follows it, or that a backup shows after it."""
+    events: list[ZnodeChange | Gap] = list(changes)
+    places = [
+        next((n for n, e in enumerate(changes) if _follows(e, gap)), len(changes)) for gap in gaps
+    ]
+    for place, _number, gap in sorted(
+        zip(places, range(len(gaps)), gaps, strict=True), reverse=True
+    ):
+        events.insert(place, gap)
     return events
 
 
-def answer(folder: str, request: dict[str, Any], who: list[list[str]], lack: str) -> Any:
-    """Return the answer as JSON's types. `lack`: why the folder lacks the newest writes."""
+def _follows(change: ZnodeChange, gap: Gap) -> bool:
+    if gap.until_ms is None:
+        return False
+    if gap.zxids is None:
+        return change.time_ms >= gap.until_ms
+    is_found = change.action in (Action.FOUND, Action.MISSING)
+    return change.zxid > gap.zxids[0 if is_found else 1]
+
+
+def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
+    """Return the answer as JSON's types."""
     try:
-        past = shown_to(tuple(Id(*each) for each in who), Path(folder), HistoryRequest(**request))
+        past = shown_to(query, look_up)
     except NoAuth:
         return {"is_refused": True}
     except MemoryError:
         return {"error": f"the history has too many changes: {NARROW}"}
     except (StorageError, NewerReleaseError, ValueError, OSError) as error:
         return {
-            "error": lack
+            "error": query.lack
             or f"the replica cannot read its history, so check that folder and its disk: {error}"
         }
-    if lack:
-        times = (e.until_ms or 0 if isinstance(e, Gap) else e.time_ms for e in past.events)
-        past.events.append(Gap(max(times, default=request["since_ms"]), None, lack))
-    return attrs.asdict(past)
+    # Earlier commands would take a forgotten version for an empty one, and write it back.
+    # So it travels under a key that they ignore, and counts as closed to them.
+    events, closed = [attrs.asdict(each) for each in past.events], past.closed_zxid
+    for each in events:
+        for side in ("before", "after"):
+            if each.get(side) and each[side].pop("is_forgotten"):
+                each[f"forgotten_{side}"], each[side] = each[side], None
+                closed = max(closed, each["zxid"])
+    latest = past.latest and attrs.asdict(past.latest, filter=attrs.filters.exclude("is_forgotten"))
+    return {
+        "path": past.path,
+        "events": events,
+        "latest": latest,
+        "closed_zxid": closed,
+        "unreadable_zxid": past.closed_zxid,
+    }
 
 
 def decoded(text: bytes, path: str, own: Callable[[str], str]) -> ZnodeHistory:
@@ -119,23 +240,42 @@ def decoded(text: bytes, path: str, own: Callable[[str], str]) -> ZnodeHistory:
         raise NoAuth(path)
     if "error" in told:
         raise FollowedBackupError(told["error"])
-    events = [Gap(**each) if "reason" in each else _change(each, own) for each in told["events"]]
-    return ZnodeHistory(path, events, _version(told["latest"]), told["closed_zxid"])
+    events = [_gap(each) if "reason" in each else _change(each, own) for each in told["events"]]
+    closed = told.get("unreadable_zxid", told["closed_zxid"])
+    return ZnodeHistory(path, events, _version(told["latest"]), closed)
+
+
+def _gap(told: dict[str, Any]) -> Gap:
+    zxids = told["zxids"] and tuple(told["zxids"])
+    return Gap(told["since_ms"], told["until_ms"], told["reason"], zxids)
 
 
 def _change(told: dict[str, Any], own: Callable[[str], str]) -> ZnodeChange:
     by = told["author"]
     author = by and Author(by["session"], tuple(by["users"]), by["address"], tuple(by["claimed"]))
-    sides = _version(told["before"]), _version(told["after"])
+    before, after = (
+        _version(told[side]) or _version(told.get(f"forgotten_{side}"), is_forgotten=True)
+        for side in ("before", "after")
+    )
     action = Action(told["action"])
-    return ZnodeChange(own(told["path"]), action, told["time_ms"], told["zxid"], *sides, author)
+    return ZnodeChange(
+        own(told["path"]), action, told["time_ms"], told["zxid"], before, after, author
+    )
 
 
-def _version(told: dict[str, Any] | None) -> ZnodeVersion | None:
+def _version(told: dict[str, Any] | None, *, is_forgotten: bool = False) -> ZnodeVersion | None:
     if told is None:
         return None
     told |= {key: b64decode(told[key]) for key in ("data", "encoded_acl")}
-    return ZnodeVersion(**told)
+    return ZnodeVersion(**told, is_forgotten=is_forgotten)
+
+
+def _ask_replica(paths: list[str]) -> Live:
+    sys.stdout.write(json.dumps(paths) + "\n")
+    sys.stdout.flush()
+    acls, found = json.loads(sys.stdin.readline())
+    acls = [bytes.fromhex(each) for each in acls]
+    return {paths[number]: (czxid, acls[acl]) for number, czxid, acl in found}
 
 
 def main() -> None:
@@ -148,7 +288,11 @@ def main() -> None:
 
         with suppress(ValueError):  # the limit is lower already
             resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
-    told = answer(**json.load(sys.stdin))
+    job = json.loads(sys.stdin.readline())
+    request, who = HistoryRequest(**job["request"]), tuple(Id(*each) for each in job["who"])
+    record, marks = bytes.fromhex(job["record"]), marks_in(job["marks"])
+    query = Query(Path(job["folder"]), request, who, job["zxid"], record, marks, job["lack"])
+    told = answer(query, _ask_replica)
     sys.stdout.write(json.dumps(told, default=lambda data: b64encode(data).decode()))
 
 

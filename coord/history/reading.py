@@ -25,6 +25,7 @@ from coord.history.changes import Action, Gap, ZnodeChange, ZnodeVersion
 from coord.history.recorder import ChangeRecorder, Znodes
 from coord.history.scope import ReplayScope
 from coord.state.paths import is_path
+from coord.state.record import NodeKind
 from coord.zookeeper.export import state_in
 
 QUICK_PASSES_MAX: Final = 3
@@ -49,6 +50,14 @@ class ZnodeHistory:
     closed_zxid: int = -1
     """The last change that is left out, wholly or partly, because the reader may not see it."""
 
+    @property
+    def forgotten_zxid(self) -> int:
+        """The last change that cannot be undone, because the value before it is forgotten."""
+        changes = (each for each in self.events if isinstance(each, ZnodeChange))
+        befores = ((each.zxid, each.before) for each in changes if each.before)
+        lost = (z for z, it in befores if it.is_forgotten and it.kind == NodeKind.PERSISTENT)
+        return max(lost, default=-1)
+
     def version(self, number: int | None = None, *, zxid: int | None = None) -> ZnodeVersion:
         """Return the version with this number, or the one that this zxid wrote."""
         changes = (e for e in self.events if isinstance(e, ZnodeChange) and e.path == self.path)
@@ -70,7 +79,13 @@ class ZnodeHistory:
                 f"{self.path} was created more than once, and had a {named} {len(fitting)} times:"
                 f" name one by its zxid ({zxids}), or narrow the time with --since and --until"
             )
-        return fitting.popitem()[1]
+        [found] = fitting.values()
+        if found.is_forgotten:
+            raise NoSuchVersion(
+                f"the data of {named} of {self.path} are forgotten: name a later version, or read a"
+                " followed backup with --from"
+            )
+        return found
 
 
 def read_history(
@@ -118,6 +133,8 @@ class FolderReader:
         self._is_recursive = is_recursive
         self.states: Znodes = {}
         """The znodes after the events so far."""
+        self.zxid = self.time_ms = 0
+        """Where the folder ends, once all events are read."""
 
     def events(self, since: WantedState) -> Iterator[ZnodeChange | Gap]:
         """Go through all events, from the newest backup before `since` on."""
@@ -147,6 +164,7 @@ class FolderReader:
                 " that was given to --follow"
             )
             raise FollowedBackupError(faults[0] if faults else lack)
+        self.zxid, self.time_ms = zxid, time_ms or 0
         if faults:
             yield Gap(time_ms, None, faults[0])
 

@@ -11,13 +11,15 @@ from coord.operations.refusals import Refusals
 from coord.operations.request_fields import Fields
 from coord.operations.slices import Budget, Slices
 from coord.state.access import AccessTable, Rights
+from coord.state.forget_marks import ForgetMarks
 from coord.state.genesis import Settings
 from coord.state.passwords import Proof
 from coord.state.permissions import SUPER, identities_of, permits
 from coord.state.recent_changes import CHANGES_BYTES_MAX, RecentChanges
-from coord.state.record import OPEN_ACL
+from coord.state.record import OPEN_ACL, czxid_of
 from coord.state.sessions import SessionTable
 from coord.state.tree import DataTree
+from coord.state.unwritten_changes import UnwrittenChanges
 from coord.state.watches import WatchTable
 from coord.wire.errors import NoAuth, Unimplemented
 from coord.wire.numbers import EventType
@@ -25,6 +27,7 @@ from coord.wire.records import Id
 from coord.wire.requests import EntriesReply, HistoryRequest
 
 _CHILDREN_CHANGED: Final = int(EventType.NODE_CHILDREN_CHANGED)
+_DELETED: Final = int(EventType.NODE_DELETED)
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -126,6 +129,7 @@ class ReplicaAccess:
     super_users: frozenset[Id] = frozenset()
     changes_bytes_max: int = CHANGES_BYTES_MAX
     replica: int = 0
+    history: UnwrittenChanges | None = None
 
     def known(self, *shown: Id) -> tuple[Id, ...]:
         """Return the proven identities, with `SUPER` if one of them is a super user."""
@@ -148,13 +152,14 @@ class ReadView:
         self.settings, self.recent = context.settings, context.recent
         self.access_table, self.refusals = context.access, context.refusals
         self.watches, self.access = watches, access
+        self.forget_marks = context.forget_marks
 
 
 class Change:
     """The arguments of `Context.report`. Compiled, a tuple would box the numbers."""
 
-    def __init__(self, event: int, path: bytes, zxid: int, acl: bytes, content: bytes) -> None:
-        self.event, self.path, self.zxid, self.acl, self.content = event, path, zxid, acl, content
+    def __init__(self, event: int, path: bytes, acl: bytes, before: bytes, after: bytes) -> None:
+        self.event, self.path, self.acl, self.before, self.after = event, path, acl, before, after
 
 
 class Context:
@@ -174,6 +179,8 @@ class Context:
         self.origin = 0
         """The replica that has proposed the current operation."""
         self.recent = recent
+        self.history: UnwrittenChanges | None = None
+        self.forget_marks = ForgetMarks(tree)
         self.tree = tree
         """Its zxid and time are those of the current operation."""
         self.sessions = sessions
@@ -189,20 +196,32 @@ class Context:
         self.session_id = 0
         """0 for internal operations."""
         self.identities = b""
+        self.opcode = 0
+        """0 for a configuration."""
 
-    def changed(self, event: int, path: bytes, zxid: int, acl: bytes, content: bytes) -> None:
-        """Report a change, or hold it back during a multi. `content` is for `RecentChanges`."""
+    def changed(self, event: int, path: bytes, acl: bytes, before: bytes, after: bytes) -> None:
+        """Report a change, or hold it back during a multi. A record is b"" if there is none."""
         held = self.held
         if held is None:
-            self.report(event, path, zxid, acl, content)
+            self.report(event, path, acl, before, after)
         else:
-            held.append(Change(event, path, zxid, acl, content))
+            held.append(Change(event, path, acl, before, after))
 
-    def report(self, event: int, path: bytes, zxid: int, acl: bytes, content: bytes) -> None:
-        """Keep a change among the recent ones, with its `content`, and tell the audience."""
+    def report(self, event: int, path: bytes, acl: bytes, before: bytes, after: bytes) -> None:
+        """Keep a change among the recent ones and in the history, and tell the audience."""
+        zxid = self.tree.zxid
         if event != _CHILDREN_CHANGED:
-            self.recent.add(event, path, zxid, content)
+            if event == _DELETED and acl != OPEN_ACL:
+                self.recent.note_last_acl(path, czxid_of(before), zxid, acl)
+            self.recent.add(event, path, zxid, after or acl)
+            self.record(path, before, after)
         self.audience.changed(event, path, zxid, acl)
+
+    def record(self, path: bytes, before: bytes, after: bytes) -> None:
+        """Keep a change in the history, if this replica has one."""
+        history = self.history
+        if history is not None:
+            history.add(self.opcode, self.session_id, self.identities, path, before, after)
 
     def require(self, needs: int, acl: bytes) -> None:
         """Raise NoAuth unless a znode's ACL grants the writer one of the permissions in `needs`."""

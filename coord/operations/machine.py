@@ -29,13 +29,14 @@ from coord.operations.ensemble import configuration_text
 from coord.operations.grant_checks import check_read, check_write
 from coord.operations.nodes import DEFERRABLE
 from coord.operations.queries import foresee, next_slice
-from coord.operations.request_fields import BODY_AT, MultiLayout, PairLayout, RequestLayout
-from coord.operations.sessions import finish_touched
+from coord.operations.request_fields import BODY_AT, Fields, MultiLayout, PairLayout, RequestLayout
+from coord.operations.sessions import Internal, finish_touched
 from coord.operations.slices import BUDGET, Budget, Slices
 from coord.operations.table import ANSWERS, APPLIES, GRANTS, LAYOUTS, NEED_NO_SESSION
 from coord.state import genesis, ttl_and_containers
 from coord.state.genesis import (
     ACCESS_LEVEL,
+    FORGET_LEVEL,
     LEADERS_TIME_LEVEL,
     LOCAL_SESSIONS_LEVEL,
     LONG_WRITES_LEVEL,
@@ -71,9 +72,11 @@ _LEVELS: Final = {
     _PLACE: PLACE_LEVEL,
     int(OpCode.INTRODUCE): ACCESS_LEVEL,
     int(OpCode.CHANGE_USER): ACCESS_LEVEL,
+    int(OpCode.FORGET): FORGET_LEVEL,
 }
 """coord's own writes, and the format level from which all members can apply each."""
 _CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
+_SWEEP: Final = int(Internal.SWEEP)
 _TARGET: Final = PairLayout(DeleteRequest)
 """Reads the path of a delete or a setACL: both begin with a path and a number."""
 # Aliases: compiled code finds a Final of its own module without a lookup.
@@ -112,6 +115,10 @@ class StateMachine:
         self._context = Context(tree, self._sessions, settings, budget, recent, access.replica)
         self._view = ReadView(self._context, self.watches, access)
         self.access, self.refusals = self._context.access, self._context.refusals
+        self.forget_marks = self._context.forget_marks
+        self._context.history = access.history
+        if access.history is not None:
+            access.history.follow(tree)
 
     def known(self, shown: tuple[Id, ...]) -> tuple[Id, ...]:
         """Return the identities of a client whose certificate shows these."""
@@ -146,13 +153,14 @@ class StateMachine:
             self._context.counted = 0
             quotas.count_all(self._context)
         text = configuration_text(configuration, tree.zxid, settings)
+        old = tree.node(genesis.CONFIG_PATH) or b""
         genesis.put_configuration(tree, text)
         tree.save()
         if audience is not None:
-            self._context.audience = audience
+            self._context.audience, self._context.opcode = audience, 0
             changed = int(EventType.NODE_DATA_CHANGED)
             record = tree.node(genesis.CONFIG_PATH) or b""
-            self._context.changed(changed, genesis.CONFIG_PATH, tree.zxid, READ_ACL, record)
+            self._context.changed(changed, genesis.CONFIG_PATH, READ_ACL, old, record)
 
     def apply(self, payload: bytes, audience: Audience, *, goes_on: bool = False) -> None:
         """Apply an entry of writes, and report each one's effects to the audience.
@@ -201,6 +209,7 @@ class StateMachine:
             if opcode != known:
                 apply, needs, layout = _APPLIES[opcode]
                 known, is_deferrable = opcode, opcode in _DEFERRABLE
+                context.opcode = opcode
             if not is_deferrable and (tree.deferred or tree.usage):
                 tree.write_deferred()
             try:
@@ -210,7 +219,7 @@ class StateMachine:
                 if self.access.is_used and opcode not in _NEED_NO_SESSION:
                     check_write(context, _GRANTS[opcode], opcode, fields)
                 if self.partly_deleted:
-                    finish_touched(context, opcode, fields)
+                    self._finish_touched(opcode, fields)
                 body, error = apply(context, needs, fields), 0
             except ZooKeeperError as failure:
                 body, error = b"", failure.code
@@ -218,6 +227,12 @@ class StateMachine:
             n += 1
         self._origins[replica] = start, n - 1
         tree.put_row(Table.ORIGINS, bytes([replica]), _ORIGIN.pack(start, n - 1))
+
+    def _finish_touched(self, opcode: int, fields: Fields) -> None:
+        """The history tells these deletes as the ended session's, not as the writer's."""
+        self._context.opcode = _SWEEP
+        finish_touched(self._context, opcode, fields)
+        self._context.opcode = opcode
 
     def _demand_local(self, session: int, attachment: int, opcode: int) -> None:
         """Raise SessionMoved or SessionExpired, unless the writer is a local session (rule 5)."""

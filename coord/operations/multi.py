@@ -70,7 +70,7 @@ def applying(parts: Mapping[int, tuple[Apply, int, int]]) -> Apply:
         context.tree.write_deferred()
         context.tree.commit()
         for each in held:
-            context.report(each.event, each.path, each.zxid, each.acl, each.content)
+            context.report(each.event, each.path, each.acl, each.before, each.after)
         results.append(PARTS_END)
         return b"".join(results)
 

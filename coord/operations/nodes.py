@@ -179,8 +179,8 @@ def _place(
         quotas.created(context, path)
     if tree.quotas:
         quotas.count(context, path, 1, len(data) - 4)
-    context.changed(_CREATED, path, tree.zxid, acl, record)
-    context.changed(_CHILDREN_CHANGED, parent_path, tree.zxid, parent_acl, b"")
+    context.changed(_CREATED, path, acl, b"", record)
+    context.changed(_CHILDREN_CHANGED, parent_path, parent_acl, b"", b"")
     return path, record
 
 
@@ -244,8 +244,8 @@ def _remove(context: Context, path: bytes, record: bytes, parent: tuple[bytes, b
     if tree.quotas:
         quotas.deleted(context, path, znode.data_length_of(record))
     acl = znode.acl_of(record)
-    context.changed(_DELETED, path, tree.zxid, acl, acl)
-    context.changed(_CHILDREN_CHANGED, parent[0], tree.zxid, znode.acl_of(parent[1]), b"")
+    context.changed(_DELETED, path, acl, record, b"")
+    context.changed(_CHILDREN_CHANGED, parent[0], znode.acl_of(parent[1]), b"", b"")
 
 
 def reap(context: Context, _needs: int, fields: Fields) -> bytes:
@@ -284,7 +284,7 @@ def set_data(context: Context, needs: int, fields: Fields) -> bytes:
     new, stat = tree.set_data(path, record, data)
     if more_bytes:
         quotas.count(context, path, 0, more_bytes)
-    context.changed(_DATA_CHANGED, path, tree.zxid, acl, new)
+    context.changed(_DATA_CHANGED, path, acl, record, new)
     return stat
 
 
@@ -299,7 +299,9 @@ def set_acl(context: Context, needs: int, fields: Fields) -> bytes:
         raise NoNode
     context.require(needs, znode.acl_of(record))
     _demand_version(version, znode.aversion_of(record))
-    return context.tree.set_acl(path, record, acl)
+    stat = context.tree.set_acl(path, record, acl)
+    context.record(path, record, context.tree.node(path) or b"")
+    return stat
 
 
 def check(context: Context, needs: int, fields: Fields) -> bytes:

@@ -54,7 +54,7 @@ def place(context: Context, _needs: int, fields: Fields) -> bytes:
     if tree.quotas:
         quotas.count(context, path, new_nodes, more_bytes)
     tree.zxid = max(tree.zxid, zxid, told[1], told[10])
-    context.changed(int(EventType.NODE_DATA_CHANGED), path, tree.zxid, acl, new)
+    context.changed(int(EventType.NODE_DATA_CHANGED), path, acl, b"" if new_nodes else old, new)
     return b""
 
 
@@ -69,5 +69,7 @@ def _created(context: Context, path: bytes, head: bytes, owner: int) -> bytes:
         raise SessionExpired
     created = tree.create(path, (parent_path, parent), head, bytes(4), owner)
     tree.write_deferred()
-    context.changed(int(EventType.NODE_CREATED), path, tree.zxid, head[HEAD.size :], created)
+    history, context.history = context.history, None  # it gets only the finished znode
+    context.changed(int(EventType.NODE_CREATED), path, head[HEAD.size :], b"", created)
+    context.history = history
     return created

@@ -6,10 +6,13 @@ Rules
    replica remembers nothing in between, so a slow reader costs no memory.
 2. A reply ends after a few milliseconds of work, even within a transaction. The client joins the
    parts.
-3. The caller must be allowed to read a znode both at the time of its change and now.
+3. The caller must be allowed to read a znode at the time of its change, now, and at its delete.
+   The last two hold also for each folder from the requested path down to it.
 4. A reply that reaches the present sets a *bell*: a watch on the path with `BELL` before it. A bell
    rings once, at the next change, whatever the ACL of that change. So a reader that has lost its
    right to read asks again, and gets NoAuth.
+5. A reader that comes to a forgotten value hears that its place is too old. So it misses nothing in
+   silence.
 """
 
 from typing import Final
@@ -19,7 +22,7 @@ from coord.operations.context import Caller, ReadView, require
 from coord.operations.request_fields import decoded
 from coord.operations.slices import SLICE_PATHS, work_of
 from coord.state import record as znode
-from coord.state.paths import child_of, is_path
+from coord.state.paths import child_of, is_path, parent_of
 from coord.state.permissions import may_read
 from coord.state.recent_changes import Place, changes_in
 from coord.state.watches import WatchKind
@@ -31,6 +34,34 @@ REPLY_BYTES: Final = 256 << 10
 """A reply ends with the block that takes it over this size."""
 BLOCK_WORK: Final = 8
 """Searching a block for the path counts as this many lookups."""
+
+
+class _Forgotten(Exception):  # noqa: N818 - says what is wrong
+    """A value is forgotten. The argument is the zxid of the mark."""
+
+
+class _Sight:
+    """Decides rule 3 for one reply, but for the ACL at the time of the change."""
+
+    def __init__(self, view: ReadView, caller: Caller, top: bytes) -> None:
+        self._view, self._who, self._top = view, caller.identities, top
+        self._readable_now: dict[bytes, bool] = {}
+        self.work = 0
+
+    def reaches(self, path: bytes, zxid: int) -> bool:
+        view, who = self._view, self._who
+        while True:
+            if path not in self._readable_now:
+                now = view.store.get(path)
+                self._readable_now[path] = not now or may_read(znode.acl_of(now), who)
+                self.work += work_of(len(now or b""))
+            last = view.recent.last_acls(path, zxid)
+            self.work += len(last)
+            if not self._readable_now[path] or not all(may_read(acl, who) for acl in last):
+                return False
+            if path == self._top:
+                return True
+            path = parent_of(path)
 
 
 def changes(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
@@ -46,7 +77,10 @@ def changes(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
         return jute.encode(
             ChangesReply(lost_zxid, *min(after, present), is_bell_set=False, changes=())
         )
-    told, end = _collect(view, caller, request)
+    try:
+        told, end = _collect(view, caller, request)
+    except _Forgotten as mark:
+        return jute.encode(ChangesReply(mark.args[0], *after, is_bell_set=False, changes=()))
     is_bell_set = end is None and request.watch
     if is_bell_set:
         kind = WatchKind.RECURSIVE if request.is_recursive else WatchKind.PERSISTENT
@@ -63,25 +97,24 @@ def _collect(
     top, after = request.path.encode(), (request.zxid, request.number)
     below = (child_of(top, b""),) if request.is_recursive else ()
     told: list[ChangeTold] = []
-    readable_now: dict[bytes, bool] = {}
-    work = size = 0
+    sight, size = _Sight(view, caller, top), 0
+    marks = [each for each in view.forget_marks.all if each.zxid >= request.zxid]
     reached = after
     for block, end in view.recent.blocks_after(after):
-        if work >= SLICE_PATHS or size >= REPLY_BYTES:
+        if sight.work >= SLICE_PATHS or size >= REPLY_BYTES:
             return told, reached
         reached = end
-        work += BLOCK_WORK
+        sight.work += BLOCK_WORK
         for zxid, event, path, content in changes_in(block, after, top):
-            work += 1
+            sight.work += 1 + len(marks)
             if path != top and not path.startswith(below):
                 continue
-            if path not in readable_now:
-                now = view.store.get(path)
-                readable_now[path] = not now or may_read(znode.acl_of(now), caller.identities)
-                work += work_of(len(now or b""))
             is_gone = event == EventType.NODE_DELETED
             acl = content if is_gone else znode.acl_of(content)
-            if readable_now[path] and may_read(acl, caller.identities):
+            if sight.reaches(path, zxid) and may_read(acl, caller.identities):
+                for mark in () if is_gone else reversed(marks):
+                    if mark.covers(zxid, path, content):
+                        raise _Forgotten(mark.zxid)
                 body = b"" if is_gone else znode.body_of(content)
                 told.append(ChangeTold(zxid, event, path.decode(), body))
                 size += len(path) + len(body)

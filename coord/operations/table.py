@@ -10,6 +10,7 @@ from coord.frozen import frozen
 from coord.operations import (
     acls,
     ensemble,
+    forgetting,
     multi,
     multi_read,
     nodes,
@@ -86,6 +87,7 @@ WRITES: Final = (
     Write(OpCode.CLOSE_SESSION, Grant.NONE, NOTHING, sessions.close_session),
     Write(OpCode.INTRODUCE, Grant.NONE, NOTHING, sessions.introduce),
     Write(OpCode.CHANGE_USER, Grant.SUPER, NOTHING, users.change_user),
+    Write(OpCode.FORGET, Grant.WRITE, ADMIN, forgetting.forget),
     _internal(Internal.ATTACH, sessions.attach, sessions.AttachRequest),
     _internal(Internal.EXPIRE, sessions.expire, sessions.ExpireRequest),
     _internal(Internal.REAP, nodes.reap, sessions.ReapRequest),

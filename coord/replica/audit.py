@@ -34,6 +34,7 @@ OPERATIONS: Final = {
     OpCode.ALTER: "reconfig",
     OpCode.CLOSE_SESSION: "closeSession",
     OpCode.CHANGE_USER: "changeUser",
+    OpCode.FORGET: "forget",
 }
 """ZooKeeper's names, where it has one. Other requests change nothing."""
 PATH_CHARACTERS_MAX: Final = 1000

@@ -14,6 +14,7 @@ from coord.replica.audit import Audit
 from coord.replica.messages import MemberAddresses
 from coord.state.recent_changes import CHANGES_BYTES_MAX
 from coord.state.store import Store
+from coord.state.unwritten_changes import UnwrittenChanges
 from coord.wire.frames import FRAME_BYTES_MAX
 from coord.wire.records import Id
 
@@ -75,6 +76,8 @@ class ReplicaSettings:
     """Begins a SASL login from its first token; None: SASL is off."""
     audit: Audit | None = None
     """Takes the audit log's entries; None: there is no audit log."""
+    history: UnwrittenChanges | None = None
+    """Takes the changes for the replica's own history; None: it keeps none."""
     budget: Budget = BUDGET
     """How many znodes one entry may touch. All replicas must agree; a simulation lowers it."""
 

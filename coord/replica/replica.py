@@ -538,6 +538,7 @@ def _machine_of(
         settings.super_users,
         settings.limits.changes_bytes_max,
         settings.node.id,
+        settings.history,
     )
     return StateMachine(store, watches, settings.budget, access)
 

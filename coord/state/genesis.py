@@ -76,6 +76,8 @@ LONG_WRITES_LEVEL: Final = 10
 
 ACCESS_LEVEL: Final = 11
 """There are users and grants, and sessions record their whereabouts and logins."""
+FORGET_LEVEL: Final = 11
+"""Past values can be forgotten: see `coord.state.forget_marks`."""
 
 OPEN: Final = "open"
 WARN: Final = "warn"

@@ -7,9 +7,11 @@ Rules
 2. All changes with a zxid above `lost_zxid` are here. The oldest are dropped to stay within
    `bytes_max`.
 3. Keeping a change copies nothing: records are immutable, so a block refers to the tree's own.
+4. A deleted znode's last ACL is kept as long as its changes, unless it was open to everybody.
 """
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
+from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
@@ -48,6 +50,27 @@ class RecentChanges:
         """These three are of the block that has not ended yet."""
         self._zxid = zxid
         self._number = 0
+        self._last_acls: dict[bytes, list[tuple[int, int, bytes]]] = {}
+        """Path -> zxid of the delete, czxid and ACL of each znode (rule 4), oldest first."""
+        self._deletes: deque[tuple[int, bytes]] = deque()
+        """Their zxids and paths, oldest first."""
+
+    def note_last_acl(self, path: bytes, czxid: int, zxid: int, acl: bytes) -> None:
+        """Keep the ACL of a znode whose delete is the next change."""
+        self._last_acls.setdefault(path, []).append((zxid, czxid, acl))
+        self._deletes.append((zxid, path))
+        self._open_bytes += 3 * CHANGE_BYTES
+
+    def last_acls(self, path: bytes, zxid: int) -> list[bytes]:
+        """Return the last ACL of each deleted znode that had this path at a zxid (rule 4)."""
+        deleted = self._last_acls.get(path)
+        if deleted is None:
+            return []
+        found, at = [], bisect_left(deleted, (zxid, -1, b""))
+        while at < len(deleted) and deleted[at][1] <= zxid:
+            found.append(deleted[at][2])
+            at += 1
+        return found
 
     def add(self, event: int, path: bytes, zxid: int, content: bytes) -> None:
         """Keep a change. `content` is the znode's new record; after a delete, its last ACL."""
@@ -77,6 +100,11 @@ class RecentChanges:
             self._blocks.pop(0)
             self._kept_bytes -= self._sizes.pop(0)
             self.lost_zxid = self._ends.pop(0)[0]
+        while self._deletes and self._deletes[0][0] <= self.lost_zxid:
+            path = self._deletes.popleft()[1]
+            del self._last_acls[path][0]
+            if not self._last_acls[path]:
+                del self._last_acls[path]
 
     def blocks_after(self, place: Place) -> Iterator[tuple[ChangeBlock, Place]]:
         """Yield each block that has changes after a place, with the place of its last change."""

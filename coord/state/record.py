@@ -240,6 +240,11 @@ def aversion_of(record: bytes) -> int:
     return read_i32_be(record, len(record) - STAT_SIZE + AVERSION)
 
 
+def czxid_of(record: bytes) -> int:
+    """Return the zxid of the znode's create."""
+    return read_i64_be(record, len(record) - STAT_SIZE)
+
+
 def mzxid_of(record: bytes) -> int:
     """Return the zxid of the last change of the data."""
     return read_i64_be(record, len(record) - STAT_SIZE + MZXID)

@@ -33,6 +33,7 @@ class Table(IntEnum):
     ENDING = 6  # id of an ended session -> key of its last deleted ephemeral znode
     UNCOUNTED = 7  # path of a quota still to be counted (hashed when long) -> its zxid, path
     ACCESS = 8  # a user's name -> its passwords; hash of grantee and path -> a grant
+    FORGOTTEN = 9  # zxid -> a mark of `coord history forget`
 
 
 PATH_KEY: Final = b"path_key"

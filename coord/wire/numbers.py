@@ -50,13 +50,14 @@ class OpCode(enum.IntEnum):
     WHEREABOUTS = 1007
     CHANGE_USER = 1008
     USERS = 1009
+    FORGET = 1010
 
 
 ABILITIES_PATH = "/zookeeper/abilities/"
 """A replica answers a getData of this path with ABILITIES. No znode can have the path."""
 ABILITIES = ("changes", "history")
 """What a replica can do beyond ZooKeeper and the releases that answer NoNode there."""
-NEWER_ABILITIES = ("whereabouts", "users")
+NEWER_ABILITIES = ("whereabouts", "forget", "users")
 """It names these too once all members know them, and then ACCESS with its mode: "access=open"."""
 ACCESS = "access="
 

@@ -50,6 +50,7 @@ EXCHANGES: dict[OpCode, tuple[type[Any], type[Any] | None]] = {
     OpCode.WHEREABOUTS: (r.WhereaboutsRequest, r.WhereaboutsReply),
     OpCode.CHANGE_USER: (r.ChangeUserRequest, r.ChangeUserReply),
     OpCode.USERS: (r.UsersRequest, r.UsersReply),
+    OpCode.FORGET: (r.ForgetRequest, r.ForgetReply),
 }
 """Op code -> (request, reply). The reply is None if it has no body."""
 

@@ -522,6 +522,22 @@ class HistoryRequest:
 
 
 @frozen
+class ForgetRequest:
+    """Remove the past values of a znode or a subtree from all replicas."""
+
+    path: Name
+    is_recursive: Bool
+
+
+@frozen
+class ForgetReply:
+    """The zxid up to which values are forgotten; or -1, and the reason of a refusal."""
+
+    zxid: Long
+    refusal: Name
+
+
+@frozen
 class PlaceRequest:
     """Copy a znode from another ensemble. Only for the super user, in a migration."""
 

@@ -1,10 +1,13 @@
 """`zk.changes` yields every change with its data, or says why it cannot."""
 
+from functools import partial
+
 import pytest
 import trio
 
 from coord import client
 from coord.client import Acl, EventType, Id, Permission, testing
+from coord.client._admin_requests import set_forget_mark
 from coord.operations import queries
 from coord.state.permissions import digest_id
 from coord.wire.numbers import OpCode
@@ -212,6 +215,37 @@ async def test_a_reader_needs_the_right_to_read_then_and_now(servers, zk):
         await zk.set("/app", b"secret")
         with pytest.raises(client.NoAuth):
             await anext(stream)
+
+
+@pytest.mark.parametrize("closed", ["/app/dir", "/app/dir/db"])
+async def test_what_was_closed_at_its_delete_stays_closed(servers, zk, closed):
+    start = (await zk.put("/app/dir", b"")).mzxid
+    await zk.create("/app/dir/db", b"secret")
+    await zk.set_acls(closed, ONLY_ANN)
+    steps = (
+        zk.sync,
+        partial(zk.delete, closed, recursive=True),
+        partial(zk.put, "/app/dir/db", b""),
+    )
+    async with servers.connect() as stranger:
+        for step in steps:
+            await step()
+            await zk.set("/app", b"end")
+            [first] = await taken(stranger.changes("/app", since=start))
+            assert first == [(SET, "/app", b"end")]
+    assert await taken(zk.changes("/app", since=start)) == [[(CREATED, "/app/dir/db", b"secret")]]
+
+
+async def test_a_start_before_a_forgotten_value_is_too_old(zk):
+    start = (await zk.put("/other", b"0")).mzxid
+    await zk.create("/db", b"secret")
+    await zk.set("/other", b"1")
+    mark = await set_forget_mark(zk, "/db", is_recursive=False)
+    await zk.set("/db", b"new")
+    with pytest.raises(client.StartTooOld):
+        await anext(zk.changes("/db", since=start))
+    assert await taken(zk.changes("/db", since=mark.zxid)) == [[(SET, "/db", b"new")]]
+    assert await taken(zk.changes("/other", since=start)) == [[(SET, "/other", b"1")]]
 
 
 async def test_an_older_replica_is_never_sent_the_request(servers, zk, monkeypatch):

@@ -20,7 +20,7 @@ MAY_DIFFER = {
     "DictStore.<list>": "META and ORIGINS hold counters; `run_twice` compares the other tables",
     "DataTree.<bytes>*3": "the last parent: unused if nothing is deferred",
     **dict.fromkeys(
-        ("Context.session_id", "identities", "deleted", "counted"), "set before each use"
+        ("Context.session_id", "identities", "opcode", "deleted", "counted"), "set before each use"
     ),
     "has_uncounted": "a hint that `counting` corrects",
     "time_ms": "a clock",

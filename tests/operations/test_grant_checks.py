@@ -148,6 +148,7 @@ ON_THE_SECRET = {
     OpCode.ENTRIES: r.EntriesRequest(0),
     OpCode.WHEREABOUTS: r.WhereaboutsRequest(SECRET),
     OpCode.USERS: r.UsersRequest(),
+    OpCode.FORGET: r.ForgetRequest(SECRET, False),
 }
 OF_THE_OWN_SESSION = {
     OpCode.AUTH, OpCode.SASL, OpCode.WHO_AM_I, OpCode.PING, OpCode.SYNC, OpCode.CLOSE_SESSION,

@@ -16,3 +16,11 @@ def test_memory_is_bounded_with_the_largest_values():
     assert 7 << 20 < kept < 8 << 20
     assert peak < 11 << 20
     assert recent.lost_zxid == 99 - 8
+
+
+def test_the_last_acl_of_a_znode_goes_with_its_delete():
+    recent = RecentChanges(0, 1 << 20)
+    for zxid in range(2, 20_000, 2):
+        recent.note_last_acl(b"/a", zxid - 1, zxid, b"%d" % zxid)
+        recent.add(EventType.NODE_DELETED, b"/a", zxid, b"")
+    assert (recent.last_acls(b"/a", 19_001), recent.last_acls(b"/a", 1)) == ([b"19002"], [])

@@ -28,6 +28,7 @@ from coord.cli.options import (
 )
 from coord.cli.output import REFUSED, WRONG, Ends, explained, give_up, progress, shown_time, warn
 from coord.cli.znode_format import data_record, for_terminal
+from coord.cli.znodes.forgetting import forget
 from coord.cli.znodes.reverting import acl_to_restore, before_last_release, edits_for, undone_since
 from coord.cli.znodes.reviewing import HIDDEN, confirm, error_text, in_session, review_options, show
 from coord.client import Client, ClientConfig, NoAuth, NoNode, Znode
@@ -238,6 +239,9 @@ def revert(
     show(f"reverted: {path} is at version {0 if live is None else live.stat.version + 1}")
 
 
+history.add_command(forget)
+
+
 def _revert_subtree(
     settings: ClientConfig, to: dict[str, int] | None, source: dict[str, Any], **flags: bool
 ) -> None:
@@ -369,6 +373,8 @@ def _gap_text(gap: Gap) -> str:
 def _lines(change: ZnodeChange) -> list[str]:
     before, after = change.before, change.after
     lines = difference(before.data if before else None, after.data if after else None)
+    if any(side and side.is_forgotten for side in (before, after)):
+        lines = ["@ the values are forgotten"]
     if before and after and before.encoded_acl != after.encoded_acl:
         sides = (("-", before), ("+", after))
         lines += [visible(f"{sign} ACL {','.join(side.shown_acl)}") for sign, side in sides]
@@ -389,6 +395,6 @@ def _record(event: ZnodeChange | Gap) -> dict[str, Any]:
         "users": author.users if author else [],
         "claimed": author.claimed if author else [],
         "address": (author and author.address) or None,
-        **(data_record(after.data) if after else {}),
+        **(data_record(after.data) if after and not after.is_forgotten else {}),
         "difference": _lines(event),
     }

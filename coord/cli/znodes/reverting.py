@@ -51,6 +51,7 @@ def _changes_of(past: ZnodeHistory) -> list[ZnodeChange]:
 def before_last_release(past: ZnodeHistory) -> int:
     """Return the zxid just before the last write that changed a release."""
     zxids = [each.zxid for each in _changes_of(past) if _data(each.before) != _data(each.after)]
+    zxids += [past.forgotten_zxid] * (past.forgotten_zxid >= 0)
     if not zxids:
         raise NoSuchVersion(
             f"the history has no change at or below {past.path}, so there is nothing to undo; if"
@@ -67,6 +68,11 @@ def undone_since(past: ZnodeHistory, zxid: int) -> list[Undone]:
                 f"the state at zxid {zxid:#x} is not known: {gap.reason}. Name another zxid with"
                 " --to; `coord history -r PATH` lists them"
             )
+    if past.forgotten_zxid > zxid:
+        raise NoSuchVersion(
+            f"values that {past.path} had at zxid {zxid:#x} are forgotten: name a later zxid with"
+            " --to, or read a followed backup with --from"
+        )
     if past.closed_zxid > zxid:
         raise NoSuchVersion(
             f"znodes that you may not read have changed since zxid {zxid:#x}: log in as a user who"

@@ -294,10 +294,13 @@ class ConsoleEdits:
                 " file",
             )
         tree = self._tree(request)
+        live = None
         if tree.store.get(path.encode()) is not None:
-            tree.record(path.encode())  # raises unless the present ACL lets the user read
+            record = tree.record(path.encode())  # raises unless the present ACL lets the user read
+            live = [znode.czxid_of(record), znode.acl_of(record).hex()]
         identities = [[each.scheme, each.id] for each in tree.identities]
-        return {"folder": str(self._folder), "path": path, "identities": identities, "zxid": zxid}
+        job = {"folder": str(self._folder), "path": path, "identities": identities, "zxid": zxid}
+        return job | {"live": live}
 
     @asynccontextmanager
     async def _session(self, request: AdminRequest, path: str) -> AsyncIterator[ConsoleSession]:

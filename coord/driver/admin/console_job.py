@@ -21,6 +21,10 @@ CHANGES_MAX: Final = 50
 LINES_MAX: Final = 400
 LINE_LENGTH_MAX: Final = 2000
 NICENESS: Final = 10
+UNREADABLE: Final = (
+    "the backup in console_history cannot be read: {}. Check that folder with `coord backup check`"
+)
+CLOSED: Final = "the ACL of {} does not let this user read it. Sign in as a user who may"
 
 
 def shortened(lines: list[str]) -> list[str]:
@@ -34,22 +38,26 @@ def shortened(lines: list[str]) -> list[str]:
     return shown + [f"@ and {len(lines) - LINES_MAX:,} more lines"] * (len(lines) > LINES_MAX)
 
 
-def history(folder: str, path: str, identities: list[list[str]], zxid: int | None) -> Any:
+def history(
+    folder: str, path: str, identities: list[list[str]], zxid: int | None, live: Any = None
+) -> Any:
     """Return the newest changes of a znode, or with `zxid` the data and ACL of one version.
 
-    The user must be allowed to read a version by its own ACL, and by the znode's last ACL.
+    `live` is the czxid and the ACL of the present znode. `coord.history.visibility` has the rules.
     """
     from coord.history.changes import Gap, ZnodeChange
     from coord.history.reading import NoSuchVersion, read_history
+    from coord.history.visibility import Visibility
     from coord.state.genesis import NewerReleaseError
-    from coord.state.permissions import may_read
     from coord.state.record import NodeKind
     from coord.storage.errors import StorageError
     from coord.wire.records import Id
 
+    now = {path: (live[0], bytes.fromhex(live[1]))} if live else {}
+    visibility = Visibility(tuple(Id(*each) for each in identities), path, now)
+
     def is_readable(version: "ZnodeVersion | None") -> bool:
-        who = tuple(Id(*each) for each in identities)
-        return version is None or may_read(version.encoded_acl, who)
+        return version is None or visibility.shown(path, version) is not None
 
     try:
         past = read_history(Path(folder), path)
@@ -57,22 +65,12 @@ def history(folder: str, path: str, identities: list[list[str]], zxid: int | Non
     except NoSuchVersion as error:
         return {"status": 404, "error": str(error)}
     except (StorageError, NewerReleaseError, ValueError, OSError) as error:
-        return {
-            "status": 503,
-            "error": (
-                f"the backup in console_history cannot be read: {error}. Check that folder with"
-                " `coord backup check`"
-            ),
-        }
+        return {"status": 503, "error": UNREADABLE.format(error)}
+    visibility.learn([*past.events, Gap(None, None, "the backup may lack the newest writes")])
     changes = [each for each in past.events if isinstance(each, ZnodeChange)]
     last = (changes[-1].after or changes[-1].before) if changes else None
-    if not (is_readable(last) and is_readable(wanted)):
-        return {
-            "status": 403,
-            "error": (
-                f"the ACL of {path} does not let this user read it. Sign in as a user who may"
-            ),
-        }
+    if visibility.is_closed(path) or not is_readable(wanted):
+        return {"status": 403, "error": CLOSED.format(path)}
     if wanted is not None:
         return {
             "data": b64encode(wanted.data).decode(),
@@ -92,7 +90,9 @@ def history(folder: str, path: str, identities: list[list[str]], zxid: int | Non
 
 def _change(change: "ZnodeChange", *, is_open: bool) -> dict[str, Any]:
     before, after, author = change.before, change.after, change.author
-    lines = ["@ the data is hidden: the ACL of that time does not let this user read it"]
+    lines = [
+        "@ the data is hidden: the ACL of that time, or a later one, does not let this user read it"
+    ]
     if is_open:
         lines = difference(before.data if before else None, after.data if after else None)
         if before and after and before.encoded_acl != after.encoded_acl:

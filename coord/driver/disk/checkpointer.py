@@ -64,7 +64,9 @@ class Checkpointer:
         self._segment_after_bytes = 0
         self._needed = (0, 0)
         self.history_index = sys.maxsize
-        """The replica's own history needs the entries after this one."""
+        """The replica's own history has the entries up to this one. A checkpoint of later ones
+        waits, because only a restart that applies them again can make up for a crash."""
+        self._frozen_index = 0
         self.disk_reserve = DiskReserve()
         """The server replaces it by the replica's, which is built later."""
 
@@ -106,7 +108,6 @@ class Checkpointer:
         trim_to = min(self._retention.given_up, self._storage.tree.point.index)
         if self.disk_reserve.log.is_filling:
             return trim_to
-        trim_to = min(trim_to, self.history_index)
         after, until = self._needed
         if self.applied_index < until:
             trim_to = min(trim_to, after)
@@ -137,8 +138,10 @@ class Checkpointer:
             self._replay_bytes = 0
             self._checkpoint = checkpoint = tree.freeze(applied, configuration)
             self._awaited_number = handed_out
+            self._frozen_index = applied.index
         if not self._is_started:
-            if self._durable_number >= self._awaited_number:
+            is_recorded = self.history_index >= self._frozen_index
+            if self._durable_number >= self._awaited_number and is_recorded:
                 self._is_started = True
                 self._commit(checkpoint)
         elif self._is_filling and checkpoint.fill(SLICE_S):

@@ -1,16 +1,13 @@
 """Keeps a replica's own history, and answers `coord history` from it.
 
-The history is a followed backup in the data folder: copies of the tree, and the log after each.
-
 Rules
 
-1. The loop only hands over entries and pieces of the tree, a few at a time. A thread writes them.
-2. A *generation* is a copy with its log. Each of the two may take a quarter of the limit. Before a
-   new generation begins, the oldest ones are removed until there is room for it.
-3. The replica's log keeps the entries that the history lacks, up to a quarter of the limit. Beyond
-   that the history has a gap, which the next copy ends.
-4. A fault of the history never stops the replica. The history pauses, and tells its readers why.
-5. A process of its own answers each query, into a file. The client fetches that file piece by
+1. The state machine encodes each change. A thread appends them to the segments, a few times a
+   second. A checkpoint waits for that, so that after a crash the log supplies what is missing.
+2. The fleeting share loses its oldest segments. A process of its own makes room in the lasting
+   share, and applies the marks of `forget`. No query runs meanwhile.
+3. A fault of the history never stops the replica. The history pauses, and tells its readers why.
+4. A process of its own answers each query, into a file. The client fetches that file piece by
    piece, and a query that it abandons is dropped.
 """
 
@@ -19,43 +16,64 @@ import json
 import os
 import sys
 import tempfile
-from collections.abc import Callable
-from contextlib import closing
-from itertools import islice
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import lru_cache, partial
 from pathlib import Path
-from subprocess import CalledProcessError
-from typing import IO, Final
+from subprocess import PIPE, CalledProcessError
+from typing import IO, Any, Final
 
 import attrs
 import trio
 
 from coord import jute
-from coord.backups.backup_file import Backup, without_key
-from coord.backups.followed_backup import FollowedWriter, GapError, backups_in
 from coord.consensus.configuration import Configuration
 from coord.driver.disk.checkpointer import Checkpointer
 from coord.frozen import define
+from coord.history.segments import (
+    FLEETING,
+    LASTING,
+    Removed,
+    ShareWriter,
+    append,
+    older_files_in,
+    size_of,
+)
+from coord.history.tidying import Bounds
 from coord.operations.context import Caller
-from coord.replica.disk_reserve import DiskReserve
-from coord.storage.errors import DamagedEntry, DamagedTree, StorageError
+from coord.operations.slices import work_of
+from coord.replica.replica import Replica
+from coord.state import record as znode
+from coord.state.forget_marks import ForgetMark
+from coord.state.paths import is_path
+from coord.state.unwritten_changes import BYTES_MAX, Stretch
 from coord.wire.errors import BadArguments
 from coord.wire.records import Id
 from coord.wire.requests import HistoryRequest
 
 LOOK_EVERY_S: Final = 0.25
-CHECKPOINT_POLL_S: Final = 0.02
+POLL_S: Final = 0.02
 PAUSE_S: Final = 30.0
 PIECE_BYTES: Final = 256 << 10
-RESUMED_ENTRIES: Final = 200
-"""A thread that computes holds the interpreter, so it reads this many entries at a time: 2 ms."""
-RECORD_BYTES: Final = 160
-"""What a record takes in a copy, beside its path and data."""
+LOOKUPS_AT_ONCE: Final = 200
 QUERIES_MAX: Final = 8
 JOBS_MAX: Final = 2
 IDLE_S: Final = 10.0
 """A query is dropped if its client asks nothing for this long."""
 WRITTEN_WITHIN_S: Final = 30.0
-"""A query waits this long for the newest entries. Then it is answered without them."""
+"""A query waits this long for the newest changes. Then it is answered without them."""
+
+
+def _command(module: str) -> list[str]:
+    return [sys.executable, "-P", "-m", f"coord.history.{module}"]
+
+
+def _environment(folder: Path) -> dict[str, str]:
+    return {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path), "TMPDIR": str(folder)}
+
+
+def _texts(marks: list[ForgetMark]) -> list[str]:
+    return [jute.encode(each).hex() for each in marks]
 
 
 class HistoryKeeper:
@@ -66,128 +84,156 @@ class HistoryKeeper:
         folder: Path,
         bytes_max: int,
         checkpointer: Checkpointer,
-        reserve: DiskReserve,
+        replica: Replica,
         complain: Callable[[str], None],
     ) -> None:
-        self.folder = folder
-        self._quarter = bytes_max // 4
-        self._checkpointer, self._reserve = checkpointer, reserve
-        self._complain = complain
+        self.folder, self.replica = folder, replica
+        self.jobs = trio.CapacityLimiter(JOBS_MAX)
+        self._bounds, self._checkpointer, self._complain = Bounds(bytes_max), checkpointer, complain
         self._fault = ""
-        self._written_index = 0
-        """The last entry that the history has; 0 before it has any."""
+        self._taken: list[tuple[Stretch, Stretch]] = []
+        """What is being written. After a fault it is written again."""
+        self._written_index = self._forgotten_zxid = self._older_bytes = 0
         self._level_bytes = 0
-        """The checkpointer's `applied_bytes` when the history last had all entries."""
+        """The checkpointer's `applied_bytes` when the history last had all changes."""
         self._wake = trio.Event()
+        self._is_tidying = False
+        self._is_stale = False
+        """Whether the files were tidied since their sizes were measured."""
+        checkpointer.history_index = 0
 
     def wake_if_behind(self) -> float:
         """Wake the task if there are new entries. Return the seconds until the next call."""
         checkpointer = self._checkpointer
         if checkpointer.applied_index != self._written_index:
             self._wake.set()
-        is_near = checkpointer.applied_bytes - self._level_bytes < self._quarter
+        is_near = checkpointer.applied_bytes - self._level_bytes < BYTES_MAX
         holds = is_near and not self._fault
         checkpointer.history_index = self._written_index if holds else sys.maxsize
         return LOOK_EVERY_S
 
+    def new_marks(self) -> list[ForgetMark]:
+        """Return the marks that are not applied to the files yet."""
+        marks = self.replica.machine.forget_marks.all
+        return [each for each in marks if each.zxid > self._forgotten_zxid]
+
     async def lack(self) -> str:
-        """Wait until the history has all that is applied now; return why it has not, or ""."""
-        index = self._checkpointer.applied_index
+        """Wait until the files have all that is applied now; return why they have not, or ""."""
+        index, marks = self._checkpointer.applied_index, self.new_marks()
         self._wake.set()
         with trio.move_on_after(WRITTEN_WITHIN_S):
-            while self._written_index < index and not self._fault:  # noqa: ASYNC110 - it is rare
-                await trio.sleep(CHECKPOINT_POLL_S)
+            while not self._fault and (  # noqa: ASYNC110 - it is rare
+                self._written_index < index or (marks and self._forgotten_zxid < marks[-1].zxid)
+            ):
+                await trio.sleep(POLL_S)
             return self._fault
         return "the replica has not written the newest changes to its history yet: try again"
 
     async def run(self) -> None:
-        """Run until cancelled. Only damage of the tree is raised: the replica must repair that."""
+        """Run until cancelled."""
         while True:
+            reason = ""
             try:
-                writer = await trio.to_thread.run_sync(self._open)
-                with closing(writer):
-                    await self._follow(writer)
-            except DamagedTree:
-                raise
-            except (StorageError, OSError) as error:
-                await self._pause(str(error))
+                shares = await trio.to_thread.run_sync(self._open)
+                async with trio.open_nursery() as nursery:
+                    await self._follow(nursery, *shares)
+            except* (OSError, ValueError) as group:
+                reason = str(group.exceptions[0])
+            self._pause(reason)
+            await trio.sleep(PAUSE_S)
 
-    async def _pause(self, reason: str) -> None:
+    def _pause(self, reason: str) -> None:
         self._fault = (
             f"the replica has paused recording its history: {reason}. It resumes by itself once the"
             " cause is gone"
         )
         self._complain(self._fault)
-        await trio.sleep(PAUSE_S)
 
-    def _open(self) -> FollowedWriter:
-        return FollowedWriter(self.folder, is_resumed=False)
+    def _open(self) -> tuple[ShareWriter, ShareWriter]:
+        self.folder.mkdir(mode=0o700, exist_ok=True)
+        self._forgotten_zxid = Removed.read(self.folder).forgotten_zxid
+        self._older_bytes = size_of(older_files_in(self.folder))
+        writer = partial(ShareWriter, self.folder, segment_bytes=self._bounds.segment)
+        return writer(LASTING), writer(FLEETING)
 
-    async def _follow(self, writer: FollowedWriter) -> None:
-        steps = writer.resume()
-        while await trio.to_thread.run_sync(lambda: list(islice(steps, RESUMED_ENTRIES))):
-            pass
-        if writer.newest is None:
-            await self._copy_tree(writer, 1)  # the oldest state at hand
-            await trio.to_thread.run_sync(writer.go_on_after_newest)
+    async def _follow(
+        self, nursery: trio.Nursery, lasting: ShareWriter, fleeting: ShareWriter
+    ) -> None:
+        bounds, unwritten = self._bounds, self.replica.settings.history
+        assert unwritten is not None
         while True:
             self._wake = trio.Event()
             index, size = self._checkpointer.applied_index, self._checkpointer.applied_bytes
-            try:
-                await self._append_until(writer, index)
-            except (GapError, IndexError, DamagedEntry):
-                await self._copy_tree(writer, index)
-                await trio.to_thread.run_sync(writer.go_on_after_newest)
-            self._written_index, self._level_bytes, self._fault = writer.position.index, size, ""
+            marks, is_again = self.new_marks(), bool(self._taken)
+            is_full = lasting.size + fleeting.size + self._older_bytes > bounds.all
+            if self.replica.disk_reserve.is_filling and not marks:
+                self._pause("the disk is nearly full; free some space")
+            elif not (is_full and self._is_tidying):
+                self._taken = self._taken or unwritten.take()
+                await self._write(lasting, fleeting)
+                if is_again:
+                    continue
+                self._written_index, self._level_bytes, self._fault = index, size, ""
+                self._checkpointer.history_index = index
+                is_due = lasting.size > min(
+                    bounds.lasting, bounds.lasting_with_older - self._older_bytes
+                )
+                if (marks or is_due) and not self._is_tidying and not self._is_stale:
+                    self._is_tidying = True
+                    sealed = {LASTING: lasting.seal(), FLEETING: fleeting.seal()}
+                    nursery.start_soon(self._tidy, sealed, marks)
             await self._wake.wait()
 
-    async def _append_until(self, writer: FollowedWriter, index: int) -> None:
-        while True:
-            await self._await_room()
-            if writer.log_bytes > self._quarter:
-                await self._copy_tree(writer, writer.position.index)
-            found = self._checkpointer.entries(writer.position.index, PIECE_BYTES)
-            configuration = self._checkpointer.configuration
-            ensemble = Configuration.decode(configuration).ensemble if configuration else 0
-            entries = [jute.encode(without_key(each)) for each in found]
-            await trio.to_thread.run_sync(writer.append, ensemble, entries)
-            self._written_index = writer.position.index
-            if not found or writer.position.index >= index:
-                return
+    async def _write(self, lasting: ShareWriter, fleeting: ShareWriter) -> None:
+        configuration, taken = self.replica.configuration, self._taken
+        ensemble = _ensemble_of(configuration) if configuration else 0
+        may_remove, is_stale, self._is_stale = not self._is_tidying, self._is_stale, False
 
-    async def _await_room(self) -> None:
-        while self._reserve.is_filling:
-            await self._pause("the disk is nearly full; free some space")
+        def write() -> None:
+            if is_stale:
+                lasting.measure()
+                fleeting.measure()
+            if append(ensemble, taken, lasting, fleeting):
+                self._forgotten_zxid = self._older_bytes = 0
+            if may_remove:
+                others = min(lasting.size, self._bounds.lasting) + self._older_bytes
+                fleeting.keep(self._bounds.fleeting(others))
 
-    async def _copy_tree(self, writer: FollowedWriter, least_index: int) -> None:
-        while True:
-            await self._await_room()
-            backup = self._checkpointer.backup(least_index, None)
-            if backup is None:
-                await trio.sleep(CHECKPOINT_POLL_S)
-                continue
-            with closing(backup):
-                size = backup.summary.data_bytes + backup.summary.records * RECORD_BYTES
-                if size <= self._quarter:
-                    await trio.to_thread.run_sync(self._write_copy, writer, backup, size)
-                    return
-            await self._pause(
-                "the tree is larger than a quarter of history_bytes_max; raise history_bytes_max"
-            )
-            least_index = self._checkpointer.applied_index
+        await trio.to_thread.run_sync(write)
+        self._taken = []
 
-    def _write_copy(self, writer: FollowedWriter, backup: Backup, size: int) -> None:
-        """Runs in a thread. The tree is read in the loop's thread."""
-        kept_max = 3 * self._quarter - size - PIECE_BYTES
-        while (count := len(backups_in(self.folder))) > 1 and self._size() > kept_max:
-            writer.keep(count - 1)
-        with writer.backup() as file:
-            while piece := trio.from_thread.run_sync(next, backup, b""):
-                file.write(piece)
-                trio.from_thread.check_cancelled()
+    async def _tidy(self, sealed: dict[str, int], marks: list[ForgetMark]) -> None:
+        job = {"folder": str(self.folder), "bytes_max": self._bounds.all, "sealed": sealed}
+        try:
+            async with self._alone():
+                await trio.run_process(
+                    _command("tidying"),
+                    stdin=json.dumps(job | {"marks": _texts(marks)}).encode(),
+                    capture_stderr=True,
+                    env=_environment(self.folder),
+                )
+        except CalledProcessError as error:
+            said = error.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            raise OSError(said or str(error)) from None
+        finally:
+            self._is_tidying = False
+        self._forgotten_zxid = marks[-1].zxid if marks else self._forgotten_zxid
+        self._older_bytes = size_of(older_files_in(self.folder))
+        self._is_stale = True
+        self._wake.set()
 
-    def _size(self) -> int:
-        return sum(each.stat().st_size for each in self.folder.glob("[0-9]*"))
+    @asynccontextmanager
+    async def _alone(self) -> AsyncIterator[None]:
+        async with AsyncExitStack() as stack:
+            for token in range(JOBS_MAX):
+                await self.jobs.acquire_on_behalf_of(token)
+                stack.callback(self.jobs.release_on_behalf_of, token)
+            yield
+
+
+@lru_cache(1)
+def _ensemble_of(configuration: bytes) -> int:
+    return Configuration.decode(configuration).ensemble
 
 
 @define(eq=False)
@@ -199,18 +245,19 @@ class _Query:
 
 
 class HistoryQueries:
-    """Answers the requests of `coord history` at one replica (rule 5)."""
+    """Answers the requests of `coord history` at one replica (rule 4)."""
 
     def __init__(self, keeper: HistoryKeeper, nursery: trio.Nursery) -> None:
         self._keeper, self._nursery = keeper, nursery
         self._queries: dict[int, _Query] = {}
         """By session."""
-        self._jobs = trio.CapacityLimiter(JOBS_MAX)
 
     def piece(self, caller: Caller, request: HistoryRequest) -> bytes | None:
         """Return a piece of the answer, b"" at its end, or None if it is not ready yet."""
         query = self._queries.get(caller.session_id)
         asked = attrs.evolve(request, offset=0), caller.identities
+        if not is_path(request.path.encode()):
+            raise BadArguments
         if request.offset < 0 or (query is None and request.offset):
             raise BadArguments
         if query is None:
@@ -233,10 +280,11 @@ class HistoryQueries:
     async def _serve(self, session_id: int, query: _Query) -> None:
         try:
             with query.scope:
-                lack = await self._keeper.lack()
+                job = self._job(query)
+                job["lack"] = lack = await self._keeper.lack()
                 try:
                     with tempfile.TemporaryFile(dir=self._keeper.folder) as file:
-                        await self._run_job(query, lack, file)
+                        await self._run_job(job, file)
                         query.answer = file
                         await trio.sleep_forever()
                 except (OSError, CalledProcessError) as error:
@@ -252,14 +300,63 @@ class HistoryQueries:
         finally:
             del self._queries[session_id]
 
-    async def _run_job(self, query: _Query, lack: str, file: IO[bytes]) -> None:
-        (request, identities), folder = query.asked, str(self._keeper.folder)
-        who = [(each.scheme, each.id) for each in identities]
-        job = {"folder": folder, "request": attrs.asdict(request), "who": who, "lack": lack}
-        async with self._jobs:
-            await trio.run_process(
-                [sys.executable, "-P", "-m", "coord.history.queries"],
-                stdin=json.dumps(job).encode(),
-                stdout=file,
-                env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path), "TMPDIR": folder},
+    def _job(self, query: _Query) -> dict[str, Any]:
+        (request, identities), machine = query.asked, self._keeper.replica.machine
+        return {
+            "folder": str(self._keeper.folder),
+            "request": attrs.asdict(request),
+            "who": [(each.scheme, each.id) for each in identities],
+            "zxid": machine.zxid,
+            "record": (machine.store.get(request.path.encode()) or b"").hex(),
+        }
+
+    async def _run_job(self, job: dict[str, Any], file: IO[bytes]) -> None:
+        environment = _environment(self._keeper.folder)
+        async with self._keeper.jobs:
+            job["marks"] = _texts(self._keeper.new_marks())
+            process = await trio.lowlevel.open_process(
+                _command("queries"), stdin=PIPE, stdout=PIPE, env=environment
             )
+            assert process.stdio is not None
+            try:
+                await self._converse(process.stdio, job, file)
+                await process.wait()
+            except trio.BrokenResourceError:
+                pass  # its status tells why
+            finally:
+                with trio.CancelScope(shield=True):
+                    process.terminate()
+                    await process.stdio.aclose()
+                    await process.wait()
+        if process.returncode:
+            raise CalledProcessError(process.returncode, "coord.history.queries")
+
+    async def _converse(self, job: trio.abc.Stream, asked: dict[str, Any], file: IO[bytes]) -> None:
+        await job.send_all(json.dumps(asked).encode() + b"\n")
+        piece = bytearray(await job.receive_some())
+        if piece.startswith(b"["):
+            while not piece.endswith(b"\n") and (more := await job.receive_some()):
+                piece += more
+            paths = json.loads(piece) if piece.endswith(b"\n") else []
+            await job.send_all(json.dumps(await self._live_acls(paths)).encode() + b"\n")
+            piece.clear()
+        await trio.to_thread.run_sync(file.write, piece)
+        while more := await job.receive_some(PIECE_BYTES):
+            await trio.to_thread.run_sync(file.write, more)
+
+    async def _live_acls(self, paths: list[str]) -> tuple[list[str], list[tuple[int, int, int]]]:
+        """Return the ACLs, and for each znode: its path's number, its czxid, its ACL's number."""
+        acls: dict[bytes, int] = {}
+        found, work = [], 0
+        for number, path in enumerate(paths):
+            if self._keeper.replica.reload.is_needed:
+                raise OSError("it is fetching its state from the leader")
+            record = self._keeper.replica.machine.store.get(path.encode()) or b""
+            if record:
+                acl = acls.setdefault(znode.acl_of(record), len(acls))
+                found.append((number, znode.czxid_of(record), acl))
+            work += work_of(len(record))
+            if work >= LOOKUPS_AT_ONCE:
+                work = 0
+                await trio.lowlevel.checkpoint()
+        return [each.hex() for each in acls], found

@@ -273,7 +273,7 @@ def test_an_old_version_is_given_out_by_the_last_acl_and_with_it(tmp_path, monke
 
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     with closing(FollowedNight(tmp_path)) as night:
-        night.run("create /a old; set /a new; setacl /a :1; delete /a; create:1 /e")
+        night.run("create /a old; set /a new; setacl /a :1; delete /a; create:1 /e; delete /e")
         night.run("create /closed; set /closed new; setacl /closed :2; delete /closed")
         acl = b64encode(jute.encode(AclList(READABLE))).decode()
         assert first_of("/a") == {"data": "b2xk", "acl": acl, "was_ephemeral": False}

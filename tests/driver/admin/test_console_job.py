@@ -3,24 +3,16 @@
 import io
 import json
 from contextlib import closing
-from itertools import pairwise
-from types import SimpleNamespace
 
 import pytest
 
-from coord import jute
 from coord.driver.admin import console_job
 from coord.driver.admin.console_job import history
-from coord.state.permissions import AclList, digest_id
-from coord.wire.records import Acl, Id
+from coord.state import record as znode
 from tests.driver.admin.editors import PostingEditor, jobs
 from tests.history.folders import FollowedNight
 
 __all__ = ["jobs"]
-
-
-BOB = Id("digest", digest_id(b"bob:secret"))
-READABLE = (Acl(1, Id("world", "anyone")),)
 
 
 @pytest.fixture
@@ -37,11 +29,17 @@ async def test_a_preview_compares_the_present_data_with_the_new(editor, jobs):
     assert jobs.all == [{"sides": [None, ""]}, {"sides": ["b2xk", "bmV3"]}]
 
 
+def told(night, zxid=None):
+    record = night.replica.server.machine.store.get(b"/app")
+    live = [znode.czxid_of(record), znode.acl_of(record).hex()]
+    return history(str(night.folder), "/app", [["world", "anyone"]], zxid, live)
+
+
 def test_a_history_shows_a_changed_acl_and_the_newest_change_first(tmp_path, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     with closing(FollowedNight(tmp_path)) as night:
         night.run("set /app a; setacl /app :1")
-        events = history(str(night.folder), "/app", [["world", "anyone"]], None)["events"]
+        events = told(night)["events"]
     assert [each["difference"] for each in events[:2]] == [
         ["- ACL world:anyone:cdrwa", "+ ACL world:anyone:r"],
         ["- 0", "+ a"],
@@ -49,25 +47,25 @@ def test_a_history_shows_a_changed_acl_and_the_newest_change_first(tmp_path, mon
 
 
 def test_a_history_hides_both_changes_that_touch_a_closed_version(tmp_path, monkeypatch):
-    def version(is_open):
-        acl = READABLE if is_open else (Acl(31, BOB),)
-        fields = {"data": b"", "version": 0, "mzxid": 1, "shown_acl": (), "kind": None}
-        return SimpleNamespace(encoded_acl=jute.encode(AclList(acl)), **fields)
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr(console_job, "CHANGES_MAX", 4)
+    with closing(FollowedNight(tmp_path)) as night:
+        night.run("setacl /app :18; set /app secret; set /app a; setacl /app :31; set /app b")
+        found = told(night)
+        is_shown = [each["zxid"] is not None for each in found["events"]]
+        assert (found["older"], is_shown) == (3, [True, False, False, False])
+        secret, *_, last = (each.zxid for each in night.changes("/app")[2:])
+        assert (told(night, secret)["status"], told(night, last)["data"]) == (403, "Yg==")
 
-    class Change(SimpleNamespace):
-        action, time_ms, author = "set", 0, None
 
-    versions = [version(is_open) for is_open in (True, True, False, True, True)]
-    events = [Change(before=before, after=after) for before, after in pairwise(versions)]
-    monkeypatch.setattr("coord.history.changes.ZnodeChange", Change)
-    past = SimpleNamespace(events=events)
-    monkeypatch.setattr("coord.history.reading.read_history", lambda *_: past)
-    monkeypatch.setattr("coord.driver.admin.console_job.CHANGES_MAX", 3)
-    found = history(str(tmp_path), "/a", [["world", "anyone"]], None)
-    assert (found["older"], [each["zxid"] for each in found["events"]]) == (1, ["0x1", None, None])
-    past.version = lambda zxid: versions[zxid]
-    opened, closed = (history(str(tmp_path), "/a", [["world", "anyone"]], n) for n in (1, 2))
-    assert ("data" in opened, "data" in closed, closed.get("status")) == (True, False, 403)
+@pytest.mark.parametrize("is_recorded", [True, False])
+def test_a_new_znode_does_not_open_the_closed_one_before_it(tmp_path, monkeypatch, is_recorded):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    with closing(FollowedNight(tmp_path)) as night:
+        night.run("set /app secret")
+        zxid = night.changes("/app")[-1].zxid
+        (night if is_recorded else night.replica).run("setacl /app :2; delete /app; create /app")
+        assert ("secret" in str(told(night)), told(night, zxid)["status"]) == (False, 403)
 
 
 def test_a_job_answers_for_an_empty_znode_and_an_empty_folder(tmp_path, monkeypatch, capsys):

@@ -64,6 +64,14 @@ def test_on_a_small_volume_a_checkpoint_is_due_earlier(checkpointer):
     checkpointer.stop()
 
 
+def test_a_checkpoint_waits_until_the_history_has_its_entries(checkpointer):
+    (entry,) = history(1)
+    for checkpointer.history_index in (0, 1):
+        checkpointer.keep(10**9, 0, position_after(entry), b"")
+        assert checkpointer._is_started == bool(checkpointer.history_index)
+    checkpointer.stop()
+
+
 def test_on_a_nearly_full_disk_deletes_are_checkpointed_soon(checkpointer):
     (entry,) = history(1)
     for free, is_due in ((GIB, False), (0, True)):
@@ -74,7 +82,7 @@ def test_on_a_nearly_full_disk_deletes_are_checkpointed_soon(checkpointer):
 
 
 RISING = dict.fromkeys(
-    ["applied_index", "applied_bytes", "Checkpointer.<number>*4"], "it follows the log"
+    ["applied_index", "applied_bytes", "Checkpointer.<number>*5"], "it follows the log"
 )
 STORED = {"<Storage>": "it has its own tests", "<LogRetention>": "it keeps the newest entries"}
 

@@ -2,9 +2,11 @@
 
 import json
 import os
+import shutil
 
 import pytest
 
+from benchmarks.history import revertible
 from coord import client
 from coord.client import Acl, Id, Permission
 from coord.state.permissions import digest_id
@@ -142,21 +144,64 @@ def test_the_oldest_versions_make_room_and_an_undo_never_reaches_into_the_gap(se
     assert (done.returncode, "is not known" in done.stderr) == (1, True)
 
 
-def test_a_tree_that_outgrows_the_history_pauses_it_and_not_the_replica(tmp_path):
-    with (
-        CoordEnsemble(tmp_path, 1, history=True, history_bytes_max=1 << 20) as small,
-        client.blocking.connect(small.hosts) as zk,
-    ):
-        listed(small.hosts, "/none --since 0")  # waits for the first copy
-        zk.put_many({"/app/a": b"1", "/app/b": b"1"})
-        zk.set("/app/a", b"2")
-        zk.create("/a", bytes(500_000))
-        listed(small.hosts, "/none --since 0")
-        zk.set("/a", b"1" * 500_000)
-        done = history(small.hosts, "/a")
-        assert "raise history_bytes_max" in done.stdout.splitlines()[-1]
-        assert zk.set("/a", b"").version == 2
-        zk.delete("/app/b")  # the last release, which the history lacks
-        done = history(small.hosts, "revert /app --recursive --yes")
-        assert (done.returncode, zk.get("/app/a").data) == (1, b"2")
-        assert "since the last write in the history" in done.stderr
+def test_locks_and_a_tree_far_larger_than_the_history_leave_the_releases(tmp_path):
+    with CoordEnsemble(tmp_path, 1, history=True, history_bytes_max=1 << 20) as small:
+        assert revertible(small, locks=3000, megabytes=4, releases=3) == 3
+
+
+def files_of(servers, replica):
+    return b"".join(e.read_bytes() for e in servers.processes[replica].folder.glob("**/history/*"))
+
+
+@pytest.fixture
+def three(tmp_path):
+    with CoordEnsemble(tmp_path, 3, history=True) as running:
+        yield running
+
+
+def test_every_replica_forgets_also_one_that_was_down(three):
+    up = three.hosts_of([1, 2])
+    with client.blocking.connect(up) as zk:
+        zk.put("/app/db", b"the-password")
+        zk.set("/app/db", b"harmless")
+    assert ("/app/db", "the-password") in listed(three.hosts_of([3]), "/app/db")
+    three.kill(3)
+    three.wait_until_serving([1, 2])
+    done = history(three.hosts, "forget /app -r --yes")
+    assert (done.returncode, "must be changed anyway" in done.stdout) == (0, True), done.stderr
+    assert "a replica forgets when it is back" in done.stderr
+    assert [b"the-password" in files_of(three, each) for each in (1, 2, 3)] == [False, False, True]
+    three.restart(3)
+    assert listed(three.hosts_of([3]), "/app/db") == [("/app/db", None)] * 2
+    assert b"the-password" not in files_of(three, 3)
+    for words in ("revert /app/db --to 0 -y", "revert /app -r -y", "/app/db --version 0"):
+        done = history(up, words)
+        assert (done.returncode, "forgotten" in done.stderr) == (1, True), done.stderr
+
+
+def test_forget_says_if_the_caller_may_not_remove_all(servers, zk, monkeypatch):
+    zk.create("/forget")
+    zk.create("/forget/ann", b"secret", acl=ONLY_ANN)
+    assert "NoAuth" in history(servers.hosts, "forget /forget/ann -y").stderr
+    done = history(servers.hosts, "forget /forget -r -y")
+    assert (done.returncode, "some may remain" in done.stderr) == (1, True)
+    monkeypatch.setenv("COORD_AUTH", "digest:ann:secret")
+    assert listed(servers.hosts, "/forget/ann") == [("/forget/ann", "secret")]
+    assert history(servers.hosts, "forget /forget -r -y").returncode == 0
+
+
+def test_a_replica_that_has_lost_its_history_leaves_the_answer_to_the_others(three):
+    with client.blocking.connect(three.hosts) as zk:
+        zk.put("/app", b"first")
+        zk.set("/app", b"second")
+    for replica in (1, 2):
+        listed(three.hosts_of([replica]), "/app")  # waits until the history has all writes
+        file, own = str(three.folder / f"{replica}.backup"), three.hosts_of([replica])
+        assert coord_here("backup", file, "--hosts", own).returncode == 0  # forces a checkpoint
+        three.kill(replica)
+        shutil.rmtree(next(three.processes[replica].folder.glob("**/history")))
+        three.restart(replica)
+    three.wait_until_serving(three.ids)
+    assert history(three.hosts_of([1, 2]), "/app --version 0").returncode == 1
+    for _ in range(3):  # the command asks the replicas in any order
+        assert history(three.hosts, "/app --version 0").stdout == "first"

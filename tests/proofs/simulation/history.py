@@ -21,7 +21,7 @@
 34. A change of the ensemble that was answered is in force: who joined is told of, who left is not.
 35. No member takes itself for one that was removed.
 36. The reply to closeSession shows a state without the session's ephemeral nodes.
-37. A replica's recent changes are the model's, as far as the reader may read them then and now.
+37. A replica's recent changes are the model's, as far as the reader may read them then and last.
 38. The end of a session is one moment. Once it has lost one ephemeral node by its end, no reply
     shows, lists or counts another, and no write meets one. Nobody hears "expired" before that,
     but the client of a barred session.

@@ -1,7 +1,10 @@
 """Rule 37 of `history`: what a replica answers to CHANGES is what the model has."""
 
+from collections import defaultdict
+
 from coord import jute
 from coord.client.znodes import read_znode
+from coord.history.visibility import upwards
 from coord.operations.context import Caller
 from coord.operations.machine import StateMachine
 from coord.state.permissions import SUPER
@@ -26,15 +29,29 @@ def _told(machine: StateMachine, caller: Caller) -> list[tuple]:
     ]
 
 
+def _deleted(model) -> dict[str, list[tuple]]:
+    """Path -> zxid of the create, zxid of the delete, and last ACL of each znode that is gone."""
+    created, gone = {}, defaultdict(list)
+    for path, each in model.changes:
+        if each.event == EventType.NODE_CREATED:
+            created[path] = each.zxid
+        elif each.event == EventType.NODE_DELETED:
+            gone[path].append((created.get(path, 0), each.zxid, each.acl))
+    return gone
+
+
 def check_changes(world, machine: StateMachine) -> None:
     """Read as the super user, and as nobody. The replica has applied all that the model has."""
     model, nobody = world.history.model, frozenset()
-    every, public = [], []
+    every, public, gone = [], [], _deleted(model)
     for path, each in model.changes:
         if each.zxid > machine.recent.lost_zxid and each.event != EventType.NODE_CHILDREN_CHANGED:
             data = None if each.event == EventType.NODE_DELETED else each.data
             every.append((each.zxid, each.event, path, data))
-            acls = (each.acl, model.at(path, model.zxid).acl)
+            acls = [each.acl]
+            for above in upwards(path, "/"):
+                acls.append(model.at(above, model.zxid).acl)
+                acls += [acl for first, last, acl in gone[above] if first <= each.zxid <= last]
             if all(permits(acl, nobody, Permission.READ) for acl in acls):
                 public.append(every[-1])
     is_public = world.history.access.now.serves(NOBODY, "/", READ)

@@ -1,0 +1,163 @@
+"""Decides which transactions leave a full history: the oldest of the subtree that uses most.
+
+Rules
+
+1. Bytes are counted for each path down to `DEPTH`. If there are too many, the small ones count as
+   their parents'.
+2. Room is made in `STEPS` steps. Each goes down from the root to the child that uses most, as long
+   as that child uses more than the znode itself with its small children. That subtree gets a debt.
+3. A transaction leaves whole if it touches a subtree that is in debt.
+"""
+
+from typing import Final
+
+from coord.state.paths import ROOT, parent_of
+from coord.state.unwritten_changes import spans_in
+
+DEPTH: Final = 4
+PATH_BYTES_MAX: Final = 512
+STEPS: Final = 256
+COUNTS_MAX: Final = 20_000
+LOSSES_MAX: Final = 256
+"""Beyond that, losses are told for the parent."""
+
+
+def subtree_of(path: bytes) -> bytes:
+    """Return the path or ancestor under which a znode is counted."""
+    end = 0
+    for _ in range(DEPTH):
+        found = path.find(ROOT, end + 1)
+        if found < 0 and len(path) <= PATH_BYTES_MAX:
+            return path
+        if not 0 <= found <= PATH_BYTES_MAX:
+            break
+        end = found
+    return path[:end] or ROOT
+
+
+class Shares:
+    """Counts all lasting changes, and then sifts them, both oldest first."""
+
+    def __init__(self) -> None:
+        self.total = 0
+        self._counts: dict[bytes, int] = {}
+        self._debts: dict[bytes, int] = {}
+        self._debtors: dict[bytes, list[bytes]] = {}
+        """A cache: subtree -> those at or above it that had a debt."""
+
+    def count(self, changes: bytes) -> None:
+        """Add encoded changes to the counts."""
+        self.total += len(changes)
+        for _zxid, path, start, end in spans_in(changes):
+            subtree = subtree_of(path)
+            self._counts[subtree] = self._counts.get(subtree, 0) + end - start
+        while len(self._counts) > COUNTS_MAX:
+            small, counts = 4 * self.total // COUNTS_MAX, self._counts
+            self._counts = {}
+            for path, size in counts.items():
+                subtree = parent_of(path) if size < small and path != ROOT else path
+                self._counts[subtree] = self._counts.get(subtree, 0) + size
+
+    def make_room(self, wanted: int) -> None:
+        """Distribute debts of so many bytes (rule 2)."""
+        step = wanted // STEPS + 1
+        used: dict[bytes, int] = {}
+        for path, size in self._counts.items():
+            for each in _upwards(path):
+                used[each] = used.get(each, 0) + size
+        large: dict[bytes, list[bytes]] = {}
+        for path, size in used.items():
+            if size >= step and path != ROOT:
+                large.setdefault(parent_of(path), []).append(path)
+        for _ in range(STEPS if wanted > 0 and used else 0):
+            debtor = _heaviest(used, large)
+            self._debts[debtor] = self._debts.get(debtor, 0) + step
+            for each in _upwards(debtor):
+                used[each] -= step
+
+    def sift(self, changes: bytes, time_ms: int, losses: dict[str, tuple[int, int]]) -> bytes:
+        """Return the changes that stay. Note the others in `losses`, with the stretch's time."""
+        if not self._debts:
+            return changes
+        spans, first = spans_in(changes), 0
+        kept: list[bytes] = []
+        lost: dict[bytes, int] = {}
+        while first < len(spans):
+            zxid, end, leaves = spans[first][0], first, False
+            while end < len(spans) and spans[end][0] == zxid:
+                leaves = leaves or bool(self._debtor_of(spans[end][1]))
+                end += 1
+            if leaves:
+                payers = [self._debtor_of(spans[at][1]) for at in range(first, end)]
+                for at in range(first, end):
+                    payer = payers[at - first]
+                    lost[payer or subtree_of(spans[at][1])] = zxid
+                    self._pay(payer, spans[at][3] - spans[at][2])
+            else:
+                kept.append(changes[spans[first][2] : spans[end - 1][3]])
+            first = end
+        for subtree, zxid in lost.items():
+            _note(losses, subtree.decode(), (zxid, time_ms))
+        _fold(losses)
+        return b"".join(kept)
+
+    def _debtor_of(self, path: bytes) -> bytes:
+        """Return the nearest subtree that is in debt; b"" if there is none."""
+        subtree = subtree_of(path)
+        debtors = self._debtors.get(subtree)
+        if debtors is None:
+            if len(self._debtors) > COUNTS_MAX:
+                self._debtors.clear()
+            debtors = self._debtors[subtree] = [e for e in _upwards(subtree) if e in self._debts]
+        for each in debtors:
+            if each in self._debts:
+                return each
+        return b""
+
+    def _pay(self, debtor: bytes, size: int) -> None:
+        debt = self._debts.get(debtor, 0)
+        if debt > size:
+            self._debts[debtor] = debt - size
+        elif debt:
+            del self._debts[debtor]
+
+
+def _upwards(path: bytes) -> list[bytes]:
+    found = [path]
+    while found[-1] != ROOT:
+        found.append(parent_of(found[-1]))
+    return found
+
+
+def _heaviest(used: dict[bytes, int], large: dict[bytes, list[bytes]]) -> bytes:
+    path = ROOT
+    while path in large:
+        sizes = [used[each] for each in large[path]]
+        if max(sizes) < used[path] - sum(sizes):
+            break
+        path = large[path][sizes.index(max(sizes))]
+    return path
+
+
+def _note(losses: dict[str, tuple[int, int]], subtree: str, loss: tuple[int, int]) -> None:
+    known = losses.get(subtree)
+    if known is None or known[0] < loss[0]:
+        losses[subtree] = loss
+
+
+def _fold(losses: dict[str, tuple[int, int]]) -> None:
+    """Join the losses of the deepest subtree that has many, until there are few enough."""
+    while len(losses) > LOSSES_MAX:
+        families: dict[str, list[str]] = {}
+        for path in losses:
+            for above in _upwards(path.encode())[1:]:
+                families.setdefault(above.decode(), []).append(path)
+        # The root comes last: its loss is a gap for everybody.
+        ranked = [
+            (top != "/" and len(its) > 1, min(len(its), LOSSES_MAX // 4), len(top), top)
+            for top, its in families.items()
+        ]
+        top = max(ranked)[3]
+        oldest = sorted([(losses[path][0], path) for path in families[top]])
+        for _zxid, path in oldest[: LOSSES_MAX // 2] if top == "/" else oldest:
+            _note(losses, top, losses.pop(path))

@@ -1,0 +1,151 @@
+"""Rewrites a replica's history in a process of its own: to make room, and to forget.
+
+The process reads its job as JSON from standard input. It may be killed at any moment:
+
+1. A loss is noted before its changes leave, and marks count as applied only at the end.
+2. Joined segments take the name of the first. Readers skip what the others repeat.
+"""
+
+import json
+import shutil
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from coord import jute
+from coord.history.segments import (
+    DRAFT,
+    FLEETING,
+    LASTING,
+    Removed,
+    encoded,
+    flush_folder,
+    older_files_in,
+    replace,
+    segments_in,
+    size_of,
+    stretches_in,
+)
+from coord.history.shares import Shares
+from coord.history.stored_changes import after_forgetting
+from coord.state.forget_marks import ForgetMark
+from coord.state.unwritten_changes import STRETCH_BYTES, Stretch
+
+SEGMENT_BYTES_MAX: Final = 8 << 20
+
+
+class Bounds:
+    """How `history_bytes_max` is divided. What is left is room for writes during a tidying."""
+
+    def __init__(self, bytes_max: int) -> None:
+        sixteenth = bytes_max // 16
+        self.all = bytes_max
+        self.segment = min(sixteenth // 2, SEGMENT_BYTES_MAX)
+        self.lasting, self.lasting_tidied = 11 * sixteenth, 8 * sixteenth
+        self.lasting_with_older = 14 * sixteenth
+        self._sixteenth = sixteenth
+
+    def fleeting(self, others: int) -> int:
+        """Return the fleeting share. It yields to the followed backup of earlier releases."""
+        return max(self._sixteenth, min(4 * self._sixteenth, 15 * self._sixteenth - others))
+
+
+def tidy(folder: Path, bounds: Bounds, sealed: dict[str, int], marks: Sequence[ForgetMark]) -> None:
+    """Tidy the segments of each share up to its number in `sealed`."""
+    removed, shares = Removed.read(folder), Shares()
+    lasting, fleeting = (
+        [each for each in segments_in(folder, share) if int(each.suffix[1:]) <= sealed[share]]
+        for share in (LASTING, FLEETING)
+    )
+    size = size_of(lasting)
+    _remove_leftovers(folder)
+    _age_out(folder, 0 if marks else bounds.lasting_with_older - size)
+    if size > bounds.lasting:
+        for segment in lasting:
+            for _ensemble, stretch in stretches_in(segment):
+                shares.count(stretch.changes)
+        shares.make_room(shares.total - bounds.lasting_tidied)
+    _Rewriter(folder, removed, shares, marks).rewrite(lasting, bounds.segment)
+    if marks:
+        _Rewriter(folder, removed, Shares(), marks).rewrite(fleeting, bounds.segment)
+        flush_folder(folder)
+        removed.forgotten_zxid = marks[-1].zxid
+        removed.write(folder)
+
+
+def _remove_leftovers(folder: Path) -> None:
+    """Remove what killed processes have left: it may hold any value."""
+    for each in (folder / DRAFT, *folder.glob(".*.backup.*")):
+        each.unlink(missing_ok=True)
+    for unpacked in folder.glob(".export-*"):
+        shutil.rmtree(unpacked)
+
+
+def _age_out(folder: Path, bytes_max: int) -> None:
+    """Remove the oldest backups of the followed backup, each with its logs."""
+    while (files := older_files_in(folder)) and (size_of(files) > bytes_max or not bytes_max):
+        backups = [each.name[:10] for each in files if each.suffix == ".backup"]
+        for each in files:
+            if len(backups) < 2 or each.name < backups[1]:
+                each.unlink()
+
+
+class _Rewriter:
+    def __init__(
+        self, folder: Path, removed: Removed, shares: Shares, marks: Sequence[ForgetMark]
+    ) -> None:
+        self._folder, self._removed, self._shares, self._marks = folder, removed, shares, marks
+        self._sources: list[Path] = []
+        self._kept: list[tuple[int, Stretch]] = []
+        self._last = 0
+
+    def rewrite(self, segments: list[Path], segment_bytes: int) -> None:
+        for segment in segments:
+            self._sources.append(segment)
+            for ensemble, stretch in stretches_in(segment):
+                if stretch.last > self._last:
+                    self._take(ensemble, stretch)
+            size = sum(len(each.changes) for _, each in self._kept)
+            if size > segment_bytes // 2 or segment is segments[-1]:
+                self._store()
+
+    def _take(self, ensemble: int, it: Stretch) -> None:
+        changes = self._shares.sift(it.changes, it.last_ms, self._removed.losses)
+        it.changes, self._last = after_forgetting(changes, self._marks), it.last
+        if self._kept:
+            its_ensemble, before = self._kept[-1]
+            is_small = len(before.changes) + len(it.changes) < STRETCH_BYTES
+            if (its_ensemble, before.last) == (ensemble, it.after) and is_small:
+                before.last, before.last_ms = it.last, it.last_ms
+                before.changes += it.changes
+                return
+        self._kept.append((ensemble, it))
+
+    def _store(self) -> None:
+        first, *others = self._sources
+        content = b"".join(encoded(*each) for each in self._kept)
+        if content != first.read_bytes():
+            self._removed.write(self._folder)
+            replace(first, content)
+        for each in others:
+            each.unlink()
+        self._sources, self._kept = [], []
+
+
+def marks_in(texts: list[str]) -> list[ForgetMark]:
+    """Decode the marks of a job."""
+    return [jute.decode_all(ForgetMark, bytes.fromhex(each)) for each in texts]
+
+
+def main() -> None:
+    """Do one job."""
+    job = json.load(sys.stdin)
+    try:
+        tidy(Path(job["folder"]), Bounds(job["bytes_max"]), job["sealed"], marks_in(job["marks"]))
+    except (OSError, ValueError) as error:
+        sys.exit(str(error))
+
+
+if __name__ == "__main__":
+    main()

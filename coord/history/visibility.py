@@ -1,0 +1,116 @@
+"""Decides which versions of a history a reader may see.
+
+Rules
+
+1. A version needs READ by its own ACL, and by the *last ACL* of its znode: the live one, or that at
+   its delete. A znode is a path with a czxid.
+2. If a gap hides the last ACL, only the super user sees the version.
+3. It also needs READ by the ACL of the newest znode at its path.
+4. In a recursive history, the last two ACLs must also allow it for each folder from the root of
+   the history down to the version.
+"""
+
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+import attrs
+
+from coord.history.changes import Action, Gap, ZnodeChange, ZnodeVersion
+from coord.state.permissions import SUPER, masked_acl, may_read, permits
+from coord.state.record import NodeKind
+from coord.wire.numbers import Permission
+from coord.wire.records import Id
+
+Live = dict[str, tuple[int, bytes]]
+"""Path -> czxid and ACL of the znodes that exist now."""
+_NEVER: Final = 1 << 63
+
+
+@attrs.define
+class _Life:
+    """What a history tells of one znode."""
+
+    czxid: int
+    last_zxid: int
+    last_ms: int
+    is_deleted: bool
+    is_persistent: bool
+    is_readable: bool
+
+
+def upwards(path: str, top: str) -> Iterator[str]:
+    """Yield a path and its ancestors up to `top`."""
+    yield path
+    while path not in (top, "/"):
+        path = path.rpartition("/")[0] or "/"
+        yield path
+
+
+class Visibility:
+    """Learns the last ACLs from the events of a history, then judges its versions."""
+
+    def __init__(self, who: tuple[Id, ...], top: str, live: Live) -> None:
+        self._who, self._top, self._live = who, top, live
+        self._lives: dict[str, list[_Life]] = {}
+        self._gap_zxid = self._fleeting_gap_ms = -1
+
+    def learn(self, events: Iterable[ZnodeChange | Gap]) -> None:
+        """Take the changes oldest first, up to the end of the history."""
+        for each in events:
+            if isinstance(each, ZnodeChange):
+                self._note(each)
+            elif each.until_ms is None or each.zxids:
+                end = each.zxids[1] if each.zxids and each.until_ms is not None else _NEVER
+                self._gap_zxid = max(self._gap_zxid, end)
+            else:
+                self._fleeting_gap_ms = max(self._fleeting_gap_ms, each.until_ms)
+
+    def _note(self, change: ZnodeChange) -> None:
+        lives = self._lives.setdefault(change.path, [])
+        for version in filter(None, (change.before, change.after)):
+            if lives and lives[-1].czxid == version.czxid:
+                lives.pop()
+            is_deleted = change.after is None and change.action != Action.MISSING
+            # What a backup shows after a gap tells nothing of the ACL within that gap.
+            is_guess = change.action in (Action.FOUND, Action.MISSING) and version is change.before
+            zxid = -2 if is_guess else change.zxid
+            is_persistent = version.kind == NodeKind.PERSISTENT
+            is_readable = may_read(version.encoded_acl, self._who)
+            lives.append(
+                _Life(version.czxid, zxid, change.time_ms, is_deleted, is_persistent, is_readable)
+            )
+
+    def is_closed(self, path: str) -> bool:
+        """Tell whether the newest znode at a path forbids reading (rule 3)."""
+        if path in self._live:
+            return not may_read(self._live[path][1], self._who)
+        return path in self._lives and not self._lives[path][-1].is_readable
+
+    def shown(self, path: str, version: ZnodeVersion | None) -> ZnodeVersion | None:
+        """Return the version as the reader may see it, or None."""
+        if version is None or SUPER in self._who:
+            return version
+        if not may_read(acl := version.encoded_acl, self._who):
+            return None
+        if not all(self._allows(each, version.czxid) for each in upwards(path, self._top)):
+            return None
+        is_admin = permits(acl, self._who, int(Permission.ADMIN))
+        return version if is_admin else attrs.evolve(version, encoded_acl=masked_acl(acl))
+
+    def _allows(self, path: str, zxid: int) -> bool:
+        """Judge by the znode that had a path at a zxid."""
+        if self.is_closed(path):
+            return False
+        if path in self._live and self._live[path][0] <= zxid:
+            return True
+        lives = self._lives.get(path, [])
+        at = bisect_right(lives, zxid, key=lambda each: each.czxid)
+        if not at:
+            return False
+        life = lives[at - 1]
+        if life.is_deleted:
+            return life.is_readable and life.last_zxid >= zxid
+        # Without a gap, it was deleted only while this query ran.
+        is_fleeting_lost = not life.is_persistent and life.last_ms <= self._fleeting_gap_ms
+        return life.is_readable and life.last_zxid > self._gap_zxid and not is_fleeting_lost

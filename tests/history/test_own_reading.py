@@ -1,0 +1,148 @@
+"""A replica's own history tells what a followed backup tells, and names what it lacks."""
+
+import random
+
+import pytest
+
+from coord.history import queries, recorder
+from coord.history.changes import Action, ZnodeChange
+from coord.history.reading import read_history
+from coord.history.segments import LASTING, Removed, older_files_in, segments_in
+from coord.operations.slices import BUDGET, Budget
+from coord.state import unwritten_changes
+from tests.history.folders import FollowedNight
+from tests.history.own_folders import OwnFolder, own
+from tests.history.test_random_workloads import live_through
+from tests.operations.shell import MachineShell
+
+__all__ = ["own"]
+
+
+def upgraded(night, folder, budget=BUDGET):
+    """Let the night's replica keep its own history from now on."""
+    folder.mkdir(exist_ok=True)
+    made = OwnFolder(folder, night.replica, budget)
+    night.replica.server.machine._machine = made.machine
+    return made
+
+
+def facts(events):
+    """Of a version within a multi, a replay knows no kind. It sees a quota's usage later."""
+    return [
+        (e.path, e.action, e.zxid, e.time_ms, e.author, e.author and e.author.claimed,
+         [each and (each.data, each.version, each.encoded_acl) for each in (e.before, e.after)])
+        for e in sorted(events, key=lambda each: (each.zxid, each.path))
+        if e.action != Action.FOUND and not e.path.endswith("/zookeeper_stats")
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_it_tells_what_a_replay_of_the_log_tells(tmp_path, monkeypatch, seed):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    budget = Budget(1, 1, 2000) if seed % 2 else BUDGET  # sessions end in slices
+    monkeypatch.setattr(recorder, "BUDGET", budget)
+    night = FollowedNight(tmp_path, "create /a; create /b; auth digest ann:pw")
+    own = upgraded(night, tmp_path / "own", budget)
+    live_through(night, random.Random(seed), 200)
+    night.add_log()
+    own.write(own.unwritten.take())
+    assert facts(own.changes("/")) == facts(night.changes("/", is_recursive=True)) != []
+    night.close()
+
+
+@pytest.fixture
+def night(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    made = FollowedNight(tmp_path)
+    made.run("wait 5; set /app secret; create /app/a; create:1 /app/e")
+    yield made
+    made.close()
+
+
+def test_what_the_release_before_recorded_is_told_as_before_and_goes_on(night):
+    own = upgraded(night, night.folder)
+    night.run("set /app both")  # the new release applies it again at its start
+    own.write(own.unwritten.take())
+    before = read_history(night.folder, "/app", is_recursive=True).events
+    assert own.history("/app", ()).events == own.history("/app").events
+    assert [e for e in own.history("/app").events if isinstance(e, ZnodeChange)] == before[1:]
+    own.run("set /app new")
+    assert own.history("/app").events[:-1] == before
+    assert own.changes("/app")[-1].after.data == b"new"
+
+
+def test_it_is_dropped_by_a_forget(night):
+    own = upgraded(night, night.folder)
+    own.run("set /app new")
+    own.forget("/app")
+    assert not own.values("/app")
+    own.tidy()
+    assert (own.holds(b"secret"), older_files_in(own.folder)) == (False, [])
+
+
+def test_it_ages_out_when_its_room_is_needed(night):
+    own = upgraded(night, night.folder)
+    own.run("set /app new")
+    own.tidy()
+    assert "secret" in own.values("/app")
+    own.bounds.lasting_with_older = own.lasting.size + 1
+    own.tidy()
+    assert (older_files_in(own.folder), own.gaps("/app")[0].zxids[0]) == ([], -1)
+
+
+def test_entries_that_a_restart_applies_again_are_kept_once(own):
+    own.shell.run("create /a 0; create:1 /e 0")
+    first = own.unwritten.take()
+    own.write(first)
+    own.shell.run("set /a 1; set /e 1")
+    [again] = own.unwritten.take()
+    for old, new in zip(first[0], again, strict=True):
+        new.after, new.changes = old.after, old.changes + new.changes
+    own.restart()
+    own.write([*first, again])
+    assert [e.path for e in own.changes("/")[1:]] == ["/a", "/e", "/a", "/e"]
+
+
+def test_damage_is_a_gap_that_no_revert_crosses(own):
+    own.run("create /a 0")
+    own.restart()
+    lost = own.run("set /a 1")
+    own.restart()
+    own.run("set /a 2")
+    segment = segments_in(own.folder, LASTING)[-2]
+    segment.write_bytes(segment.read_bytes().replace(b"/a", b"/b"))
+    assert [getattr(e, "zxids", "change") for e in own.history("/a").events[-3:]] == [
+        "change",
+        (-1, lost),
+        "change",
+    ]
+
+
+def test_an_ensemble_that_uses_the_zxids_of_another_again_begins_anew(own):
+    own.run("create /old; create:1 /e")
+    own.forget("/old")
+    own.tidy()
+    new = OwnFolder(own.folder, MachineShell())
+    new.shell.server.machine = new.machine
+    new.shell.run("create /new")
+    new.write(new.unwritten.take(), ensemble=8)
+    assert [each.path for each in new.changes("/")] == ["/", "/new"]
+    assert Removed.read(own.folder) == Removed()
+
+
+def test_a_disk_that_falls_behind_costs_large_values_first_and_then_a_gap(own, monkeypatch):
+    monkeypatch.setattr(unwritten_changes, "BYTES_MAX", 30_000)
+    own.run(f"create /a; set /a {'x' * 35_000}; set /a y; create /small kept")
+    assert (own.changes("/a")[-1].before.is_forgotten, own.values("/small")) == (True, {"kept"})
+    lost = own.run("; ".join(["set /small z"] * 300))
+    own.run("set /small last")
+    assert own.gaps("/small")[-1].zxids == (-1, lost)
+
+
+def test_a_long_answer_loses_its_oldest_transactions_whole(own, monkeypatch):
+    monkeypatch.setattr(queries, "ANSWER_BYTES_MAX", 1500)
+    own.run("create /a; create /a/b")
+    cut = own.run("multi set /a 1 + set /a/b 1")
+    own.run("multi set /a 2 + set /a/b 2")
+    assert [each.zxid for each in own.changes("/a")] == [cut + 1] * 2
+    assert own.gaps("/a")[-1].zxids == (-1, cut)

@@ -1,0 +1,137 @@
+"""What leaves a full history, and what `forget` removes."""
+
+import json
+
+import pytest
+
+from coord.history import queries, shares
+from coord.history.reading import NoSuchVersion
+from coord.history.segments import LASTING, Removed, segments_in
+from tests.history.own_folders import own
+
+__all__ = ["own"]
+
+KILO = "x" * 1000
+
+
+def size_of(own):
+    return sum(each.stat().st_size for each in own.folder.iterdir())
+
+
+def release(own, root, count=20):
+    own.run(f"create {root}; create {root}/a; create {root}/b")
+    for number in range(count):
+        own.run(f"multi set {root}/a {number} + set {root}/b {number}")
+
+
+def test_locks_push_out_only_older_locks_even_below_a_release(own, monkeypatch):
+    monkeypatch.setattr(queries, "FLEETING_BYTES_MAX", 10_000)
+    start = own.machine.zxid
+    release(own, "/shop")
+    for _ in range(30):
+        own.run(
+            "; ".join(
+                ['container /shop/lock ""; create:1 /shop/lock/a; delete /shop/lock/a; reap'] * 50
+            )
+        )
+    assert size_of(own) < own.bounds.all // 3
+    assert own.values("/shop") >= set(map(str, range(20)))
+    assert all(gap.zxids is None or gap.zxids[1] <= start for gap in own.gaps("/shop"))
+    assert own.changes("/shop/lock/a")[-1].author.users == ("sasl:ann",)
+    assert any("made room" in gap.reason for gap in own.gaps("/shop/lock/a"))
+
+
+@pytest.mark.parametrize(
+    "noise",
+    [
+        f"set /noisy {KILO}",
+        f"set /teams/noisy {KILO}",
+        f"create:2 /teams/noisy/item- {KILO}",
+        f"multi set /noisy {KILO} + set /teams/noisy {KILO}",
+    ],
+    ids=["beside", "in one parent", "a queue", "transactions"],
+)
+def test_the_subtree_that_uses_most_makes_room(own, monkeypatch, noise):
+    monkeypatch.setattr(shares, "COUNTS_MAX", 100)
+    monkeypatch.setattr(shares, "LOSSES_MAX", 16)
+    start = own.run("create /noisy; create /teams; create /teams/noisy")
+    release(own, "/teams/shop")
+    for _ in range(40):
+        own.run("; ".join([noise] * 40))
+        assert size_of(own) <= own.bounds.all
+    assert len(own.changes("/teams/shop")) == 43
+    assert all(gap.zxids[1] < start for gap in own.gaps("/teams/shop"))
+    assert max(gap.zxids[1] for gap in own.gaps("/")) > start
+    assert own.changes("/")[-1].zxid == own.machine.zxid
+    assert len(Removed.read(own.folder).losses) <= 16
+
+
+def test_transactions_leave_whole_and_oldest_first(own):
+    own.run("create /a; create /b")
+    zxids = [own.run(f"multi set /a {KILO * 5} + set /b {n}") for n in range(200)]
+    told = [[e.zxid for e in own.changes(path) if e.zxid >= zxids[0]] for path in ("/a", "/b")]
+    assert told[0] == told[1] == zxids[-len(told[0]) :]
+    assert 20 < len(told[0]) < 100
+    assert own.gaps("/b")[-1].zxids == (-1, told[0][0] - 1)
+
+
+def test_a_tidying_that_was_killed_before_it_removed_joined_segments_repeats_nothing(own):
+    for number in range(3):
+        own.run(f"create /a{number}")
+        own.restart()
+    before = {each: each.read_bytes() for each in segments_in(own.folder, LASTING)[1:]}
+    told = own.history("/")
+    own.tidy()
+    assert len(segments_in(own.folder, LASTING)) == 1
+    for path, content in before.items():
+        path.write_bytes(content)
+    assert own.history("/") == told
+
+
+@pytest.mark.parametrize("flags", [0, 1], ids=["persistent", "ephemeral"])
+def test_a_forgotten_value_leaves_the_answers_at_once_and_then_the_files(own, flags):
+    own.run(f"create /other kept; create:{flags} /db secret; set /db harmless")
+    before = own.changes("/db")
+    own.forget("/db")
+    own.run("set /db new")
+    told = own.history("/db")
+    assert (own.values("/db"), own.holds(b"secret")) == ({"harmless", "new"}, True)
+    own.tidy()
+    assert (own.history("/db"), own.holds(b"secret"), own.marks) == (told, False, [])
+    assert own.values("/other") == {"kept"}
+    facts = [(each.zxid, each.time_ms, each.author) for each in before]
+    assert [(each.zxid, each.time_ms, each.author) for each in own.changes("/db")[:2]] == facts
+    with pytest.raises(NoSuchVersion, match="are forgotten"):
+        told.version(0)
+    assert (told.version(1).data, told.closed_zxid) == (b"harmless", -1)
+
+
+def test_a_value_that_a_crash_has_left_behind_is_forgotten_too(own):
+    own.run("create /db secret")
+    segment = segments_in(own.folder, LASTING)[-1]
+    segment.write_bytes(segment.read_bytes()[:-1])
+    (own.folder / ".export-1").mkdir()
+    for name in ("draft", ".0000000001.backup.1", ".export-1/data.mdb"):
+        (own.folder / name).write_bytes(b"secret")
+    own.restart()
+    own.forget("/db")
+    own.tidy()
+    assert not own.holds(b"secret")
+
+
+def test_a_mark_spares_the_znodes_that_its_author_may_not_administer(own):
+    own.run("create /app open; create /app/ann hers sasl:ann:31; create /apple fruit")
+    own.forget("/app", 2, is_recursive=True)
+    own.tidy()
+    assert own.values("/") == {"hers", "fruit"}
+
+
+def test_a_released_command_takes_a_forgotten_version_for_a_closed_one(own):
+    own.run("create /db secret")
+    zxid = own.run("set /db harmless")
+    own.forget("/db")
+    told = json.loads(own.answer("/db"))
+    assert [(each["before"], each["after"]) for each in told["events"][-2:]] == [(None, None)] * 2
+    assert told["closed_zxid"] == own.history("/db").forgotten_zxid == zxid
+    released = {"data", "version", "czxid", "mzxid", "mtime_ms", "kind", "encoded_acl"}
+    assert set(told["latest"]) == released
