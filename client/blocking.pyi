@@ -594,8 +594,8 @@ class Client(Operations):
                 print(zxid, [(change.path, change.data) for change in changes])
 
         The changes come in order and without a gap, across reconnects and new sessions. A znode's
-        changes are left out unless this client may read it, both then and now. A new ACL is no
-        change.
+        changes are left out unless this client may read it, both then and by its last ACL, and
+        may list the folders down to it. A new ACL is no change.
 
         since: begin after this zxid, such as that of a `ChangeSet` or a `Tree`. None: now.
         recursive: False leaves out the znodes below `path`.
