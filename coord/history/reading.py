@@ -25,7 +25,6 @@ from coord.history.changes import Action, Gap, ZnodeChange, ZnodeVersion
 from coord.history.recorder import ChangeRecorder, Znodes
 from coord.history.scope import ReplayScope
 from coord.state.paths import is_path
-from coord.state.record import NodeKind
 from coord.zookeeper.export import state_in
 
 QUICK_PASSES_MAX: Final = 3
@@ -49,14 +48,6 @@ class ZnodeHistory:
     """The znode after the folder's last entry; None if it does not exist then."""
     closed_zxid: int = -1
     """The last change that is left out, wholly or partly, because the reader may not see it."""
-
-    @property
-    def forgotten_zxid(self) -> int:
-        """The last change that cannot be undone, because the value before it is forgotten."""
-        changes = (each for each in self.events if isinstance(each, ZnodeChange))
-        befores = ((each.zxid, each.before) for each in changes if each.before)
-        lost = (z for z, it in befores if it.is_forgotten and it.kind == NodeKind.PERSISTENT)
-        return max(lost, default=-1)
 
     def version(self, number: int | None = None, *, zxid: int | None = None) -> ZnodeVersion:
         """Return the version with this number, or the one that this zxid wrote."""

@@ -132,6 +132,6 @@ def test_a_released_command_takes_a_forgotten_version_for_a_closed_one(own):
     own.forget("/db")
     told = json.loads(own.answer("/db"))
     assert [(each["before"], each["after"]) for each in told["events"][-2:]] == [(None, None)] * 2
-    assert told["closed_zxid"] == own.history("/db").forgotten_zxid == zxid
+    assert told["closed_zxid"] == zxid
     released = {"data", "version", "czxid", "mzxid", "mtime_ms", "kind", "encoded_acl"}
     assert set(told["latest"]) == released
