@@ -159,7 +159,8 @@ def three(tmp_path):
         yield running
 
 
-def test_every_replica_forgets_also_one_that_was_down(three):
+@pytest.mark.parametrize("by_snapshot", [False, True])
+def test_every_replica_forgets_also_one_that_was_down(three, by_snapshot):
     up = three.hosts_of([1, 2])
     with client.blocking.connect(up) as zk:
         zk.put("/app/db", b"the-password")
@@ -171,9 +172,14 @@ def test_every_replica_forgets_also_one_that_was_down(three):
     assert (done.returncode, "must be changed anyway" in done.stdout) == (0, True), done.stderr
     assert "a replica forgets when it is back" in done.stderr
     assert [b"the-password" in files_of(three, each) for each in (1, 2, 3)] == [False, False, True]
+    if by_snapshot:
+        next(three.processes[3].folder.glob("**/tree.*/data.mdb")).write_bytes(b"damaged" * 9999)
     three.restart(3)
     assert listed(three.hosts_of([3]), "/app/db") == [("/app/db", None)] * 2
     assert b"the-password" not in files_of(three, 3)
+    assert (
+        "received a snapshot" in (three.processes[3].folder / "output").read_text()
+    ) == by_snapshot
     for words in ("revert /app/db --to 0 -y", "revert /app -r -y", "/app/db --version 0"):
         done = history(up, words)
         assert (done.returncode, "forgotten" in done.stderr) == (1, True), done.stderr
