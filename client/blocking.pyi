@@ -754,12 +754,13 @@ class Client(Operations):
         See `StoredFence.admit`; `client.Fence` is the same in memory."""
 
     def describe_lock(self, path: str, *, layout: LayoutName='coord') -> LockDescription:
-        """Return the holders and the waiters of a lock, election, semaphore or lease, in order.
+        """Return who holds and who waits for the lock, election, semaphore or lease at `path`.
 
             lock = zk.describe_lock("/locks/nightly")
             print([(each.data, each.age_seconds()) for each in lock.holders])
 
-        layout: as for `lock`. A client that waits for a lease has no znode, and is not listed."""
+        layout: as for `lock`. Both lists are in order. A client that waits for a lease has no
+        znode, and is not listed."""
 
     def value(self, path: str) -> Value:
         """Return the shared bytes at `path`. Each change is applied exactly once.
