@@ -19,6 +19,7 @@ from tests.support.systems.stubs import environment_like
 WORDS = {
     "path": "{base}",
     "value": "new",
+    "name": "shop",
     "folder": "folder",
     "command": "-- true",
     "replica": "3",
@@ -37,6 +38,8 @@ OWN_WORDS = {
     "quorum plan": "--replicas 3",
     "quorum whatif": "majority --down 1",
     "shell": "-- get {base}",
+    "user grant": "anyone --read {base}",
+    "user revoke": "anyone --read {base}",
     "watch": "--once {base}",
 }
 
