@@ -29,6 +29,8 @@ CHECKPOINT_AFTER_MS: Final = 60_000
 """Any change is checkpointed after this time."""
 SHORT_DISK_AFTER_MS: Final = 1000
 """Replaces that time on a nearly full disk: deletes free space only once they are checkpointed."""
+HISTORY_WAIT_MS: Final = 5000
+"""A checkpoint waits at most this long for the history: backups and snapshots wait with it."""
 SLICE_S: Final = 0.001
 
 
@@ -89,6 +91,9 @@ class Checkpointer:
         """Whether the log must wait for a checkpoint."""
         if not (self._is_started or self.is_scrubbing):
             return False
+        return self._is_memtable_full()
+
+    def _is_memtable_full(self) -> bool:
         bytes_max = min(MEMTABLE_BYTES_MAX, 2 * self.disk_reserve.data.under_way_bytes_max)
         return self._storage.tree.unflushed_bytes > bytes_max
 
@@ -140,14 +145,17 @@ class Checkpointer:
             self._awaited_number = handed_out
             self._frozen_index = applied.index
         if not self._is_started:
-            is_recorded = self.history_index >= self._frozen_index
-            if self._durable_number >= self._awaited_number and is_recorded:
+            if self._durable_number >= self._awaited_number and not self._awaits_history(now_ms):
                 self._is_started = True
                 self._commit(checkpoint)
         elif self._is_filling and checkpoint.fill(SLICE_S):
             self._is_filling = False
             self._commit(checkpoint)
         return self._is_filling
+
+    def _awaits_history(self, now_ms: int) -> bool:
+        is_late = now_ms - self._begun_ms > HISTORY_WAIT_MS
+        return self.history_index < self._frozen_index and not (is_late or self._is_memtable_full())
 
     def _is_due(self, tree: TreeStore, now_ms: int, applied: LogPosition) -> bool:
         if applied.index == tree.point.index:

@@ -7,7 +7,12 @@ import pytest
 from coord.backups.catch_up import write_checkpoint
 from coord.consensus.log import HardState, VoteState, position_after
 from coord.driver.disk import log_retention as module
-from coord.driver.disk.checkpointer import CHECKPOINT_AFTER_MS, CHECKPOINT_BYTES, Checkpointer
+from coord.driver.disk.checkpointer import (
+    CHECKPOINT_AFTER_MS,
+    CHECKPOINT_BYTES,
+    HISTORY_WAIT_MS,
+    Checkpointer,
+)
 from coord.replica.disk_reserve import MIB, Space
 from coord.replica.peers.snapshot_transfers import TransferBrokenError
 from coord.storage.errors import TransferExpired
@@ -69,6 +74,25 @@ def test_a_checkpoint_waits_until_the_history_has_its_entries(checkpointer):
     for checkpointer.history_index in (0, 1):
         checkpointer.keep(10**9, 0, position_after(entry), b"")
         assert checkpointer._is_started == bool(checkpointer.history_index)
+    checkpointer.stop()
+
+
+def test_a_history_that_hangs_delays_a_checkpoint_only_for_a_while(checkpointer):
+    (entry,) = history(1)
+    checkpointer.history_index = 0
+    for waited_ms in (0, HISTORY_WAIT_MS, HISTORY_WAIT_MS + 1):
+        checkpointer.keep(10**9 + waited_ms, 0, position_after(entry), b"")
+        assert checkpointer._is_started == (waited_ms > HISTORY_WAIT_MS)
+    checkpointer.stop()
+
+
+def test_a_large_memtable_does_not_wait_for_the_history(checkpointer):
+    (entry,) = history(1)
+    checkpointer.history_index = 0
+    checkpointer.disk_reserve.data.under_way_bytes_max = 1000
+    fill(checkpointer._storage.tree, 10, value=bytes(1000))
+    checkpointer.keep(0, 0, position_after(entry), b"")
+    assert checkpointer._is_started
     checkpointer.stop()
 
 
