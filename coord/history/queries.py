@@ -230,6 +230,7 @@ def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
         "latest": latest,
         "closed_zxid": closed,
         "unreadable_zxid": past.closed_zxid,
+        "why_not_forgotten": query.lack if query.marks else "",
     }
 
 

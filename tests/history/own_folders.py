@@ -30,7 +30,7 @@ class OwnFolder:
 
     def __init__(self, folder, shell, budget=BUDGET):
         self.folder, self.bounds, self.shell = folder, Bounds(1 << 20), shell
-        self.unwritten = UnwrittenChanges()
+        self.unwritten, self.lack = UnwrittenChanges(), ""
         access = ReplicaAccess(history=self.unwritten)
         self.machine = StateMachine(shell.server.machine.store, budget=budget, access=access)
         self.restart()
@@ -82,7 +82,7 @@ class OwnFolder:
     def answer(self, path, who=(SUPER,), since=ANY_TIME, until=ANY_TIME, *, is_recursive=True):
         request = request_for(path, since, until, is_recursive=is_recursive)
         record = self.machine.store.get(path.encode())
-        query = Query(self.folder, request, who, self.machine.zxid, record, self.marks)
+        query = Query(self.folder, request, who, self.machine.zxid, record, self.marks, self.lack)
         return json.dumps(answer(query, self._live), default=_text).encode()
 
     def history(self, path, *bounds, **options):

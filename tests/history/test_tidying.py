@@ -135,3 +135,12 @@ def test_a_released_command_takes_a_forgotten_version_for_a_closed_one(own):
     assert told["closed_zxid"] == zxid
     released = {"data", "version", "czxid", "mzxid", "mtime_ms", "kind", "encoded_acl"}
     assert set(told["latest"]) == released
+
+
+def test_an_answer_tells_why_the_files_still_have_a_forgotten_value(own):
+    own.run("create /db secret")
+    own.forget("/db")
+    own.lack = "the disk has failed"
+    assert json.loads(own.answer("/db"))["why_not_forgotten"] == own.lack
+    own.tidy()
+    assert not json.loads(own.answer("/db"))["why_not_forgotten"]

@@ -83,8 +83,7 @@ def _report(what: str, answers: list[Any], silent: list[str]) -> None:
     if silent:
         warn(f"no answer from {', '.join(silent)}: a replica forgets when it is back")
     for answer in answers:
-        ends = (e["reason"] for e in answer.get("events", ()) if e.get("until_ms", 0) is None)
-        if fault := answer.get("error") or next(ends, ""):
+        if fault := answer.get("error") or answer.get("why_not_forgotten"):
             warn(f"a replica may still have the values in its files: {visible(fault)}")
 
 
