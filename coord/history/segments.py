@@ -26,6 +26,7 @@ import attrs
 from coord.state.record import crc32
 from coord.state.unwritten_changes import Stretch, spans_in
 from coord.storage.flushes import flush_data, flush_file
+from coord.storage.lmdb_environment import sync_folder
 
 LASTING: Final = "lasting"
 FLEETING: Final = "fleeting"
@@ -83,17 +84,7 @@ def replace(path: Path, content: bytes) -> None:
         file.flush()
         flush_file(file.fileno())
     draft.replace(path)
-    flush_folder(path.parent)
-
-
-def flush_folder(folder: Path) -> None:
-    """Make the names in a folder durable."""
-    if os.name == "posix":
-        descriptor = os.open(folder, os.O_RDONLY)
-        try:
-            flush_file(descriptor)
-        finally:
-            os.close(descriptor)
+    sync_folder(path.parent)
 
 
 def _private(path: str, flags: int) -> int:
@@ -129,7 +120,7 @@ class Removed:
 
 
 class ShareWriter:
-    """Appends to one share. It blocks, and raises OSError."""
+    """Appends to one share. It blocks, and raises OSError and StorageError."""
 
     def __init__(self, folder: Path, share: str, segment_bytes: int) -> None:
         self.folder, self._share, self._segment_bytes = folder, share, segment_bytes
@@ -189,7 +180,7 @@ class ShareWriter:
             file.flush()
             flush_data(file.fileno())
         if not filled:
-            flush_folder(self.folder)
+            sync_folder(self.folder)
         self.size += size
         if filled + size <= self._segment_bytes:
             self._filled = filled + size

@@ -4,9 +4,11 @@ The process reads its job as JSON from standard input. It may be killed at any m
 
 1. A loss is noted before its changes leave, and marks count as applied only at the end.
 2. Joined segments take the name of the first. Readers skip what the others repeat.
+3. It may outlive a killed replica. So it locks the folder, and the next one waits for it.
 """
 
 import json
+import os
 import shutil
 import sys
 from collections.abc import Sequence
@@ -20,7 +22,6 @@ from coord.history.segments import (
     LASTING,
     Removed,
     encoded,
-    flush_folder,
     older_files_in,
     replace,
     segments_in,
@@ -29,8 +30,11 @@ from coord.history.segments import (
 )
 from coord.history.shares import Shares
 from coord.history.stored_changes import after_forgetting
+from coord.host import unix
 from coord.state.forget_marks import ForgetMark
 from coord.state.unwritten_changes import STRETCH_BYTES, Stretch
+from coord.storage.errors import StorageError
+from coord.storage.lmdb_environment import sync_folder
 
 SEGMENT_BYTES_MAX: Final = 8 << 20
 
@@ -69,7 +73,7 @@ def tidy(folder: Path, bounds: Bounds, sealed: dict[str, int], marks: Sequence[F
     _Rewriter(folder, removed, shares, marks).rewrite(lasting, bounds.segment)
     if marks:
         _Rewriter(folder, removed, Shares(), marks).rewrite(fleeting, bounds.segment)
-        flush_folder(folder)
+        sync_folder(folder)
         removed.forgotten_zxid = marks[-1].zxid
         removed.write(folder)
 
@@ -142,8 +146,9 @@ def main() -> None:
     """Do one job."""
     job = json.load(sys.stdin)
     try:
+        unix.flock(os.open(job["folder"], os.O_RDONLY), unix.LOCK_EX)  # until the process ends
         tidy(Path(job["folder"]), Bounds(job["bytes_max"]), job["sealed"], marks_in(job["marks"]))
-    except (OSError, ValueError) as error:
+    except (OSError, StorageError, ValueError) as error:
         sys.exit(str(error))
 
 

@@ -3,7 +3,7 @@
 Rules
 
 1. The state machine encodes each change. A thread appends them to the segments, a few times a
-   second. A checkpoint waits for that, so that after a crash the log supplies what is missing.
+   second. A checkpoint waits a little for that, so that after a crash the log supplies the rest.
 2. The fleeting share loses its oldest segments. A process of its own makes room in the lasting
    share, and applies the marks of `forget`. No query runs meanwhile.
 3. A fault of the history never stops the replica. The history pauses, and tells its readers why.
@@ -19,6 +19,7 @@ import tempfile
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import lru_cache, partial
+from itertools import chain
 from pathlib import Path
 from subprocess import PIPE, CalledProcessError
 from typing import IO, Any, Final
@@ -39,6 +40,7 @@ from coord.history.segments import (
     older_files_in,
     size_of,
 )
+from coord.history.stored_changes import after_forgetting
 from coord.history.tidying import Bounds
 from coord.operations.context import Caller
 from coord.operations.slices import work_of
@@ -46,7 +48,7 @@ from coord.replica.replica import Replica
 from coord.state import record as znode
 from coord.state.forget_marks import ForgetMark
 from coord.state.paths import is_path
-from coord.state.unwritten_changes import BYTES_MAX, Stretch
+from coord.state.unwritten_changes import Stretch
 from coord.wire.errors import BadArguments
 from coord.wire.records import Id
 from coord.wire.requests import HistoryRequest
@@ -94,8 +96,6 @@ class HistoryKeeper:
         self._taken: list[tuple[Stretch, Stretch]] = []
         """What is being written. After a fault it is written again."""
         self._written_index = self._forgotten_zxid = self._older_bytes = 0
-        self._level_bytes = 0
-        """The checkpointer's `applied_bytes` when the history last had all changes."""
         self._wake = trio.Event()
         self._is_tidying = False
         self._is_stale = False
@@ -104,12 +104,8 @@ class HistoryKeeper:
 
     def wake_if_behind(self) -> float:
         """Wake the task if there are new entries. Return the seconds until the next call."""
-        checkpointer = self._checkpointer
-        if checkpointer.applied_index != self._written_index:
+        if self._checkpointer.applied_index != self._written_index:
             self._wake.set()
-        is_near = checkpointer.applied_bytes - self._level_bytes < BYTES_MAX
-        holds = is_near and not self._fault
-        checkpointer.history_index = self._written_index if holds else sys.maxsize
         return LOOK_EVERY_S
 
     def new_marks(self) -> list[ForgetMark]:
@@ -137,7 +133,7 @@ class HistoryKeeper:
                 shares = await trio.to_thread.run_sync(self._open)
                 async with trio.open_nursery() as nursery:
                     await self._follow(nursery, *shares)
-            except* (OSError, ValueError) as group:
+            except* Exception as group:  # noqa: BLE001 - rule 3
                 reason = str(group.exceptions[0])
             self._pause(reason)
             await trio.sleep(PAUSE_S)
@@ -147,45 +143,59 @@ class HistoryKeeper:
             f"the replica has paused recording its history: {reason}. It resumes by itself once the"
             " cause is gone"
         )
+        self._checkpointer.history_index = sys.maxsize
         self._complain(self._fault)
 
     def _open(self) -> tuple[ShareWriter, ShareWriter]:
         self.folder.mkdir(mode=0o700, exist_ok=True)
-        self._forgotten_zxid = Removed.read(self.folder).forgotten_zxid
         self._older_bytes = size_of(older_files_in(self.folder))
         writer = partial(ShareWriter, self.folder, segment_bytes=self._bounds.segment)
-        return writer(LASTING), writer(FLEETING)
+        lasting, removed = writer(LASTING), Removed.read(self.folder)
+        if removed.forgotten_zxid > lasting.last:  # the log may bring a value before its mark
+            removed.forgotten_zxid = lasting.last
+            removed.write(self.folder)
+        self._forgotten_zxid = removed.forgotten_zxid
+        return lasting, writer(FLEETING)
 
     async def _follow(
         self, nursery: trio.Nursery, lasting: ShareWriter, fleeting: ShareWriter
     ) -> None:
         bounds, unwritten = self._bounds, self.replica.settings.history
         assert unwritten is not None
+
+        def is_full() -> bool:
+            return lasting.size + fleeting.size + self._older_bytes > bounds.all
+
         while True:
             self._wake = trio.Event()
-            index, size = self._checkpointer.applied_index, self._checkpointer.applied_bytes
-            marks, is_again = self.new_marks(), bool(self._taken)
-            is_full = lasting.size + fleeting.size + self._older_bytes > bounds.all
-            if self.replica.disk_reserve.is_filling and not marks:
+            index, marks = self._checkpointer.applied_index, self.new_marks()
+            if self.replica.disk_reserve.is_filling:
                 self._pause("the disk is nearly full; free some space")
-            elif not (is_full and self._is_tidying):
-                self._taken = self._taken or unwritten.take()
-                await self._write(lasting, fleeting)
+                await self._write([], lasting, fleeting)
+            elif is_full():
+                await self._write([], lasting, fleeting)
+                if not is_full():
+                    continue
+            else:
+                is_again, self._taken = bool(self._taken), self._taken or unwritten.take()
+                await self._write(self._taken, lasting, fleeting)
+                self._taken = []
                 if is_again:
                     continue
-                self._written_index, self._level_bytes, self._fault = index, size, ""
-                self._checkpointer.history_index = index
-                is_due = lasting.size > min(
-                    bounds.lasting, bounds.lasting_with_older - self._older_bytes
-                )
-                if (marks or is_due) and not self._is_tidying and not self._is_stale:
-                    self._is_tidying = True
-                    sealed = {LASTING: lasting.seal(), FLEETING: fleeting.seal()}
-                    nursery.start_soon(self._tidy, sealed, marks)
+                self._checkpointer.history_index = self._written_index = index
+                self._fault = ""
+            bytes_max = min(bounds.lasting, bounds.lasting_with_older - self._older_bytes)
+            if (marks or lasting.size > bytes_max) and not (self._is_tidying or self._is_stale):
+                self._is_tidying = True
+                sealed = {LASTING: lasting.seal(), FLEETING: fleeting.seal()}
+                nursery.start_soon(self._tidy, sealed, marks)
             await self._wake.wait()
 
-    async def _write(self, lasting: ShareWriter, fleeting: ShareWriter) -> None:
-        configuration, taken = self.replica.configuration, self._taken
+    async def _write(
+        self, taken: list[tuple[Stretch, Stretch]], lasting: ShareWriter, fleeting: ShareWriter
+    ) -> None:
+        """Append the changes, if any, and keep the fleeting share within its bound."""
+        configuration, marks = self.replica.configuration, [*self.replica.machine.forget_marks.all]
         ensemble = _ensemble_of(configuration) if configuration else 0
         may_remove, is_stale, self._is_stale = not self._is_tidying, self._is_stale, False
 
@@ -193,6 +203,9 @@ class HistoryKeeper:
             if is_stale:
                 lasting.measure()
                 fleeting.measure()
+            for each in chain(*taken):  # they may have waited while a mark was applied
+                later = [mark for mark in marks if mark.zxid > each.after]
+                each.changes = after_forgetting(each.changes, later)
             if append(ensemble, taken, lasting, fleeting):
                 self._forgotten_zxid = self._older_bytes = 0
             if may_remove:
@@ -200,7 +213,6 @@ class HistoryKeeper:
                 fleeting.keep(self._bounds.fleeting(others))
 
         await trio.to_thread.run_sync(write)
-        self._taken = []
 
     async def _tidy(self, sealed: dict[str, int], marks: list[ForgetMark]) -> None:
         job = {"folder": str(self.folder), "bytes_max": self._bounds.all, "sealed": sealed}
@@ -343,6 +355,7 @@ class HistoryQueries:
         await trio.to_thread.run_sync(file.write, piece)
         while more := await job.receive_some(PIECE_BYTES):
             await trio.to_thread.run_sync(file.write, more)
+        await trio.to_thread.run_sync(file.flush)  # else a full disk would raise in `piece`
 
     async def _live_acls(self, paths: list[str]) -> tuple[list[str], list[tuple[int, int, int]]]:
         """Return the ACLs, and for each znode: its path's number, its czxid, its ACL's number."""

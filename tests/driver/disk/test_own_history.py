@@ -1,0 +1,139 @@
+"""The tasks that write a replica's history and answer from it, while the disk fails them."""
+
+import json
+import os
+import sys
+from contextlib import asynccontextmanager
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from coord.driver.disk import own_history
+from coord.driver.disk.own_history import HistoryKeeper, HistoryQueries
+from coord.history.queries import request_for
+from coord.history.segments import LASTING, Removed, segments_in, size_of
+from coord.host import unix
+from coord.replica.disk_reserve import DiskReserve
+from coord.state.permissions import SUPER
+from coord.wire.numbers import OpCode
+from coord.wire.requests import ForgetRequest
+from tests.driver.disk.checkpoints import apply, held
+from tests.history.own_folders import ANY_TIME, own
+
+__all__ = ["held", "own"]
+
+
+@pytest.fixture
+def keeper(held, own, tmp_path):
+    own.folder = tmp_path / "history"
+    replica = SimpleNamespace(
+        machine=own.machine,
+        settings=SimpleNamespace(history=own.unwritten),
+        disk_reserve=DiskReserve(),
+        configuration=b"",
+    )
+    return HistoryKeeper(own.folder, own.bounds.all, held, replica, lambda _line: None)
+
+
+@asynccontextmanager
+async def running(keeper):
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(keeper.run)
+        yield nursery
+        nursery.cancel_scope.cancel()
+
+
+async def until(keeper, condition):
+    with trio.fail_after(50):
+        while not condition():
+            keeper.wake_if_behind()
+            await trio.sleep(own_history.POLL_S)
+
+
+async def answer_of(keeper, nursery, path):
+    request = request_for(path, ANY_TIME, ANY_TIME, is_recursive=False)
+    caller = SimpleNamespace(session_id=1, identities=(SUPER,))
+    piece = partial(HistoryQueries(keeper, nursery).piece, caller, request)
+    await until(keeper, piece)
+    return json.loads(piece())
+
+
+def forget(own, held, path):
+    own.shell.connection(1).ask(OpCode.FORGET, ForgetRequest(path, is_recursive=False))
+    apply(held, 1)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it needs /dev/full")
+async def test_an_answer_that_finds_no_room_is_an_error_only_for_its_reader(keeper, monkeypatch):
+    monkeypatch.setattr("tempfile.TemporaryFile", lambda **_: open("/dev/full", "r+b"))  # noqa: SIM115
+    async with running(keeper) as nursery:
+        keeper.folder.mkdir(exist_ok=True)
+        assert "No space left" in (await answer_of(keeper, nursery, "/"))["error"]
+
+
+async def test_any_fault_only_pauses_the_history_and_frees_the_checkpoints(keeper, held):
+    keeper.replica.settings = None
+    apply(held, 1)
+    async with running(keeper):
+        assert "paused" in await keeper.lack()
+    assert held.history_index == sys.maxsize
+
+
+async def test_a_nearly_full_disk_forgets_and_takes_no_new_changes(keeper, own, held):
+    async with running(keeper):
+        own.shell.run("create /db written")
+        apply(held, 1)
+        assert not await keeper.lack()
+        keeper.replica.disk_reserve.data.is_filling = True
+        own.shell.run("set /db waiting; set /db harmless; create /other later")
+        forget(own, held, "/db")
+        await until(keeper, lambda: not keeper.new_marks())
+        assert [own.holds(each) for each in (b"written", b"later")] == [False, False]
+        keeper.replica.disk_reserve.data.is_filling = False
+        await until(keeper, lambda: held.history_index == held.applied_index)
+        assert [own.holds(each) for each in (b"waiting", b"later")] == [False, True]
+
+
+async def test_a_mark_beyond_the_end_of_the_files_is_applied_again_after_a_start(keeper, own, held):
+    own.folder.mkdir()
+    Removed(forgotten_zxid=own.machine.zxid + 2).write(own.folder)
+    async with running(keeper):
+        own.shell.run("create /db secret")
+        apply(held, 1)
+        await keeper.lack()
+        forget(own, held, "/db")
+        await keeper.lack()
+        assert not own.holds(b"secret")
+
+
+async def test_a_history_that_cannot_be_tidied_stops_growing(keeper, own, held, monkeypatch):
+    monkeypatch.setattr(own_history, "PAUSE_S", 0)
+    async with running(keeper):
+        await until(keeper, keeper.folder.exists)
+        with monkeypatch.context() as broken:
+            broken.setattr(own_history, "_command", lambda _module: [str(own.folder / "none")])
+            for number in range(30):
+                own.shell.run(f"create /a{number} {'x' * 100_000}")
+                apply(held, 1)
+                await keeper.lack()
+                await trio.sleep(own_history.POLL_S)
+            assert size_of(segments_in(own.folder, LASTING)) < 2 * own.bounds.all
+        await until(keeper, lambda: held.history_index == held.applied_index)
+        assert own.holds(b"/a29")
+
+
+async def test_a_tidying_waits_for_that_of_a_killed_replica(keeper, own, held, monkeypatch):
+    monkeypatch.setattr(own_history, "WRITTEN_WITHIN_S", 3)
+    async with running(keeper):
+        own.shell.run("create /db secret")
+        apply(held, 1)
+        await until(keeper, lambda: held.history_index)
+        unix.flock(earlier := os.open(own.folder, os.O_RDONLY), unix.LOCK_EX)
+        forget(own, held, "/db")
+        assert await keeper.lack()
+        assert own.holds(b"secret")
+        os.close(earlier)
+        await until(keeper, lambda: not keeper.new_marks())
+        assert not own.holds(b"secret")
