@@ -2,6 +2,7 @@
 
 A reader that may not create its report only logs a warning, and the wait would miss it. So all who
 may read the configuration's root must be allowed to create znodes in the folder of its reports.
+A missing folder is created so. The ACL of an existing one is somebody's decision, and stays.
 """
 
 from collections.abc import Iterable, Sequence
@@ -22,13 +23,13 @@ class Hearing(NamedTuple):
     """Whether all readers can report."""
 
     was_opened: bool = False
-    """Whether this command has just allowed it."""
+    """Whether this command has just created the folder for them."""
     doubt: str = ""
     """Why some cannot."""
 
 
 async def let_readers_report(zk: Client, root: str) -> Hearing:
-    """Create the folder of the reports, or extend its ACL, if some readers could not report."""
+    """Create the folder of the reports if some readers could not; say whether all can report."""
     folder = root + REPORTS
     own = None if root == "/" else await _acl_of(zk, root)
     if own is None:
@@ -44,16 +45,9 @@ async def let_readers_report(zk: Client, root: str) -> Hearing:
                     if not _shut_out(readers, known):
                         return Hearing(was_opened=True)
         with suppress(NoNode):
-            acl, stat = await zk.get_acls(folder)
-            if not (lacking := _shut_out(readers, acl)):
+            if not _shut_out(readers, (await zk.get_acls(folder))[0]):
                 return Hearing()
-            if not any(map(is_masked, (*acl, *lacking))):
-                await zk.set_acls(folder, [*acl, *lacking], stat.aversion)
-                return Hearing(was_opened=True)
-    return Hearing(
-        doubt=f"not all who may read {root} may create a report below {folder}, and you may not"
-        " allow it"
-    )
+    return Hearing(doubt=f"not all who may read {root} may create a report below {folder}")
 
 
 async def _acl_of(zk: Client, path: str) -> Sequence[Acl] | None:

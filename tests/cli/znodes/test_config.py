@@ -1,7 +1,7 @@
 """`coord config` writes only what the user has seen and approved."""
 
 import io
-from contextlib import AsyncExitStack, nullcontext, suppress
+from contextlib import AsyncExitStack, suppress
 
 import pytest
 import trio
@@ -493,19 +493,19 @@ async def test_the_wait_lets_readers_report_below_a_protected_parent(servers, tm
             assert await applied(ci, tmp_path, "/prod/app") == ({"web": "uses"}, "")
 
 
-@pytest.mark.parametrize(("owner", "is_in_doubt"), [("ci", False), ("web", True)])
+@pytest.mark.parametrize("owner", ["ci", "web"])
 @pytest.mark.usefixtures("autojump_clock")
-async def test_the_wait_doubts_a_folder_of_reports_that_it_cannot_open(
-    servers, tmp_path, owner, is_in_doubt
+async def test_the_wait_doubts_a_closed_folder_of_reports_and_keeps_its_acl(
+    servers, tmp_path, owner
 ):
     write(tmp_path, {"rate": b"2"})
     async with login(servers, "ci") as ci, login(servers, owner) as first:
         await ci.put("/app/rate", b"1")
         await first.create("/app.coord-readers")
         doubt = (await applied(ci, tmp_path))[1]
-    assert bool(doubt) == is_in_doubt
+        assert (await ci.exists("/app.coord-readers")).aversion == 0
     require_taken([], 0, doubt)
-    with pytest.raises(SystemExit, match="3") if is_in_doubt else nullcontext():
+    with pytest.raises(SystemExit, match="3"):
         require_taken([], None, doubt)
 
 
