@@ -5,6 +5,7 @@ doubt. Trio then stops for good, so that their sessions expire. The thread tells
 stays to refuse their calls. Later clients get a new thread.
 """
 
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,10 +15,13 @@ from typing import NoReturn, Protocol, TypeVar
 import trio
 from outcome import Error, Outcome, Value
 
+from coord.client._diagnosis.logs import LibraryLog
 from coord.client._flavours.mailbox import Bell, Mailbox
 from coord.client._poller import install_poller
 from coord.client._process.exit_and_fork import PROCESS, THREAD_NAME
 from coord.host.clock import steady_trio
+
+_log = LibraryLog("bridge")
 
 
 class Failing(Protocol):
@@ -61,8 +65,20 @@ def start_thread(make: Callable[[Mailbox, trio.Nursery], Made]) -> Made:
             )
             begun.put(Error(error))
 
+    _warn_in_uwsgi()
     threading.Thread(target=run, name=THREAD_NAME, daemon=True).start()
     return begun.get().unwrap()
+
+
+def _warn_in_uwsgi() -> None:
+    """By default uWSGI forks while another thread may have the GIL, and the child never gets it."""
+    with suppress(KeyError, AttributeError):
+        uwsgi = sys.modules["uwsgi"]
+        if not (uwsgi.worker_id() or uwsgi.mule_id() or "py-call-uwsgi-fork-hooks" in uwsgi.opt):
+            _log.warning(
+                "coord's client starts a thread before uWSGI forks, so a worker may hang at its"
+                " start: give uWSGI the option --py-call-uwsgi-fork-hooks, or --lazy-apps"
+            )
 
 
 def _outlive_trio(thread: Failing, mailbox: Mailbox, error: BaseException) -> NoReturn:

@@ -1,5 +1,7 @@
 """A client for threads in a program that forks, as web servers and workers do."""
 
+import pytest
+
 from coord import client
 from tests.support.commands import run_python
 
@@ -180,6 +182,17 @@ os.waitpid(child, 0)
 """
 """Forks as uWSGI does, and then calls its hook."""
 
+BEFORE_UWSGI_FORKS = """
+import logging, sys, types
+from coord.client._flavours.bridge import trio_thread
+
+logging.basicConfig(stream=sys.stdout)
+sys.modules["uwsgi"] = types.SimpleNamespace(
+    worker_id=lambda: int(sys.argv[1]), mule_id=int, opt=dict.fromkeys(sys.argv[2:], True)
+)
+trio_thread()
+"""
+
 QUIET = "-Wignore:This process:DeprecationWarning"
 """Python's own warning, of a fork with threads."""
 
@@ -196,6 +209,15 @@ def test_a_child_that_reaches_no_server_keeps_its_parents_configuration(coord):
 
 def test_on_change_resumes_in_a_worker_of_uwsgi(coord):
     assert run_python("-c", IN_UWSGI, COORD_HOSTS=coord.hosts) == "own 2\n"
+
+
+@pytest.mark.parametrize(
+    ("worker", "options", "warns"),
+    [(0, [], True), (0, ["py-call-uwsgi-fork-hooks"], False), (1, ["lazy-apps"], False)],
+)
+def test_a_thread_in_the_master_of_uwsgi_asks_for_safe_forks(worker, options, warns):
+    said = run_python("-c", BEFORE_UWSGI_FORKS, str(worker), *options)
+    assert ("--py-call-uwsgi-fork-hooks" in said) == warns
 
 
 def test_a_child_of_on_change_starts_no_thread_that_would_call_it_again(coord):
