@@ -33,7 +33,7 @@ from coord.client._spawning import spawn
 from coord.client.conversion import BadData, Codec
 from coord.client.errors import FORKED, Away, ClientClosed, ForeignUse, WouldBlock
 from coord.client.instruments import State
-from coord.client.releases import Release, Releases, files_of, release_of
+from coord.client.releases import REPORTS, Release, Releases, files_of, is_report, release_of
 from coord.client.watches import ChildrenWatch, Iteration, Watch
 from coord.client.znodes import Stat, Znode, child_of
 from coord.frozen import frozen
@@ -48,7 +48,7 @@ RETRY_SECONDS = 5.0
 """The pause after an error, such as NoAuth."""
 
 PROBED_MAX = 20
-"""How many children of a znode with data a named reader examines, if any name may be a field."""
+"""How many znodes below one with data a named reader examines for files that these data hide."""
 
 _REFUSALS = (NoAuth, AuthFailed, SessionClosedRequireSaslAuth)
 _WAITS = "waiting until a valid configuration is published at %s, so publish one: %s"
@@ -61,8 +61,8 @@ _EMPTY = (
     " that means the defaults"
 )
 _IGNORES = (
-    "the reader ignores the files below %s, such as %s, because that znode has data itself: empty"
-    " the znode, or delete the files"
+    "the reader ignores the files below %s, because that znode has data itself: empty the znode, or"
+    " delete the files"
 )
 _log = LibraryLog("readers")
 
@@ -195,8 +195,8 @@ class ConfigReader:
         """The digest of the last release for which `on_change` has returned or raised."""
         self._raised: str | None = None
         """What a report says of that call, if it has raised."""
-        self._below: tuple[bool, list[str]] | None = None
-        """Whether the znode has children, and those that would be fields if it had no data."""
+        self._below: tuple[bool, bool] | None = None
+        """Whether the znode has children, and whether its data hide one that would be a field."""
         self._may_recall = self._file is not None
         self._reading, self._recalling = trio.Lock(), trio.Lock()
         self._scope = trio.CancelScope()
@@ -368,8 +368,8 @@ class ConfigReader:
         if using is not None and not using.is_subtree and refusal is None:
             if self._below is None:
                 return
-            if ignored := self._below[1]:
-                refusal = Refusal(using, [_IGNORES % (self.path, ignored[0])])
+            if self._below[1]:
+                refusal = Refusal(using, [_IGNORES % self.path])
             elif not self._below[0]:  # so a folder that is published below finds this reader behind
                 using = attrs.evolve(using, is_subtree=True)
         _tell(self._reporter, using, refusal)
@@ -382,26 +382,36 @@ class ConfigReader:
             while True:
                 try:
                     names = await anext(listings) or []
-                    self._below = bool(names), await self._fields_among(names)
+                    self._below = bool(names), await self._hides_a_field(names)
                     self._report()
                 except ClientClosed:
                     return
                 except Exception:  # noqa: BLE001  (`_follow` logs what also hinders reading)
-                    self._below = True, []
+                    self._below = True, False
                     self._report()
                     await trio.sleep(RETRY_SECONDS)
 
-    async def _fields_among(self, names: list[str]) -> list[str]:
-        if (fields := fields_among(names, self._cls)) is not None:
-            return fields
-        value = None if self.valid is None else self.valid.value
-        if keys := [name for name in names if isinstance(value, Mapping) and name in value]:
-            return keys
-        for name in names[:PROBED_MAX]:
-            stat = await self._calls.exists(child_of(self._full, name))
-            if stat is not None and stat.data_length and not stat.ephemeral_owner:
-                return [name]
-        return []
+    async def _hides_a_field(self, names: list[str]) -> bool:
+        """A lock's folder hides nothing, and a child with named readers is a configuration."""
+        reported = {each.removesuffix(REPORTS) for each in names if is_report(each)}
+        names = [each for each in names if not is_report(each) and each not in reported]
+        if (fields := fields_among(names, self._cls)) is None:
+            value = None if self.valid is None else self.valid.value
+            fields = [each for each in names if isinstance(value, Mapping) and each in value]
+        else:
+            names = []
+        waiting = [(child_of(self._full, each), each in fields) for each in (*fields, *names)]
+        for _ in range(PROBED_MAX):
+            if not waiting:
+                break
+            path, is_field = waiting.pop(0)
+            if (stat := await self._calls.exists(path)) is None or stat.ephemeral_owner:
+                continue
+            if stat.data_length:
+                return True
+            if is_field and stat.num_children:
+                waiting += [(child_of(path, each), True) for each in await self._calls.names(path)]
+        return False
 
     async def _start_without_servers(self) -> None:
         loop = self._calls.loop

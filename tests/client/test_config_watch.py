@@ -344,7 +344,8 @@ async def test_a_reader_refuses_files_that_the_data_of_their_folder_hide(zk, oth
         assert before.standing(await state_of(other)) == "behind"
         outcome, report = await standing(other)
         assert outcome == "refuses"
-        assert f"such as {file}" in report.problems[0]
+        assert "ignores the files below /app" in report.problems[0]
+        assert file not in report.problems[0]  # not everybody may list the znode
         await other.delete(f"/app/{file}")
         assert (await standing(other))[0] == "uses"
 
@@ -352,6 +353,23 @@ async def test_a_reader_refuses_files_that_the_data_of_their_folder_hide(zk, oth
 async def test_znodes_below_a_value_that_are_no_fields_leave_it_in_use(zk, other):
     await other.put_many({"/app": b'{"rate": 1}', "/app/workers": b'{"rate": 2}'})
     async with zk.config("/app", Limits, name="web"), other.lock("/app/locks/job"):
+        assert (await standing(other))[0] == "uses"
+
+
+async def test_a_folder_with_the_name_of_a_field_is_hidden_only_if_it_has_files(zk, other):
+    await other.put("/app", b'{"rate": 1}')
+    async with other.lock("/app/rate", b"me"), zk.config("/app", Limits, name="web"):
+        assert (await standing(other))[0] == "uses"
+        async with other.transaction() as release:
+            release.create("/app/burst")
+            release.create("/app/burst/file", b"2")
+        assert (await standing(other))[0] == "refuses"
+
+
+@pytest.mark.parametrize("cls", [Limits, dict])
+async def test_a_configuration_with_its_own_readers_may_lie_below_a_value(zk, other, cls):
+    await other.put_many({"/app": b'{"rate": 1}', "/app/burst": b"2"})
+    async with zk.config("/app", cls, name="web"), other.config("/app/burst", int, name="job"):
         assert (await standing(other))[0] == "uses"
 
 
