@@ -345,6 +345,8 @@ def _validate(raw: Any, cls: Any) -> Any:
 
 def _model_of(raw: Any, cls: Any, options: dict[str, Any]) -> Any:
     """Validate as JSON, from which even a strict model takes dates and tuples; files as bytes."""
+    if _has_odd_key(raw):
+        return cls.model_validate(raw, **options)
     files: list[bytes] = []
 
     def as_text(value: object) -> str:
@@ -362,6 +364,15 @@ def _model_of(raw: Any, cls: Any, options: dict[str, Any]) -> Any:
             if not is_text or cls.model_config.get("val_json_bytes", "utf8") != "utf8":
                 raise
     return cls.model_validate_json(text, **options)
+
+
+def _has_odd_key(raw: Any) -> bool:
+    """Whether JSON would garble a key: YAML reads `no` as False, which would become "false"."""
+    if isinstance(raw, dict):
+        return any(
+            isinstance(key, bool | date | None) or _has_odd_key(each) for key, each in raw.items()
+        )
+    return isinstance(raw, list) and any(map(_has_odd_key, raw))
 
 
 def _mend_duration(raw: Any, fault: Mapping[str, Any]) -> bool:

@@ -44,6 +44,8 @@ class FileFields:
         self._yaml_files: set[str] = set()
         self._is_in_model = False
         """Whether pydantic will judge the current file, and not the codec's converter."""
+        self._is_in_extra = False
+        """Whether the current file is an extra of a model, and may have any type."""
 
     def _shape(self, cls: Any) -> Shape:
         """Look at each type once, for a folder may have a thousand files of it."""
@@ -111,7 +113,11 @@ class FileFields:
             if "__pydantic_extra__" in getattr(model, "__annotations__", ()):
                 kind = get_type_hints(model)["__pydantic_extra__"]
                 return self._value(path, (*get_args(_required(kind)), Any, Any)[1])
-        return self._value(path, Any)
+        outer, self._is_in_extra = self._is_in_extra, True
+        try:
+            return self._value(path, Any)
+        finally:
+            self._is_in_extra = outer
 
     def _unknown(self, path: str) -> Any:
         """The codec refuses or ignores an unknown key. But a model's validator may rename it."""
@@ -143,6 +149,9 @@ class FileFields:
                 return conversion.parsed(FORMATS.get(suffix) or self._usual(needed), data)
             return self._scalar(decoded(data), needed)
         except (BadData, UnknownEncoding) as error:
+            is_secret = self._is_in_model and needed is sys.modules["pydantic"].SecretBytes
+            if isinstance(error, UnknownEncoding) and (self._is_in_extra or is_secret):
+                return data
             self._problems.append(f"{path[1:]}: {error}")
             return None
 

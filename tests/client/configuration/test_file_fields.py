@@ -186,3 +186,24 @@ def test_only_a_file_that_is_read_as_yaml_loses_its_suffix_as_a_key():
     assert read(dict, files) == {"a.yml": "rate: 1", "b.yaml": {"rate": 2}}
     with pytest.raises(client.BadData, match="two znodes give"):
         read(dict[str, Limits], files | {"a.json": b'{"rate": 3}'})
+
+
+def test_a_file_that_is_no_text_reaches_an_extra_and_a_secret_as_it_is():
+    class Keys(pydantic.BaseModel, extra="allow"):
+        key: pydantic.SecretBytes
+        motd: str = ""
+
+    found = read(Keys, {"key": b"\x89", "logo": b"\x89PNG"})
+    assert (found.key.get_secret_value(), found.logo) == (b"\x89", b"\x89PNG")
+    with pytest.raises(client.BadData, match="motd: line 1 is not in UTF-8"):
+        read(Keys, {"key": b"k", "motd": b"\x89"})
+
+
+def test_a_model_gets_the_keys_of_yaml_as_they_were_loaded():
+    class Rates(pydantic.BaseModel):
+        countries: dict[str, int] = {}
+        days: dict[date, int] = {}
+
+    assert read(Rates, {"days.yaml": b"2026-01-02: 5"}).days == {date(2026, 1, 2): 5}
+    with pytest.raises(client.BadData, match="valid string"):  # and not the country "false"
+        read(Rates, {"countries.yaml": b"se: 1\nno: 2"})
