@@ -595,8 +595,8 @@ class Client(Operations):
                 print(zxid, [(change.path, change.data) for change in changes])
 
         The changes come in order and without a gap, across reconnects and new sessions. A znode's
-        changes are left out unless this client may read it, both then and now. A new ACL is no
-        change.
+        changes are left out unless this client may read it, both then and by its last ACL, and
+        may list the folders down to it. A new ACL is no change.
 
         since: begin after this zxid, such as that of a `ChangeSet` or a `Tree`. None: now.
         recursive: False leaves out the znodes below `path`.
@@ -758,12 +758,13 @@ class Client(Operations):
         See `StoredFence.admit`; `client.Fence` is the same in memory."""
 
     def describe_lock(self, path: str, *, layout: LayoutName='coord') -> LockDescription:
-        """Return the holders and the waiters of a lock, election, semaphore or lease, in order.
+        """Return who holds and who waits for the lock, election, semaphore or lease at `path`.
 
             lock = zk.describe_lock("/locks/nightly")
             print([(each.data, each.age_seconds()) for each in lock.holders])
 
-        layout: as for `lock`. A client that waits for a lease has no znode, and is not listed."""
+        layout: as for `lock`. Both lists are in order. A client that waits for a lease has no
+        znode, and is not listed."""
 
     def value(self, path: str) -> Value:
         """Return the shared bytes at `path`. Each change is applied exactly once.

@@ -70,7 +70,13 @@ class ZnodeHistory:
                 f"{self.path} was created more than once, and had a {named} {len(fitting)} times:"
                 f" name one by its zxid ({zxids}), or narrow the time with --since and --until"
             )
-        return fitting.popitem()[1]
+        [found] = fitting.values()
+        if found.is_forgotten:
+            raise NoSuchVersion(
+                f"the data of {named} of {self.path} are forgotten: name a later version, or read a"
+                " followed backup with --from"
+            )
+        return found
 
 
 def read_history(
@@ -118,6 +124,8 @@ class FolderReader:
         self._is_recursive = is_recursive
         self.states: Znodes = {}
         """The znodes after the events so far."""
+        self.zxid = self.time_ms = 0
+        """Where the folder ends, once all events are read."""
 
     def events(self, since: WantedState) -> Iterator[ZnodeChange | Gap]:
         """Go through all events, from the newest backup before `since` on."""
@@ -147,6 +155,7 @@ class FolderReader:
                 " that was given to --follow"
             )
             raise FollowedBackupError(faults[0] if faults else lack)
+        self.zxid, self.time_ms = zxid, time_ms or 0
         if faults:
             yield Gap(time_ms, None, faults[0])
 

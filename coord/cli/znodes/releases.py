@@ -39,7 +39,7 @@ def data_of(version: ZnodeVersion | None) -> bytes | None:
 
 def is_forgotten(version: ZnodeVersion | None) -> bool:
     """Whether the history no longer has the data of a version."""
-    return getattr(version, "is_forgotten", False)
+    return version is not None and version.is_forgotten
 
 
 def differ(old: ZnodeVersion | None, new: ZnodeVersion | None) -> bool:
