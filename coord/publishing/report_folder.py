@@ -26,6 +26,8 @@ class Hearing(NamedTuple):
     """Whether this command has just created the folder for them."""
     doubt: str = ""
     """Why some cannot."""
+    hears_writers: bool = False
+    """Whether at least those can who may write the root: a team with one login loses no reader."""
 
 
 async def let_readers_report(zk: Client, root: str) -> Hearing:
@@ -35,6 +37,7 @@ async def let_readers_report(zk: Client, root: str) -> Hearing:
     if own is None:
         return Hearing()
     readers = [Acl(e.perms | _TO_REPORT, e.id) for e in own if e.perms & Permission.READ]
+    hears_writers = False
     with suppress(NoAuth):
         if await zk.exists(folder) is None:
             if await _can_create_folder(zk, root, own, readers):
@@ -45,9 +48,11 @@ async def let_readers_report(zk: Client, root: str) -> Hearing:
                     if not _shut_out(readers, known):
                         return Hearing(was_opened=True)
         with suppress(NoNode):
-            if not _shut_out(readers, (await zk.get_acls(folder))[0]):
+            if not (unheard := _shut_out(readers, (await zk.get_acls(folder))[0])):
                 return Hearing()
-    return Hearing(doubt=f"not all who may read {root} may create a report below {folder}")
+            hears_writers = not any(each.perms & Permission.WRITE for each in unheard)
+    doubt = f"not all who may read {root} may create a report below {folder}"
+    return Hearing(doubt=doubt, hears_writers=hears_writers)
 
 
 async def _acl_of(zk: Client, path: str) -> Sequence[Acl] | None:

@@ -166,6 +166,9 @@ class ApplyJob:
         rows = with_ignorers(rows, [at for at, each in self.local.items() if each.data])
         if closed := await unreadable_reports(zk, path, rows):
             return Outcome(rows, f"you may not read the reports {first_few(closed)}")
+        if rows and hearing.hears_writers:  # as with one login and the usual ACL
+            warn(f"{hearing.doubt}, so those with another login, or none, were not checked")
+            return Outcome(rows)
         return Outcome(rows, hearing.doubt)
 
     async def _let_report(self, zk: Client) -> Hearing:

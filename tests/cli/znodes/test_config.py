@@ -510,6 +510,17 @@ async def test_the_wait_doubts_a_closed_folder_of_reports_and_keeps_its_acl(
 
 
 @pytest.mark.usefixtures("autojump_clock")
+async def test_the_wait_of_a_team_with_one_login_passes_with_a_warning(servers, tmp_path, capsys):
+    write(tmp_path, {"rate": b"2"})
+    async with login(servers, "ci") as ci, login(servers, "ci") as web:
+        await ci.put("/app/rate", b"1")
+        async with web.config("/app", dict, name="web"):
+            await trio.sleep(1)
+            assert await applied(ci, tmp_path) == ({"web": "uses"}, "")
+    assert "were not checked" in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("autojump_clock")
 async def test_the_wait_doubts_a_report_that_it_may_not_read(servers, tmp_path):
     write(tmp_path, {"rate": b"2"})
     async with servers.connect() as ci, login(servers, "web", parse_acl("auth::cdrwa")) as web:
