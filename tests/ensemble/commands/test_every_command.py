@@ -21,6 +21,7 @@ WORDS = {
     "value": "new",
     "name": "shop",
     "folder": "folder",
+    "folders": "folder",
     "command": "-- true",
     "replica": "3",
     "replicas": "3",
