@@ -209,15 +209,16 @@ class StateMachine:
             if opcode != known:
                 apply, needs, layout = _APPLIES[opcode]
                 known, is_deferrable = opcode, opcode in _DEFERRABLE
-                context.opcode = opcode
+                context.opcode, grant = opcode, _GRANTS[opcode]
+                is_of_a_client = opcode not in _NEED_NO_SESSION
             if not is_deferrable and (tree.deferred or tree.usage):
                 tree.write_deferred()
             try:
-                if attachments.get(session) != attachment and opcode not in _NEED_NO_SESSION:
+                if attachments.get(session) != attachment and is_of_a_client:
                     self._demand_local(session, attachment, opcode)
                 fields = layout.fields(payload, at)
-                if self.access.is_used and opcode not in _NEED_NO_SESSION:
-                    check_write(context, _GRANTS[opcode], opcode, fields)
+                if self.access.is_used and is_of_a_client:
+                    check_write(context, grant, opcode, fields)
                 if self.partly_deleted:
                     self._finish_touched(opcode, fields)
                 body, error = apply(context, needs, fields), 0
