@@ -10,6 +10,7 @@ from contextvars import Context
 from functools import partial, wraps
 from typing import Any, Self, Unpack, get_origin, get_type_hints
 
+import trio
 from outcome import Value
 
 from coord.client import Away, Client, ClientConfig, connect
@@ -173,8 +174,13 @@ class EarlySharing(Sharing):
     @asynccontextmanager
     async def _connect(self) -> AsyncIterator[Client]:
         async def await_connection() -> None:
-            with suppress(Exception):  # the requests that wait raise it; the next use tries again
+            try:
                 await zk._calls.loop.connected()  # noqa: SLF001
+            except Exception:  # noqa: BLE001  (waiting requests raise it; the next use tries again)
+                while (opened := self._opened) is None or opened[1] is not zk:  # noqa: ASYNC110
+                    await trio.sleep(0.01)  # another thread is about to set it
+                self._opened = None
+                opened[0].body.end(Value(None))  # else this client would go on dialling
 
         async with running(self._config) as zk:
             spawn(zk._nursery, await_connection)  # noqa: SLF001
