@@ -4,7 +4,7 @@ import attrs
 import pytest
 
 from coord import jute
-from coord.console.tree import identities_of
+from coord.console.grants import identities_of
 from coord.operations.reconfiguration import WrongChangeError, next_configuration
 from coord.state.genesis import Settings
 from coord.state.passwords import digest_id

@@ -370,14 +370,21 @@ def hosts(server):
     return f"{server.hosts}/test-{uuid.uuid4().hex}"
 
 
+@pytest.fixture(scope="module")
+def other_thread():
+    return bridge.TrioThread.begin()  # once, because it never ends, and keeps its descriptors
+
+
 @pytest.fixture
-def other(hosts, monkeypatch):
-    """A client that the program's failure cannot reach, because the program gets a new thread."""
+def other(hosts, other_thread, monkeypatch):
+    """A client that the program's failure cannot reach, because it has a thread of its own."""
+    programs_thread = bridge.trio_thread()
+    monkeypatch.setattr(bridge, "_thread", other_thread)
     with blocking.connect(hosts, session_timeout=SESSION_SECONDS) as zk:
         zk.put("/settings", b'{"port": 8080}')
         zk.queue("/jobs").put(b"")
         with zk.lock("/taken"):
-            monkeypatch.setattr(bridge, "_thread", None)
+            monkeypatch.setattr(bridge, "_thread", programs_thread)
             yield zk
 
 
