@@ -76,6 +76,7 @@ from coord.client.typed import Typed
 from coord.client.watches import ChildrenWatch, Iteration, TreeWatch, Watch
 from coord.client.znodes import new_marker
 from coord.host.clock import boottime, steady_trio
+from coord.wire.numbers import ABILITIES_PATH
 
 T = TypeVar("T")
 Result = TypeVar("Result")
@@ -186,6 +187,7 @@ class Client(Operations):
         return [
             attrs.evolve(each, path=self._user_path(each.path))
             for each in self._calls.loop.pending()
+            if each.operation != "introduce" and each.path != ABILITIES_PATH  # the library's own
         ]
 
     def watch(self, path: str) -> Watch:

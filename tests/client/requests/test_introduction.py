@@ -42,3 +42,8 @@ async def test_coord_knows_the_process_of_a_holder_and_zookeeper_is_not_told(
     is_zookeeper = isinstance(real_server, ZooKeeperEnsemble)
     assert told == ([] if is_zookeeper else [(socket.gethostname(), os.getpid())])
     assert not detached.is_set()
+
+
+async def test_pending_lists_none_of_its_requests(zk):
+    async with zk.lock("/x"):
+        assert zk.pending() == []
