@@ -31,7 +31,7 @@ def test_another_missing_module_keeps_its_traceback():
     assert "Traceback" in coord_without("coord.cli.main", "--help").stderr
 
 
-def test_each_package_of_the_extra_is_known_but_the_optional_one():
+def test_each_package_of_the_extra_is_known_but_the_optional_ones():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     names = {re.match(r"\w+", each)[0] for each in project["optional-dependencies"]["server"]}
-    assert names - SERVER_EXTRA == {"isal"}
+    assert names - SERVER_EXTRA == {"isal", "cryptography"}  # `certificates` names the latter
