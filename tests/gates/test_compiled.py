@@ -121,6 +121,7 @@ def test_mypy_takes_no_line_of_the_compiled_client_for_unreachable():
     run_python("-m", "mypy", *options, *ours)
 
 
+@pytest.mark.timeout(2400)  # thousands of tests in one process, beside three other workers
 def test_the_compiled_client_passes_the_tests_of_its_sources():
     """Its code runs in users' processes, on their values and errors."""
     chosen = [f"--ignore=tests/client/{each}" for each in CLIENT_FILES_OF_SOURCES]
