@@ -288,7 +288,10 @@ def _record(converter: "cattrs.Converter", cls: Any) -> Structure:
         converter.gen_structure_typeddict if is_dict else converter.gen_structure_attrs_fromdict
     )(cls)
 
-    def structure(value: dict[str, Any], cls: Any) -> Any:
+    def structure(value: dict[Any, Any], cls: Any) -> Any:
+        if type(value) is dict and not all(isinstance(key, str) for key in value):
+            # YAML has such keys. They name no field, and cattrs 24 cannot report them.
+            value = {key if isinstance(key, str) else str(key): value[key] for key in value}
         try:
             return make(value, cls)
         except cattrs.ClassValidationError as error:
