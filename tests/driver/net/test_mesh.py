@@ -172,7 +172,10 @@ def deafen(sock):
     """Let the kernel drop what comes, as if the host had lost its power."""
     program = ctypes.create_string_buffer(DROP_ALL, len(DROP_ALL))
     where = struct.pack("HL", 1, ctypes.addressof(program))
-    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, where)
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, where)
+    except PermissionError:
+        pytest.skip("on this kernel only root can attach a filter to a TCP socket")
 
 
 @pytest.mark.parametrize("said", [b"", LENGTH.pack(1) + b"?"])
