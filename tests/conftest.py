@@ -52,7 +52,7 @@ MEMORY = Path("/dev/shm")
 SERVERS = ("[coord", "[zookeeper")
 """What the ids of tests tell that are run with servers of each kind."""
 
-LONG = ("ensemble", "gates", "proofs/exploration", "proofs/models", "proofs/simulation")
+LONG = ("ensemble", "gates", "exploration", "models", "simulation")
 """Folders whose files take many seconds each: what is short fills the gaps at the end."""
 
 LONG_TIMEOUT_S = 1200

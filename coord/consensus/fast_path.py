@@ -3,7 +3,7 @@
 A write from a follower's client normally waits for four messages: to the leader, to the voters,
 back, and back again. During a *window* the follower offers the write to all voters instead, and the
 voters tell each other what they have stored. This is Fast Flexible Paxos within the one log.
-`docs/design/protocol.md` says why it is safe, and `tests/proofs/models/fast.pml` is a model of it.
+`docs/design/protocol.md` says why it is safe, and `tests/models/fast.pml` is a model of it.
 
 Only quorum systems with `F=` run the modules `fast_*`. `Node` calls `FastPath`, `Journal` and the
 follower call `fast_votes`, and the candidate calls `fast_forced`.

@@ -6,7 +6,7 @@ from coord.consensus.configuration import Configuration, EnsembleMember, MemberR
 from coord.consensus.journal import Journal
 from coord.consensus.log import EntryKind, LogEntry, LogPosition, make_entry, position_after
 from coord.consensus.settings import Recovered
-from tests.proofs.simulation.disk import SimulatedDisk
+from tests.simulation.disk import SimulatedDisk
 
 MEMBERS = tuple(EnsembleMember(n, n, MemberRole.VOTER, "peer:1", "client:1") for n in (1, 2, 3))
 CONFIGURATION = Configuration(7, b"", "majority", MEMBERS)

@@ -10,7 +10,7 @@ from coord.consensus.epochs import make_epoch
 from coord.consensus.log import ORIGIN, EntryKind, HardState, LogEntry, make_entry, position_after
 from coord.consensus.node import Node
 from coord.consensus.settings import NodeSettings, Recovered
-from tests.proofs.simulation.disk import SimulatedDisk
+from tests.simulation.disk import SimulatedDisk
 
 Sent = TypeVar("Sent")
 ENSEMBLE = 7

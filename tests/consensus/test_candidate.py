@@ -16,7 +16,7 @@ from coord.consensus.node import Node
 from coord.consensus.role import Follow, Lead, NodeState, RoleName
 from coord.consensus.settings import Limits, NodeSettings, Recovered
 from tests.consensus.scripted import FIRST, ScriptedNode, prefix
-from tests.proofs.simulation.disk import SimulatedDisk
+from tests.simulation.disk import SimulatedDisk
 
 MEMBERS = tuple(EnsembleMember(n, 100 + n, MemberRole.VOTER, "p:1", "c:1") for n in range(1, 6))
 OWN = make_epoch(9, 1)

@@ -10,7 +10,7 @@ from coord.consensus.journal import Journal
 from coord.consensus.log import HardState, LogPosition
 from coord.consensus.settings import Recovered
 from tests.consensus.journals import CONFIGURATION, MEMBERS, Bench, chained, with_new_disk
-from tests.proofs.simulation.disk import SimulatedDisk
+from tests.simulation.disk import SimulatedDisk
 
 
 @pytest.fixture

@@ -4,8 +4,8 @@ import pytest
 
 from coord.consensus.messages import Prepare
 from coord.consensus.node import NotLeading
-from tests.proofs.simulation.ensemble import SimulatedEnsemble
-from tests.proofs.simulation.plan import Faults
+from tests.simulation.ensemble import SimulatedEnsemble
+from tests.simulation.plan import Faults
 
 FEW_REPLICATE = "simple L=4 R=2"
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from coord.consensus.node import Node
 from tests.consensus.test_fast_path import Clockwork
 from tests.consensus.test_repair import damage
-from tests.proofs.simulation.ensemble import SimulatedEnsemble
+from tests.simulation.ensemble import SimulatedEnsemble
 from tests.support.episodes import twice
 
 

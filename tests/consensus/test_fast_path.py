@@ -15,8 +15,8 @@ from coord.consensus.fast_forced import Word, forced_entries
 from coord.consensus.log import ORIGIN, EntryKind, make_entry, position_after
 from coord.consensus.membership import Electorate
 from coord.consensus.messages import LogPrefix, Message
-from tests.proofs.exploration.walks import Walk, WalkingReplica
-from tests.proofs.exploration.window_faults import with_fault
+from tests.exploration.walks import Walk, WalkingReplica
+from tests.exploration.window_faults import with_fault
 
 DELAY_MS = 25
 

@@ -9,8 +9,8 @@ from coord.consensus.role import RoleName
 from coord.consensus.settings import Limits
 from coord.quorums.planning import look_ahead
 from coord.status.quorums import majority_lag
-from tests.proofs.simulation.ensemble import SimulatedEnsemble
-from tests.proofs.simulation.plan import Faults, draw_quorums
+from tests.simulation.ensemble import SimulatedEnsemble
+from tests.simulation.plan import Faults, draw_quorums
 
 PATIENCE_MS = 1000
 """More than six times the silence after which a replica stands."""

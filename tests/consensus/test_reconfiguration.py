@@ -7,9 +7,9 @@ import pytest
 from coord.consensus.configuration import Configuration
 from coord.consensus.leader import ChangeRefusedError
 from coord.consensus.log import EntryKind
-from tests.proofs.simulation.bank.changes import elections_by_the_new_quorums
-from tests.proofs.simulation.ensemble import SimulatedEnsemble
-from tests.proofs.simulation.invariants import Violation
+from tests.simulation.bank.changes import elections_by_the_new_quorums
+from tests.simulation.ensemble import SimulatedEnsemble
+from tests.simulation.invariants import Violation
 
 
 def configurations(ensemble: SimulatedEnsemble) -> list[Configuration]:

@@ -11,7 +11,7 @@ from coord.consensus.role import NodeState
 from coord.consensus.settings import NodeSettings
 from tests.consensus.journals import CONFIGURATION, Bench, chained
 from tests.consensus.scripted import prefix
-from tests.proofs.simulation.ensemble import SimulatedEnsemble
+from tests.simulation.ensemble import SimulatedEnsemble
 
 
 def damage(ensemble: SimulatedEnsemble, number: int, *, lost: int) -> None:

@@ -26,7 +26,7 @@ TESTS_OF_COMPILED = (
     *(f"tests/{at}/test_{name}.py" for at, names in OF_SOME.items() for name in names.split()),
 )
 """They go into the corners of single modules. That whole ensembles do as their sources do is seen
-from the trace of a seed, in `tests/proofs/simulation/test_seeds.py`."""
+from the trace of a seed, in `tests/simulation/test_seeds.py`."""
 SOURCES_ONLY = (
     "tests/operations/test_episodes.py",
     "tests/replica/clients/test_back_pressure.py::test_a_turn_that_is_used_up_asks_for_the_next_one",

@@ -3,7 +3,7 @@
 import shutil
 import sys
 
-from tests.proofs.faults.catalog import FOLDER
+from tests.faults.catalog import FOLDER
 from tests.support.commands import run
 
 MODULE = "LIMIT = 3\nUNUSED = 1\ndef fits(size):\n    return size <= LIMIT\n"
@@ -32,7 +32,7 @@ HANG = ("return size", "while size: size", "tests/test_limits.py::test_small", "
 def tried(tmp_path, faults, seconds):
     """Return the exit status, and the tables of the list as they were written."""
     left_out = shutil.ignore_patterns("*.toml", "__pycache__")
-    shutil.copytree(FOLDER, tmp_path / "tests/proofs/faults", ignore=left_out)
+    shutil.copytree(FOLDER, tmp_path / "tests/faults", ignore=left_out)
     tables = [
         f"[[fault]]\nmodule = 'coord/limits.py'\nwhat = ''\nold = {old!r}\nnew = {new!r}\n"
         f"test = {test!r}\n"
@@ -43,12 +43,12 @@ def tried(tmp_path, faults, seconds):
         "coord/limits.py": MODULE,
         "tests/__init__.py": "",
         "tests/test_limits.py": TESTS,
-        "tests/proofs/faults/limits.toml": "".join(tables),
+        "tests/faults/limits.toml": "".join(tables),
     }
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text)
-    command = (sys.executable, "-m", "tests.proofs.faults", f"--seconds={seconds}")
+    command = (sys.executable, "-m", "tests.faults", f"--seconds={seconds}")
     done = run(*command, folder=tmp_path, PYTHONPATH="")
     verdicts = [line.split()[0] for line in done.stdout.splitlines()[:-1:2]]
     assert verdicts == [fault[3] for fault in faults], done
@@ -64,4 +64,4 @@ def test_only_a_test_that_fails_because_of_the_fault_finds_it(tmp_path):
     status, tables = tried(tmp_path, FAULTS, seconds=120)
     assert status == 1
     tables[0] = tables[0].replace("'tests/test_limits.py'", '"tests/test_limits.py::test_child"')
-    assert (tmp_path / "tests/proofs/faults/limits.toml").read_text() == "".join(tables)
+    assert (tmp_path / "tests/faults/limits.toml").read_text() == "".join(tables)

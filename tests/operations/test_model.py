@@ -12,7 +12,7 @@ from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
 from tests.operations.server import LoneReplica
 from tests.operations.shell import OPEN
-from tests.proofs.simulation.model import Model
+from tests.simulation.model import Model
 
 NAMES = st.sampled_from(["a", "b", "c"])
 PATHS = st.one_of(

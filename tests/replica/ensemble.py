@@ -6,9 +6,9 @@ import attrs
 
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import AuthRequest
-from tests.proofs.simulation.ensemble import SimulatedEnsemble
-from tests.proofs.simulation.life import Life
 from tests.replica.served import ServedClient
+from tests.simulation.ensemble import SimulatedEnsemble
+from tests.simulation.life import Life
 
 
 class WakingClient(ServedClient):

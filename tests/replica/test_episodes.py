@@ -5,10 +5,10 @@ import pytest
 from coord.replica.disk_reserve import MIB, Space
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.requests import ReconfigRequest
-from tests.proofs.simulation import stock
 from tests.replica.clients.test_client_episodes import ROOMY
 from tests.replica.ensemble import ServedEnsemble, superuser
 from tests.replica.served import ServedClient
+from tests.simulation import stock
 from tests.support.episodes import twice
 
 CLOCKS = "now_ms echoed_ms heard_ms quiet_since_ms paused_ms"

@@ -18,9 +18,9 @@ from coord.replica.messages import (
 )
 from coord.replica.peers import snapshot_transfers
 from coord.wire.opcodes import OpCode
-from tests.proofs.simulation import stock
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.peers.test_links import hello
+from tests.simulation import stock
 from tests.storage.samples import snapshot_named
 
 

@@ -1,1 +1,0 @@
-"""Only the commands. The simulation is in `tests.proofs.simulation`."""

@@ -1,8 +1,163 @@
-"""`python -m tests.simulation` runs `tests.proofs.simulation`."""
+"""Run seeds: `python -m tests.simulation --seeds A:B` runs A to B - 1, one line for each run.
 
+A seed has two runs. `protocol` is long: up to eight replicas on a model of the disk, changes of
+members, and clients that check every reply. `library` is short: real storage on simulated devices,
+under the real client library and its recipes.
+"""
+
+import argparse
+import gc
 import sys
+import time
+import traceback
+from collections import Counter
 
-from tests.proofs.simulation.__main__ import main
+from tests.simulation.crashing import FATES
+from tests.simulation.library import LibraryRun
+from tests.simulation.network import NAMES
+from tests.simulation.run import Run
+
+TRACE_LINES = 60
+LINE_LENGTH = 220
+
+FAULTS = (
+    "loss", "duplicate", "straggler", "clog", "broken link", "second link", "mutiny",
+    "partition", "one-way partition", "swallowed by a partition",
+    "crash", "crash between effects", "restart", "pause", "clock jump", "resignation",
+    "a write was done, untold", "unsynced data lost", "bit rot", "bit rot among votes",
+    "slow disk", "full disk", "wiped disk", "client cut", "client death",
+    "change interrupted", "sync at a deposed leader", "starved replica",
+)  # fmt: skip
+OTHERS = (
+    "role leader", "role established", "snapshot sent", "snapshot installed",
+    "session resumed", "session expired", "session upgraded", "session closed", "expiry refused",
+    "write seen again", "write refused under an old attachment", "request lost",
+    "event", "watch ended in silence", "reap", "sweep", "close answered after a sweep",
+    "sweep finished by a write", "entries left for the next round",
+    "tree distrusted", "found DamagedTree", "found DamagedEntry", "found DiskFull",
+    "log begun anew at the tree", "log shown up to damage",
+    "removed, and ended", "removed while it was away", "Hello overtaken",
+    "windows: by_votes", "windows: collisions", "windows: settled",
+)  # fmt: skip
+CHANGES = (
+    "one joins", "one leaves", "learner to voter", "observer to voter", "voter to observer",
+    "another disk", "another address", "other quorums",
+)  # fmt: skip
+ACCESS = (
+    "add", "remove", "add password", "drop old passwords", "grant", "revoke",
+    "open", "warn", "closed", "login refused", "read served", "read refused", "read by older rules",
+    "write served", "write refused", "write of a removed password", "event served",
+    "setWatches served", "setWatches refused", "barred for a password", "barred for a grant",
+    "handshake of a barred session", "write of a barred session",
+    "ping at a replica without the bar",
+)  # fmt: skip
+PREMISES = (*range(1, 15), *range(20, 30), *range(31, 35), 38, *range(42, 46))
+LIBRARY_FAULTS = (
+    "power cut", "power cut in a flush", "page kept", "page lost", "page torn", "name lost",
+    "rotten page", "full disk", "wiped disk", "client cut", "silent client", "late replies",
+    *FATES,
+)  # fmt: skip
+LIBRARY_OTHERS = (
+    "flavour trio", "flavour asyncio", "raised LockLost", "snapshot installed", "found DamagedLog",
+    "log shown up to damage", "log writes ahead", "tree distrusted",
+    "access: a holder is changed",
+)  # fmt: skip
+PARTS = {"protocol": Run, "library": LibraryRun}
+EXPECTED = {
+    "protocol": (
+        *(f"fault {name}" for name in FAULTS),
+        *sorted(NAMES.values()),
+        *OTHERS,
+        *(f"change: {name}" for name in CHANGES),
+        *(f"access: {name}" for name in ACCESS),
+        *(f"premise {number:02}" for number in PREMISES),
+    ),
+    "library": (
+        *(f"fault {name}" for name in LIBRARY_FAULTS),
+        *LIBRARY_OTHERS,
+        *(f"premise {number}" for number in (40, 41, *range(50, 60), 70, 71)),
+    ),
+}
+"""What a long series of each part must have met."""
+
+
+def table(counts: Counter[str], expected: list[str]) -> list[str]:
+    cells = [f"{name:<40}{counts[name]:>12}" for name in sorted({*counts, *expected})]
+    half = (len(cells) + 1) // 2
+    rest = [*cells[half:], ""]
+    return [f"{left}    {right}".rstrip() for left, right in zip(cells, rest, strict=False)]
+
+
+def failure_lines(failed: Run, error: Exception) -> list[str]:
+    """What broke, and the last steps before; the seed is run again to trace them."""
+    run = type(failed)(failed.plan, is_traced=True)
+    try:
+        run.to_the_end()
+    except Exception as again:  # noqa: BLE001 - it is the same one
+        error = again
+    where = traceback.extract_tb(error.__traceback__)[-3:]
+    return [
+        *(line[:LINE_LENGTH] for line in run.world.lines[-TRACE_LINES:]),
+        *(f"  {frame.filename}:{frame.lineno} in {frame.name}" for frame in where),
+        f"  {type(error).__name__}: {error}",
+    ]
+
+
+def parsed_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
+    parser.add_argument("--seeds", default="0:20", help="A:B runs the seeds A to B - 1")
+    parser.add_argument("--only", choices=PARTS, help="only this one of each seed's two runs")
+    parser.add_argument(
+        "--fast", action="store_true", help="only those where voters may commit without the leader"
+    )
+    parser.add_argument("--access", action="store_true", help="only those with users and grants")
+    parser.add_argument("--trace", action="store_true", help="print what happens in each seed")
+    parser.add_argument("--quiet", action="store_true", help="no line for a seed that holds")
+    return parser.parse_args()
+
+
+def main() -> int:
+    options = parsed_options()
+    first, last = (int(part) for part in options.seeds.split(":"))
+    parts = [options.only] if options.only else list(PARTS)
+    plans = [(part, PARTS[part].draw_plan(seed)) for seed in range(first, last) for part in parts]
+    plans = [(part, plan) for part, plan in plans if plan.is_fast or not options.fast]
+    plans = [(part, plan) for part, plan in plans if plan.faults.access or not options.access]
+    gc.freeze()  # what was imported is no garbage, and looking at it takes a fifth of the time
+    gc.set_threshold(50_000, 20, 20)  # as the server does
+    counts: Counter[str] = Counter()
+    failures: list[int] = []
+    answered = 0
+    begun = time.process_time()
+    for part, plan in plans:
+        seed, run = plan.seed, PARTS[part](plan, is_traced=options.trace)
+        try:
+            run.to_the_end()
+        except Exception as error:  # noqa: BLE001 - whatever ends a seed is a failure of it
+            failures.append(seed)
+            print(f"seed {seed}: FAILED: {run}")
+            print("\n".join(failure_lines(run, error)), flush=True)
+        else:
+            if not options.quiet:
+                print(f"seed {seed}: {run}", flush=True)
+        if options.trace:
+            print("\n".join(run.world.lines))
+        answered += run.world.answered
+        counts.update(run.world.counts)
+        counts.update(run.world.network.sent)
+        counts[f"system {run.plan.quorums.split()[0].partition('=')[0]}"] += 1
+    seconds = time.process_time() - begun
+    expected = list(dict.fromkeys(name for part in parts for name in EXPECTED[part]))
+    print("\n".join(table(counts, expected)))
+    zero = [name for name in expected if not counts[name]]
+    print(
+        f"{len({plan.seed for _, plan in plans})} seeds, "
+        f"{len(failures)} failed{failures or ''}, {answered} client "
+        f"operations in {seconds:.0f} s of CPU ({answered / max(seconds, 0.001):.0f}/s), "
+        f"counts of zero: {', '.join(zero) or 'none'}"
+    )
+    return 1 if failures else 0
+
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -19,7 +19,7 @@ from coord.state.watches import WatchKind
 from coord.wire.numbers import EventType
 from tests.client.tree import TIMEOUT_MS, FakeZnodes
 from tests.operations.server import MachineClient
-from tests.proofs.simulation.model import parent_of
+from tests.simulation.model import parent_of
 
 NAMES = ("/", "/a", "/b", "/a/x", "/a/y", "/b/x", "/b/x/1", "/b/x/2", "/c", "/zookeeper")
 State = dict[str, Znode]

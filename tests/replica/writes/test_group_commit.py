@@ -11,9 +11,9 @@ from coord.replica.writes.write_path import (
     PAUSE_MAX,
     GroupCommit,
 )
-from tests.proofs.simulation.plan import Faults
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.peers.test_reconfiguration import founded_by_the_first_release
+from tests.simulation.plan import Faults
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,34 @@
+"""Where a search begins: empty disks, or an ensemble that was founded a moment ago."""
+
+from coord.consensus.configuration import EnsembleMember, MemberRole
+from coord.consensus.settings import NodeSettings
+from tests.exploration.replica import ExploredReplica
+
+
+def settings_of(quorums: str, count: int, **times: int) -> list[NodeSettings]:
+    """Return those of each voter; its disk has its number."""
+    ids = range(1, count + 1)
+    members = tuple(EnsembleMember(n, 0, MemberRole.VOTER, "", "") for n in ids)
+    return [NodeSettings(id=n, disk_id=n, members=members, quorums=quorums, **times) for n in ids]
+
+
+def started(quorums: str, count: int) -> list[ExploredReplica]:
+    """Return replicas with empty disks."""
+    return [ExploredReplica(settings) for settings in settings_of(quorums, count)]
+
+
+def founded(quorums: str, count: int) -> list[ExploredReplica]:
+    """Return an ensemble that 1 has founded and leads; nothing is under way."""
+    replicas = started(quorums, count)
+    replicas[0].stand(0)
+    while any(replica.disk.under_way or replica.letters for replica in replicas):
+        for replica in replicas:
+            while replica.disk.under_way:
+                replica.sync()
+            letters = list(replica.letters)
+            replica.letters.clear()
+            for peer, message in letters:
+                replicas[peer - 1].hear(replica.id, message)
+    for replica in replicas:
+        replica.forget_cost()
+    return replicas

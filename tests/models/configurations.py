@@ -1,0 +1,188 @@
+"""What is searched: quorum systems with sizes, and the broken variants that must be found."""
+
+from collections.abc import Callable, Set
+from pathlib import Path
+from typing import Any
+
+import attrs
+
+from coord.quorums import parse
+from tests.models.checker import Fault
+
+Test = Callable[[Set[int]], bool]
+
+
+@attrs.frozen
+class Quorums:
+    """One system as the model takes it: a test a role."""
+
+    name: str
+    election: Test
+    replication: Test
+    barrier: Test
+    """Whose answers confirm a read."""
+
+
+def written(text: str, members: tuple[int, ...] = (1, 2, 3)) -> Quorums:
+    """The system of a text, as the replicas themselves read it."""
+    system = parse(text, members)
+    return Quorums(
+        name=text if members == (1, 2, 3) else f"{text} of {members}",
+        election=system.is_election_quorum,
+        replication=system.is_replication_quorum,
+        barrier=system.meets_every_election_quorum,
+    )
+
+
+def counted(election: int, replication: int, barrier: int) -> Quorums:
+    """Any so many replicas, safe or not."""
+    return Quorums(
+        name=f"any {election} elect, {replication} replicate, {barrier} confirm",
+        election=lambda replicas: len(replicas) >= election,
+        replication=lambda replicas: len(replicas) >= replication,
+        barrier=lambda replicas: len(replicas) >= barrier,
+    )
+
+
+@attrs.frozen
+class SizedModel:
+    old: Quorums
+    new: Quorums | None = None
+    """What the old ones may be changed to; None for no change."""
+    next: Quorums | None = None
+    """What these may be changed to after that."""
+    replicas: int = 3
+    epochs: int = 3
+    entries: int = 1
+    """Slots of a log."""
+    variant: tuple[str, ...] = ()
+    """Macros of the model."""
+    goal: str = ""
+    """A condition; a state in which it holds counts as a fault."""
+    file = Path(__file__).with_name("broadcast.pml")
+
+    @property
+    def macros(self) -> dict[str, str]:
+        macros = {"N": str(self.replicas), "E": str(self.epochs), "K": str(self.entries)}
+        macros |= self._tables("OLD", self.old)
+        if self.new is not None:
+            macros |= {"CHANGE": ""} | self._tables("NEW", self.new)
+        if self.next is not None:
+            macros |= {"SECOND": ""} | self._tables("NEXT", self.next)
+        if self.replicas == 3:
+            macros["ALIKE"] = ""  # here only counts matter; in a grid it matters who
+        if self.goal:
+            macros["GOAL"] = f"'({self.goal})'"  # spin hands it to a shell
+        return macros | dict.fromkeys(self.variant, "")
+
+    def _tables(self, age: str, quorums: Quorums) -> dict[str, str]:
+        roles = ("election", "replication", "barrier")
+        return {f"{r.upper()}_{age}": str(self._table(getattr(quorums, r))) for r in roles}
+
+    def _table(self, test: Test) -> int:
+        """One bit for each set of replicas, given as a mask."""
+        table = 0
+        for mask in range(1 << self.replicas):
+            members = {1 + bit for bit in range(self.replicas) if mask >> bit & 1}
+            table |= test(members) << mask
+        return table
+
+    def __str__(self) -> str:
+        change = "".join(f" -> {each.name}" for each in (self.new, self.next) if each)
+        sizes = f"N={self.replicas} E={self.epochs} K={self.entries}"
+        return f"{self.old.name}{change}, {sizes} {' '.join(self.variant)}".rstrip()
+
+
+MAJORITY = written("simple L=2 R=2")
+ALL_ELECT = written("simple L=3 R=1")
+ALL_REPLICATE = written("simple L=1 R=3")
+GRID = written("grid [[1,2],[3,4]]", (1, 2, 3, 4))
+THREE, SWAPPED = written("majority"), written("majority", (2, 3, 4))
+"""What a change of members leads to: replica 1 goes, replica 4 comes."""
+
+
+def taken_in(test: Test) -> Test:
+    """Replica 4, with 1's new disk, counts as 1."""
+    return lambda replicas: test({1 if replica == 4 else replica for replica in replicas})
+
+
+IMPOSTOR = Quorums("majority, 4 for 1", *map(taken_in, attrs.astuple(THREE)[1:]))
+
+
+CLEAN = (
+    SizedModel(MAJORITY),
+    SizedModel(MAJORITY, epochs=2, entries=2),
+    SizedModel(ALL_ELECT, epochs=2, entries=2),
+    SizedModel(ALL_REPLICATE, epochs=2, entries=2),
+    SizedModel(MAJORITY, ALL_ELECT, epochs=2),
+    SizedModel(ALL_REPLICATE, MAJORITY, ALL_ELECT, epochs=2, entries=2),
+)
+"""Small ones, which hold."""
+
+CLEAN_AT_LENGTH = (
+    SizedModel(MAJORITY, entries=2),
+    SizedModel(ALL_ELECT, entries=2),
+    SizedModel(ALL_REPLICATE, entries=2),
+    SizedModel(MAJORITY, ALL_REPLICATE),
+    SizedModel(ALL_REPLICATE, MAJORITY),
+    SizedModel(GRID, replicas=4, epochs=2),
+    SizedModel(THREE, SWAPPED, replicas=4, epochs=2),
+    SizedModel(THREE, SWAPPED, replicas=4, epochs=2, variant=("REPLACED",)),
+    SizedModel(MAJORITY, ALL_ELECT, entries=2),
+    SizedModel(ALL_ELECT, MAJORITY, entries=2),
+)
+"""Larger ones, which hold."""
+
+
+def _variant(epochs: int, *macros: str, of: Quorums = MAJORITY, **more: Any) -> SizedModel:
+    return SizedModel(of, epochs=epochs, variant=macros, **more)
+
+
+def _change(*macros: str) -> SizedModel:
+    return SizedModel(MAJORITY, ALL_ELECT, epochs=2, variant=macros)
+
+
+def _replacement(*macros: str, of: Quorums = THREE) -> SizedModel:
+    return SizedModel(of, SWAPPED, replicas=4, epochs=2, variant=macros)
+
+
+BROKEN = (
+    Fault("a replication quorum one short", _variant(2, of=counted(2, 1, 2)), 3),
+    Fault("an election quorum one short", _variant(2, of=counted(1, 2, 2)), 3),
+    Fault("two epochs of one number in a grid", _variant(2, "UNOWNED", of=GRID, replicas=4), 3),
+    Fault("a promise kept in memory", _variant(2, "PROMISE_FORGOTTEN"), 1),
+    Fault("... and what it loses", _variant(2, "PROMISE_FORGOTTEN", "OUTCOME_ONLY"), 3),
+    Fault("a candidate leads with its own history", _variant(2, "OWN_HISTORY"), 3),
+    Fault("the epoch durable before the history", _variant(3, "EPOCH_BEFORE_HISTORY"), 3),
+    Fault("established by one acknowledgement", _variant(3, "LONE_SYNC"), 3),
+    Fault("an old epoch's entry counted", _variant(4, "HOLDER_COUNTS"), 3),
+    Fault("histories compared by the last entry", _variant(4, "RANK_BY_LAST_ENTRY"), 3),
+    Fault("a read confirmed by a majority where one elects", _variant(2, of=counted(1, 3, 2)), 5),
+    Fault("a read its leader alone confirms", _variant(2, "READS_ONLY", of=counted(2, 2, 1)), 4),
+    Fault("answers from before the read", _variant(2, "EARLY_ANSWERS", "READS_ONLY"), 4),
+)
+"""Faults, all of which are found."""
+
+BROKEN_CHANGES = (
+    Fault("quorums changed in one step", _change("ONE_STEP"), 3),
+    Fault("members changed in one step", _replacement("ONE_STEP"), 3),
+    Fault("a change committed by the new quorums alone", _replacement("NEW_REPLICATE"), 3),
+    Fault("an election by the new quorums alone", _variant(3, "NEW_ELECT", new=ALL_REPLICATE), 3),
+    Fault("a candidate goes by the quorums of its own log", _change("OWN_QUORUMS"), 5),
+    Fault("a read confirmed by the new quorums alone", _change("NEW_CONFIRM", "READS_ONLY"), 4),
+    Fault("a read confirmed by a set that meets both", _change("DUAL_OF_BOTH", "READS_ONLY"), 4),
+    Fault(
+        "the next change before the last one is committed",
+        SizedModel(ALL_REPLICATE, MAJORITY, ALL_ELECT, epochs=2, entries=2, variant=("TOO_EARLY",)),
+        3,
+    ),
+    Fault("a lost disk comes back as if it were the old one", _variant(2, "DISK_LOST"), 2),
+    Fault("a new disk admitted by its own vote", _replacement("REPLACED", of=IMPOSTOR), 3),
+)
+"""Faults of changing members, quorums and disks."""
+
+REACHED = (
+    SizedModel(MAJORITY, epochs=2, entries=2, goal="com[1]==1&&com[2]==2&&reader==0"),
+    SizedModel(MAJORITY, ALL_ELECT, epochs=2, goal="stage[2]==SYNCING&&known[2]"),
+)
+"""What the clean model can come to: a second leader commits more; one elected by new quorums."""

@@ -1,0 +1,52 @@
+"""The broadcast, and its fast path, as models: all states are searched, known faults are found.
+
+Here a few of each kind, in small sizes; `python -m tests.models` searches all, and larger ones.
+"""
+
+import pytest
+
+from tests.models import windows
+from tests.models.checker import ABSENT, PromelaModel, SearchResult, search
+from tests.models.configurations import (
+    BROKEN,
+    BROKEN_CHANGES,
+    CLEAN,
+    REACHED,
+    SizedModel,
+    counted,
+)
+
+pytestmark = pytest.mark.skipif(bool(ABSENT), reason=ABSENT)
+
+
+def searched(model: PromelaModel) -> SearchResult:
+    found = search(model)
+    print(f"{model}: {found.states} states, {found.depth} deep")
+    print(found.trace)
+    return found
+
+
+@pytest.mark.parametrize("model", [CLEAN[1], CLEAN[-1], windows.CLEAN[-1]], ids=str)
+def test_no_run_breaks_an_invariant(model):
+    found = searched(model)
+    assert found.broken is None
+    assert found.is_complete
+    assert found.states > 1000
+
+
+@pytest.mark.parametrize(
+    "fault", [BROKEN[0], BROKEN[-1], *BROKEN_CHANGES[::6], *windows.BROKEN[:2]], ids=str
+)
+def test_a_broken_variant_is_found(fault):
+    assert searched(fault.model).broken == fault.breaks
+
+
+def test_the_correct_model_reaches_the_states_that_it_is_about():
+    assert searched(REACHED[-1]).broken == 0
+
+
+def test_no_read_is_stale_if_it_intersects_every_replication_quorum():
+    """One elects, so that a majority does not show who leads; but all three must replicate."""
+    found = searched(SizedModel(counted(1, 3, 2), epochs=2, variant=("READS_ONLY",)))
+    assert found.broken is None
+    assert found.is_complete

@@ -1,1 +1,0 @@
-"""The evidence for safety: simulation, exploration, Promela models, and injected faults."""

@@ -1,0 +1,216 @@
+"""Who changes the ensemble while it serves: members, disks, quorums, by the requests of a client.
+
+It does what a careful one does. It starts a machine before it lets it join, and stops one that was
+removed and does not know. It asks for nothing that could not be had: whatever may come into force,
+the disks that are whole can elect and replicate.
+"""
+
+import random
+from collections.abc import Iterator
+
+import attrs
+
+from coord.consensus.configuration import Configuration, MemberRole
+from coord.operations.reconfiguration import WrongChangeError, next_configuration
+from coord.quorums import QuorumError
+from coord.wire.connection import Reply
+from coord.wire.errors import BadArguments, BadVersion, NewConfigNoQuorum, ReconfigInProgress
+from coord.wire.numbers import OpCode
+from coord.wire.requests import ReconfigRequest
+from tests.simulation.client import SimulatedClient
+from tests.simulation.clock import MS
+from tests.simulation.history import Request
+from tests.simulation.invariants import require
+from tests.simulation.plan import draw_quorums, with_fast
+from tests.simulation.roll import MemberDisk, Roll
+
+CREDENTIAL = b"super:secret"
+REPLICAS_MAX = 8
+LOOK_MS = 500
+ANSWERS = {0, *(e.code for e in (BadArguments, BadVersion, NewConfigNoQuorum, ReconfigInProgress))}
+
+
+class Administrator(SimulatedClient):
+    """A client that may change the ensemble."""
+
+    def __init__(self, world) -> None:
+        self._asked: list[tuple[int, Configuration]] = []
+        """What may come into force, and at which version it was asked for."""
+        self._outsiders: set[int] = set()
+        super().__init__(world, 0, (CREDENTIAL,))
+        self._look_after_machines()
+
+    # ------------------------------------------------------------------------ what may be lost
+
+    def may_lose(self, number: int) -> bool:
+        """Whether a replica's disk may be lost or damaged, whichever configuration comes to count.
+
+        All logs are looked at, so all replicas have to run.
+        """
+        world = self._world
+        whole = self._whole_disks() - {(number, world.hosts[number].disk.disk_id)}
+        configurations = [after for _, after in self._outstanding_changes()]
+        for host in world.hosts.values():
+            if host.life is None:
+                return False
+            configurations += host.life.node._journal.configurations.in_force
+        if not world.invariants.sequence:
+            # The first entry, perhaps in no log yet, names the disks that promised.
+            founders = range(1, world.plan.voters + 1)
+            roll = Roll(world.system, frozenset((n, world.hosts[n].disk.disk_id) for n in founders))
+            if not (roll.elects(whole) and roll.replicates(whole)):
+                return False
+        return all(_can_go_on(each, whole) for each in configurations)
+
+    def _whole_disks(self) -> set[MemberDisk]:
+        hosts = self._world.hosts.values()
+        return {(each.id, each.disk.disk_id) for each in hosts if not each.disk.is_damaged}
+
+    def _outstanding_changes(self) -> list[tuple[int, Configuration]]:
+        """What was asked for and may still be done: it names the version that it is to follow."""
+        version = self._world.history.configuration_zxid
+        self._asked = [each for each in self._asked if each[0] >= version]
+        return self._asked
+
+    # --------------------------------------------------------------------------------- wishes
+
+    def _work(self) -> None:
+        """Ask for a change now and then, one at a time."""
+        if self.is_dead:
+            return
+        world = self._world
+        if self.is_working and self.is_idle and world.history.configuration is not None:
+            self._ask(world.history.configuration)
+        mean_us = world.plan.faults.change * MS
+        world.timeline.after(int(world.random.expovariate(1 / mean_us)), self._work)
+
+    def _ask(self, now: Configuration) -> None:
+        version = self._world.history.configuration_zxid
+        wanted = self._draw(now)
+        disks = {each.id: each.disk.disk_id for each in self._world.hosts.values()}
+        whole = self._whole_disks()
+        outcomes = []
+        for known in (disks, {}):  # who has caught up votes at once, others later
+            try:
+                outcomes.append(next_configuration(now, wanted, known))
+            except WrongChangeError:
+                continue  # refused, as it will be
+        if all(_can_go_on(outcome, whole) for outcome in outcomes):
+            self._asked += [(version, outcome) for outcome in outcomes]
+            self._world.trace("asks for", wanted)
+            self._send(OpCode.RECONFIG, attrs.evolve(wanted, config_id=version))
+
+    def _draw(self, now: Configuration) -> ReconfigRequest:
+        rng = self._world.random
+        voters, everybody = now.voters(), [member.id for member in now.members]
+        match rng.randrange(7):
+            case 0 if len(self._world.hosts) < REPLICAS_MAX:
+                return self._wish(joining=[self._new_server()])
+            case 1 if len(self._world.hosts) < REPLICAS_MAX:
+                return self._wish(joining=[self._new_server()], leaving=rng.choice(everybody))
+            case 2:
+                gone = rng.choice(everybody)
+                rest = [voter for voter in voters if voter != gone]
+                return self._wish(joining=self._perhaps_quorums(rest), leaving=gone)
+            case 3:
+                learners = [m.id for m in now.members if m.role == MemberRole.LEARNER]
+                servers = [self._server(number, "participant") for number in learners]
+                quorums = f"quorums={self._quorums(sorted([*voters, *learners]))}"
+                return self._wish(joining=[*servers, quorums])
+            case 4:
+                number = rng.choice(everybody)
+                role = rng.choice(("observer", "participant"))
+                return self._wish(joining=[self._server(number, role)])
+            case 5:
+                hosts = self._world.hosts
+                lost = [
+                    f"server.{m.id}.disk=new"
+                    for m in now.members
+                    if m.role == MemberRole.VOTER
+                    and m.id in hosts
+                    and hosts[m.id].disk.disk_id != m.disk_id
+                ]
+                return self._wish(joining=lost[:1] or [f"quorums={self._quorums(voters)}"])
+            case _:
+                chosen = sorted(rng.sample(everybody, rng.randint(1, len(everybody))))
+                servers = [self._server(number, "participant") for number in chosen]
+                text = "\n".join(servers + self._perhaps_quorums(chosen))
+                return ReconfigRequest(None, None, text, -1)
+
+    def _wish(self, joining: list[str], leaving: int | None = None) -> ReconfigRequest:
+        return ReconfigRequest(
+            ",".join(joining) or None, None if leaving is None else str(leaving), None, -1
+        )
+
+    def _quorums(self, voters: list[int]) -> str:
+        """Also with fast quorums, where the ensemble began with some."""
+        text = draw_quorums(self._world.random, voters)
+        return with_fast(random.Random(text), text, voters) if self._world.plan.is_fast else text
+
+    def _perhaps_quorums(self, voters: list[int]) -> list[str]:
+        rng = self._world.random
+        return [f"quorums={self._quorums(voters)}"] if voters and rng.random() < 0.8 else []
+
+    def _new_server(self) -> str:
+        rng = self._world.random
+        return self._server(
+            self._world.add_process().id, rng.choice(("participant",) * 4 + ("observer",))
+        )
+
+    def _server(self, number: int, role: str) -> str:
+        host = self._world.hosts.get(number)
+        port = 1 if host is None else host.port
+        return f"server.{number}=p{number}:{port}:{port + 1000}:{role};c{number}:{port}"
+
+    # -------------------------------------------------------------------------------- answers
+
+    def _answered(self, request: Request, reply: Reply) -> None:
+        super()._answered(request, reply)
+        if request.opcode != OpCode.RECONFIG:
+            return
+        world, wanted = self._world, request.record
+        require(reply.error in ANSWERS, f"34: a change was answered with {reply.error}")
+        world.counts[f"change answered with {reply.error}"] += 1
+        if reply.error:
+            return
+        told = set(_ids(reply.body))
+        joined = set(_ids((wanted.joining or wanted.new_members or "").encode()))
+        require(joined <= told, "34: who was to join is no member")
+        require(wanted.leaving is None or int(wanted.leaving) not in told, "34: one did not leave")
+        world.counts["premise 34"] += 1
+
+    # ------------------------------------------------------------------------------- machines
+
+    def _look_after_machines(self) -> None:
+        """Stop those that were removed, or never let in, and do not end by themselves."""
+        world = self._world
+        world.timeline.after(LOOK_MS * MS, self._look_after_machines)
+        leader, configuration = world.leader, world.history.configuration
+        asked = [] if self.is_dead else self._outstanding_changes()
+        if leader is None or configuration is None:
+            return
+        life = world.hosts[leader].life
+        if not life.node.may_change or life.node.configuration.alone != configuration:
+            return
+        known = [configuration, *(after for _, after in asked)]
+        outsiders = {n for n in world.hosts if not any(each.member(n) for each in known)}
+        for number in sorted(outsiders & self._outsiders):
+            world.counts["removed while it was away"] += 1
+            world.retire(number)
+        self._outsiders = outsiders
+
+
+def _ids(text: bytes) -> Iterator[int]:
+    """The servers that a text names."""
+    for part in text.split(b"server.")[1:]:
+        number, _, _ = part.partition(b"=")
+        yield int(number.partition(b".")[0])
+
+
+def _can_go_on(configuration: Configuration, whole: set[MemberDisk]) -> bool:
+    """Whether these disks can elect and replicate."""
+    try:
+        roll = Roll.of(configuration)
+    except QuorumError:
+        return True  # it is refused
+    return roll.elects(whole) and roll.replicates(whole)

@@ -1,0 +1,64 @@
+"""Bugs of users and grants."""
+
+import pytest
+
+from coord.operations import machine, multi
+from coord.operations.grant_checks import check_read, check_write
+from coord.operations.sessions import ExpireRequest, Internal
+from coord.replica.clients.connections import Connection
+from coord.replica.session_expiry import SessionExpiry
+from tests.simulation.life import Life
+
+LAX = 2
+"""The replica that skips a check."""
+
+
+def one_replica_skips_the_check_of_writes(patch: pytest.MonkeyPatch) -> None:
+    def check(context, *request) -> None:
+        if context.refusals.replica != LAX:
+            check_write(context, *request)
+
+    patch.setattr(machine, "check_write", check)
+    patch.setattr(multi, "check_write", check)
+
+
+def one_replica_skips_the_check_of_reads(patch: pytest.MonkeyPatch) -> None:
+    def check(view, *request) -> None:
+        if view.refusals.replica != LAX:
+            check_read(view, *request)
+
+    patch.setattr(machine, "check_read", check)
+
+
+def a_watch_outlives_its_grant(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Connection, "bar", lambda *_args: None)
+    patch.setattr(Connection, "keeps_right", lambda *_args: True)
+
+
+def a_removal_ends_sessions_at_once(patch: pytest.MonkeyPatch) -> None:
+    """A replica proposes the end of a session instead of its bar."""
+    kept = Life.__init__
+
+    def initialise(life: Life, host: object) -> None:
+        kept(life, host)
+        submit = life.clients.origin.submit
+
+        def end(opcode: int, request) -> int:
+            known = opcode == Internal.BAR and life.clients.machine.session(request.session_id)
+            if known:
+                return submit(Internal.EXPIRE, ExpireRequest(request.session_id, known.attachment))
+            return submit(opcode, request)
+
+        life.clients.origin.submit = end
+
+    patch.setattr(Life, "__init__", initialise)
+
+
+def a_removal_passes_a_lock_on_at_once(patch: pytest.MonkeyPatch) -> None:
+    """The same bug, under holders of the real library."""
+    a_removal_ends_sessions_at_once(patch)
+
+
+def pings_at_a_lagging_replica_do_not_count(patch: pytest.MonkeyPatch) -> None:
+    """The leader ignores the reports of a barred session from a replica that lacks the bar."""
+    patch.setattr(SessionExpiry, "barred", SessionExpiry.attached)

@@ -1,0 +1,121 @@
+"""Bugs of durability: what is forgotten, said too early, or stored in the wrong order."""
+
+import random
+from collections.abc import Callable
+
+import attrs
+import pytest
+
+from coord.consensus.effects import Effects, Persist
+from coord.consensus.epochs import owner_of
+from coord.consensus.journal import Journal
+from coord.consensus.log import HardState
+from coord.consensus.messages import Ack
+from coord.consensus.node import Node
+from tests.simulation.disk import ReplicaDisk
+from tests.simulation.life import Life
+from tests.simulation.stock import Stock
+
+
+def _forget_promises(patch: pytest.MonkeyPatch, is_forgotten: Callable[[Life, int], bool]) -> None:
+    kept = Life.persist
+
+    def persist(life: Life, persists: tuple[Persist, ...]) -> None:
+        kept(life, tuple(_forgetful(life, each) for each in persists))
+
+    def _forgetful(life: Life, each: Persist) -> Persist:
+        hard = each.hard
+        if hard is None or not is_forgotten(life, hard.promised):
+            return each
+        promised = max(hard.current_epoch, life.host.disk.hard.promised)
+        return attrs.evolve(each, hard=attrs.evolve(hard, promised=promised))
+
+    patch.setattr(Life, "persist", persist)
+
+
+def promise_not_persisted(patch: pytest.MonkeyPatch) -> None:
+    _forget_promises(patch, lambda life, promised: owner_of(promised) != life.id)
+
+
+def own_promise_not_persisted(patch: pytest.MonkeyPatch) -> None:
+    _forget_promises(patch, lambda life, promised: owner_of(promised) == life.id)
+
+
+def ack_before_the_sync(patch: pytest.MonkeyPatch) -> None:
+    kept = Node.take_effects
+
+    def take_effects(node: Node) -> Effects:
+        effects = kept(node)
+        late = effects.send_when_stored
+        if late:
+            early = [(peer, m) for _, peer, m in late if isinstance(m, Ack)]
+            effects.send = [*effects.send, *early]
+            effects.send_when_stored = [item for item in late if not isinstance(item[2], Ack)]
+        return effects
+
+    patch.setattr(Node, "take_effects", take_effects)
+
+
+def current_epoch_before_the_history(patch: pytest.MonkeyPatch) -> None:
+    """Two transactions: of a write under way, a crash may keep the hard state alone."""
+    kept = ReplicaDisk.crash
+
+    def crash(disk: ReplicaDisk, rng: random.Random) -> str:
+        if disk.under_way and rng.random() < 0.7:
+            hards = [each.hard for each in disk.under_way if each.hard is not None]
+            if hards:
+                commit_index = min(hards[-1].commit_index, disk.last_index)
+                disk.hard = attrs.evolve(hards[-1], commit_index=commit_index)
+                disk.under_way.clear()
+                return "unsynced data lost"
+        return kept(disk, rng)
+
+    patch.setattr(ReplicaDisk, "crash", crash)
+
+
+def uncommitted_tail_applied_at_restart(patch: pytest.MonkeyPatch) -> None:
+    kept = Stock.recovered_hard
+
+    def recovered_hard(stock: Stock, applied_index: int) -> HardState:
+        return attrs.evolve(
+            kept(stock, applied_index), commit_index=stock._life.host.disk.last_index
+        )
+
+    patch.setattr(Stock, "recovered_hard", recovered_hard)
+
+
+def damaged_entries_taken_for_missing(patch: pytest.MonkeyPatch) -> None:
+    """A log that ends where the first entry cannot be read takes that for its end."""
+    patch.setattr(Journal, "owed", property(lambda _journal: None))
+    kept = Stock.recovered_hard
+
+    def recovered_hard(stock: Stock, applied_index: int) -> HardState:
+        disk = stock._life.host.disk
+        commit_index = min(disk.hard.commit_index, disk.last_index)
+        disk.hard = attrs.evolve(disk.hard, commit_index=commit_index)
+        return kept(stock, applied_index)
+
+    patch.setattr(Stock, "recovered_hard", recovered_hard)
+
+
+def histories_compared_by_the_last_entry(patch: pytest.MonkeyPatch) -> None:
+    """The first entry of every leader makes this rule right by chance: it is left out, too."""
+    kept = Journal.append_new
+
+    def rank(journal: Journal) -> tuple[int, int]:
+        return (journal.log.last.epoch, journal.log.last.index)
+
+    def append_new(journal: Journal, kind: int, payload: bytes) -> object:
+        return kept(journal, kind, payload) if payload else None
+
+    patch.setattr(Journal, "rank", property(rank))
+    patch.setattr(Journal, "append_new", append_new)
+
+
+def promises_tell_of_uncommitted_entries_only(patch: pytest.MonkeyPatch) -> None:
+    """What is known to be committed is left out of the promise."""
+
+    def rank(journal: Journal) -> tuple[int, int]:
+        return (journal.current_epoch, journal.log.last.index - journal.commit_index)
+
+    patch.setattr(Journal, "rank", property(rank))

@@ -1,0 +1,175 @@
+"""Put a bug in and run seeds until the checkers find it."""
+
+import time
+from collections.abc import Callable
+from inspect import isfunction
+from itertools import combinations
+from types import ModuleType
+
+import attrs
+import pytest
+
+from coord.consensus.invariants import BrokenInvariant
+from coord.operations.slices import BUDGET
+from coord.quorums import parse
+from coord.replica.clients.origin import OvertakenError
+from tests.simulation import crashing, programs
+from tests.simulation.bank import access, changes, client, disks, quorums, replicas, storage
+from tests.simulation.invariants import Violation
+from tests.simulation.library import PROGRAMS, LibraryRun
+from tests.simulation.plan import SMALL, TINY, Plan, draw_plan
+from tests.simulation.run import Run
+
+Bug = Callable[[pytest.MonkeyPatch], None]
+
+
+def _bugs_of(module: ModuleType) -> tuple[Bug, ...]:
+    """Whatever is public there puts a bug in; one is staged elsewhere, as it says."""
+    own = [f for f in vars(module).values() if isfunction(f) and f.__module__ == module.__name__]
+    public = [f for f in own if not f.__name__.startswith("_")]
+    return tuple(f for f in public if f is not changes.elections_by_the_new_quorums)
+
+
+BANK = sum(map(_bugs_of, (quorums, changes, disks, replicas, access, storage, client)), ())
+OF_LIBRARY_RUNS = (*_bugs_of(storage), *_bugs_of(client), access.a_removal_passes_a_lock_on_at_once)
+OF_ACCESS = _bugs_of(access)
+
+OF_SWEEPS = (
+    replicas.the_end_of_a_session_is_seen_in_slices,
+    replicas.expired_is_said_before_the_sweep,
+    replicas.a_write_meets_what_a_sweep_has_left,
+)
+
+
+def _runs(program: type) -> Callable[[Plan], bool]:
+    return lambda plan: PROGRAMS[plan.seed % len(PROGRAMS)] is program
+
+
+def _three_run_for_election(plan: Plan) -> bool:
+    return _runs(programs.Electing)(plan) and plan.clients >= 3
+
+
+def _one_who_is_cut_off_elects_itself(plan: Plan) -> bool:
+    """A majority may go on answering the leader meanwhile."""
+    voters = range(1, plan.voters + 1)
+    elects = parse(plan.quorums, voters).is_election_quorum
+    return bool(plan.faults.cut) and len(voters) > 2 and any(elects({each}) for each in voters)
+
+
+def _changes_often(plan: Plan) -> bool:
+    """Clients that think long keep such a run short."""
+    return plan.faults.change == 150 and plan.think_us >= 40_000
+
+
+def _leaders_fall_in_changes(plan: Plan) -> bool:
+    return _changes_often(plan) and bool(plan.faults.cut and plan.faults.mutiny)
+
+
+def _followers_need_snapshots(plan: Plan) -> bool:
+    is_trimmed_soon = plan.flush_every == 3 and not plan.log_kept and plan.limits is SMALL
+    return is_trimmed_soon and plan.voters > 2 and bool(plan.faults.cut or plan.faults.unlink)
+
+
+def _election_quorums_may_miss_each_other(plan: Plan) -> bool:
+    voters = set(range(1, plan.voters + 1))
+    system = parse(plan.quorums, voters)
+    sets = (set(each) for count in voters for each in combinations(voters, count))
+    elect = system.is_election_quorum
+    return any(elect(each) and elect(voters - each) for each in sets)
+
+
+def _a_successor_is_elected_at_once(plan: Plan) -> bool:
+    """A client can resume its session then, while the old leader's expiry is held up."""
+    is_plain = plan.voters == 3 and plan.quorums == "majority" and not plan.faults.change
+    return is_plain and plan.election_ms == 200 and not plan.has_local_sessions
+
+
+def _loses_power_after_a_snapshot(plan: Plan) -> bool:
+    is_trimmed = not plan.log_kept and plan.limits is SMALL and plan.flush_every < 30
+    return is_trimmed and plan.voters > 2 and plan.faults.cut_in_flush > 0.01
+
+
+NEEDS: dict[Bug, Callable[[Plan], bool]] = {
+    quorums.reads_confirmed_by_a_majority: _one_who_is_cut_off_elects_itself,
+    quorums.epochs_that_nobody_owns: _election_quorums_may_miss_each_other,
+    quorums.a_wiped_replica_votes: lambda plan: bool(plan.faults.wipe),
+    disks.damaged_entries_taken_for_missing: lambda plan: bool(plan.faults.rot),
+    **dict.fromkeys(_bugs_of(changes), lambda plan: bool(plan.faults.change)),
+    changes.reads_confirmed_by_the_new_quorums: _leaders_fall_in_changes,
+    changes.a_candidate_judges_by_its_own_log: _leaders_fall_in_changes,
+    changes.changes_that_overlap: _changes_often,
+    changes.who_joins_takes_itself_for_removed: _changes_often,
+    replicas.an_expiry_ends_whatever_attachment_there_is: _a_successor_is_elected_at_once,
+    replicas.a_snapshot_installed_under_live_watches: _followers_need_snapshots,
+    replicas.a_leader_takes_its_own_pause_for_silence: lambda plan: bool(plan.faults.pause),
+    replicas.a_hello_counts_that_was_overtaken: lambda plan: bool(plan.faults.second_link),
+    **dict.fromkeys(OF_ACCESS, lambda plan: bool(plan.faults.access)),
+    storage.a_received_tree_is_named_before_its_flush: _loses_power_after_a_snapshot,
+    client.a_lease_counts_from_the_reply: _runs(programs.Leasing),
+    client.a_session_is_proved_from_the_reply: _runs(programs.Locking),
+    client.a_lost_hold_cancels_nothing: _runs(programs.Locking),
+    client.any_close_is_trusted: _runs(crashing.Crashing),
+    client.the_close_of_a_proxy_is_trusted: _runs(crashing.Crashing),
+    client.a_living_client_closes_in_order: _runs(crashing.Crashing),
+    client.an_export_leaves_the_lifeline_armed: _runs(crashing.Crashing),
+    client.a_guard_guards_nothing: _runs(programs.Locking),
+    client.a_waiter_does_not_watch_its_own_znodes: _three_run_for_election,
+    client.a_fence_forgets_its_token: _runs(programs.Fencing),
+    client.a_cache_misses_a_gap: _runs(programs.Caching),
+    client.a_mirror_publishes_each_pass: _runs(programs.Releasing),
+    client.a_mirror_omits_the_files_of_a_release: _runs(programs.Releasing),
+    client.changes_go_on_from_the_reconnect: _runs(programs.Tailing),
+    client.a_reply_ends_a_transaction: _runs(programs.Tailing),
+    client.a_restarted_replica_claims_all_changes: _runs(programs.Tailing),
+    client.a_write_whose_reply_is_lost_is_repeated: _runs(programs.Adding),
+    client.a_put_whose_reply_is_lost_counts_as_done: _runs(programs.Queueing),
+}
+"""What a seed must bring along for a bug to show, or to show often; other seeds are passed over."""
+
+
+FOUND = (Violation, BrokenInvariant, OvertakenError, AssertionError)
+"""A rule of the checkers, of consensus, or of other modules is broken; nothing else is a find."""
+
+
+@attrs.frozen
+class Catch:
+    seed: int
+    what: str
+    """The rule that was broken, or what the code under test raised."""
+    seconds: float
+    """CPU time that it took."""
+
+
+def _plan_of(seed: int, bug: Bug) -> Plan:
+    """A bug of access gets the seed's own plan.
+
+    For the others there are no users, hosts wake every tick, and only the bugs of sweeps need work
+    to be sliced.
+    """
+    is_library = bug in OF_LIBRARY_RUNS
+    if bug in OF_ACCESS:
+        return (LibraryRun if is_library else Run).draw_plan(seed)
+    plan = LibraryRun.draw_plan(seed) if is_library else draw_plan(seed, may_be_fast=False)
+    plan = attrs.evolve(plan, faults=attrs.evolve(plan.faults, access=0))
+    if is_library:
+        return plan
+    budget = TINY if bug in OF_SWEEPS else BUDGET
+    return attrs.evolve(plan, budget=budget, busy_ms=10, sleeps=False, has_feeds=False)
+
+
+def hunt(bug: Bug, seeds: range, seconds_max: float) -> Catch | None:
+    """Run seeds with a bug until something is broken; None when nothing is, or time is up."""
+    begun = time.process_time()
+    with pytest.MonkeyPatch.context() as patch:
+        bug(patch)
+        for seed in seeds:
+            plan = _plan_of(seed, bug)
+            if bug in NEEDS and not NEEDS[bug](plan):
+                continue
+            try:
+                (LibraryRun if plan.has_files else Run)(plan).to_the_end()
+            except FOUND as error:
+                return Catch(seed, f"{type(error).__name__}: {error}", time.process_time() - begun)
+            if time.process_time() - begun > seconds_max:
+                break
+    return None

@@ -1,0 +1,240 @@
+"""Bugs of sessions, watches and exactly-once, put in at the seams around the real replica.
+
+Most of the replica's own modules may be compiled, so nothing in those is replaced: what comes in,
+what goes out, or what consensus hands over is changed instead, to what the bug would have made of
+it.
+"""
+
+from collections.abc import Callable, Iterator
+from struct import Struct, unpack_from
+
+import attrs
+import pytest
+
+from coord.consensus.effects import Effects
+from coord.consensus.log import EntryKind
+from coord.consensus.node import Node
+from coord.operations import batch, sessions
+from coord.operations.machine import StateMachine
+from coord.operations.sessions import Internal
+from coord.operations.table import APPLIES
+from coord.replica.clients import outbox as outbox_module
+from coord.replica.clients.admission import _refuse_as_expired
+from coord.replica.clients.connections import InFlightRequest
+from coord.replica.clients.replies import Replies
+from coord.replica.clients.session_endings import Endings
+from coord.replica.peers.links import RollbackDetector
+from coord.replica.session_expiry import SessionExpiry
+from coord.wire.numbers import EventType, OpCode, Permission
+from tests.simulation.life import Life
+from tests.simulation.pipe import ClientPipe
+
+_BUNDLE = Struct(">BIQII")
+_ATTACHMENT = Struct(">I")
+
+
+def _change_effects(patch: pytest.MonkeyPatch, change: Callable[[Life, Effects], Effects]) -> None:
+    """Let something else reach a replica than what its consensus hands over."""
+    kept = Life.__init__
+
+    def initialise(life: Life, host: object) -> None:
+        kept(life, host)
+        take_effects = life.node.take_effects
+        life.node.take_effects = lambda: change(life, take_effects())  # type: ignore[method-assign]
+
+    patch.setattr(Life, "__init__", initialise)
+
+
+def _rewrite_entries(patch: pytest.MonkeyPatch, rewrite) -> None:  # type: ignore[no-untyped-def]
+    """Let replicas apply something else than what was committed, all of them alike."""
+
+    def change(life: Life, effects: Effects) -> Effects:
+        # One at a time: what an entry is rewritten to depends on the state before it.
+        entries = tuple(
+            attrs.evolve(entry, payload=rewrite(life.clients.machine, entry.payload))
+            if entry.kind == EntryKind.OPERATIONS
+            else entry
+            for entry in effects.apply
+        )
+        if entries:
+            effects.apply = entries
+        return effects
+
+    _change_effects(patch, change)
+
+
+def a_batch_is_applied_twice(patch: pytest.MonkeyPatch) -> None:
+    """Writes that come again are not recognised: they get the next numbers."""
+
+    def rewrite(machine: StateMachine, payload: bytes) -> bytes:
+        changed = bytearray(payload)
+        for bundle in batch.bundles_of(payload):
+            start, last = machine.origin(bundle.replica)
+            if bundle.start == start and bundle.first <= last:
+                _BUNDLE.pack_into(
+                    changed, bundle.at - _BUNDLE.size,
+                    bundle.replica, start, last + 1, bundle.size, bundle.end - bundle.at,
+                )  # fmt: skip
+        return bytes(changed)
+
+    _rewrite_entries(patch, rewrite)
+
+
+def _operations(payload: bytes, bundle: batch.Bundle) -> Iterator[batch.Operation]:
+    end = bundle.at
+    while end < bundle.end:
+        operation = batch.operation_at(payload, end)
+        end = operation[-1]
+        yield operation
+
+
+def a_write_under_an_old_attachment_is_applied(patch: pytest.MonkeyPatch) -> None:
+    def rewrite(machine: StateMachine, payload: bytes) -> bytes:
+        changed = bytearray(payload)
+        for bundle in batch.bundles_of(payload):
+            for session, _attachment, identities, opcode, at, _ in _operations(payload, bundle):
+                known = machine.session(session)
+                if known is not None and opcode not in Internal.__members__.values():
+                    head_at = at - 4 - len(identities) - 2 - _ATTACHMENT.size
+                    _ATTACHMENT.pack_into(changed, head_at, known.attachment)
+        return bytes(changed)
+
+    _rewrite_entries(patch, rewrite)
+
+
+def an_expiry_ends_whatever_attachment_there_is(patch: pytest.MonkeyPatch) -> None:
+    def rewrite(machine: StateMachine, payload: bytes) -> bytes:
+        changed = bytearray(payload)
+        for bundle in batch.bundles_of(payload):
+            for *_, opcode, at, _ in _operations(payload, bundle):
+                if opcode == Internal.EXPIRE:
+                    known = machine.session(unpack_from(">q", payload, at)[0])
+                    if known is not None:
+                        _ATTACHMENT.pack_into(changed, at + 8, known.attachment)
+        return bytes(changed)
+
+    _rewrite_entries(patch, rewrite)
+
+
+def who_comes_back_gets_no_new_time(patch: pytest.MonkeyPatch) -> None:
+    """A session that is resumed ends when it would have ended, unless it is reported before."""
+    kept = SessionExpiry.attached
+
+    def attached(
+        expiry: SessionExpiry, session: int, timeout_ms: int, now_ms: int, index: int = 0
+    ) -> None:
+        if session not in expiry:
+            kept(expiry, session, timeout_ms, now_ms, index)
+
+    patch.setattr(SessionExpiry, "attached", attached)
+
+
+def a_leader_takes_its_own_pause_for_silence(patch: pytest.MonkeyPatch) -> None:
+    """Back from a pause, it ends the sessions of all who could do nothing meanwhile."""
+    patch.setattr(SessionExpiry, "was_away", lambda *_arguments, **_named: None)
+
+
+def a_deposed_leader_gives_leases(patch: pytest.MonkeyPatch) -> None:
+    """A leader that hears nobody answers reports, so pings, while another ends sessions."""
+    patch.setattr(Node, "contact_ms", property(lambda node: node._state.now_ms))
+
+
+def a_watch_event_after_the_reply(patch: pytest.MonkeyPatch) -> None:
+    def replies(_pipe: ClientPipe, frames: list[bytes]) -> list[bytes]:
+        events = [frame for frame in frames if unpack_from(">i", frame, 4)[0] == -1]
+        return [frame for frame in frames if frame not in events] + events
+
+    patch.setattr(ClientPipe, "replies", replies)
+
+
+def a_watch_event_is_dropped(patch: pytest.MonkeyPatch) -> None:
+    def replies(pipe: ClientPipe, frames: list[bytes]) -> list[bytes]:
+        is_event = [unpack_from(">i", frame, 4)[0] == -1 for frame in frames]
+        if len(frames) < 8:
+            return frames
+        return [frame for frame, drop in zip(frames, is_event, strict=True) if not drop]
+
+    patch.setattr(ClientPipe, "replies", replies)
+
+
+def watches_set_again_from_now_on(patch: pytest.MonkeyPatch) -> None:
+    """setWatches compares with the replica's own zxid, not with the one that the client names."""
+
+    kept = ClientPipe.receive
+
+    def receive(pipe: ClientPipe, data: bytes) -> None:
+        if len(data) > 20 and unpack_from(">i", data, 8)[0] == OpCode.SET_WATCHES:
+            data = data[:12] + pipe.process.clients.machine.zxid.to_bytes(8) + data[20:]
+        kept(pipe, data)
+
+    patch.setattr(ClientPipe, "receive", receive)
+
+
+def a_snapshot_installed_under_live_watches(patch: pytest.MonkeyPatch) -> None:
+    """Connections are not closed when the tree is replaced: they are out of sight at that time."""
+    install = Life.install
+
+    def hide(life: Life, effects: Effects) -> Effects:
+        if effects.install is not None:
+            life.hidden, life.clients.connections = life.clients.connections, set()
+        return effects
+
+    def install_blind(life: Life) -> StateMachine:
+        # A replica that reloads its state has none to hide.
+        life.clients.connections = life.__dict__.pop("hidden", life.clients.connections)
+        return install(life)
+
+    _change_effects(patch, hide)
+    patch.setattr(Life, "install", install_blind)
+
+
+def watch_events_for_who_may_not_read(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(outbox_module, "may_read", lambda acl, identities: True)
+
+
+def a_childs_acl_says_who_hears_of_its_parent(patch: pytest.MonkeyPatch) -> None:
+    """Both events of a create or delete are judged by the ACL of the znode that came or went."""
+    kept = Replies.changed
+    acls: dict[Replies, bytes] = {}
+
+    def changed(replies: Replies, event: int, path: bytes, zxid: int, acl: bytes) -> None:
+        if event != EventType.NODE_CHILDREN_CHANGED:
+            acls[replies] = acl
+        kept(replies, event, path, zxid, acls[replies])
+
+    patch.setattr(Replies, "changed", changed)
+
+
+def who_may_write_may_change_the_acl(patch: pytest.MonkeyPatch) -> None:
+    apply, _needs, layout = APPLIES[OpCode.SET_ACL]
+    patch.setitem(APPLIES, OpCode.SET_ACL, (apply, int(Permission.WRITE), layout))
+
+
+def a_hello_counts_that_was_overtaken(patch: pytest.MonkeyPatch) -> None:
+    """Who has gone on over another link is taken for an older copy of its disk, and told to end."""
+    patch.setattr(RollbackDetector, "doubt", lambda *_args: False)
+
+
+def the_end_of_a_session_is_seen_in_slices(patch: pytest.MonkeyPatch) -> None:
+    """No read waits for a sweep, as in the release a1749474."""
+    patch.setattr(Endings, "touches", lambda *_args: False)
+    patch.setattr(Endings, "is_watching", lambda *_args: False)
+
+
+def expired_is_said_before_the_sweep(patch: pytest.MonkeyPatch) -> None:
+    """As in the release a1749474."""
+    hold = Endings.hold
+
+    def answer(endings: Endings, session: int, request: InFlightRequest, error: int) -> None:
+        if request.opcode == Internal.ATTACH:
+            _refuse_as_expired(request.connection)
+        else:
+            hold(endings, session, request, error)
+
+    patch.setattr(Endings, "hold", answer)
+
+
+def a_write_meets_what_a_sweep_has_left(patch: pytest.MonkeyPatch) -> None:
+    """As in the release a1749474."""
+    patch.setattr(Endings, "must_wait", lambda *_args: False)
+    patch.setattr(sessions, "write_touches", lambda *_args: False)

@@ -1,0 +1,69 @@
+"""The bugs of the bank are found; `python -m tests.simulation.bank` tells where and how."""
+
+import pytest
+
+from tests.simulation.bank import access, changes, client, disks, quorums, replicas, storage
+from tests.simulation.bank.hunt import BANK, OF_LIBRARY_RUNS, hunt
+from tests.simulation.device import needs_device
+
+FIRST_SEED = {
+    quorums.election_quorum_one_short: 1003,
+    quorums.election_quorums_replicate: 1,
+    quorums.replication_quorum_of_those_in_contact: 1,
+    quorums.a_follower_counts_what_it_has_not_stored: 1,
+    quorums.epochs_that_nobody_owns: 40,
+    quorums.a_wiped_replica_votes: 226,
+    quorums.reads_confirmed_without_asking_anybody: 5017,
+    quorums.reads_confirmed_by_a_majority: 5,
+    changes.no_joint_phase: 8,
+    changes.commits_by_the_new_quorums: 8,
+    changes.reads_confirmed_by_the_new_quorums: 758,
+    changes.a_candidate_judges_by_its_own_log: 502,
+    changes.a_new_disk_counts_as_the_old_one: 30,
+    changes.changes_that_overlap: 67,
+    changes.who_joins_takes_itself_for_removed: 443,
+    disks.current_epoch_before_the_history: 8,
+    disks.uncommitted_tail_applied_at_restart: 9,
+    disks.damaged_entries_taken_for_missing: 214,
+    disks.histories_compared_by_the_last_entry: 5,
+    disks.promises_tell_of_uncommitted_entries_only: 1009,
+    replicas.a_batch_is_applied_twice: 1,
+    replicas.a_write_under_an_old_attachment_is_applied: 14,
+    replicas.an_expiry_ends_whatever_attachment_there_is: 570,
+    replicas.who_comes_back_gets_no_new_time: 5017,
+    replicas.a_leader_takes_its_own_pause_for_silence: 9076,
+    replicas.a_deposed_leader_gives_leases: 5,
+    replicas.a_watch_event_after_the_reply: 9,
+    replicas.a_watch_event_is_dropped: 9,
+    replicas.watches_set_again_from_now_on: 10,
+    replicas.a_snapshot_installed_under_live_watches: 281,
+    replicas.a_childs_acl_says_who_hears_of_its_parent: 25,
+    replicas.a_hello_counts_that_was_overtaken: 1025,
+    replicas.the_end_of_a_session_is_seen_in_slices: 8,
+    replicas.expired_is_said_before_the_sweep: 3,
+    access.one_replica_skips_the_check_of_writes: 6,
+    access.one_replica_skips_the_check_of_reads: 6,
+    access.a_watch_outlives_its_grant: 6,
+    access.a_removal_ends_sessions_at_once: 6,
+    access.a_removal_passes_a_lock_on_at_once: 20,
+    access.pings_at_a_lagging_replica_do_not_count: 22176,
+    storage.a_received_tree_is_named_before_its_flush: 883,
+    client.a_put_whose_reply_is_lost_counts_as_done: 184,
+}
+"""Where a bug shows soon; the command begins at 0 for all."""
+
+
+def test_the_bank_lists_every_bug_of_its_modules():
+    assert set(FIRST_SEED) < set(BANK)
+
+
+CASES = [pytest.param(bug, marks=needs_device if bug in OF_LIBRARY_RUNS else ()) for bug in BANK]
+
+
+@pytest.mark.parametrize("bug", CASES, ids=lambda bug: bug.__name__)
+def test_a_known_bug_is_found(bug):
+    """A rule broken in the real code is seen by what watches the simulation."""
+    first = FIRST_SEED.get(bug, 0)
+    found = hunt(bug, range(first, first + 500), seconds_max=120.0)
+    print(found)
+    assert found is not None

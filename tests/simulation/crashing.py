@@ -1,0 +1,134 @@
+"""Holders with `release_on_crash` that die, or whose connections end in every other way.
+
+The rules of `programs` hold, above all 50: a lock has one holder. Besides:
+
+70. An exported session outlives its process for as long as its client could rely on it.
+71. After the faults have ended, the lock of a dead process passes within 0.3 s.
+"""
+
+import random
+from collections import Counter
+from contextlib import asynccontextmanager, suppress
+
+import attrs
+
+from coord import client
+from tests.simulation.flavours import SECOND
+from tests.simulation.programs import Locking
+
+DEATHS = ("death", "death with bytes unread", "death after an export")
+MISHAPS = (
+    "proxy closes",
+    "proxy resets",
+    "reset at the replica",
+    "reset at the client",
+    "deafness",
+)
+FATES = DEATHS + MISHAPS
+"""What happens to a holder. After a mishap it cannot reconnect at once, which would hide a bug."""
+FOR_EVER = 1e6
+SOON_SECONDS = 0.3
+ATTEMPTS = 5
+"""A replica may still find old damage, and stop."""
+
+
+class Crashing(Locking):
+    """Each step is the life of one process, which takes the lock once."""
+
+    def __init__(self, rng: random.Random, counts: Counter[str]) -> None:
+        super().__init__(rng, counts)
+        self._exported_until = 0.0
+        self._auditor = None
+        """A user of Trio, in whose task the audit runs."""
+
+    @asynccontextmanager
+    async def _process(self, user, *, has_proxy: bool = False):
+        world = user.line.world
+        born = attrs.evolve(user, line=world.add_client())
+        born.line.has_proxy = has_proxy
+        try:
+            async with born.connect(release_on_crash=True) as zk:
+                yield born, zk
+        finally:
+            world.clients.remove(born.line)
+
+    async def step(self, user, zk: client.Client) -> None:
+        fate = "" if self.is_over else self.rng.choice(FATES)
+        process = self._process(user, has_proxy=fate.startswith("proxy"))
+        async with process as (born, mine), self.take(mine) as held:
+            self._enter(born, held)
+            try:
+                await self._write(mine, held)
+                await user.flavour.sleep(self.rng.choice((0.01, 0.15)))
+                if fate:
+                    self._counts[f"fault {fate}"] += 1
+                    await self._meet(fate, born, mine, held)
+            finally:
+                self._leave(held)
+
+    def _enter(self, user, held) -> None:
+        rivals = [each.token for each in self._holds if each.seconds_left()]
+        self.require(not rivals and not self._heeding, f"50: {held.token} holds beside another")
+        self.require(held.token > self._token, f"51: token {held.token} comes after {self._token}")
+        early = self._exported_until - user.line.world.clock.current_time()
+        self.require(early <= 0, f"70: an exported session has ended {early:.2f} s early")
+        self._token = held.token
+        self._holds.append(held)
+        self._heeding.add(held.token)
+
+    def _leave(self, held) -> None:
+        if held.token in self._heeding:
+            self._holds.remove(held)
+            self._heeding.remove(held.token)
+
+    async def _meet(self, fate: str, user, zk: client.Client, held) -> None:
+        line, now = user.line, user.line.world.timeline.now
+        if fate == "death after an export":
+            zk.export_session()
+            self._exported_until = now / SECOND + held.seconds_left()
+        if fate in DEATHS:
+            self._leave(held)
+            _kill(line, zk, has_read_all=fate != "death with bytes unread")
+            await user.flavour.sleep(FOR_EVER)
+        seconds = self.rng.uniform(0.3, 1.3)
+        for pipe in line.bar(seconds):
+            if fate == "proxy closes":
+                pipe.end_in_order()
+            elif fate == "deafness":  # the client gives the connection up, and the replica hears it
+                pipe.down.hold_until(now + 2 * SECOND)
+            elif fate != "reset at the client":
+                pipe.drop(is_silent=False)
+            if fate not in ("deafness", "reset at the replica"):
+                line.disconnected(pipe)
+        await user.flavour.sleep(seconds)
+
+    async def audit(self, zk: client.Client) -> None:
+        await super().audit(zk)
+        for _ in range(ATTEMPTS):
+            if (seconds := await self._fail_over(zk)) <= SOON_SECONDS:
+                break
+        self.require(seconds <= SOON_SECONDS, f"71: the next holder has waited {seconds:.2f} s")
+
+    async def work(self, user, zk: client.Client) -> None:
+        if user.flavour.name == "trio":
+            self._auditor = user
+        await super().work(user, zk)
+
+    async def _fail_over(self, zk: client.Client) -> float:
+        clock = self._auditor.line.world.clock
+        with suppress(client.LockLost):
+            async with self._process(self._auditor) as (born, doomed), doomed.lock("/audit"):
+                await born.flavour.sleep(0.05)
+                _kill(born.line, doomed, has_read_all=True)
+        began = clock.current_time()
+        async with zk.lock("/audit"):
+            return clock.current_time() - began
+
+
+def _kill(line, zk: client.Client, *, has_read_all: bool) -> None:
+    """The kernel closes the connections. The client's tasks then end without any effect."""
+    for pipe in line.bar(FOR_EVER):
+        pipe.stream.ends_in_order &= has_read_all
+        pipe.send(None)
+    loop = getattr(zk, "_target", zk)._calls.loop
+    line.world.clock.run_sync_soon(loop.halt, "its process has died")

@@ -1,0 +1,298 @@
+"""A replica's disk: the log with its hard state, and trees; what lies there can rot.
+
+A write is under way until it is durable, and is seen once that was told. Of those under way a crash
+keeps the first few, all, or none.
+"""
+
+import random
+from collections import deque
+
+from coord.consensus.effects import InstalledSnapshot, Persist
+from coord.consensus.log import LogEntry, LogPosition, follows, position_after
+from coord.storage.errors import DamagedEntry, DamagedTree, DiskFull
+from coord.virtual.disk import MemoryDisk
+from tests.simulation.invariants import require
+from tests.simulation.tree import Image
+
+
+class Crash(Exception):  # noqa: N818 - named for what happens
+    """The process stops here and now."""
+
+
+class SimulatedDisk(MemoryDisk):
+    """A disk that checks what is written, and on which writes take time."""
+
+    def __init__(self, disk_id: int) -> None:
+        super().__init__(disk_id)
+        self.highest = 0
+        """The greatest last index that this disk ever had."""
+        self.is_damaged = False
+        """Something on it cannot be read, or could not."""
+        self.under_way: deque[Persist] = deque()
+        """Transactions that are not durable yet, or not seen."""
+
+    @property
+    def appended_index(self) -> int:
+        """Where the log ends, without the votes behind it."""
+        return min(self.last_index, self.hard.votes.behind.index or self.last_index)
+
+    @property
+    def last(self) -> LogPosition:
+        """Where the log ends, or the votes behind it."""
+        return position_after(self.entries[-1]) if self.entries else self.base
+
+    @property
+    def owes(self) -> bool:
+        """Entries that were stored are neither there nor replaced."""
+        return False
+
+    def write(self, persist: Persist) -> None:
+        self.under_way.append(persist)
+
+    def sync(self, number: int) -> None:
+        while self.under_way and self.under_way[0].number <= number:
+            self.store(self.under_way.popleft())
+
+    def lose(self, survivors: int) -> None:
+        """The process stops; of what is under way only the first few transactions survive."""
+        for _ in range(min(survivors, len(self.under_way))):
+            self.store(self.under_way.popleft())
+        self.under_way.clear()
+
+    def trim(self, index: int) -> None:
+        if index > self.base.index:
+            count = index - self.base.index
+            self.base = position_after(self.entry(index))
+            del self.entries[:count]
+
+    def store(self, persist: Persist) -> None:
+        old = self.hard
+        super().store(persist)
+        self.highest = max(self.highest, self.last_index)
+        hard = self.hard
+        require(hard.promised >= old.promised, "9: a durable promise fell")
+        require(hard.current_epoch >= old.current_epoch, "9: a durable epoch fell")
+        require(hard.commit_index >= old.commit_index, "9: a durable commit index fell")
+        require(hard.current_epoch <= hard.promised, "9: an epoch is current, not promised")
+        self._check()
+
+    def _truncate(self, after: int) -> None:
+        require(after >= self.floor, "9: a committed entry is truncated")
+        super()._truncate(after)
+
+    def _append(self, entry: LogEntry) -> None:
+        is_next = entry.index == self.last_index + 1 and follows(self.last.chain, entry)
+        require(is_next, f"1: entry {entry.index} does not follow the one before")
+        super()._append(entry)
+
+    @property
+    def floor(self) -> int:
+        """Nothing is truncated up to here."""
+        return self.hard.commit_index
+
+    def _check(self) -> None:
+        last, hard = self.last, self.hard
+        if self.entries and last.index > hard.commit_index and not self.is_damaged:
+            is_one = last.epoch == hard.current_epoch
+            require(is_one, "13: the current epoch and the history are not of one transaction")
+
+
+class HostDisk(SimulatedDisk):
+    """The disk of a whole replica: it takes several writes at once, and its entries can rot."""
+
+    def __init__(self, disk_id: int) -> None:
+        super().__init__(disk_id)
+        self.witnessed = (0, 0)
+        """The current epoch and the end of the log as stored, even if entries have rotted since."""
+        self.is_full = False
+        self.is_suspected = False
+        """A damaged entry was found: the next start reads the whole log."""
+        self.hidden: list[LogEntry] = []
+        """The log from a damaged entry on, out of sight since the last start."""
+        self.new_chains: list[int] = []
+        """Entries that became durable and were not yet reported."""
+        self.unreadable: set[int] = set()
+        self._writes: deque[int] = deque()
+        """The writes under way, each by the number of its last transaction."""
+        self._durable: set[int] = set()
+        """Those of them that are durable."""
+
+    def begin(self, persists: list[Persist]) -> int:
+        """Begin to write; return the number of the write."""
+        self.under_way.extend(persists)
+        self._writes.append(persists[-1].number)
+        return self._writes[-1]
+
+    def finish(self) -> int:
+        """Show what was committed, in order; return the number of the last write."""
+        number = 0
+        while self._writes and self._writes[0] in self._durable:
+            number = self._writes.popleft()
+            self.sync(number)
+        return number
+
+    def forget_writes(self) -> None:
+        self.lose(0)
+        self._writes.clear()
+        self._durable.clear()
+
+    def hide_after(self, index: int) -> None:
+        self.hidden = self.entries[index - self.base.index :]
+        del self.entries[index - self.base.index :]
+
+    @property
+    def owes(self) -> bool:
+        epoch, last_index = self.witnessed
+        return epoch == self.hard.current_epoch and self.appended_index < last_index
+
+    def store(self, persist: Persist) -> None:
+        owed = self.owes
+        if persist.entries or persist.snapshot is not None or persist.truncate_after is not None:
+            self.hidden = []
+        self.unreadable -= {entry.index for entry in persist.entries}
+        super().store(persist)
+        self.new_chains += [entry.chain for entry in persist.entries]
+        if not (owed and self.owes):
+            self.witnessed = (self.hard.current_epoch, self.appended_index)
+
+
+class ReplicaDisk(HostDisk):
+    """A model of `coord.storage`, in memory: the log, and trees."""
+
+    def __init__(self, disk_id: int, first_start: int) -> None:
+        super().__init__(disk_id)
+        self.start = first_start
+        self.tree = "tree.1"
+        self.images: dict[str, Image] = {"tree.1": Image()}
+        self.distrust = False
+        """The named tree must not be used: another one has to come from the leader."""
+        self.configuration = b""
+        """A configuration in force at the base or later; b"" when none had to be kept."""
+        self._trees_made = 1
+
+    # ------------------------------------------------------------------- one life of a process
+
+    def open(self) -> str:
+        """A process starts: read the log above the tree, and show it up to what is damaged.
+
+        What is damaged at or below the tree is dropped with all before it. Say what was done.
+        """
+        if self.is_full:
+            raise DiskFull("no room for the number of this start")
+        self.start += 1
+        self.images = {self.tree: self.images[self.tree]}
+        self.entries += self.hidden
+        image, what = self.images[self.tree], ""
+        after = self.base if self.distrust else image.point
+        first = self.base.index + 1 if self.is_suspected else after.index
+        if self.unreadable & set(range(max(first, self.base.index + 1), after.index + 1)):
+            del self.entries[: after.index - self.base.index]
+            self.base, self.configuration = after, image.configuration or self.configuration
+            what = "log begun anew at the tree"
+        self.is_suspected = False
+        above = set(range(after.index + 1, self.last_index + 1))
+        self.hide_after(min(self.unreadable & above, default=self.last_index + 1) - 1)
+        return "log shown up to damage" if self.hidden else what
+
+    def new_tree(self) -> str:
+        self._trees_made += 1
+        return f"tree.{self._trees_made}"
+
+    def commit(self, number: int) -> None:
+        """A write becomes durable."""
+        if self.is_full:
+            raise DiskFull("no room")
+        self._durable.add(number)
+
+    def crash(self, rng: random.Random) -> str:
+        """The process stops: each write under way survives as a whole, or not at all.
+
+        None survives without those before it. Say what came of the first.
+        """
+        if not self._writes:
+            return ""
+        first = self._writes[0]
+        while self._writes and (self._writes[0] in self._durable or rng.random() < 0.4):
+            self.sync(self._writes.popleft())
+        is_done = not self._writes or self._writes[0] != first
+        self.forget_writes()
+        return "a write was done, untold" if is_done else "unsynced data lost"
+
+    # ----------------------------------------------------------------------------- transactions
+
+    @property
+    def floor(self) -> int:
+        return max(super().floor, 0 if self.distrust else self.images[self.tree].point.index)
+
+    def _replace_all(self, snapshot: InstalledSnapshot) -> None:
+        super()._replace_all(snapshot)
+        self.name_tree(snapshot.name)
+        self.configuration = snapshot.configuration.encode()
+        require(self.images[self.tree].point == self.base, "10: a named tree is the snapshot")
+
+    def _check(self) -> None:
+        super()._check()
+        point = self.images[self.tree].point
+        fits = self.distrust or self.base.index <= point.index <= self.last_index
+        require(fits, f"10: base {self.base.index}, tree {point.index}, last {self.last_index}")
+
+    def trim(self, index: int) -> None:
+        if self.base.index < index <= self.last_index:
+            super().trim(index)
+            self.configuration = self.images[self.tree].configuration or self.configuration
+
+    def name_tree(self, name: str) -> None:
+        """Another tree counts, and is to be trusted."""
+        self.tree, self.distrust = name, False
+
+    def distrust_tree(self) -> None:
+        self.configuration = self.images[self.tree].configuration or self.configuration
+        self.distrust = True
+
+    @property
+    def may_lack_tree(self) -> bool:
+        """Whether the log is whole without it."""
+        return self.base.index == 0 or bool(self.configuration)
+
+    def flush(self, name: str, image: Image) -> None:
+        """A tree is flushed: of what is committed, and durable in this log."""
+        if name == self.tree:
+            known = self.base.index <= image.point.index <= self.last_index
+            require(known, "11: a tree is flushed that is beside the log")
+            self.images[name] = image
+
+    def check_fit(self) -> Image:
+        """The tree, which meets the log, as at every start."""
+        image = self.images[self.tree]
+        point = image.point
+        require(self.base.index <= point.index <= self.last_index, "10: the tree is beside the log")
+        if point.index > self.base.index:
+            require(position_after(self.entry(point.index)) == point, "10: tree and log differ")
+        elif point != self.base:
+            raise DamagedTree("the tree and the log differ")
+        return image
+
+    # -------------------------------------------------------------------------------- faults
+
+    def entry(self, index: int) -> LogEntry:
+        """One entry of the log; raises DamagedEntry."""
+        if index in self.unreadable:
+            raise DamagedEntry(index)
+        return super().entry(index)
+
+    def rot(self, rng: random.Random) -> bool:
+        self.is_damaged = True
+        image = self.images[self.tree]
+        if image.nodes and rng.random() < 0.3:
+            image.rot(rng)
+            return True
+        if not self.entries:
+            return False
+        # Mostly among the newest, for the old ones are seldom read again.
+        newest = len(self.entries) if rng.random() < 0.4 else min(3, len(self.entries))
+        self.damage(self.last_index - rng.randrange(newest))
+        return True
+
+    def damage(self, index: int) -> None:
+        self.is_damaged = True
+        self.unreadable.add(index)

@@ -1,0 +1,223 @@
+"""The real `coord.storage` and `Checkpointer` under a simulated replica, on a simulated device.
+
+The disk model of `disk.py` runs beside the real log and records every write that was reported
+durable. The invariants read that model, and each start compares the real log with it:
+
+40. A start finds every write that was reported durable. Of the writes under way it finds the first
+    few, each one whole. After rot it may show fewer entries, but never other ones.
+41. Storage reports damage only where a page has rotted: a power cut alone damages nothing.
+"""
+
+import errno
+import os
+import random
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+from coord.consensus.effects import Persist
+from coord.consensus.log import LogPosition, position_after
+from coord.driver.disk.checkpointer import Checkpointer
+from coord.replica.driver_interface import RecoveredState
+from coord.state.store import Store
+from coord.storage.checkpoint import CHECKPOINT_LIMITS, CheckpointLimits
+from coord.storage.storage import Storage
+from tests.simulation.device import Device
+from tests.simulation.disk import HostDisk
+from tests.simulation.invariants import require
+
+JOURNALED = CheckpointLimits(pages=2, records=4, piece_bytes=300, turn=2)
+"""So small that a flush of the tree writes a journal, and takes several transactions."""
+
+
+class FileDisk(HostDisk):
+    """A data folder on a simulated device."""
+
+    def __init__(self, world, replica: int) -> None:
+        super().__init__(world.random.randrange(1, 1 << 62))
+        self.storage: Storage | None = None
+        self._world = world
+        self._replica = replica
+        self._device: Device | None = None
+        self._must_distrust = self._will_rot = False
+
+    def _cuts_power(self) -> bool:
+        if self.is_full:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return self._world.chance(self._world.faults.cut_in_flush)
+
+    # ------------------------------------------------------------------- one life of a process
+
+    def open(self) -> str:
+        world = self._world
+        if self._device is None:
+            self._device = world.devices.add(world.random, world.counts, self._cuts_power)
+        if self._must_distrust:  # the server notes this before it ends
+            self._open_storage().distrust_tree("the tree is damaged")
+            self._must_distrust = False
+            self.storage.close()
+        log = self._open_storage().log
+        self.is_suspected, self.disk_id = False, log.disk_id
+        last = log.last_index
+        end = log.base if last == log.base.index else position_after(log.read(last, last, 0)[0])
+        while log.hard != self.hard or not self._may_end_at(end):
+            lost = f"40: a start finds {log.hard} and entry {last}, not {self.hard} and {self.last}"
+            require(bool(self._writes), lost)
+            self.sync(self._writes.popleft())
+        self.forget_writes()
+        world.counts["premise 40"] += 1
+        self.entries += self.hidden
+        self.hide_after(last)
+        return "log shown up to damage" if self.hidden else ""
+
+    def _open_storage(self) -> Storage:
+        self.storage, self.may_lack_tree = None, False
+        self.storage = Storage.open(
+            self._device.path / "data",
+            self._replica,
+            cache_bytes=self._world.random.choice((2000, 1 << 20)),
+            may_lack_tree=self._world.voters > 1,
+            suspects_log=self.is_suspected,
+        )
+        self.may_lack_tree = True
+        require(self.is_damaged or not self.storage.warnings, f"41: {self.storage.warnings}")
+        self._world.counts["premise 41"] += 1
+        self._world.counts["tree distrusted"] += self.storage.lacks_tree
+        return self.storage
+
+    def _may_end_at(self, end: LogPosition) -> bool:
+        known = [self.base, *map(position_after, self.entries + self.hidden)]
+        return end in (known if self.is_damaged else known[-1:])
+
+    def commit(self, number: int) -> None:
+        """The log flushes its oldest unflushed write, whichever one's time has come."""
+        oldest = next((each for each in self._writes if each not in self._durable), None)
+        if oldest is not None:
+            self.storage.log.commit()
+            self._durable.add(oldest)
+
+    def commit_all(self) -> None:
+        for number in self._writes:
+            self.commit(number)
+
+    def finish(self) -> int:
+        self.storage.log.finish()
+        return super().finish()
+
+    def crash(self, rng: random.Random) -> str:
+        """The process is killed, or the power fails; the next start finds out what has survived.
+
+        Rot comes after an orderly stop. Together with a power cut it can look like a torn write.
+        """
+        storage, self.storage = self.storage, None
+        rots = self._will_rot and storage is not None and not self._device.is_dead
+        if not rots:
+            self._device.die(loses_power=rng.random() < 0.75)
+        if storage is not None:
+            storage.close()
+        if rots:
+            self._will_rot = False
+            self._device.rot()
+        self._device.remount()
+        return ""
+
+    def lose_power(self) -> None:
+        self._device.die(loses_power=True)
+
+    def close(self) -> None:
+        if self.storage is not None:
+            self.storage.close()
+
+    def distrust_tree(self) -> None:
+        self._must_distrust = True
+
+    def rot(self, rng: random.Random) -> bool:
+        self.is_damaged = self._will_rot = True
+        return True
+
+
+class SimulatedWriter:
+    """Runs the jobs of the flusher's thread, in order, each after a simulated delay."""
+
+    def __init__(self, host) -> None:
+        self._host = host
+        self._jobs: deque[tuple[Callable[[], Any], Callable[[Any], None]]] = deque()
+
+    def submit(self, job: Callable[[], Any], done: Callable[[Any], None]) -> None:
+        self._jobs.append((job, done))
+        self._host.disk_job(self._run_next)
+
+    def _run_next(self) -> None:
+        job, done = self._jobs.popleft()
+        done(job())
+
+    def run(self, job: Callable[[], Any]) -> None:
+        """Run all waiting jobs and then this one. Their callbacks still come later."""
+        results = [(waiting(), done) for waiting, done in self._jobs]
+        self._jobs = deque((lambda result=result: result, done) for result, done in results)
+        job()
+
+
+class FileStock:
+    """The log and the trees of one life, as the server's loop drives them."""
+
+    def __init__(self, life) -> None:
+        self._life = life
+        self._world, self._disk = life.host.world, life.host.disk
+        self._storage: Storage = self._disk.storage
+        self._limits = self._world.random.choice((CHECKPOINT_LIMITS, JOURNALED))
+        self._storage.tree._limits = self._limits
+        self._unflushed = 0
+        self.snapshots = Checkpointer(self._storage, SimulatedWriter(life.host))
+        if self._world.chance(0.6):
+            self._world.timeline.after(self._world.draw(0, 200_000), life.input, self._write_ahead)
+
+    def _write_ahead(self) -> None:
+        self._storage.write_ahead()
+        self._world.counts["log writes ahead"] += 1
+
+    def recovered(self) -> RecoveredState:
+        storage = self._storage
+        return RecoveredState(
+            start=storage.log.start,
+            log=storage.log,
+            hard=storage.hard_state(),
+            store=storage.tree,
+            applied=storage.tree.point,
+            configuration=storage.configuration(),
+            lacks_state=storage.lacks_tree,
+        )
+
+    def begin(self, persists: list[Persist]) -> int:
+        """Stage a write and return its number; 0 if it has to wait for those under way."""
+        checkpointer, replica = self.snapshots, self._life.replica
+        checkpointer._retention.given_up = replica.applied.index - self._world.plan.log_kept
+        trim_to = checkpointer.trim_to(replica.transfers.lowest_index)
+        is_staged = self._storage.log.stage(persists, trim_to, checkpointer.configuration)
+        return self._disk.begin(persists) if is_staged else 0
+
+    def stored(self, number: int) -> None:
+        self.snapshots.log_is_durable(number)
+
+    def applied(self, index: int, size: int) -> None:
+        self.snapshots.applied(index, size, 0)
+        self._unflushed += 1
+        if self._unflushed >= self._world.plan.flush_every:
+            self._unflushed = 0
+            self.snapshots._checkpoint_soon()
+
+    def keep(self, handed_out: int) -> None:
+        replica = self._life.replica
+        self._storage.log.note()
+        # Slices of a flush are measured by a real clock. A run must not depend on where they end.
+        while self.snapshots.keep(0, handed_out, replica.applied, replica.configuration):
+            pass
+
+    def install(self) -> tuple[LogPosition, Store]:
+        self.snapshots.install()
+        self._storage.tree._limits = self._limits
+        return self._storage.tree.point, self._storage.tree
+
+    def name_tree(self, name: str) -> None:
+        self._disk.commit_all()
+        self._storage.log.name_tree(name)

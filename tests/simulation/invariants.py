@@ -1,0 +1,211 @@
+"""What must hold of the whole ensemble after every step, by number.
+
+ 1. Log matching: (epoch, index) names one entry, with one chain behind it, unless voters append
+    without the leader: then only the chain names it.
+ 2. An epoch is led by its owner, in one life of it.
+ 3. Agreement: what replicas apply is one sequence, each entry once and in order.
+ 4. A newly established leader's log holds all that was ever applied anywhere.
+ 5. An entry is applied only after a replication quorum has stored it, or a fast quorum: of the
+    configuration that it follows, and where it changes who counts, of the one before, too.
+ 6. What a replica says of its promise, its epoch and its entries is durable on its disk.
+ 7. Replicas have the same state after the same entry, by its digest.
+ 8. While a leader is certain that it was alone at some time, nobody else had begun to lead.
+ 9. promised, current epoch, commit index and applied index never fall in a life, nor the first
+    three on a disk; and current <= promised, applied <= commit <= last.
+10. Log and tree of a disk meet: base <= tree <= last, and they agree where both know an entry.
+11. What is flushed to a tree is committed, and durable in the log beside it.
+12. A snapshot, installed or opened at a start, is the state that everybody had at that entry.
+13. The current epoch and its history are of one transaction: a last entry that is not committed is
+    of the current epoch.
+14. After a restart a disk holds all that was stored on it; where it cannot be read, the replica
+    stands in no election, until it was mended or has another history.
+15. No link is refused, but to a process that has ended meanwhile, to a stranger, or for once where
+    a Hello was overtaken: what a replica shows of its disk is not less than it had said by then.
+
+What clients see has numbers from 20 on: see `history`.
+"""
+
+from collections import Counter
+from struct import Struct
+
+from coord.consensus.configuration import Configuration
+from coord.consensus.effects import Persist
+from coord.consensus.epochs import owner_of
+from coord.consensus.log import EntryKind, LogEntry, LogPosition
+from coord.consensus.messages import Ack, Heartbeat, HeartbeatReply, Prepare, Promise
+from coord.consensus.role import RoleName
+from tests.simulation.roll import MemberDisk, Roll
+
+_ACK = Struct(">qqqq")  # epoch, disk_id, stored, gathered
+_HEARTBEAT_REPLY = Struct(">qqqqqq")  # epoch, round, sent_ms, disk_id, stored, gathered
+_PREPARE = Struct(">qqq")  # ensemble, epoch, disk_id
+_PROMISE = Struct(">qqqqq")  # epoch, round, disk_id, current_epoch, last_index
+_HEARTBEAT = Struct(">8xq33xqq")  # ensemble, epoch, five more fields, disk_id, stored
+SAID = frozenset({Promise.TAG, Prepare.TAG, Ack.TAG, HeartbeatReply.TAG, Heartbeat.TAG})
+"""Tags of the messages that a disk must bear out."""
+SLACK_US = 3000
+"""Clocks show whole milliseconds."""
+
+
+class Violation(Exception):  # noqa: N818 - named for what happened
+    """A rule was broken."""
+
+
+def require(condition: bool, rule: str) -> None:
+    if not condition:
+        raise Violation(rule)
+
+
+class Invariants:
+    def __init__(self, counts: Counter[str]) -> None:
+        self.entries: dict[int, LogEntry] = {}
+        """Every entry ever handed to a disk, by its chain."""
+        self.sequence: list[LogPosition] = []
+        """What was applied anywhere: `sequence[i]` is the place after entry i + 1."""
+        self.digests: list[int] = []
+        self._counts = counts
+        self._named: dict[tuple[int, int], int] = {}
+        self._holders: dict[int, set[MemberDisk]] = {}
+        self._rolls: tuple[Roll, ...] = ()
+        """Those whose quorums the entry needs that is applied next."""
+        self._has_votes = False
+        self._leaders: dict[int, object] = {}
+        self._began_us: dict[int, int] = {}
+        self._established: set[int] = set()
+        self._seen: dict[object, tuple[int, int, int, int]] = {}
+
+    def _met(self, number: int) -> None:
+        self._counts[f"premise {number:02}"] += 1
+
+    # ------------------------------------------------------------------------------ the log
+
+    def written(self, persist: Persist) -> None:
+        if persist.hard is not None and persist.hard.votes.behind.index:
+            self._has_votes = True
+        for entry in persist.entries:
+            if entry.chain not in self.entries:
+                self.entries[entry.chain] = entry
+            chain = self._named.setdefault((entry.epoch, entry.index), entry.chain)
+            is_one = chain == entry.chain or self._has_votes
+            require(is_one, "1: two entries have one epoch and index")
+            self._met(1)
+
+    def durable(self, member: MemberDisk, chains: list[int]) -> None:
+        for chain in chains:
+            self._holders.setdefault(chain, set()).add(member)
+
+    def applied(self, point: LogPosition, digest: int) -> LogEntry | None:
+        """A replica has applied an entry; return it when it is the first one to do so."""
+        index = point.index
+        if index <= len(self.sequence):
+            require(self.sequence[index - 1] == point, f"3: two entries were applied as {index}")
+            self._met(3)
+            require(self.digests[index - 1] == digest, f"7: two states after entry {index}")
+            self._met(7)
+            return None
+        require(index == len(self.sequence) + 1, "3: no entry is skipped")
+        self.sequence.append(point)
+        self.digests.append(digest)
+        entry = self.entries[point.chain]
+        if entry.kind == EntryKind.CONFIGURATION:
+            self._rolls = (*self._rolls[-1:], Roll.of(Configuration.decode(entry.payload)))
+        holders = self._holders.get(point.chain, set())
+        stored = all(roll.commits(holders) for roll in self._rolls)
+        require(stored, f"5: entry {index} is applied, but stored only by {sorted(holders)}")
+        self._rolls = self._rolls[-1:]
+        self._met(5)
+        return entry
+
+    def opened(self, point: LogPosition, digest: int) -> None:
+        """A tree is served that was read from a disk."""
+        if point.index:
+            require(point.index <= len(self.sequence), "12: a tree knows what nobody applied")
+            require(self.sequence[point.index - 1] == point, "12: a tree is of another history")
+            require(self.digests[point.index - 1] == digest, "12: a tree is not that state")
+            self._met(12)
+
+    # ---------------------------------------------------------------------------- what is said
+
+    def said(self, disk, frame: bytes) -> None:
+        """A replica sends a consensus message, which its disk must bear out."""
+        tag = frame[0]
+        if tag == Promise.TAG:
+            epoch, _round, _birth, _current, last_index = _PROMISE.unpack_from(frame, 1)
+            require(disk.hard.promised >= epoch, "6: a promise is durable")
+            require(disk.highest >= last_index, "6: a promised history is durable")
+            self._met(6)
+            return
+        if tag == Prepare.TAG:
+            _ensemble, epoch, _birth = _PREPARE.unpack_from(frame, 1)
+            require(disk.hard.promised >= epoch, "6: a candidate's own promise is durable")
+            require(not disk.owes, "14: one that lost entries stands in no election")
+            self._met(6)
+            return
+        if tag == Ack.TAG:
+            epoch, _birth, stored, _gathered = _ACK.unpack_from(frame, 1)
+        elif tag == Heartbeat.TAG:
+            epoch, _birth, stored = _HEARTBEAT.unpack_from(frame, 1)
+            require(disk.hard.promised >= epoch, "6: a leader's own promise is durable")
+        else:
+            epoch, _round, _sent, _birth, stored, _gathered = _HEARTBEAT_REPLY.unpack_from(frame, 1)
+        if stored >= 0:
+            require(disk.hard.current_epoch >= epoch, "6: an adopted epoch is durable")
+            if disk.hard.current_epoch == epoch:
+                require(disk.appended_index >= stored, "6: an acknowledged entry is durable")
+            self._met(6)
+
+    # ----------------------------------------------------------------------------- replicas
+
+    def observe(self, life, now_us: int) -> None:
+        node, replica = life.node, life.replica
+        journal = node._journal
+        now = (journal.promised, journal.current_epoch, node.commit_index, replica.applied.index)
+        before = self._seen.get(life)
+        if now != before:
+            self._seen[life] = now
+            if before is not None:
+                fell = any(new < old for new, old in zip(now, before, strict=True))
+                require(not fell, f"9: {before} became {now}")
+            require(now[1] <= now[0], "9: an epoch is current that was not promised")
+            require(now[3] <= now[2] <= node.last_index, "9: applied <= commit <= last")
+            self._met(9)
+        if node.role is RoleName.LEADER:
+            self._observe_leader(life, now_us)
+
+    def ended(self, life) -> None:
+        """A life is over, or the run."""
+        self._seen.pop(life, None)
+        for name in ("committed", "by_votes", "collisions", "settled"):  # compiled: no vars()
+            self._counts[f"windows: {name}"] += getattr(life.node.window_counts, name)
+
+    def _observe_leader(self, life, now_us: int) -> None:
+        node = life.node
+        epoch = node.epoch
+        if self._leaders.get(epoch) is not life:
+            # An epoch without an owner is judged by what it leads to.
+            require(owner_of(epoch) in (0, life.id), "2: an epoch is led by its owner")
+            require(epoch not in self._leaders, "2: two lives lead in one epoch")
+            self._leaders[epoch] = life
+            self._began_us[epoch] = now_us
+            self._counts["role leader"] += 1
+            self._met(2)
+        if not node.established:
+            return
+        if epoch not in self._established:
+            self._established.add(epoch)
+            self._counts["role established"] += 1
+            if epoch == max(self._established):
+                self._check_log(life)
+        contact_us = life.host.clock.true_us(node.contact_ms) - SLACK_US
+        for other, began_us in self._began_us.items():
+            if other > epoch:
+                require(began_us >= contact_us, f"8: the leader of {other:x} had begun")
+                self._met(8)
+
+    def _check_log(self, life) -> None:
+        count, journal = len(self.sequence), life.node._journal
+        require(journal.log.last.index >= count, "4: an established leader lacks what was applied")
+        if count > journal.log.base.index:
+            chain = journal.log.chain_at(count)
+            require(chain == self.sequence[-1].chain, "4: an established leader has another log")
+        self._met(4)

@@ -1,0 +1,364 @@
+"""A run of the whole stack: the real client library, real replicas, and real storage.
+
+A few clients run one of the `programs`, each in Trio or asyncio. Meanwhile replicas lose power, and
+connections break or fall silent. Then the faults end, and a new client checks what is stored.
+"""
+
+import logging
+import os
+import random
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+import attrs
+import pytest
+import trio
+
+from coord.client import Client
+from coord.client._flavours import bridge
+from coord.client._flavours.mailbox import Mailbox
+from coord.client._requests import introduction
+from coord.client.testing.chance import decided_by
+from coord.client.testing.connections import ClientStream
+from coord.consensus.log import EntryKind, LogEntry
+from coord.consensus.settings import Limits
+from coord.operations import recent_changes
+from coord.storage import snapshots
+from coord.wire.requests import IntroduceRequest
+from tests.simulation import crashing, programs
+from tests.simulation.administrator import CREDENTIAL
+from tests.simulation.clock import MS
+from tests.simulation.device import Devices
+from tests.simulation.evicting import Evicting
+from tests.simulation.faults import Nemesis
+from tests.simulation.flavours import (
+    SECOND,
+    AsyncioFlavour,
+    SameThread,
+    TimelineClock,
+    TrioFlavour,
+)
+from tests.simulation.history import Sent
+from tests.simulation.invariants import Violation
+from tests.simulation.pipe import ClientPipe
+from tests.simulation.plan import SMALL, Faults, Plan, draw_quorums, sometimes, with_fast
+from tests.simulation.run import RECOVERY_MS, Run
+from tests.simulation.world import World
+
+PROGRAMS = (
+    programs.Locking,
+    programs.Leasing,
+    programs.Fencing,
+    programs.Electing,
+    programs.Queueing,
+    programs.Adding,
+    programs.Caching,
+    programs.Tailing,
+    crashing.Crashing,
+    programs.Releasing,
+)
+LAG_US = 150 * MS
+"""On a slow line: more than the share of a lease or a session that a client keeps in reserve."""
+
+
+def draw_library_plan(seed: int) -> Plan:
+    """Small ensembles and short runs: real files and real clients are costly."""
+    rng = random.Random(f"library {seed}")
+    voters = rng.choice((1, 2, 3, 3, 3, 3, 3, 3, 4))
+    ids = range(1, voters + 1)
+    quorums = "majority" if rng.random() < 0.7 else with_fast(rng, draw_quorums(rng, ids), ids)
+    faults = Faults(
+        delay_us=rng.choice((200, 1500)),
+        disk_us=rng.choice((500, 2000, 6000)),
+        crash_in_effects=rng.choice((0.0, 0.0, 0.001)),
+        cut_in_flush=rng.choice((0.005, 0.01, 0.03)),
+        crash=sometimes(rng, 0.3, 1500, 3000),
+        bounce=sometimes(rng, 0.4, 1500),
+        cut=sometimes(rng, 0.3, 1000),
+        mutiny=sometimes(rng, 0.2, 1500),
+        pause=sometimes(rng, 0.2, 1500),
+        slow_disk=sometimes(rng, 0.2, 1000),
+        full_disk=sometimes(rng, 0.1, 1500),
+        wipe=sometimes(rng, 0.1, 1500),
+        rot=sometimes(rng, 0.4, 250, 1000),
+        client_cut=sometimes(rng, 0.8, 400, 1000),
+    )
+    if PROGRAMS[seed % len(PROGRAMS)] in (programs.Locking, programs.Fencing):
+        evicts = sometimes(random.Random(f"access {seed}"), 0.5, 200, 400)
+        faults = attrs.evolve(faults, access=evicts)
+    return Plan(
+        seed=seed,
+        voters=voters,
+        observers=0,
+        quorums=quorums,
+        heartbeat_ms=100,
+        election_ms=400,
+        tick_ms=600,
+        limits=rng.choice((SMALL, Limits())),
+        clients=rng.choice((2, 2, 3)),
+        burst=0,
+        think_us=0,
+        operations=0,
+        faulty_ms=rng.choice((1500, 2500)) * (2 if faults.access else 1),
+        flush_every=rng.choice((3, 10, 30)),
+        log_kept=rng.choice((0, 0, 5)),
+        faults=faults,
+        writes_at_once=rng.choice((1, 4)),
+        sleeps=True,
+        has_files=True,
+    )
+
+
+class StreamPipe(ClientPipe):
+    """A simulated connection with the stream that a real client reads and writes."""
+
+    def __init__(self, line: "ClientLine", life) -> None:
+        line.world.pipes_made += 1
+        super().__init__(line, life, line.world.pipes_made, Sent(0, frozenset()))
+        self.stream = ClientStream("the proxy" if line.has_proxy else self.address)
+        self.stream.up = self
+        self.departures: deque[int] = deque()
+        """When the replica sent each piece that is on its way to the client."""
+
+    def send(self, data: bytes | None) -> None:
+        if data is not None:
+            if self.is_open:
+                super().send(data)
+        elif self.stream.ends_in_order:
+            self.end_in_order()
+        else:
+            self.drop(is_silent=True)
+
+    def end_in_order(self) -> None:
+        """Send FIN, behind all that was sent before."""
+        if self.is_open:
+            self.is_open = False
+            self._later_up(self.closed_in_order)
+
+    def replies(self, frames: list[bytes]) -> list[bytes]:
+        now = self._world.timeline.now
+        self.departures.append(now)
+        if now < self.client.lags_until:
+            self.down.hold_until(now + LAG_US)
+        return frames
+
+
+class ClientLine:
+    """The network of one real client: its connections break, or fall silent for a while."""
+
+    def __init__(self, world: "LibraryWorld") -> None:
+        self.world = world
+        self.answered_at = 0.0
+        """When a replica sent the newest reply that the client has received, in seconds."""
+        self.after_reply: Callable[[], None] | None = None
+        self._pipes: list[StreamPipe] = []
+        self._silent_until = self._barred_until = self.lags_until = 0
+        self.has_proxy = False
+
+    def receive(self, pipe: StreamPipe, data: bytes) -> None:
+        self.answered_at = max(self.answered_at, pipe.departures.popleft() / SECOND)
+        pipe.stream.arrived(data)
+        self.world.clock.wake()
+        if self.after_reply is not None:
+            self.world.timeline.after(1, self.after_reply)
+
+    def disconnected(self, pipe: StreamPipe) -> None:
+        pipe.stream.arrived(None)
+        self.world.clock.wake()
+
+    async def open_stream(self, _host: str, port: int) -> trio.abc.Stream:
+        await trio.sleep_until(max(self._silent_until, self._barred_until) / SECOND)
+        life = self.world.hosts[port].life
+        if life is None:
+            raise ConnectionRefusedError(f"replica {port} is down")
+        self._pipes = [*(each for each in self._pipes if each.is_open), StreamPipe(self, life)]
+        return self._pipes[-1].stream
+
+    def silence(self, seconds: float) -> None:
+        """Hold back requests, replies and new connections."""
+        self.world.counts["fault silent client"] += 1
+        until = max(self._silent_until, self.world.timeline.now + int(seconds * SECOND))
+        self._silent_until = until
+        for each in self._pipes:
+            each.up.hold_until(until)
+            each.down.hold_until(until)
+
+    def bar(self, seconds: float) -> list[StreamPipe]:
+        """Hold back new connections; return those that are open."""
+        self._barred_until = self.world.timeline.now + int(seconds * SECOND)
+        return [each for each in self._pipes if each.is_open]
+
+    def lag(self, seconds: float) -> None:
+        self.world.counts["fault late replies"] += 1
+        self.lags_until = self.world.timeline.now + int(seconds * SECOND)
+
+    def cut(self) -> None:
+        """One fault, for the `Nemesis`. A break in the midst of late replies loses them."""
+        rng = self.world.random
+        match rng.randrange(4):
+            case 0:
+                self.silence(rng.uniform(0.1, 2))
+            case 1:
+                self.lag(rng.uniform(0.2, 2))
+            case 2:
+                self.lag(0.3)
+                self.world.timeline.after(299 * MS, self._break)
+            case _:
+                self._break()
+
+    def _break(self) -> None:
+        self.world.counts["fault client cut"] += 1
+        for each in self._pipes:
+            each.drop(is_silent=False)
+            self.disconnected(each)
+
+    def sync_at(self, life) -> None:
+        """A real client decides by itself when it syncs."""
+
+
+@attrs.frozen(eq=False)
+class LibraryUser:
+    """One program that uses the library."""
+
+    number: int
+    line: ClientLine
+    flavour: TrioFlavour | AsyncioFlavour
+
+    def connect(self, **options):
+        world = self.line.world
+        if world.plan.faults.access:
+            options.setdefault("auth", [("digest", CREDENTIAL.decode())])
+        return self.flavour.connect(
+            ",".join(f"replica:{number}" for number in world.replicas),
+            session_timeout=2 * world.plan.tick_ms / 1000,
+            open_stream=self.line.open_stream,
+            clock=world.clock.current_time,
+            **options,
+        )
+
+
+class LibraryWorld(World):
+    def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
+        if plan.faults.access:
+            self.settings = self.settings.with_access("closed")
+        super().__init__(plan, is_traced=is_traced)
+        self.clock = TimelineClock(self.timeline)
+        self.renewed_at = 0.0
+        """When a write to the term of a lease was last applied, in seconds."""
+
+    def add_client(self) -> ClientLine:
+        self.clients.append(ClientLine(self))
+        return self.clients[-1]
+
+    def applied_first(self, entry: LogEntry) -> None:
+        """The programs check the writes; the history knows only those of simulated clients."""
+        if entry.kind == EntryKind.CONFIGURATION:
+            super().applied_first(entry)
+        elif b"/term-" in entry.payload:
+            self.renewed_at = self.clock.current_time()
+
+
+def _first_in(error: BaseException) -> BaseException:
+    return _first_in(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error
+
+
+class LibraryRun(Run):
+    world_class = LibraryWorld
+    draw_plan = staticmethod(draw_library_plan)
+
+    def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
+        super().__init__(plan, is_traced=is_traced)
+        rng = random.Random(f"program {plan.seed}")
+        program = Evicting if plan.faults.access else PROGRAMS[plan.seed % len(PROGRAMS)]
+        self.program = program(rng, self.world.counts)
+
+    def to_the_end(self) -> None:
+        world = self.world
+        with self._isolated() as patch:
+            try:
+                trio.run(self._main, patch, clock=world.clock)
+            except BaseExceptionGroup as group:
+                world.clock.failure = world.clock.failure or _first_in(group)
+            finally:
+                world.answered = self.program.steps
+            if world.clock.failure is not None:
+                raise world.clock.failure
+            self._demand("bring everybody level", self._all_applied)
+
+    @contextmanager
+    def _isolated(self) -> Iterator[pytest.MonkeyPatch]:
+        """Give storage and client the seed's chance, the simulated time of day, and devices."""
+        world, seed = self.world, self.plan.seed
+        with pytest.MonkeyPatch.context() as patch, decided_by(seed):
+            patch.setattr(os, "urandom", random.Random(f"urandom {seed}").randbytes)
+            # Seconds pass as milliseconds: a new disk numbers its first start by the time of day.
+            patch.setattr(time, "time", lambda: 1_700_000_000 + world.timeline.now / MS)
+            patch.setattr(introduction, "this_process", lambda: IntroduceRequest("host", 1))
+            patch.setattr(snapshots, "CHUNK_BYTES", 600)
+            patch.setattr(recent_changes, "REPLY_BYTES", 1)  # replies end within transactions
+            patch.setattr(logging.root.manager, "disable", logging.WARNING)
+            with Devices.mounted(patch.setattr) as world.devices:
+                try:
+                    yield patch
+                finally:
+                    world.faults = Faults()
+                    for host in world.hosts.values():
+                        host.disk.close()
+
+    async def _main(self, patch: pytest.MonkeyPatch) -> None:
+        world, clock = self.world, self.world.clock
+        world.start_all()
+        with clock.scope, trio.move_on_after((self.plan.faulty_ms + RECOVERY_MS) / 1000) as limit:
+            async with trio.open_nursery() as errands:
+                patch.setattr(bridge, "_thread", SameThread(Mailbox(clock.run_sync_soon), errands))
+                await self._use_under_faults()
+                await self._use(LibraryUser(0, ClientLine(world), TrioFlavour()), self._audit)
+        if limit.cancelled_caught:
+            raise Violation("59: no progress: a client does not end after the faults")
+
+    async def _use_under_faults(self) -> None:
+        world = self.world
+        async with trio.open_nursery() as users:
+            for number, line in enumerate(world.clients, 1):
+                flavour = TrioFlavour() if number % 2 else AsyncioFlavour(world.clock)
+                world.counts[f"flavour {flavour.name}"] += 1
+                user = LibraryUser(number, line, flavour)
+                users.start_soon(flavour.run, partial(self._use, user, self.program.work))
+            await trio.sleep(self.plan.election_ms / 1000)
+            nemesis = Nemesis(world)
+            world.timeline.after(world.draw(0, self.plan.faulty_ms * MS // 2), self._cut_power)
+            await trio.sleep(self.plan.faulty_ms / 1000)
+            nemesis.is_on = False
+            world.calm()
+            self._keep_starting()
+            self.program.is_over = True
+
+    def _cut_power(self) -> None:
+        """Every run has one power cut at least: of one host, or of all at once."""
+        world = self.world
+        living = world.living
+        for number in world.random.sample(living, min(len(living), world.random.choice((1, 1, 9)))):
+            world.hosts[number].disk.lose_power()
+            world.hosts[number].stop(is_silent=True)
+
+    async def _audit(self, _user: LibraryUser, zk: Client) -> None:
+        await zk.sync()
+        await self.program.audit(zk)
+
+    async def _use(self, user: LibraryUser, work: Callable[..., Awaitable[None]]) -> None:
+        try:
+            async with user.connect() as zk:
+                await work(user, zk)
+        except Exception as error:  # noqa: BLE001 - the first failure ends the run
+            self.world.clock.fail(_first_in(error))
+
+    def _keep_starting(self) -> None:
+        """Damage may be found, and end a replica, long after the faults."""
+        self.world.start_all()
+        self.world.timeline.after(200 * MS, self._keep_starting)
+
+    def __str__(self) -> str:
+        return f"{type(self.program).__name__.lower()} on {super().__str__()}"

@@ -1,0 +1,254 @@
+"""The network between replicas: links that break, messages that are lost, late, repeated, held.
+
+A link is a stream, as in life: what it carries arrives in order or not at all. Consensus, and the
+writes and questions that replicas forward, promise to bear more: their messages are lost one by
+one, come twice, are overtaken, and reach the receiver over a later link than they were sent on.
+"""
+
+from collections import defaultdict
+
+from coord.consensus.messages import MESSAGES
+from coord.consensus.propose_and_ack import Propose
+from coord.replica import messages as peer_messages
+from coord.virtual.process import LinkEnd
+from coord.virtual.timeline import OrderedChannel
+from tests.simulation.invariants import SAID, require
+
+DIAL_AGAIN_US = 30_000
+NAMES = (
+    {tag: cls.__name__ for tag, cls in MESSAGES.items()}
+    | {tag: cls.__name__ for tag, cls in peer_messages._BY_TAG.items()}
+    | {peer_messages.LinkRefusal.TAG: "Refusal of a link"}
+)
+"""Every kind of message, by its tag."""
+STRANGER = b"is not a member"
+"""Why one is refused that joins, or was removed, where that is not known yet, or is."""
+OVERTAKEN = b"less progress than it has reported"
+"""Why one is refused, for once, that has gone on over another link before its Hello came."""
+RIVAL = b"two processes run with the same id"
+"""Why one is refused that has a new disk, while it is not seen yet that the old one is gone."""
+HARDY = frozenset(MESSAGES) | {130, 133, 134}
+"""Tags of messages that may come in any way: Forward, BarrierRequest and BarrierReply, too."""
+
+
+class QueuedEnd(LinkEnd):
+    """An end of a link whose frames leave when the life flushes them."""
+
+    def __init__(self, life, peer: int) -> None:
+        super().__init__(life, peer)
+        self.other: QueuedEnd
+        self.queue: list[bytes] = []
+        self.channel = OrderedChannel(life.host.world.timeline)
+
+    def send(self, frame: bytes) -> None:
+        if self.is_closing or not self.is_open:
+            return
+        if frame[0] == peer_messages.LinkRefusal.TAG:
+            self._refuse(frame)
+        self.process.boundary()
+        if not self.queue:
+            self.process.dirty.append(self)
+        self.queue.append(frame)
+
+    def _refuse(self, frame: bytes) -> None:
+        is_overtaken = OVERTAKEN in frame
+        self.process.host.world.counts["Hello overtaken"] += is_overtaken
+        is_known = is_overtaken or STRANGER in frame or RIVAL in frame
+        is_right = is_known or not self.other.is_open
+        require(is_right, f"15: a link is refused: {frame!r}")
+
+    def close(self) -> None:
+        """Close after what is queued is sent."""
+        self.is_closing = True
+        self.process.dirty.append(self)
+
+
+class SimulatedNetwork:
+    def __init__(self, world) -> None:
+        self._world = world
+        self._ends: defaultdict[tuple[int, int], list[QueuedEnd]] = defaultdict(list)
+        """By (here, there), the newest last: two replicas may have dialled each other."""
+        self.cut: set[tuple[int, int]] = set()
+        """(sender, receiver) pairs over which nothing comes."""
+        self._spoilt: set[tuple[int, int]] = set()
+        """Those over which something was swallowed: their links break when the cut is mended."""
+        self.held_until: dict[tuple[int, int], int] = {}
+        self.starved_until: dict[int, int] = {}
+        """By replica. It gets no entries but all other messages, so it lags and keeps its lease."""
+        self._sent = [0] * 256
+
+    @property
+    def sent(self) -> dict[str, int]:
+        return {name: self._sent[tag] for tag, name in NAMES.items()}
+
+    # ----------------------------------------------------------------------------- links
+
+    def keep_dialing(self, high: int, low: int) -> None:
+        """The replica with the higher id dials the other, again and again while it runs.
+
+        Where it does not know the other yet, that one does.
+        """
+        hosts = self._world.hosts
+        if not {high, low} <= hosts.keys():
+            return  # one of them is gone for good
+        if hosts[high].life is None or self._ends[high, low]:
+            return  # its next start, or the end of the link, begins it again
+        if not (self._dial(high, low) or self._dial(low, high)):
+            self._world.timeline.after(DIAL_AGAIN_US, self.keep_dialing, high, low)
+
+    def dial_too(self, one: int, other: int) -> bool:
+        """One of two that have a link dials as well, as it may that did not see the other come."""
+        return len(self._ends[one, other]) == 1 and self._dial(one, other)
+
+    def _dial(self, one: int, other: int) -> bool:
+        world = self._world
+        dialer, target = world.hosts[one].life, world.hosts[other].life
+        if dialer is None or target is None or self.cut & {(one, other), (other, one)}:
+            return False
+        if other not in dialer.node.membership.others:
+            return False
+        here, there = QueuedEnd(dialer, other), QueuedEnd(target, one)
+        here.other, there.other = there, here
+        self._ends[one, other].append(here)
+        self._ends[other, one].append(there)
+        world.counts["link"] += 1
+        here.opened(is_dialer=True)
+        there.opened(is_dialer=False)
+        return True
+
+    def break_link(self, one: int, other: int) -> None:
+        for end in self._ends[one, other].copy():
+            self._world.trace("link", one, other, "breaks")
+            self._part(end)
+
+    def hang_up(self, end: QueuedEnd) -> None:
+        """One side has closed its end; the other one sees that behind what was sent before."""
+        if end.is_open:
+            self._close(end)
+            wait_us = max(0, end.channel.last_arrival - self._world.timeline.now) + 1
+            self._world.timeline.after(wait_us, self._close, end.other)
+
+    def _close(self, end: QueuedEnd) -> None:
+        if end.is_open:
+            end.ended()
+            self._forget(end)
+
+    def _part(self, end: QueuedEnd) -> None:
+        end.ended()
+        end.other.ended()
+        self._forget(end)
+
+    def _forget(self, end: QueuedEnd) -> None:
+        """The link counts no more; where there is no other, it is dialled again after a while."""
+        here, there = end.process.id, end.peer
+        ends = self._ends[here, there]
+        if end in ends:
+            ends.remove(end)
+            self._ends[there, here].remove(end.other)
+            if not ends:
+                high, low = max(here, there), min(here, there)
+                self._world.timeline.after(DIAL_AGAIN_US, self.keep_dialing, high, low)
+
+    def process_ended(self, life, *, is_silent: bool) -> None:
+        """A process is gone; its peers see it soon, or after long when the machine died."""
+        for peer in self._world.replicas:
+            for end in self._ends.pop((life.id, peer), ()):
+                end.is_open = False
+                self._world.timeline.after(400_000 if is_silent else 200, self._close, end.other)
+            self._ends.pop((peer, life.id), None)
+
+    # ---------------------------------------------------------------------------- messages
+
+    def carry(self, end: QueuedEnd) -> None:
+        """Take what a life has put into its end of a link."""
+        frames, end.queue = end.queue, []
+        if not end.is_open:
+            return
+        world, faults = self._world, self._world.faults
+        here, there = end.process.id, end.peer
+        for frame in frames:
+            tag = frame[0]
+            self._sent[tag] += 1
+            if tag in SAID:
+                world.invariants.said(end.process.host.disk, frame)
+            if world.is_traced:
+                world.trace("send", here, there, NAMES[tag], frame.hex())
+        if (here, there) in self.cut:
+            self._swallow(here, there, len(frames))
+            return
+        if world.timeline.now < self.starved_until.get(there, 0):
+            frames = [frame for frame in frames if frame[0] != Propose.TAG]
+        if faults.loss or faults.duplicates or faults.stragglers:
+            frames = [frame for frame in frames if self._is_spared(here, there, frame)]
+        if not frames:
+            return
+        end.channel.hold_until(self.held_until.get((here, there), 0))
+        delay_us = int(world.random.expovariate(1 / faults.delay_us))
+        end.channel.carry(delay_us, self._arrive, end.other, frames)
+
+    def _is_spared(self, here: int, there: int, frame: bytes) -> bool:
+        """Whether a message goes its usual way; else, or besides, do with it what is drawn."""
+        world, faults = self._world, self._world.faults
+        tag, draw = frame[0], world.random.random
+        if tag not in HARDY:
+            return True
+        if faults.loss and draw() < faults.loss:
+            world.counts["fault loss"] += 1
+            return False
+        if faults.duplicates and draw() < faults.duplicates:
+            world.counts["fault duplicate"] += 1
+            self._deliver_late(here, there, frame)
+        if faults.stragglers and draw() < faults.stragglers:
+            world.counts["fault straggler"] += 1
+            self._deliver_late(here, there, frame)
+            return False
+        return True
+
+    def _deliver_late(self, here: int, there: int, frame: bytes) -> None:
+        longest_us = self._world.random.choice((2000, 20_000, 1_000_000))
+        delay_us = self._world.random.randrange(longest_us)
+        self._world.timeline.after(delay_us, self._arrive_late, here, there, frame)
+
+    def _arrive_late(self, here: int, there: int, frame: bytes) -> None:
+        for end in self._ends[there, here][-1:]:
+            if end.is_open:
+                end.process.input(self._hand_over_late, end, frame)
+
+    def _hand_over_late(self, end: QueuedEnd, frame: bytes) -> None:
+        if end.link.ready and not end.is_closing:
+            end.process.replica.received(end.link, frame)
+
+    def _arrive(self, end: QueuedEnd, frames: list[bytes]) -> None:
+        if not end.is_open:
+            return
+        if (end.peer, end.process.id) in self.cut:
+            self._swallow(end.peer, end.process.id, len(frames))
+            return
+        end.arrived(frames)
+
+    def _swallow(self, here: int, there: int, count: int) -> None:
+        self._world.counts["fault swallowed by a partition"] += count
+        self._spoilt.add((here, there))
+
+    # ------------------------------------------------------------------------- partitions
+
+    def partition(self, pairs: set[tuple[int, int]]) -> None:
+        self.mend()
+        self.cut = pairs
+        self._world.trace("cut", *sorted(pairs))
+
+    def isolate(self, inside: set[int]) -> None:
+        outside = set(self._world.replicas) - inside
+        self.partition({pair for a in inside for b in outside for pair in ((a, b), (b, a))})
+
+    def mend(self) -> None:
+        """Let everything come again; links that lost something break."""
+        self.cut = set()
+        spoilt, self._spoilt = self._spoilt, set()
+        for one, other in sorted(spoilt):
+            self.break_link(one, other)
+        self._world.trace("mend")
+
+    def hold(self, here: int, there: int, duration_us: int) -> None:
+        """Let nothing come from one to the other for a while; then all of it comes."""
+        self.held_until[here, there] = self._world.timeline.now + duration_us

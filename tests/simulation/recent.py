@@ -1,0 +1,61 @@
+"""Rule 37 of `history`: what a replica answers to CHANGES is what the model has."""
+
+from collections import defaultdict
+
+from coord import jute
+from coord.client.znodes import read_znode
+from coord.history.visibility import upwards
+from coord.operations.context import Caller
+from coord.operations.machine import StateMachine
+from coord.state.permissions import SUPER
+from coord.wire.numbers import EventType, OpCode, Permission
+from coord.wire.requests import ALL_OF_ZXID, ChangesReply, ChangesRequest
+from tests.simulation.access import NOBODY, READ
+from tests.simulation.invariants import require
+from tests.simulation.model import permits
+
+
+def _told(machine: StateMachine, caller: Caller) -> list[tuple]:
+    place, told = (machine.recent.lost_zxid, ALL_OF_ZXID), []
+    while place != (machine.zxid, ALL_OF_ZXID):
+        frame = bytes(8) + jute.encode(ChangesRequest("/", True, *place, watch=False))
+        reply = jute.decode_all(ChangesReply, machine.answer(caller, OpCode.CHANGES, frame))
+        place = reply.zxid, reply.number
+        told += reply.changes
+    return [
+        (each.zxid, each.event, each.path, read_znode(each.body).data if each.body else None)
+        for each in told
+        if each.path != "/zookeeper/config"
+    ]
+
+
+def _deleted(model) -> dict[str, list[tuple]]:
+    """Path -> zxid of the create, zxid of the delete, and last ACL of each znode that is gone."""
+    created, gone = {}, defaultdict(list)
+    for path, each in model.changes:
+        if each.event == EventType.NODE_CREATED:
+            created[path] = each.zxid
+        elif each.event == EventType.NODE_DELETED:
+            gone[path].append((created.get(path, 0), each.zxid, each.acl))
+    return gone
+
+
+def check_changes(world, machine: StateMachine) -> None:
+    """Read as the super user, and as nobody. The replica has applied all that the model has."""
+    model, nobody = world.history.model, frozenset()
+    every, public, gone = [], [], _deleted(model)
+    for path, each in model.changes:
+        if each.zxid > machine.recent.lost_zxid and each.event != EventType.NODE_CHILDREN_CHANGED:
+            data = None if each.event == EventType.NODE_DELETED else each.data
+            every.append((each.zxid, each.event, path, data))
+            acls = [each.acl]
+            for above in upwards(path, "/"):
+                acls.append(model.at(above, model.zxid).acl)
+                acls += [acl for first, last, acl in gone[above] if first <= each.zxid <= last]
+            if all(permits(acl, nobody, Permission.READ) for acl in acls):
+                public.append(every[-1])
+    is_public = world.history.access.now.serves(NOBODY, "/", READ)
+    for identities, expected in (((SUPER,), every), ((), public))[: 1 + is_public]:
+        caller = Caller(0, identities, None, lambda *_event: None)
+        require(_told(machine, caller) == expected, "37: a replica tells other changes")
+    world.counts["premise 37"] += bool(every)

@@ -1,0 +1,146 @@
+"""One seed, one run: a bad world for a while, then a good one, and everything must work again."""
+
+from hashlib import sha256
+
+from coord.state.paths import child_of
+from coord.state.record import STAT_SIZE
+from tests.simulation.faults import Nemesis
+from tests.simulation.invariants import Violation, require
+from tests.simulation.plan import Plan, draw_plan
+from tests.simulation.recent import check_changes
+from tests.simulation.world import World
+
+RECOVERY_MS = 30_000
+"""In a good world, everything works again within this time."""
+
+
+class Run:
+    world_class = World
+    draw_plan = staticmethod(draw_plan)
+
+    def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
+        self.plan = plan
+        self.world = self.world_class(plan, is_traced=is_traced)
+
+    @classmethod
+    def of(cls, seed: int, *, is_traced: bool = False) -> "Run":
+        return cls(cls.draw_plan(seed), is_traced=is_traced)
+
+    def to_the_end(self) -> None:
+        """Run; raises Violation, or whatever the code under test raised."""
+        plan, world = self.plan, self.world
+        nemesis = Nemesis(world)
+        world.run(plan.faulty_ms, lambda: False)
+        world.run(2 * plan.faulty_ms, lambda: world.answered >= plan.operations)
+        nemesis.is_on = False
+        self._recover()
+
+    def _recover(self) -> None:
+        """The liveness phase (rule 32 at its end)."""
+        world = self.world
+        world.trace("calm")
+        world.calm()
+        for each in filter(None, (world.administrator, world.warden)):
+            each.die()
+        for client in world.clients:
+            client.pace = 1  # whether all is answered is not to hang on how long they think
+        self._demand("start every replica", self.world.start_all)
+        self._demand("answer clients", lambda: world.answered >= self.plan.operations)
+        for client in world.clients:
+            client.is_working = False
+        if world.warden is not None:
+            self._bar()
+        self._demand("answer everything", self._all_idle)
+        living = [client for client in world.clients if not client.is_dead]
+        for client in living:
+            client.probe()
+        self._demand("write and read after the faults", self._all_idle)
+        for client in living:
+            client.come_back_late()
+        self._demand("take back clients at the last moment", self._all_idle)
+        dozing = min(living, key=lambda client: client.timeout_ms)
+        dozing.probe()  # its session may be new, and known to one replica alone: nobody ends that
+        self._demand("take a write of a client that is back", self._all_idle)
+        world.dozing = dozing
+        dozing.doze()
+        self._demand("notice that a client is silent", lambda: world.dozing is None)
+        self._demand("take back a client whose session was about to end", self._all_idle)
+        self._demand("expire the sessions of the dead", self._only_living_sessions)
+        self._demand("take back who lost a disk, and let go who was removed", self._is_settled)
+        self._demand("bring everybody level", self._all_applied)
+        for host in world.hosts.values():
+            self._check_tree(host.id)
+            check_changes(world, host.life.clients.machine)
+            world.invariants.ended(host.life)
+        world.counts["premise 32"] += 1
+
+    def _bar(self) -> None:
+        """Rule 45."""
+        world = self.world
+        self._demand("bring everybody level", self._all_applied)
+        self._demand("bar who has lost a right", lambda: not world.history.unbarred())
+        world.counts["premise 45"] += bool(world.history.bars)
+
+    def _demand(self, what: str, holds) -> None:  # type: ignore[no-untyped-def]
+        if not self.world.run(RECOVERY_MS, holds):
+            raise Violation(f"no progress: the ensemble cannot {what}")
+
+    def _all_applied(self) -> bool:
+        """That includes what a deposed leader has yet to send again, such as a late expiry."""
+        lives = (host.life for host in self.world.hosts.values())
+        is_level = self.world.start_all() and self.world.is_level()
+        return is_level and not any(life.clients.origin.pending for life in lives)
+
+    def _all_idle(self) -> bool:
+        return all(client.is_dead or client.is_idle for client in self.world.clients)
+
+    def _only_living_sessions(self) -> bool:
+        living = {client.session for client in self.world.clients if not client.is_dead}
+        return set(self.world.history.sessions) <= living and not self.world.history.ending
+
+    def _is_settled(self) -> bool:
+        """Every member counts with the disk that it has, and nobody else is there."""
+        world, configuration = self.world, self.world.history.configuration
+        members = {member.id: member for member in configuration.members}
+        return (
+            self.world.start_all()  # damage may be found as late as now
+            and world.hosts.keys() <= members.keys()
+            and all(
+                host.life is not None
+                and host.life.node._journal.configurations.may_change
+                and members[number].disk_id in (0, host.disk.disk_id)
+                for number, host in world.hosts.items()
+            )
+        )
+
+    def _check_tree(self, number: int) -> None:
+        """A replica's whole tree is the model's."""
+        store, model = self.world.hosts[number].life.clients.machine.store, self.world.history.model
+        paths = [b"/"]
+        for path in paths:
+            record = store.get(path)
+            state = model.at(path.decode(), model.zxid)
+            names = store.children(path)
+            paths += [child_of(path, name) for name in names]
+            if path.startswith(b"/zookeeper"):
+                continue
+            same = record[-STAT_SIZE:] == state.stat
+            same = same and frozenset(name.decode() for name in names) == state.children
+            require(same, f"32: replica {number} has another {path!r}")
+        require(len(paths) == len(model.nodes), f"32: replica {number} has other nodes")
+
+    @property
+    def mark(self) -> str:
+        """A few letters that differ when anything went another way."""
+        world = self.world
+        digest = world.invariants.digests[-1] if world.invariants.digests else 0
+        text = f"{world.timeline.now} {digest} {sorted(world.counts.items())} {world.network.sent}"
+        return sha256(text.encode()).hexdigest()[:12]
+
+    def __str__(self) -> str:
+        plan, world = self.plan, self.world
+        return (
+            f"{plan.voters}+{plan.observers} {plan.quorums}: {world.answered} operations, "
+            f"{len(world.invariants.sequence)} entries, {world.counts['role leader']} leaders, "
+            f"{world.timeline.now / 1e6:.1f} s, {self.mark}"
+        )

@@ -1,0 +1,173 @@
+"""The log and the trees of one life on the disk model: flushes, trimming and transfers."""
+
+from collections.abc import Callable
+
+import attrs
+
+from coord.consensus.effects import Persist
+from coord.consensus.log import HardState, LogPosition
+from coord.replica.driver_interface import RecoveredState
+from coord.replica.peers.snapshot_transfers import TransferBrokenError
+from coord.state.store import Store
+from tests.simulation.tree import Image
+
+CHUNK_RECORDS = 8
+
+
+class Stock:
+    """The driver's half of storage and of transfers. `FileStock` does the same with real files."""
+
+    def __init__(self, life) -> None:
+        self._life = life
+        self.snapshots = self
+        self.applied_bytes = 0
+        self._stored = 0
+        self._unflushed = 0
+        self._is_flushing = False
+        self._waiting: tuple[int, Image] | None = None
+        """A frozen tree, and the log write that must be durable before it is flushed."""
+
+    def recovered(self) -> RecoveredState:
+        disk, counts = self._life.host.disk, self._life.host.world.counts
+        image = Image(configuration=disk.configuration)
+        if not disk.distrust:
+            image = disk.check_fit()
+            counts["premise 10"] += 1
+        return RecoveredState(
+            start=disk.start,
+            log=disk,
+            hard=self.recovered_hard(disk.base.index if disk.distrust else image.point.index),
+            store=image.store(),
+            applied=image.point,
+            configuration=image.configuration,
+            lacks_state=disk.distrust,
+        )
+
+    def recovered_hard(self, applied_index: int) -> HardState:
+        """The hard state to start from; what is applied already is committed."""
+        hard = self._life.host.disk.hard
+        return attrs.evolve(hard, commit_index=max(hard.commit_index, applied_index))
+
+    def begin(self, persists: list[Persist]) -> int:
+        return self._life.host.disk.begin(persists)
+
+    def stored(self, number: int) -> None:
+        self._stored = number
+        self._life.host.disk.trim(self.trim_to(self._life.replica.transfers.lowest_index))
+
+    # ------------------------------------------------------------------------------ flushing
+
+    def applied(self, index: int, size: int) -> None:
+        self.applied_bytes += size
+        self._unflushed += 1
+
+    def keep(self, handed_out: int) -> None:
+        """Begin a flush when one is due; `handed_out` is the newest log write, which covers it."""
+        life = self._life
+        if life.host.disk.distrust:
+            return
+        if self._waiting is None and not self._is_flushing and self._is_due():
+            self._unflushed = 0
+            replica = life.replica
+            image = Image.of(replica.machine.store, replica.applied, replica.configuration)
+            self._waiting = (handed_out, image)
+        if self._waiting is not None and self._waiting[0] <= self._stored:
+            image = self._waiting[1]
+            self._waiting, self._is_flushing = None, True
+            life.host.disk_job(self._flushed, life.host.disk.tree, image)
+
+    def _is_due(self) -> bool:
+        return self._unflushed >= self._life.host.world.plan.flush_every
+
+    def _flushed(self, name: str, image: Image) -> None:
+        self._is_flushing = False
+        self._life.host.disk.flush(name, image)
+        self._life.host.world.counts["premise 11"] += 1
+
+    def install(self) -> tuple[LogPosition, Store]:
+        """Serve the tree that the log names; a waiting flush of the old one is dropped."""
+        disk = self._life.host.disk
+        image = disk.check_fit()
+        made = list(disk.images)  # one that was received meanwhile is about to be named
+        disk.images = {name: disk.images[name] for name in made[made.index(disk.tree) :]}
+        self._waiting = None
+        self._unflushed = 0
+        return image.point, image.store()
+
+    def name_tree(self, name: str) -> None:
+        self._life.host.disk.name_tree(name)
+
+    def trim_to(self, lowest_transfer: int | None) -> int:
+        """The log is not needed up to this entry."""
+        disk, plan = self._life.host.disk, self._life.host.world.plan
+        if disk.distrust:
+            return 0  # another tree may begin anywhere in the log
+        applied = self._life.replica.applied.index
+        trim_to = min(applied - plan.log_kept, disk.images[disk.tree].point.index)
+        return trim_to if lowest_transfer is None else min(lowest_transfer, trim_to)
+
+    # ----------------------------------------------------------------- SnapshotStore of transfers
+
+    def export(self, least_index: int) -> "Export | None":
+        disk = self._life.host.disk
+        if disk.distrust:
+            return None
+        image = disk.images[disk.tree]
+        if image.point.index < max(1, least_index):
+            self._unflushed = max(self._unflushed, self._life.host.world.plan.flush_every)
+            return None
+        self._life.host.world.counts["snapshot sent"] += 1
+        return Export(self._life, image)
+
+    def receive(self) -> "Import":
+        return Import(self._life, self._life.host.disk.new_tree())
+
+    def discard(self, name: str) -> None:
+        disk = self._life.host.disk
+        assert name != disk.tree, "the log names it"
+        disk.images.pop(name, None)
+
+
+class Export:
+    def __init__(self, life, image: Image) -> None:
+        self.point: LogPosition = image.point
+        self.configuration = image.configuration
+        self._life = life
+        image.check()
+        self._chunks = iter(image.chunks(CHUNK_RECORDS))
+
+    def next_chunk(self) -> bytes | None:
+        if self._life.host.world.chance(0.005):
+            raise TransferBrokenError("the transfer lasted too long")
+        return next(self._chunks, None)
+
+    def close(self) -> None:
+        pass
+
+
+class Import:
+    """A tree being received; it is durable once it is finished, and then waits for its name."""
+
+    def __init__(self, life, name: str) -> None:
+        self.name = name
+        self._life = life
+        self._image = Image()
+        self._number = 0
+        self._is_abandoned = False
+
+    def feed(self, chunk: bytes, done: Callable[[bool], None]) -> None:
+        good = self._image.take(chunk, self._number)
+        self._number += 1
+        self._life.host.disk_job(done, good)
+
+    def finish(self, done: Callable[[bool], None]) -> None:
+        self._life.host.disk_job(self._finished, done)
+
+    def _finished(self, done: Callable[[bool], None]) -> None:
+        if not self._is_abandoned:
+            self._life.host.disk.images[self.name] = self._image
+        done(not self._is_abandoned)
+
+    def abandon(self) -> None:
+        self._is_abandoned = True
+        self._life.host.disk.images.pop(self.name, None)

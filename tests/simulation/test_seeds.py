@@ -1,0 +1,60 @@
+"""A fixed number of seeds; `python -m tests.simulation --seeds A:B` runs more."""
+
+import pytest
+
+from tests.simulation.device import needs_device
+from tests.simulation.library import PROGRAMS, LibraryRun
+from tests.simulation.run import Run
+from tests.support.commands import run_python
+
+
+def test_a_seed_keeps_every_rule_and_ends_with_everything_at_work():
+    run = Run.of(2)  # repeat with: python -m tests.simulation --seeds 2:3
+    run.to_the_end()
+    assert run.world.answered >= 200
+
+
+def test_a_seed_that_changes_users_bars_sessions_while_a_replica_lags():
+    run = Run.of(22176)
+    run.to_the_end()
+    met = {name for name, count in run.world.counts.items() if count}
+    assert {"access: barred for a password", "access: barred for a grant", "premise 44"} <= met
+    assert {"access: read refused", "access: ping at a replica without the bar"} <= met
+
+
+@needs_device
+def test_a_holder_that_is_evicted_gives_up_before_its_lock_passes_on():
+    run = LibraryRun.of(20)
+    run.to_the_end()
+    assert run.world.counts["access: a holder is changed"] > 0 < run.world.counts["raised LockLost"]
+
+
+def test_a_seed_has_one_trace_whatever_strings_hash_to_and_compiled_or_not():
+    """The other process runs the compiled modules, where there are any."""
+    run = Run.of(16, is_traced=True)
+    run.to_the_end()
+    command = ("-m", "tests.simulation", "--only", "protocol", "--seeds", "16:17", "--trace")
+    said = run_python(*command, PYTHONHASHSEED="1")
+    lines = [f"seed 16: {run}", *run.world.lines]
+    assert len(lines) > 2000
+    assert run.world.counts["windows: by_votes"] > 100
+    assert said.splitlines()[: len(lines)] == lines
+
+
+@needs_device
+@pytest.mark.parametrize("seed", range(len(PROGRAMS)))
+def test_each_program_keeps_its_rules_while_real_storage_loses_power(seed):
+    run = LibraryRun.of(seed)  # repeat with: python -m tests.simulation --only library --seeds A:B
+    run.to_the_end()
+    assert run.world.counts["fault power cut"]
+    assert run.world.counts["premise 59"] == run.plan.clients
+
+
+@needs_device
+def test_a_run_with_real_storage_and_both_flavours_replays_exactly():
+    run = LibraryRun.of(3, is_traced=True)
+    run.to_the_end()
+    command = ("-m", "tests.simulation", "--only", "library", "--seeds", "3:4", "--trace")
+    lines = [f"seed 3: {run}", *run.world.lines]
+    assert run.world.counts["flavour trio"] > 0 < run.world.counts["flavour asyncio"]
+    assert run_python(*command, PYTHONHASHSEED="1").splitlines()[: len(lines)] == lines

@@ -1,0 +1,120 @@
+"""The one-shot watches of one client, and what it is told of them (rules 25 to 28 of `history`)."""
+
+from collections import Counter
+
+from coord.wire.connection import Notification
+from coord.wire.numbers import EventType, Permission
+from coord.wire.records import Acl, Id
+from tests.simulation.invariants import Violation, require
+from tests.simulation.model import Model, ZnodeState, permits
+
+CREATED, DELETED = int(EventType.NODE_CREATED), int(EventType.NODE_DELETED)
+CHANGED, CHILDREN = int(EventType.NODE_DATA_CHANGED), int(EventType.NODE_CHILDREN_CHANGED)
+HEARD = {
+    "data": frozenset({CREATED, DELETED, CHANGED}),
+    "exist": frozenset({CREATED, DELETED, CHANGED}),
+    "child": frozenset({DELETED, CHILDREN}),
+}
+"""Which events a watch hears; "exist" is a data watch on what did not exist."""
+CAUGHT_UP = -1
+
+
+class ClientWatches:
+    """What one client waits to be told."""
+
+    def __init__(self, model: Model, who: frozenset[Id], counts: Counter[str]) -> None:
+        self._model = model
+        self._who = who
+        self._counts = counts
+        self.set: dict[tuple[str, str], int] = {}
+        """By kind and path: the state from which on a change is due to be told."""
+        self._caught_up: list[tuple[str, int]] = []
+        self.may_be_silent = False
+        """A closing session is not barred for a watch that has lost its grant: it just ends."""
+
+    def add(self, kind: str, path: str, zxid: int) -> None:
+        """A read with a watch was answered: it holds from that state on."""
+        if kind == "exist" and ("data", path) in self.set:
+            kind = "data"  # one table entry at the replica: both are data watches
+        if kind == "data":
+            self.set.pop(("exist", path), None)
+        self.set.setdefault((kind, path), zxid)
+
+    def told(self, event: Notification) -> None:
+        path, its_type = event.event.path or "", event.event.event_type
+        if event.zxid == CAUGHT_UP:
+            self._caught_up.append((path, its_type))
+            return
+        self.check_told(event.zxid - 1)
+        heard = [
+            (kind, self._model.first_trigger(path, since, HEARD[kind]))
+            for (kind, where), since in self.set.items()
+            if where == path and its_type in HEARD[kind]
+        ]
+        readable = [(kind, due) for kind, due in heard if due is None or self._may_know(due.acl)]
+        require(bool(readable), f"27: {path} was told ({its_type}), but is not watched or readable")
+        for kind, due in readable:
+            same = due is not None and (due.zxid, due.event) == (event.zxid, its_type)
+            require(same, f"26: {path} was told as {event}, not {due}")
+            del self.set[kind, path]
+            self._counts["premise 26"] += 1
+            self._counts["premise 27"] += 1
+
+    def check_told(self, zxid: int) -> None:
+        """What happened up to `zxid` was told to whoever may read it; else the watch is gone."""
+        for (kind, path), since in list(self.set.items()):
+            due = self._model.first_trigger(path, since, HEARD[kind])
+            if due is None:
+                continue
+            self._counts["premise 25"] += 1
+            if due.zxid > zxid:
+                continue
+            if self._may_know(due.acl) and not self.may_be_silent:
+                raise Violation(f"25: a client knows of {zxid}, but {path} {due} was not told")
+            del self.set[kind, path]
+            self._counts["watch ended in silence"] += 1
+
+    def _may_know(self, acl: tuple[Acl, ...]) -> bool:
+        return permits(acl, self._who, Permission.READ)
+
+    # ------------------------------------------------------------------- another connection
+
+    def to_set_again(self) -> dict[str, tuple[str, ...]]:
+        """The paths of each kind, for setWatches on a new connection."""
+        return {kind: tuple(path for each, path in self.set if each == kind) for kind in HEARD}
+
+    def lost(self) -> None:
+        """The connection is gone: what was caught up on it is over."""
+        self._caught_up.clear()
+        self.may_be_silent = False
+
+    def set_again(self, since: int, zxid: int) -> None:
+        """setWatches, which named `since`, was answered in the state `zxid`."""
+        told, self._caught_up = self._caught_up, []
+        due: list[tuple[str, int]] = []
+        for kind, path in list(self.set):
+            state = self._model.at(path, zxid)
+            event = _missed(kind, state, since)
+            if event:
+                if self._may_know(state.acl):
+                    due.append((path, event))
+                del self.set[kind, path]
+                self._counts["premise 28"] += 1
+            else:
+                self.set[kind, path] = zxid
+        require(sorted(told) == sorted(due), f"28: setWatches told {told}, not {due}")
+
+    def check_nothing_caught_up(self) -> None:
+        """Nothing is caught up but by setWatches."""
+        require(not self._caught_up, f"27: nobody asked for {self._caught_up}")
+
+
+def _missed(kind: str, state: ZnodeState, since: int) -> int:
+    """What setWatches tells of a watch, by ZooKeeper's rules; 0 for nothing."""
+    if kind == "exist":
+        return CREATED if state.exists else 0
+    if not state.exists:
+        return DELETED
+    if kind == "data":
+        return CHANGED if state.mzxid > since else 0
+    return CHILDREN if state.pzxid > since else 0

@@ -1,0 +1,203 @@
+"""The whole simulated world of one seed: replicas, network, clients, and what is known of them."""
+
+import random
+from collections import Counter
+from collections.abc import Callable
+
+import attrs
+
+from coord import jute
+from coord.consensus.configuration import EnsembleMember, MemberRole
+from coord.consensus.log import LogEntry
+from coord.quorums import parse
+from coord.state.genesis import FORMAT_LEVEL, Settings
+from coord.state.permissions import digest_id
+from coord.virtual.process import leader_among
+from coord.virtual.timeline import Timeline
+from tests.simulation.access import STEADY
+from tests.simulation.administrator import CREDENTIAL, Administrator
+from tests.simulation.client import SimulatedClient
+from tests.simulation.clock import MS
+from tests.simulation.device import Devices
+from tests.simulation.history import ObservedHistory
+from tests.simulation.host import Host
+from tests.simulation.invariants import Invariants
+from tests.simulation.network import SimulatedNetwork
+from tests.simulation.plan import Faults, Plan
+from tests.simulation.warden import TEAMS, Warden
+from tests.simulation.workload import LOCK, USERS, Workload
+
+SYNCS_MAX = 40
+"""So often at the most a leader that may be deposed is looked at, every 10 ms."""
+
+
+def newcomer(number: int, role: MemberRole = MemberRole.VOTER) -> EnsembleMember:
+    """A member whose disk nobody knows yet."""
+    return EnsembleMember(number, 0, role, f"p{number}:1", f"c{number}:1")
+
+
+class World:
+    settings = Settings(FORMAT_LEVEL, bytes(32), bytes(16), digest_id(CREDENTIAL), False)
+    """What the ensemble is founded with."""
+    devices: Devices
+
+    def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
+        self.plan = plan
+        self.faults = plan.faults
+        self.random = random.Random(f"world {plan.seed}")
+        self.timeline = Timeline(1000 * MS)
+        self.counts: Counter[str] = Counter()
+        self.is_traced = is_traced
+        self.lines: list[str] = []
+        self.system = parse(plan.quorums, range(1, plan.voters + 1))
+        roles = [MemberRole.VOTER] * plan.voters + [MemberRole.OBSERVER] * plan.observers
+        self.founders = tuple(map(newcomer, plan.replicas, roles))
+        self.genesis = jute.encode(self.settings)
+        self.invariants = Invariants(self.counts)
+        self.history = ObservedHistory(self)
+        lock = f"/b{LOCK}" if plan.faults.access else LOCK  # where teams have grants
+        self.workload = Workload(self.random, syncs=1 if plan.is_fast else 6, lock=lock)
+        self.network = SimulatedNetwork(self)
+        self.answered = 0
+        self.pipes_made = 0
+        self.hosts = {number: Host(self, number) for number in plan.replicas}
+        self._ids_used = len(self.hosts)
+        if not plan.has_files:  # else they start when `devices` are there
+            self.start_all()
+        self.clients: list[SimulatedClient] = []
+        self.dozing: SimulatedClient | None = None
+        for _ in range(plan.clients):
+            self.add_client()
+        self.administrator = Administrator(self) if plan.faults.change else None
+        self.warden = Warden(self) if plan.faults.access and not plan.has_files else None
+
+    @property
+    def replicas(self) -> tuple[int, ...]:
+        return tuple(self.hosts)
+
+    @property
+    def voters(self) -> int:
+        configuration = self.history.configuration
+        return self.plan.voters if configuration is None else len(configuration.voters())
+
+    @property
+    def living(self) -> list[int]:
+        return [number for number, each in self.hosts.items() if each.life is not None]
+
+    def start_all(self) -> bool:
+        """Start the replicas that are down; return whether all run now."""
+        for host in self.hosts.values():
+            host.start()
+        return all(host.life is not None for host in self.hosts.values())
+
+    def is_level(self, *numbers: int) -> bool:
+        """Whether replicas, by default all that run, have applied all there is."""
+        lives = [self.hosts[number].life for number in numbers or self.living]
+        count = len(self.invariants.sequence)
+        return all(life is not None and life.replica.applied.index == count for life in lives)
+
+    def file(self, number: int) -> tuple[tuple[EnsembleMember, ...], str]:
+        """What the file of a replica says that starts for the first time: members and quorums."""
+        configuration = self.history.configuration
+        if configuration is None or not self.plan.faults.change:
+            return self.founders, self.plan.quorums
+        known = {member.id: attrs.evolve(member, disk_id=0) for member in configuration.members}
+        known[number] = newcomer(number)
+        return tuple(known[each] for each in sorted(known)), "majority"
+
+    def add_process(self) -> Host:
+        """Start one more machine, under an id that nobody had."""
+        self._ids_used += 1
+        host = self.hosts[self._ids_used] = Host(self, self._ids_used)
+        host.start()
+        return host
+
+    def retire(self, number: int) -> None:
+        self.trace("retire", number)
+        self.hosts[number].stop()
+        del self.hosts[number]
+
+    def add_client(self) -> SimulatedClient:
+        credentials = self.random.choice(((), USERS[:1], USERS[1:], USERS))
+        team = self.random.choice((*TEAMS, *TEAMS, STEADY, "")) if self.plan.faults.access else ""
+        client = SimulatedClient(self, len(self.clients) + 1, credentials, team)
+        self.clients.append(client)
+        return client
+
+    def chance(self, share: float) -> bool:
+        return self.random.random() < share
+
+    def draw(self, low: int, high: int) -> int:
+        """Chance as replicas know it: how patient they are."""
+        return self.random.randint(low, high)
+
+    def expiring(self, leader: int, session: int) -> None:
+        """A leader is about to end a session: for one that dozes, all goes wrong.
+
+        The leader is cut off before anybody hears of it, its successor lets the client resume the
+        session, and what the first one had to say comes late.
+        """
+        if self.dozing is None or self.dozing.session != session:
+            return
+        self.counts["expiry held up"] += 1
+        others = [number for number in self.replicas if number != leader]
+        self.network.partition({pair for n in others for pair in ((leader, n), (n, leader))})
+        self.timeline.after(4 * self.plan.election_ms * MS, self.network.mend)
+        self.dozing.wake()
+        self.dozing = None
+
+    def changing(self, leader: int) -> None:
+        """A leader writes a configuration: often it is cut off just then, alone or with some."""
+        draw = self.random.random
+        if not self.faults.change or draw() < 0.6:
+            return
+        self.counts["fault change interrupted"] += 1
+        if draw() < 0.3:
+            self.timeline.after(int(20 * MS * draw()), self._interrupt, leader)
+            return
+        self.network.isolate({leader, *(number for number in self.replicas if draw() < 0.3)})
+        self.ask_when_deposed(self.hosts[leader])
+
+    def ask_when_deposed(self, old: Host, times: int = SYNCS_MAX) -> None:
+        """Let clients sync at a leader that does not know yet that another one leads."""
+        is_over = self.faults is not self.plan.faults
+        if not times or is_over or old.life is None or not old.life.node.established:
+            return
+        if self.leader != old.id:
+            self.counts["fault sync at a deposed leader"] += 1
+            for client in self.clients:
+                client.sync_at(old.life)
+        self.timeline.after(10 * MS, self.ask_when_deposed, old, times - 1)
+
+    def _interrupt(self, leader: int) -> None:
+        if self.faults.change and leader in self.hosts:  # else it is over, or has left meanwhile
+            self.hosts[leader].stop()
+
+    def client_delay_us(self) -> int:
+        return 50 + int(self.random.expovariate(1 / 200))
+
+    def trace(self, *words: object) -> None:
+        if self.is_traced:
+            self.lines.append(f"{self.timeline.now:>9} {' '.join(map(str, words))}")
+
+    def applied_first(self, entry: LogEntry) -> None:
+        if self.is_traced:
+            self.trace("apply", entry.index, hex(entry.epoch), entry.kind, hex(entry.chain))
+        self.history.apply(entry)
+
+    def run(self, duration_ms: int, is_over: Callable[[], bool]) -> bool:
+        return self.timeline.run(duration_ms * MS, is_over)
+
+    @property
+    def leader(self) -> int | None:
+        return leader_among(host.life for host in self.hosts.values() if host.life is not None)
+
+    def calm(self) -> None:
+        self.faults = Faults()
+        self.network.mend()
+        self.network.held_until.clear()
+        for host in self.hosts.values():
+            host.disk.is_full = False
+            host.slow_until = 0
+            if host.life is not None:
+                host.life._crash_share = 0.0
