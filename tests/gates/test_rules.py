@@ -59,7 +59,7 @@ def test_an_import_against_the_layers_of_the_client_fails(tmp_path):
     shutil.copytree(
         ROOT / "coord", tmp_path / "coord", ignore=shutil.ignore_patterns("*.so", "*.pyc")
     )
-    shutil.copy(ROOT / "pyproject.toml", tmp_path)
+    shutil.copy(ROOT / ".importlinter", tmp_path)
     with (tmp_path / "coord/client/connection.py").open("a") as file:
         file.write("import coord.client._mirror.mirror\n")
     done = run(sys.executable, "-c", IMPORT_RULES, folder=tmp_path)
