@@ -9,7 +9,7 @@ from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._mirror.feed import Feed
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed, WouldBlock
 from coord.client.watches import Iteration
 from coord.client.znodes import Tree, Znode

@@ -22,7 +22,7 @@ from typing import NamedTuple
 import trio
 
 from coord import jute
-from coord.client._pipeline import NotSent, Pending
+from coord.client._network.pipeline import NotSent, Pending
 from coord.client._requests.abilities import ASK_ABILITIES, VISIT_FAILURES, abilities_in, visit
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
 from coord.client._requests.listeners import Change, EventListener

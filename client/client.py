@@ -12,6 +12,7 @@ import trio
 
 from coord.client._diagnosis.scopes import is_made_of, scope
 from coord.client._diagnosis.usage_errors import OF_A_CLIENT, made_directly
+from coord.client._ensemble.server_list_watch import follow
 from coord.client._inputs.arguments import (
     refuse_fraction,
     refuse_no_function,
@@ -26,8 +27,7 @@ from coord.client._process.exit_and_fork import PROCESS
 from coord.client._requests.calls import Calls
 from coord.client._requests.session_loop import SessionLoop
 from coord.client._requests.waiting import seconds_to_wait, waiting_for, with_wait_limit
-from coord.client._server_list_watch import follow
-from coord.client._spawning import spawn, supervised, without
+from coord.client._runtime.spawning import spawn, supervised, without
 from coord.client.cache import Cache, open_cache
 from coord.client.changes import ChangeStream
 from coord.client.config import ClientConfig, OpenStream, Overrides, encrypted
@@ -51,7 +51,7 @@ from coord.client.recipes._locking.layouts import (
 )
 from coord.client.recipes._locking.leftovers import Janitor
 from coord.client.recipes._locking.local_waiters import Lines
-from coord.client.recipes._locking.lock_queue import Queue
+from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.queue_view import Queues
 from coord.client.recipes.barriers import Barrier, DoubleBarrier, Round, entered
 from coord.client.recipes.description import LockDescription, describe
@@ -781,9 +781,9 @@ class Client(Operations):
         full = self._below_root(path)
         return keeping(self._calls, self._janitor, self._nursery, full, data, seconds)
 
-    def _queue(self, path: str, layout: Layout, data: bytes, prove: Prove | None) -> Queue:
+    def _queue(self, path: str, layout: Layout, data: bytes, prove: Prove | None) -> LockQueue:
         refuse_odd_data(data)
-        return Queue(*self._shared(prove), self._below_root(path), layout, bytes(data or b""))
+        return LockQueue(*self._shared(prove), self._below_root(path), layout, bytes(data or b""))
 
     def _shared(
         self, prove: Prove | None

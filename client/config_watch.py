@@ -29,7 +29,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._process.worker_threads import run_blocking, run_users_code
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.client.conversion import BadData, Codec
 from coord.client.errors import FORKED, Away, ClientClosed, ForeignUse, WouldBlock
 from coord.client.instruments import State

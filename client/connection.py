@@ -1,10 +1,10 @@
 """One connection to a server: its handshake, its pings, and the tasks that move its bytes.
 
-The reader, a task or a callback of `_poller`, handles replies and watch events in wire order. It
+The reader, a task or a callback of `poller`, handles replies and watch events in wire order. It
 never waits for the tasks that it wakes, so user tasks cannot delay pings or each other.
 
 Some replies are *proofs*: they show that the session was alive when the request was sent. The
-client keeps its locks only while it has a recent proof; see `_proofs`.
+client keeps its locks only while it has a recent proof; see `proofs`.
 """
 
 import os
@@ -16,11 +16,11 @@ from typing import Any, Final
 import trio
 
 from coord import jute
+from coord.client._network.pipeline import RECEIVE_BYTES, ConnectionBroken, Pending, Pipeline
 from coord.client._network.release_on_crash import Lifeline
-from coord.client._pipeline import RECEIVE_BYTES, ConnectionBroken, Pending, Pipeline
-from coord.client._poller import POLLER
-from coord.client._proofs import Proofs
-from coord.client._spawning import spawn
+from coord.client._runtime.poller import POLLER
+from coord.client._runtime.proofs import Proofs
+from coord.client._runtime.spawning import spawn
 from coord.client.config import ClientConfig
 from coord.client.session import Clock, Session
 from coord.frozen import frozen

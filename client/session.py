@@ -1,6 +1,7 @@
-"""One session, and the watchdog that ends its *holds*, such as locks, by the rules of `_proofs`."""
+"""One session, and the watchdog that ends its *holds*, such as locks, by the rules of `proofs`."""
 
 import math
+import sys
 from collections import Counter
 from collections.abc import Callable
 from typing import Literal, Protocol
@@ -10,9 +11,12 @@ import trio
 
 from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.standstill import Lookout
-from coord.client._proofs import Proofs
+from coord.client._runtime.proofs import Proofs
 from coord.frozen import define, frozen
 from coord.host.clock import boottime as boottime
+
+# A `Session` that release 0.4 has pickled names this module.
+sys.modules["coord.client._proofs"] = sys.modules[Proofs.__module__]
 
 Prove = Literal["ping", "sync"]
 """Which replies prove that the session lives. "sync" is safe with every server.

@@ -22,7 +22,7 @@ from coord.client._flavours.thread_calls import ThreadBlock, seconds_left
 from coord.client._network.dev_addresses import config_of
 from coord.client._process import exit_and_fork
 from coord.client._process.exit_and_fork import FORGETTERS, notice_fork
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.client.client import running
 from coord.client.config import Overrides
 from coord.client.threads import THREADS

@@ -13,7 +13,7 @@ from coord import jute
 from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import Forgettable
-from coord.client._pipeline import Decode, Pending
+from coord.client._network.pipeline import Decode, Pending
 from coord.client._requests.calls import Calls, create_flag, ms_of_ttl
 from coord.client._requests.session_loop import new_sync
 from coord.client._requests.versions import explain_version, version_reasons

@@ -27,7 +27,7 @@ from typing import Any, Generic, TypeVar, overload
 import trio
 
 from coord.client._inputs.formats import from_json as from_json
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._process.worker_threads import run_users_code
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
 from coord.client._requests.lost_replies import LostWrite

@@ -1,7 +1,7 @@
 """What an error needs to know of its client: the chroot, the logins, and whether grants count.
 
 A NoAuth has only its code, which ACLs give too. So a connection asks for the server's abilities
-before it passes one on (see `client._pipeline`), and only closed access makes it speak of grants.
+before it passes one on (see `_network.pipeline`), and only closed access makes it speak of grants.
 """
 
 import shlex

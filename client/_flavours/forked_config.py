@@ -60,7 +60,7 @@ class Lineage:
         self.latest = self._begin(client, None)
         if self._on_change is not None:
             _hook_into_uwsgi()
-            with _turn:
+            with _lock:
                 _calling_back[:] = [*(each for each in _calling_back if each.is_open), self]
 
     @property
@@ -72,7 +72,7 @@ class Lineage:
         """Return the watch of this process."""
         if self.latest.process != os.getpid():
             notice_fork()
-            with _turn:
+            with _lock:
                 if self.latest.process != os.getpid():
                     self.latest = self._begin(self._client._early(), self.latest.watch)
         latest = self.latest
@@ -172,14 +172,14 @@ def following_config(flavour: Flavour) -> Callable[..., Any]:
     return config
 
 
-_turn = threading.RLock()
+_lock = threading.RLock()
 _calling_back: list[Lineage] = []
 """The configurations that have an `on_change`. The program need not keep a reference to these."""
 
 
 def _after_fork() -> None:
-    global _turn
-    _turn = threading.RLock()
+    global _lock
+    _lock = threading.RLock()
     for each in _calling_back:
         if each.is_open:
             each.forked()

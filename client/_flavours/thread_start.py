@@ -17,8 +17,8 @@ from outcome import Error, Outcome, Value
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._flavours.mailbox import Bell, Mailbox
-from coord.client._poller import install_poller
 from coord.client._process.exit_and_fork import PROCESS, THREAD_NAME
+from coord.client._runtime.poller import install_poller
 from coord.host.clock import steady_trio
 
 _log = LibraryLog("bridge")

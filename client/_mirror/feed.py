@@ -17,7 +17,7 @@ import trio
 from coord import jute
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._mirror.mirror import USUAL, Mirror, Need, Sight, ZnodeRead
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client._requests.listeners import Change, EventListener
 from coord.client.errors import ReplyLost

@@ -131,7 +131,7 @@ class Mirror:
         self.passes = 0
         """How many passes have ended."""
         self._sight = sight
-        self._turns = 0  # odd while the published state changes
+        self._generation = 0  # odd while the published state changes
         self._is_deep = is_deep
         self._has_data = has_data
         self._hidden = hidden
@@ -197,9 +197,9 @@ class Mirror:
 
     def glance(self) -> tuple[Tree, int] | None:
         """Return the published state and its number in any thread; None while it changes."""
-        turns, published = self._turns, self.published
+        generation, published = self._generation, self.published
         tree = self._handed[object()] = Tree(self.nodes, self.zxid)
-        return (tree, published) if turns == self._turns and turns % 2 == 0 else None
+        return (tree, published) if generation == self._generation and generation % 2 == 0 else None
 
     def contradicts(self, path: str, stat: Stat | None) -> bool:
         """Whether a reply shows a change of a znode that no event has told of."""
@@ -526,7 +526,7 @@ class Mirror:
     def _publish(self, cut: Cut) -> None:
         if cut.omitted:
             self._postpone(cut)
-        self._turns += 1  # first: a `glance` after the look at `_handed` must fail
+        self._generation += 1  # first: a `glance` after the look at `_handed` must fail
         news, old = cut.news, self.nodes.znodes
         if cut.is_whole:
             news.update((path, None) for path in old.keys() - news.keys())
@@ -543,6 +543,6 @@ class Mirror:
         self.is_visited, self.starved = True, 0
         if differs or not self.published:
             self.published += 1
-        self._turns += 1
+        self._generation += 1
         if self.changed is not None:
             self.changed.update(differs)

@@ -1,1 +1,1 @@
-"""Finds and chooses servers, and decides how a socket closes when the process dies."""
+"""Finds and chooses servers, matches replies to requests, and decides how a socket closes."""

@@ -12,7 +12,7 @@ from typing import Final
 import attrs
 import trio
 
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.client.config import ClientConfig, Hosts, Overrides, hosts_variable, overridden
 from coord.client.errors import Away
 from coord.frozen import frozen

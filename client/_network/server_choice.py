@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.client.config import ClientConfigError, OpenStream, is_service
 from coord.host import dns
 from coord.host.pem import reason_of

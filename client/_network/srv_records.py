@@ -11,7 +11,7 @@ import dns.resolver
 import trio
 from dns.rdtypes.IN.SRV import SRV
 
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.host.dns import FIRST_S, FRESH_S
 
 STAGGER_SECONDS = 0.5

@@ -11,7 +11,7 @@ from typing import Any, Final
 import trio
 
 from coord import jute
-from coord.client._pipeline import ConnectionBroken, Pending
+from coord.client._network.pipeline import ConnectionBroken, Pending
 from coord.client._requests.session_loop import SessionLoop
 from coord.client.connection import FAILURES, SASL, SessionConnection, attach, log_in
 from coord.client.errors import refused_identity

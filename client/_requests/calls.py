@@ -17,7 +17,7 @@ import trio
 from coord.client._diagnosis.viewpoint import Viewpoint
 from coord.client._inputs.acls import OPEN_ACL as OPEN_ACL  # programs import it from here
 from coord.client._inputs.arguments import refuse_no_number, refuse_odd_flags
-from coord.client._pipeline import Decode, Pending
+from coord.client._network.pipeline import Decode, Pending
 from coord.client._requests.listeners import EventListener
 from coord.client._requests.session_loop import SessionLoop
 from coord.client._requests.waiting import note_request, note_wait, waiting_for

@@ -10,7 +10,7 @@ from typing import Final
 
 import trio
 
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.abilities import ASK_ABILITIES, WHEREABOUTS, abilities_in
 from coord.client._requests.session_loop import SessionLoop
 from coord.client.session import Session

@@ -5,7 +5,7 @@ from typing import TypeVar
 
 import trio
 
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")

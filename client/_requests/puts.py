@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import attrs
 
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client._requests.lost_replies import LostWrite
 from coord.client._requests.parallel import for_each

@@ -3,7 +3,7 @@
 All requests pass through here. They wait until the connection has *room*, which means fewer than
 `in_flight` unanswered requests. A request may be *pinned* to a session: it then fails instead of
 running in a later one. Locks and other *holds* need a recent reply as proof that their session
-lives (see `client._proofs`).
+lives (see `client._runtime.proofs`).
 
 With `read_only`, while no server gives a session, a server without a quorum may answer reads in a
 temporary session, which can hold no lock. The client keeps trying the other servers, and moves all
@@ -22,11 +22,11 @@ import trio
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.viewpoint import Viewpoint
+from coord.client._network.pipeline import ConnectionBroken, Decode, NotSent, Pending
 from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, Unreachable
-from coord.client._pipeline import ConnectionBroken, Decode, NotSent, Pending
 from coord.client._requests.sender import TOGETHER_MAX, Sender, Waiting
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.client.config import Auth, ClientConfig
 from coord.client.connection import (
     FAILURES,

@@ -4,12 +4,12 @@ Starting and waking a task costs more than a request. So the way into and out of
 as a generator, which yields whatever it has to wait for:
 
 * a `Pending` that it has sent, or a `Flag`. A callback can wait for these.
-* a *detour*: an async function without arguments. It needs a task, and its result or error comes
-  out of the `yield`. Rare work, such as a retry or the wait for a connection, is a detour.
+* a *task step*: an async function without arguments. It needs a task, and its result or error comes
+  out of the `yield`. Rare work, such as a retry or the wait for a connection, is a task step.
 * None: a point at which a cancelled task stops.
 
 A Trio program runs the steps in its own task. For a thread or an asyncio task, callbacks run them
-up to the first detour or cancellation, and a task runs the rest. The logic is the same either way.
+up to the first task step or cancellation, and a task runs the rest. Both run the same code.
 
 Most steps are compiled, and so must not wait inside an `except` or `finally` block.
 """
@@ -23,9 +23,9 @@ from typing import Any, Generic, TypeVar
 
 import trio
 
-from coord.client._parking import park
-from coord.client._pipeline import Pending
-from coord.client._spawning import spawn
+from coord.client._network.pipeline import Pending
+from coord.client._runtime.parking import park
+from coord.client._runtime.spawning import spawn
 
 Result = TypeVar("Result")
 
@@ -67,8 +67,8 @@ class Flag:
         return trio.lowlevel.Abort.SUCCEEDED
 
 
-Detour = Callable[[], Awaitable[Any]]
-Step = Pending | Flag | Detour | None
+TaskStep = Callable[[], Awaitable[Any]]
+Step = Pending | Flag | TaskStep | None
 Steps = Generator[Step, Any, Result]
 Soon = Callable[[Callable[[], None]], object]
 

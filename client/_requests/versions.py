@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client.errors import ClientClosed
 from coord.client.znodes import read_znode, stat_ending

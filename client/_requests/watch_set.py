@@ -5,7 +5,7 @@ from typing import Self
 import trio
 
 from coord.client._requests.watch_registry import Waiter, WatchRegistry
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.wire.numbers import WatcherType
 
 

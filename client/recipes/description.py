@@ -17,7 +17,7 @@ from coord.client.recipes._locking.layouts import (
     Kind,
     SemaphoreLayout,
 )
-from coord.client.recipes._locking.lock_queue import Queue
+from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.order import holder_count
 from coord.client.znodes import Stat
 from coord.frozen import frozen
@@ -76,7 +76,7 @@ _Sides = tuple[list[Contending], list[Contending]]
 """The holders and the waiters."""
 
 
-async def describe(queue: Queue, path: str) -> LockDescription:
+async def describe(queue: LockQueue, path: str) -> LockDescription:
     """Return the holders and waiters at a path, without those that leave while it is read."""
     calls, root = queue.calls, queue.parent
     await queue.calls.sync()
@@ -106,7 +106,7 @@ async def _read(calls: Calls, parent: str, queue: Iterable[Contender]) -> list[C
     ]
 
 
-async def _lock(queue: Queue, names: list[str]) -> _Sides:
+async def _lock(queue: LockQueue, names: list[str]) -> _Sides:
     calls, contenders = queue.calls, await queue.contenders_among(names)
     found = {each.name: each for each in await _read(calls, queue.parent, contenders)}
     shield = None

@@ -122,7 +122,7 @@ class Usage:
     instance: Instance
     czxid: int
     """The zxid of its registration. A new one means a new process, whose counts start at 0."""
-    turn: float
+    picks: float
     """Rises by 1 / weight with each pick. Round robin picks the lowest."""
     in_use: int = 0
     """How many blocks use it now."""
@@ -135,7 +135,7 @@ class Usage:
 
 
 def _round_robin(usages: Sequence[Usage], _key: str) -> Usage:
-    return min(usages, key=lambda usage: (usage.turn, usage.instance.name))
+    return min(usages, key=lambda usage: (usage.picks, usage.instance.name))
 
 
 def _random(usages: Sequence[Usage], _key: str) -> Usage:
@@ -143,7 +143,7 @@ def _random(usages: Sequence[Usage], _key: str) -> Usage:
 
 
 def _least_used(usages: Sequence[Usage], _key: str) -> Usage:
-    return min(usages, key=lambda usage: (usage.in_use / usage.instance.weight, usage.turn))
+    return min(usages, key=lambda usage: (usage.in_use / usage.instance.weight, usage.picks))
 
 
 def _sticky(usages: Sequence[Usage], key: str) -> Usage:
@@ -321,8 +321,8 @@ class Discovery:
         for each in self._usages.values():
             if each.instance.draining or each.ejected_until > now:
                 # Keep pace, or it would get every pick when it returns.
-                each.turn = max(each.turn, usage.turn)
-        usage.turn += 1 / usage.instance.weight
+                each.picks = max(each.picks, usage.picks)
+        usage.picks += 1 / usage.instance.weight
         return usage
 
     def _failed(self, usage: Usage) -> None:
@@ -343,7 +343,7 @@ class Discovery:
             return
         self._seen = self._cache.published
         before, self._usages, self.problems = self._usages, {}, {}
-        turn = min((usage.turn for usage in before.values()), default=0.0)
+        picks = min((usage.picks for usage in before.values()), default=0.0)
         for name in self._cache.children():
             znode = self._cache[f"/{name}"]
             try:
@@ -353,7 +353,7 @@ class Discovery:
                 continue
             usage = before.get(name)
             if usage is None or usage.czxid != znode.stat.czxid:
-                usage = Usage(instance, znode.stat.czxid, turn)
+                usage = Usage(instance, znode.stat.czxid, picks)
             usage.instance = instance
             self._usages[name] = usage
 

@@ -20,7 +20,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._requests.calls import until_answered
 from coord.client.errors import DELETED, ClientClosed, LockLost, MultiFailed, ReplyLost, TimedOut
 from coord.client.recipes._locking.layouts import ELECTIONS
-from coord.client.recipes._locking.lock_queue import Queue
+from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._writes import multi
 from coord.client.recipes.locks import Held
 from coord.client.watches import ZnodeWatch
@@ -86,7 +86,7 @@ class Term(Held):
         await serve(term)
     """
 
-    _source: Queue = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
+    _source: LockQueue = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
     _value: bytes = attrs.field(init=False)
 
     @_value.default
@@ -213,7 +213,7 @@ class Observation(ZnodeWatch[Leader]):
 
     _kind = WatcherType.CHILDREN
 
-    def __init__(self, queue: Queue) -> None:
+    def __init__(self, queue: LockQueue) -> None:
         super().__init__(queue.calls, queue.parent)
         self._queue = queue
         self._node: str | None = None

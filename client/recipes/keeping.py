@@ -20,7 +20,7 @@ import trio
 from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._requests.calls import Calls, once_permitted
 from coord.client._requests.puts import put
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.client.errors import BLOCK_ENDED, LockLost
 from coord.client.recipes._locking.leftovers import Janitor, SharedName
 from coord.client.znodes import Znode

@@ -38,16 +38,16 @@ import attrs
 import trio
 
 from coord.client._diagnosis.scopes import scope
-from coord.client._proofs import DRIFT, MARGIN
 from coord.client._requests.calls import Calls, once_permitted, until_answered
-from coord.client._requests.steps import Detour
+from coord.client._requests.steps import TaskStep
 from coord.client._requests.watch_set import WatchSet
-from coord.client._spawning import spawn
+from coord.client._runtime.proofs import DRIFT, MARGIN
+from coord.client._runtime.spawning import spawn
 from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.holding import Acquirer, BaseHold
 from coord.client.recipes._locking.leftovers import Place
-from coord.client.recipes._locking.lock_queue import Queue
+from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._writes import multi
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import define, record
@@ -132,7 +132,7 @@ class Lease(BaseHold):
         spawn(self._source.nursery, self._watch_deadline)
         self._calls.loop.leases.add(self)
 
-    def _stop_watching(self) -> Detour | None:
+    def _stop_watching(self) -> TaskStep | None:
         if self not in self._calls.loop.leases:  # the tasks could not be started
             return None
         self._calls.loop.leases.remove(self)
@@ -201,7 +201,7 @@ class Lease(BaseHold):
 class LeaseContender(Acquirer):
     """Takes one lease."""
 
-    door: Queue
+    door: LockQueue
     """The lock under which kazoo takes the lease. It also stores the lease's path and our data."""
     seconds: float
     _ends: dict[int, float] = attrs.field(factory=dict, init=False)
@@ -223,13 +223,13 @@ class LeaseContender(Acquirer):
 
     async def acquire(self, *, wait: bool) -> LeaseTerm:
         """Begin a term once no other term is running."""
-        turn = await self.lines.take(f"{self.parent} (lease)", alone=True, wait=wait)
+        position = await self.lines.take(f"{self.parent} (lease)", alone=True, wait=wait)
         try:
             term = await self._acquire(wait=wait)
         except BaseException:
-            turn.leave()
+            position.leave()
             raise
-        term.turn = turn
+        term.position = position
         return term
 
     async def _acquire(self, *, wait: bool) -> LeaseTerm:

@@ -16,12 +16,12 @@ import trio
 from coord.client._diagnosis.scopes import Scope, scope
 from coord.client._requests.steps import Steps
 from coord.client._requests.waiting import note_wait, with_wait_limit
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.client.errors import DELETED, ClientClosed
 from coord.client.instruments import Instrument
 from coord.client.operations import Operations
 from coord.client.recipes._locking.holding import Acquirer, BaseHold, HoldBlock
-from coord.client.recipes._locking.lock_queue import Queue
+from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.pinned_client import PinnedCalls
 from coord.client.recipes.description import Contending, LockDescription
 from coord.client.recipes.fence import Fence, StoredFence
@@ -181,7 +181,7 @@ class ReadHeld(Held):
         print(reading.token, await zk.get_children("/jobs"))
     """
 
-    _source: Queue = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
+    _source: LockQueue = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
 
     def upgrade(
         self, *, timeout: float | None = None, wait: bool | float = True
@@ -231,7 +231,7 @@ def _entering(cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool) ->
 
 @scope
 async def hold_all(
-    queues: Sequence[tuple[str, Queue]], *, wait: bool
+    queues: Sequence[tuple[str, LockQueue]], *, wait: bool
 ) -> AsyncIterator[tuple[Held, ...]]:
     """Hold several locks, acquired in the order given: all of them, or none.
 

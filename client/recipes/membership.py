@@ -29,7 +29,7 @@ from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import resting_on, scope
 from coord.client._requests.calls import Calls
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for
-from coord.client._spawning import spawn, spawn_unprotected
+from coord.client._runtime.spawning import spawn, spawn_unprotected
 from coord.client.errors import (
     BLOCK_ENDED,
     LockLost,

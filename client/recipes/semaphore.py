@@ -24,7 +24,7 @@ from typing import NamedTuple
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import rivals
@@ -32,7 +32,7 @@ from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.joining import Displaced, create, join, parent_create
 from coord.client.recipes._locking.layouts import BARE_KAZOO, SemaphoreLayout
 from coord.client.recipes._locking.leftovers import Place
-from coord.client.recipes._locking.lock_queue import Queue
+from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_view import persistent_among
 from coord.client.recipes._writes import multi
@@ -80,7 +80,7 @@ def _children_ever(stat: Stat) -> int:
 class Semaphore(Acquirer):
     """Takes permits of one semaphore."""
 
-    door: Queue
+    door: LockQueue
     root: str
     layout: SemaphoreLayout
     limit: int | None
@@ -271,7 +271,7 @@ class Semaphore(Acquirer):
             before = [] if count.permits else [parent]
             await create(calls, place, requests, also=also, before=before, behind=after)
 
-        entry.end_turn()  # the next task's create travels behind this multi
+        entry.leave_line()  # the next task's create travels behind this multi
         try:
             await join(calls, place, make, container=is_container)
         except MultiFailed as failed:

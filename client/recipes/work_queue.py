@@ -295,8 +295,8 @@ class Claims(Acquirer):
         """Claim an entry. One task of a client looks for work; the others wait in line."""
         if not wait:
             return await self._acquire({}, wait=False)
-        with await self.lines.take(f"{self.root} (claim)", alone=True, wait=True) as turn:
-            return await self._acquire(turn.notes, wait=True)
+        with await self.lines.take(f"{self.root} (claim)", alone=True, wait=True) as position:
+            return await self._acquire(position.notes, wait=True)
 
     async def _acquire(self, untried: dict[str, list[str]], *, wait: bool) -> Claimed:
         """Claim an entry. untried: the free entries that earlier tasks in the line have listed."""

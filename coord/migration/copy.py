@@ -18,7 +18,7 @@ from coord import jute
 from coord.client import Client
 from coord.client._mirror.feed import Feed
 from coord.client._mirror.mirror import EVERYTHING
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client.znodes import Stat, Znode, parent_of
 from coord.state.passwords import hash_size

@@ -8,8 +8,8 @@ import trio.testing
 from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
 from coord import client, jute
-from coord.client._pipeline import ConnectionBroken, Pending
-from coord.client._proofs import Proofs
+from coord.client._network.pipeline import ConnectionBroken, Pending
+from coord.client._runtime.proofs import Proofs
 from coord.client.config import ClientConfig
 from coord.client.connection import SessionConnection, attach, attach_read_only, log_in
 from coord.client.session import Session

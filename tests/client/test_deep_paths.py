@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord.client import Acl, Id, LockLost, NoChildrenForEphemerals, Permission
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import MANY_LEVELS
 from coord.wire.numbers import OpCode
 from tests.client.flavours.through import through, way

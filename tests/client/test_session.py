@@ -3,6 +3,8 @@
 import copy
 import inspect
 import pickle
+import subprocess
+import sys
 import time
 from contextlib import nullcontext
 
@@ -12,7 +14,7 @@ import trio
 import trio.testing
 
 from coord import client
-from coord.client._proofs import DRIFT, MARGIN, Proofs
+from coord.client._runtime.proofs import DRIFT, MARGIN, Proofs
 from coord.client.session import Prove, Session, Watchdog, boottime
 from coord.host import clock
 from coord.wire.numbers import OpCode
@@ -244,3 +246,12 @@ def test_a_session_can_be_copied_and_pickled():
     session = Session(1, b"", Proofs(10.0, 2.0, 1.0))
     assert copy.deepcopy(session).proofs == pickle.loads(pickle.dumps(session)).proofs
     assert "heard=2.0" in repr(copy.deepcopy(session))
+
+
+@pytest.mark.parametrize(
+    "home", ["client.deadline", "coord.client.session", "coord.client._proofs"]
+)
+def test_a_new_process_finds_the_proofs_where_the_pickles_of_releases_name_them(home):
+    pickled = f"c{home}\nProofs\n(F10\nF2\nF1\ntR.".encode()
+    program = f"import pickle; assert pickle.loads({pickled}).heard == 2"
+    subprocess.run([sys.executable, "-c", program], check=True)

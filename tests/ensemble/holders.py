@@ -25,7 +25,7 @@ import attrs
 import trio
 
 from coord import client
-from coord.client._proofs import MARGIN
+from coord.client._runtime.proofs import MARGIN
 from coord.client.threads import THREADS
 from tests.client.flavours.through import Through, Way
 

@@ -20,7 +20,7 @@ import trio
 
 from coord import client
 from coord.client._flavours import bridge
-from coord.client._poller import POLLER
+from coord.client._runtime.poller import POLLER
 
 
 def say(*words):

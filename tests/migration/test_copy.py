@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from coord.client import Acl, Id, NoAuth, NodeExists, Permission, QuotaExceeded, testing
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client.testing import Ensemble
 from coord.migration.copy import FEW, Copy
 from coord.migration.relay import ClientRelay, NobodyAnswers, OldSession

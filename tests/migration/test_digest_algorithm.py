@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord.client import testing
-from coord.client._admin_requests import alter
+from coord.client._ensemble.admin_requests import alter
 from coord.migration import digest_algorithm
 from coord.migration.digest_algorithm import hash_alike, probed_algorithms
 from coord.state.genesis import Settings

@@ -16,7 +16,7 @@ round trip, because the listing travels behind the create. These rules keep the 
    watched its own znodes all the while on one connection: `resign_to` deletes waiters. It reads
    again after a blocker of another library, which may have left something behind. Curator's writer
    can leave a reader with the same number, and kazoo's lock a lease.
-6. A waiter watches only the two nearest turns ahead, so a release wakes few clients. When one of
+6. A waiter watches only the two nearest groups ahead, so a release wakes few clients. When one of
    them ends, it lists the queue while the other one runs.
 7. A refusal rests on a listing behind a sync or behind our create, never on a replica that lags.
 """
@@ -30,7 +30,7 @@ from typing import Final
 import trio
 
 from coord import jute
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.sender import AnySender
 from coord.client._requests.steps import Flag, Steps
 from coord.client._requests.watch_registry import WatchRegistry
@@ -47,8 +47,8 @@ from coord.client.recipes._locking.joining import (
 )
 from coord.client.recipes._locking.layouts import Contender, Kind, Layout, leaves_nothing
 from coord.client.recipes._locking.leftovers import Place
-from coord.client.recipes._locking.local_waiters import Lines, Turn
-from coord.client.recipes._locking.order import Listing, nearest_turns
+from coord.client.recipes._locking.local_waiters import Lines, Position
+from coord.client.recipes._locking.order import Listing, nearest_groups
 from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._locking.queue_view import FEW, QueuePlace, Queues, persistent_among
 from coord.client.session import Session
@@ -62,7 +62,7 @@ _LAST: Final = 1 << 62
 
 
 class Acquisition:
-    """One call's way to the head of a queue. See `Queue` for the arguments.
+    """One call's way to the head of a queue. See `LockQueue` for the arguments.
 
     until: when to stop waiting for others; minus infinity for a single try.
     """
@@ -93,18 +93,18 @@ class Acquisition:
             return (yield from self._acquire(None))
         lines: Lines = self._source.lines
         alone = self._kind == "write"
-        turn = yield from lines.taking(
+        position = yield from lines.taking(
             self._parent, alone=alone, wait=self._waits, until=self._until
         )
         try:
-            place = yield from self._acquire(turn)
+            place = yield from self._acquire(position)
         except BaseException:
-            turn.leave()
+            position.leave()
             raise
-        place.turn = turn
+        place.position = position
         return place
 
-    def _acquire(self, turn: Turn | None) -> Steps[Place]:
+    def _acquire(self, position: Position | None) -> Steps[Place]:
         queues, base, sweeps = self._queues, self._base, bool(self._layout.twins)
         while True:
             session = base.session if base else self._sender.attached_now
@@ -118,9 +118,9 @@ class Acquisition:
             failure: BaseException | None = None
             try:
                 listing = yield from self._join(place)
-                if turn is not None:
-                    turn.joined()
-                yield from self._wait_for_turn(place, listing)
+                if position is not None:
+                    position.joined()
+                yield from self._wait_for_blockers(place, listing)
             except BaseException as error:  # noqa: BLE001  (no step may wait in here)
                 failure = error
             if failure is None:
@@ -202,7 +202,7 @@ class Acquisition:
             raise Displaced
         return listing
 
-    def _wait_for_turn(self, place: QueuePlace, listing: Listing) -> Steps[None]:
+    def _wait_for_blockers(self, place: QueuePlace, listing: Listing) -> Steps[None]:
         """Return when the place holds the lock, and its session has a recent proof."""
         view, queues, prove = place.view, self._queues, self._source.prove
         wait: _Wait | None = None
@@ -274,7 +274,7 @@ class _Wait:
         self._watches, self._place = watches, place
         self._ahead = Presence()
         self._ahead.then, place.presence.then = self._on_blocker, self._on_own
-        self._turns: list[set[str]] = []
+        self._groups: list[set[str]] = []
         """The watched blockers that are still there."""
         self._sees_all = False
         self._news = Flag()
@@ -285,15 +285,15 @@ class _Wait:
     def for_all(self, blockers: Sequence[Contender], until: float) -> Steps[bool]:
         """Wait for a change; return whether all blockers are gone, or False to list again."""
         place, own, ahead = self._place, self._place.presence, self._ahead
-        turns = nearest_turns(blockers)
-        paths = [[f"{place.parent}/{each.name}" for each in turn] for turn in turns]
-        self._turns = [set(turn) - ahead.gone for turn in paths]
-        self._sees_all = sum(map(len, turns)) == len(blockers)
+        groups = nearest_groups(blockers)
+        paths = [[f"{place.parent}/{each.name}" for each in group] for group in groups]
+        self._groups = [set(group) - ahead.gone for group in paths]
+        self._sees_all = sum(map(len, groups)) == len(blockers)
         self._news = Flag()
         if self._sees_all:
             place.view.come_to_front()
         questions = own.questions(self._watches, place.paths)
-        theirs = [path for turn in paths for path in turn]
+        theirs = [path for group in paths for path in group]
         questions += ahead.questions(self._watches, theirs, are_own=False)
         if questions:
             yield from place.view.reading(questions)
@@ -312,14 +312,14 @@ class _Wait:
 
     @property
     def _is_over(self) -> bool:
-        return not (any(self._turns) if self._sees_all else all(self._turns))
+        return not (any(self._groups) if self._sees_all else all(self._groups))
 
     def _on_own(self, _path: str) -> None:
         self._news.set()
 
     def _on_blocker(self, path: str) -> None:
-        for turn in self._turns:
-            turn.discard(path)
+        for group in self._groups:
+            group.discard(path)
         if path:
             self._place.view.excuse_change()
         if not path or self._is_over:

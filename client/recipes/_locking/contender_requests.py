@@ -11,7 +11,7 @@ from typing import Final
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be
 
 from coord import jute
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client.errors import MultiFailed
 from coord.client.recipes._writes import multi

@@ -111,7 +111,7 @@ class Sweep:
     _place: Place
     """A place of ours in that listing. Its znodes make Go fail."""
     _own: Contender
-    """Its position in the queue. It keeps that while a sentry stands for it."""
+    """Its position in the queue. It keeps that while a stand-in stands for it."""
 
     async def run(self, listing: Listing) -> bool:
         """Delete strays, also from the listing; return False if the queue must be listed again."""

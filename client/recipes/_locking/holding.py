@@ -29,7 +29,7 @@ from coord.client._diagnosis.completion import Curated
 from coord.client._diagnosis.standstill import watch_end
 from coord.client._diagnosis.usage_errors import OF_A_HOLD
 from coord.client._requests.calls import Calls
-from coord.client._requests.steps import Detour, Run, Steps
+from coord.client._requests.steps import Run, Steps, TaskStep
 from coord.client.errors import (
     BLOCK_ENDED,
     LockLost,
@@ -77,7 +77,7 @@ class Acquirer:
         try:
             return (yield from self.janitor.removing(place))
         finally:
-            place.end_turn()
+            place.leave_line()
 
     @asynccontextmanager
     async def _attempt(self, place: Place) -> AsyncIterator[None]:
@@ -233,7 +233,7 @@ class BaseHold(Curated):
         """Start the tasks that move the deadline, and that call `_lose`."""
         raise NotImplementedError
 
-    def _stop_watching(self) -> Detour | None:
+    def _stop_watching(self) -> TaskStep | None:
         """End those tasks; return a wait for their end that cannot be cancelled, if needed."""
         raise NotImplementedError
 

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import PAUSE_SECONDS, Calls
 from coord.client.errors import MultiFailed, ReplyLost
 from coord.client.recipes._locking.leftovers import Place

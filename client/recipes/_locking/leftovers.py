@@ -17,15 +17,15 @@ import trio
 from mypy_extensions import mypyc_attr
 
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls, once_permitted
 from coord.client._requests.sender import AnySender
 from coord.client._requests.steps import Flag, Run, Steps, Timers
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes._locking.contender_requests import is_applied
 from coord.client.recipes._locking.layouts import is_of_a_hold
-from coord.client.recipes._locking.local_waiters import Turn
+from coord.client.recipes._locking.local_waiters import Position
 from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._writes import multi
 from coord.client.session import Session
@@ -68,7 +68,7 @@ class Place:
         """Whether the session owns it: the znode is ephemeral."""
         self.token = 0
         """The zxid at which the place was taken: greater than that of every earlier place."""
-        self.turn: Turn | None = None
+        self.position: Position | None = None
         """Keeps this client's other tasks from the same lock until the release."""
         self.presence = Presence()
         """Knows whether somebody else has deleted it, once it is watched."""
@@ -90,11 +90,11 @@ class Place:
         """The znode and its twins."""
         return self.path, *self.twins
 
-    def end_turn(self) -> None:
+    def leave_line(self) -> None:
         """Admit this client's next task that wants the same lock."""
-        if self.turn is not None:
-            self.turn.leave()
-            self.turn = None
+        if self.position is not None:
+            self.position.leave()
+            self.position = None
 
     def finish(self) -> None:
         """Record that it is gone, or that the janitor has given up."""
@@ -178,7 +178,7 @@ class Janitor:
         self._leaving: dict[Place, None] = {}
         self._is_stuck = False
         """Whether the latest try has timed out. Tasks then do not wait until one has succeeded."""
-        self._heir = trio.CancelScope()
+        self._inheriting = trio.CancelScope()
 
     @property
     def is_idle(self) -> bool:
@@ -234,7 +234,7 @@ class Janitor:
 
     async def finish(self) -> None:
         """Wait for the deletes. Warn of znodes that stay and outlive the client's session."""
-        self._heir.cancel()
+        self._inheriting.cancel()
         lasting = [each for each in self._leaving if not each.is_owned or each.session.is_exported]
         try:
             for place in list(self._leaving):
@@ -257,7 +257,7 @@ class Janitor:
         """
         calls = self._calls
         held: list[str] | None = None
-        with self._heir:
+        with self._inheriting:
             while True:
                 try:
                     if held is None:

@@ -1,6 +1,6 @@
 """Orders the tasks of one client that want the same lock.
 
-The tasks wait in a *line* inside the process, first come first served; a `Turn` is one task's
+The tasks wait in a *line* inside the process, first come first served; a `Position` is one task's
 position in it. Only the first task joins the lock's queue at the servers. A process therefore has
 one znode per lock, however many of its writers wait. A reader waits in the line only until the
 writers ahead of it have joined at the servers.
@@ -46,25 +46,25 @@ def _warn_of_wait(path: str, holder: Asker, waiter: Asker) -> None:
 
 class _Line:
     def __init__(self) -> None:
-        self.turns: dict[Turn, None] = {}
-        self.waiting: OrderedDict[Turn, Flag] = OrderedDict()
-        """The turns that are not through yet, in order of arrival."""
-        self.writer: Turn | None = None
-        """The turn that is through and alone."""
-        self.by_asker: dict[int, list[Turn]] = {}
-        """The same turns by `Asker.key`: thousands of tasks may stand in line."""
+        self.positions: dict[Position, None] = {}
+        self.waiting: OrderedDict[Position, Flag] = OrderedDict()
+        """The positions that are not through yet, in order of arrival."""
+        self.writer: Position | None = None
+        """The position that is through and alone."""
+        self.by_asker: dict[int, list[Position]] = {}
+        """The same positions by `Asker.key`: thousands of tasks may stand in line."""
         self.watching: trio.CancelScope | None = None
         self.notes: dict[str, list[str]] = {}
 
-    def admits(self, turn: "Turn") -> bool:
-        """Let a turn through, unless it must wait for the writer; return whether it is through."""
-        if self.writer is None or (self.writer.has_joined and not turn.is_alone):
-            turn.is_through = True
-            self.writer = turn if turn.is_alone else self.writer
-        return turn.is_through
+    def admits(self, position: "Position") -> bool:
+        """Admit a position unless it must wait for the writer; return whether it is admitted."""
+        if self.writer is None or (self.writer.has_joined and not position.is_alone):
+            position.is_through = True
+            self.writer = position if position.is_alone else self.writer
+        return position.is_through
 
     def move_up(self) -> None:
-        """Let the first turns through, as far as possible."""
+        """Let the first positions through, as far as possible."""
         while self.waiting and self.admits(next(iter(self.waiting))):
             self.waiting.popitem(last=False)[1].set()
 
@@ -72,32 +72,36 @@ class _Line:
         """Warn, once per holder, if a holder seems to wait for a task behind it."""
         with scope:
             while True:
-                before = set(self.turns)
+                before = set(self.positions)
                 await trio.sleep(standstill.PATIENCE_SECONDS)
                 for holder, waiter in self._suspects(before):
                     holder.is_named = True
                     _warn_of_wait(path, holder.asker, waiter.asker)
 
-    def _suspects(self, waiters: "set[Turn]") -> "Iterator[tuple[Turn, Turn]]":
-        """Yield each holder with a later turn that waits for it, and on which it may depend.
+    def _suspects(self, waiters: "set[Position]") -> "Iterator[tuple[Position, Position]]":
+        """Yield each holder with a later position that waits for it, and on which it may depend.
 
         A holder may depend on a task that it has started, and on any if it waits for a thread.
         """
         # For readers and for writers: the next waiter behind, by each of its parents and by None.
-        behind: dict[bool, dict[int | None, Turn]] = {False: {}, True: {}}
-        for turn in reversed(self.turns):
-            if turn.is_through and not turn.is_named and (later := behind[turn.is_alone]):
-                if child := later.get(id(turn.asker.who)):
-                    yield turn, child
-                elif turn.asker.waits_for_a_thread():
-                    yield turn, later[None]
-            if turn in waiters:
-                keys = dict.fromkeys((None, *turn.parents), turn)
+        behind: dict[bool, dict[int | None, Position]] = {False: {}, True: {}}
+        for position in reversed(self.positions):
+            if (
+                position.is_through
+                and not position.is_named
+                and (later := behind[position.is_alone])
+            ):
+                if child := later.get(id(position.asker.who)):
+                    yield position, child
+                elif position.asker.waits_for_a_thread():
+                    yield position, later[None]
+            if position in waiters:
+                keys = dict.fromkeys((None, *position.parents), position)
                 behind[True].update(keys)
-                behind[False].update(keys if turn.is_alone else ())
+                behind[False].update(keys if position.is_alone else ())
 
 
-class Turn:
+class Position:
     """One task's position in a line, until `leave` or the end of a `with` block."""
 
     def __init__(self, lines: dict[str, _Line], path: str, asker: Asker, *, is_alone: bool) -> None:
@@ -122,7 +126,7 @@ class Turn:
         if (line := self._lines[self._path]).waiting:
             line.move_up()
 
-    def __enter__(self) -> "Turn":
+    def __enter__(self) -> "Position":
         return self
 
     def __exit__(self, *_exception: object) -> None:
@@ -131,7 +135,7 @@ class Turn:
     def leave(self) -> None:
         """Leave the line, and admit the next task."""
         line = self._lines[self._path]
-        del line.turns[self]
+        del line.positions[self]
         line.waiting.pop(self, None)
         if line.writer is self:
             line.writer = None
@@ -139,7 +143,7 @@ class Turn:
         line.by_asker[self.asker.key].remove(self)
         if not line.by_asker[self.asker.key]:
             del line.by_asker[self.asker.key]
-        if not line.turns:
+        if not line.positions:
             del self._lines[self._path]
             if line.watching is not None:
                 line.watching.cancel()
@@ -151,15 +155,17 @@ class Lines:
     def __init__(self) -> None:
         self._lines: dict[str, _Line] = {}
 
-    async def take(self, path: str, *, alone: bool, wait: bool, until: float = math.inf) -> Turn:
-        """Join the line for `path`. With `alone`, wait until earlier turns with `alone` have left.
+    async def take(
+        self, path: str, *, alone: bool, wait: bool, until: float = math.inf
+    ) -> Position:
+        """Join the line for `path`. With `alone`, wait until earlier tasks with `alone` have left.
 
         Raises RuntimeError when this task would wait for itself. Raises WouldBlock instead of
         waiting without `wait`, or beyond the time `until`.
         """
         return await Run(self.taking(path, alone=alone, wait=wait, until=until)).finish()
 
-    def taking(self, path: str, *, alone: bool, wait: bool, until: float) -> Steps[Turn]:
+    def taking(self, path: str, *, alone: bool, wait: bool, until: float) -> Steps[Position]:
         """Take the steps of `take`."""
         asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
         line = self._lines[path] = self._lines.get(path) or _Line()
@@ -169,24 +175,24 @@ class Lines:
                 f"this thread or task already holds {path} and would wait for itself. Locks are"
                 " not reentrant: use the hold that it has"
             )
-        if wait and line.turns and line.watching is None:
+        if wait and line.positions and line.watching is None:
             line.watching = trio.CancelScope()
             trio.lowlevel.spawn_system_task(line.watch, path, line.watching)
-        turn = Turn(self._lines, path, asker, is_alone=alone)
-        line.turns[turn] = None
-        line.by_asker.setdefault(asker.key, []).append(turn)
-        if line.waiting or not line.admits(turn):
+        position = Position(self._lines, path, asker, is_alone=alone)
+        line.positions[position] = None
+        line.by_asker.setdefault(asker.key, []).append(position)
+        if line.waiting or not line.admits(position):
             try:
                 if wait:
-                    admitted = line.waiting[turn] = Flag()
+                    admitted = line.waiting[position] = Flag()
                     yield admitted.until(until)
-                if not turn.is_through:
+                if not position.is_through:
                     raise WouldBlock(  # noqa: TRY301
                         f"another thread or task of this client holds or waits for {path}: try"
                         " later, or pass a longer timeout"
                     )
             except BaseException:
-                turn.leave()
+                position.leave()
                 raise
         note_parent(asker.who)
-        return turn
+        return position

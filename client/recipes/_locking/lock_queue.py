@@ -15,7 +15,7 @@ from coord.frozen import record
 
 
 @record
-class Queue(Acquirer):
+class LockQueue(Acquirer):
     """Joins the contenders under one znode."""
 
     parent: str
@@ -46,7 +46,7 @@ class Queue(Acquirer):
 
     def releasing(self, place: Place) -> Steps[bool]:
         """Give a place up. The create of this client's next task travels behind the delete."""
-        place.end_turn()
+        place.leave_line()
         return self.janitor.removing(place)
 
     async def contenders(self, session: Session | None = None) -> list[Contender]:

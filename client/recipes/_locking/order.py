@@ -90,14 +90,14 @@ def holder_count(queue: Sequence[Contender]) -> int:
     return readers or min(1, len(queue))
 
 
-def nearest_turns(blockers: Sequence[Contender]) -> list[list[Contender]]:
-    """Return the last two turns of the blockers. A turn is one writer, or a run of readers."""
-    turns: list[list[Contender]] = []
+def nearest_groups(blockers: Sequence[Contender]) -> list[list[Contender]]:
+    """Return the last two groups of the blockers. A group is one writer, or a run of readers."""
+    groups: list[list[Contender]] = []
     for each in reversed(blockers):
-        if turns and each.kind == turns[-1][-1].kind == "read":
-            turns[-1].append(each)
-        elif len(turns) < 2:
-            turns.append([each])
+        if groups and each.kind == groups[-1][-1].kind == "read":
+            groups[-1].append(each)
+        elif len(groups) < 2:
+            groups.append([each])
         else:
             break
-    return turns
+    return groups

@@ -11,7 +11,7 @@ from typing import Any
 import attrs
 
 from coord import jute
-from coord.client._pipeline import Decode, Pending
+from coord.client._network.pipeline import Decode, Pending
 from coord.client._requests.calls import Calls
 from coord.client.errors import BLOCK_ENDED, LockLost, refusal
 from coord.client.session import Session

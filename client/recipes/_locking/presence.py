@@ -8,7 +8,7 @@ is complete only while every watch stands. A lost connection or a change of data
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.watch_registry import Waiter, WatchRegistry
 from coord.client.znodes import read_stat
 from coord.wire.connection import Reply

@@ -6,11 +6,11 @@
    is as listed: a holder need not watch its own znodes, and no stray of Go's has come.
 3. Each new child raises the parent's sequence number. If a reader's number follows directly on
    those of the client's previous contender, nobody has joined in between, and it needs no listing.
-4. The client's last contender to leave sees to it that strays are deleted (see `go_strays`). It
-   leaves them to its *heir*, the next contender behind it that sweeps, if it knows one. The release
-   checks that the heir still exists. Otherwise, if the queue may have changed, it swaps its znode
-   for a *sentry* and lists the queue. The sentry blocks no contender of ours, and makes Go fail
-   until the sweep is done. Either way the lock passes with the first round trip.
+4. The client's last contender to leave makes sure that strays are deleted (see `go_strays`). If it
+   knows a *sweeper*, a contender behind it that deletes strays too, it leaves them to that one. The
+   release checks that the sweeper still exists. Otherwise, if the queue may have changed, it swaps
+   its znode for a *stand-in* and lists the queue. The stand-in blocks no contender of ours, and
+   makes Go fail until the sweep is done. Either way the lock passes with the first round trip.
 """
 
 from functools import partial
@@ -18,7 +18,7 @@ from typing import Final
 
 import trio
 
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.watch_registry import WatchRegistry
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import read_children
@@ -122,8 +122,8 @@ class QueueKnowledge:
         """Return the latest listing, unless it may have strays or names that are no contenders."""
         return self._latest if self._decoded() is self._cleaned else None
 
-    def heir_of(self, place: Place) -> str | None:
-        """Return the path of a place's heir, as of the latest listing."""
+    def sweeper_behind(self, place: Place) -> str | None:
+        """Return the path of a place's sweeper, as of the latest listing."""
         listing = self._cleaned
         if listing is None or not listing.queue or listing.queue[-1].name == _name_of(place):
             return None

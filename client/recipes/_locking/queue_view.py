@@ -10,14 +10,14 @@ from typing import Final
 
 import trio
 
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import ANSWERS, Calls
 from coord.client._requests.introduction import Introduction
 from coord.client._requests.sender import AnySender
 from coord.client._requests.steps import Steps
 from coord.client._requests.waiting import note_wait
 from coord.client._requests.watch_set import WatchSet
-from coord.client._spawning import spawn
+from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import Creates, deletes, is_applied
@@ -33,10 +33,10 @@ from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import DeleteRequest, ExistsRequest
 
 PAUSE_SECONDS: Final = 0.1
-"""The patrol waits this long before it watches an heir, and after a long listing or a sweep."""
+"""The patrol waits this long before it watches a sweeper, and after a long listing or a sweep."""
 
 REST_SECONDS: Final = 1.0
-"""A holder that has an heir begins its patrol after this time. Most holds have ended by then."""
+"""A holder that has a sweeper begins its patrol after this time. Most holds have ended by then."""
 
 PATROLLED_PER_SECOND: Final = 100
 """The patrol pauses longer in a long queue, so that it lists this many contenders a second."""
@@ -55,7 +55,7 @@ class QueuePlace(Place):
     """Whether it has done its duty by rule 4, or has none."""
     _has_tried = False
     """Whether `usual_delete` was asked."""
-    _has_asked_heir = False
+    _has_asked_sweeper = False
 
     def __init__(self, view: "QueueView", marker: str, kind: Kind) -> None:
         Place.__init__(self, view.session, view.parent, marker)
@@ -79,16 +79,16 @@ class QueuePlace(Place):
         return listing.has_all(self.parent, self.path, self.twins)
 
     def usual_delete(self) -> Pending | None:
-        """Return the delete of a contender that need not sweep, or that has an heir (rule 4)."""
+        """Return the delete of a contender that need not sweep, or that has a sweeper (rule 4)."""
         view = self.view
         if self not in view.staying:
             return None
         self._has_tried = True
         view.begin_leaving(self)
         if view.sweeps and not view.staying:
-            if heir := view.heir_of(self):
-                self._has_asked_heir = self.kind != "read"
-                return deletes(self.paths, heir) if self._has_asked_heir else None
+            if sweeper := view.sweeper_behind(self):
+                self._has_asked_sweeper = self.kind != "read"
+                return deletes(self.paths, sweeper) if self._has_asked_sweeper else None
             if view.may_have_strays:
                 return None
             self._has_looked = True
@@ -115,37 +115,37 @@ class QueuePlace(Place):
         return await self.view.marked(self.marker)
 
     async def _leave_strays(self, calls: Calls) -> bool:
-        """Leave the strays to the heir, or sweep them. Return whether our znodes are deleted."""
+        """Leave the strays to the sweeper, or sweep them. Return whether our znodes are deleted."""
         view = self.view
         before: list[Pending] = []
-        if self._has_asked_heir:
-            pass  # in vain: the heir has left
-        elif heir := view.heir_of(self):
-            before = [deletes(self.paths, heir)]
-            if self.kind != "read":  # a reader's heir may be leaving at the same moment
+        if self._has_asked_sweeper:
+            pass  # in vain: the sweeper has left
+        elif sweeper := view.sweeper_behind(self):
+            before = [deletes(self.paths, sweeper)]
+            if self.kind != "read":  # a reader's sweeper may be leaving at the same moment
                 await calls.exchange_all(before, self.session)
                 if is_applied(before.pop()):
                     return True
         elif not view.may_have_strays:
             return False
         twins, number = self.twins, self.contender.number
-        sentry = f"{self.parent}/{self.marker}-{0:016x}-leaving-{number:010d}"
-        create = multi.create(calls, sentry, b"", CreateFlag.EPHEMERAL)
+        stand_in = f"{self.parent}/{self.marker}-{0:016x}-leaving-{number:010d}"
+        create = multi.create(calls, stand_in, b"", CreateFlag.EPHEMERAL)
         swap = multi.pending(multi.delete(self.path), create)
         after = [] if before else [view.question()]
-        self.twins = (*twins, sentry)  # until the reply shows whether it exists
+        self.twins = (*twins, stand_in)  # until the reply shows whether it exists
         await calls.exchange_all([*before, swap, *after], self.session)
         if before and is_applied(before[0]):
             return True
         if is_applied(swap):
-            self.path = sentry
+            self.path = stand_in
         self.twins = twins
         with suppress(ZooKeeperError):  # our znodes must go even if the sweep fails
             await view.listing(again=bool(before))
-        if self.path != sentry or not view.heir_of(self):
+        if self.path != stand_in or not view.sweeper_behind(self):
             return False
         # The lock is taken again anyway, so the block need not wait for the rest.
-        rest = Place(self.session, self.parent, self.marker, sentry)
+        rest = Place(self.session, self.parent, self.marker, stand_in)
         rest.twins = twins
         view.janitor.remove_soon(rest)
         return True
@@ -255,7 +255,7 @@ class QueueView(QueueKnowledge):
             self.janitor.timers.discard(self._start_patrol)
 
     def _want_patrol(self) -> None:
-        if not (self.staying and self.heir_of(next(reversed(self.staying)))):
+        if not (self.staying and self.sweeper_behind(next(reversed(self.staying)))):
             self._start_patrol()
         elif not self._is_resting:
             self._is_resting = True
@@ -272,11 +272,11 @@ class QueueView(QueueKnowledge):
         """Delete strays as they come: a holder that is killed cannot do it at its release."""
         with scope, suppress(ClientClosed, ZooKeeperError):
             while self.staying:
-                if heir := self.heir_of(next(reversed(self.staying))):
+                if sweeper := self.sweeper_behind(next(reversed(self.staying))):
                     await trio.sleep(PAUSE_SECONDS)
                     with WatchSet(self._calls.watches) as watched:
-                        watched.expect(heir, WatcherType.DATA)
-                        if await self._calls.find(heir, watch=True, session=self.session):
+                        watched.expect(sweeper, WatcherType.DATA)
+                        if await self._calls.find(sweeper, watch=True, session=self.session):
                             await watched.wait()
                 elif self._is_current and self._decoded() is self._cleaned:
                     await self._changes.wait()

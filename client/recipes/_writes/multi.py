@@ -6,7 +6,7 @@ report which write failed, so that a recipe can decide what to do next.
 
 from typing import Any
 
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls
 from coord.client.errors import MultiFailed
 from coord.client.session import Session

@@ -17,7 +17,7 @@ from coord.backups.rehearsal import rehearsed_s
 from coord.cli.data.backup_file import copy, described
 from coord.cli.output import shown_time, warn
 from coord.client import Client
-from coord.client._admin_requests import log_entries
+from coord.client._ensemble.admin_requests import log_entries
 from coord.client._requests.parallel import for_each
 from coord.wire.errors import BadArguments
 

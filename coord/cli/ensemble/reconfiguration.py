@@ -21,7 +21,7 @@ from coord.cli.output import (
     with_reasons,
 )
 from coord.client import AuthFailed, Client, ConnectionLoss, NoAuth, NoNode, ZooKeeperError
-from coord.client._admin_requests import alter
+from coord.client._ensemble.admin_requests import alter
 from coord.frozen import define
 from coord.quorums import parse
 from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance

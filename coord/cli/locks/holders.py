@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from coord.cli.output import shown_time
 from coord.client import Answer, Batch, Client, NoAuth, NoNode, Znode
-from coord.client._admin_requests import whereabouts
+from coord.client._ensemble.admin_requests import whereabouts
 from coord.client.recipes._locking import go_strays, kazoo_lease
 from coord.client.recipes._locking.layouts import (
     Contender,

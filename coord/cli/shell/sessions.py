@@ -11,7 +11,7 @@ from coord.cli.shell.syntax import Arguments, UsageError, command, split, whole
 from coord.cli.shell.watches import KINDS
 from coord.cli.znode_format import data_record
 from coord.client import NoWatcher
-from coord.client._server_list_watch import members
+from coord.client._ensemble.server_list_watch import members
 from coord.text.textfile import read_text
 
 MODES: Final = {"PERSISTENT": False, "PERSISTENT_RECURSIVE": True}

@@ -9,7 +9,7 @@ from coord.cli.options import flag
 from coord.cli.output import REFUSED, WRONG, explained, give_up, warn
 from coord.cli.znodes.reviewing import confirm, in_session, show
 from coord.client import Client, NoAuth
-from coord.client._admin_requests import history_answers, set_forget_mark
+from coord.client._ensemble.admin_requests import history_answers, set_forget_mark
 from coord.history.changes import Action
 from coord.operations.forgetting import PATH_BYTES_MAX
 from coord.state.paths import is_path

@@ -49,7 +49,7 @@ from coord.cli.znodes.reverting import (
 )
 from coord.cli.znodes.reviewing import HIDDEN, confirm, error_text, in_session, review_options, show
 from coord.client import Client, ClientConfig, NoAuth, NoNode, Znode
-from coord.client._admin_requests import kept_history
+from coord.client._ensemble.admin_requests import kept_history
 from coord.client.releases import files_of
 from coord.client.znodes import parent_of, writing
 from coord.history.audit_log import with_audit

@@ -23,8 +23,8 @@ from outcome import Error
 from coord import client
 from coord.client import blocking
 from coord.client._flavours import bridge
-from coord.client._poller import POLLER
-from coord.client._spawning import without
+from coord.client._runtime.poller import POLLER
+from coord.client._runtime.spawning import without
 from coord.client.config import Auth
 from coord.host.clock import boottime
 from tests.client.conftest import SESSION_SECONDS, ensemble_of
@@ -319,7 +319,7 @@ TASKS = {
     "Watchdog.run": BugError,
     "SessionLoop._tidy": BugError,
     "SessionConnection._until_lost": BugError,  # reads, writes, pings or expects replies
-    "_server_list_watch.follow": Unhandled,
+    "_ensemble.server_list_watch.follow": Unhandled,
     "ConfigReader._call_back": BugError,
     "ReleaseReporter.run": Unhandled,
     "Cache._follow": BugError,

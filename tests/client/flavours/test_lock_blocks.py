@@ -247,19 +247,19 @@ async def test_a_loss_that_the_release_finds_is_the_error_of_the_block(
     assert ephemerals(fake) == []
 
 
-async def test_a_release_whose_heir_has_left_deletes_all_its_znodes(fake, zk, other, call):
+async def test_a_release_whose_sweeper_has_left_deletes_all_its_znodes(fake, zk, other, call):
     async with other.lock("/x"):
         caller = call(zk.lock)
         await until_quiet()
     await caller.held()
     async with fake.connect() as third:
-        heir = call(third.lock)
+        sweeper = call(third.lock)
         await until_quiet()
         names = [each for each in ephemerals(fake) if fake.tree[each].owner == third.session.id]
         fake.before(OpCode.MULTI, lambda: [fake.tree.delete(each) for each in names])
         assert await caller.leave() is None
         assert await zk.get_ephemerals() == []
-        assert await heir.leave() is None
+        assert await sweeper.leave() is None
 
 
 @pytest.mark.parametrize("is_hurried", [False, True])

@@ -200,11 +200,11 @@ async def test_the_late_expiry_of_a_replica_that_was_cut_off_spares_a_resumed_se
         servers.partition(lonely, zk)
         servers.crash(zk)
         await trio.sleep(1)
-    async with owner_of(servers, other, session=session) as heir:
+    async with owner_of(servers, other, session=session) as resumed:
         servers.heal()
         await trio.sleep(5)
-        assert await heir.exists("/me")
-        assert heir.session.id == session.id
+        assert await resumed.exists("/me")
+        assert resumed.session.id == session.id
 
 
 async def test_a_crash_during_an_election_ends_the_session_once_there_is_a_leader(servers):

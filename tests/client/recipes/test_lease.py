@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.client._proofs import DRIFT, MARGIN
+from coord.client._runtime.proofs import DRIFT, MARGIN
 from coord.client.recipes._locking.kazoo_lease import SKEW_SECONDS
 from coord.wire.numbers import OpCode
 from tests.client import mishaps

@@ -10,7 +10,7 @@ import trio
 from coord import client
 from coord.client._mirror.mirror import Mirror
 from coord.client._network.release_on_crash import Lifeline, Lifelines
-from coord.client._proofs import Proofs
+from coord.client._runtime.proofs import Proofs
 from coord.client.changes import ChangeReader
 from coord.client.recipes._locking import acquiring
 from coord.client.recipes._locking.presence import Presence

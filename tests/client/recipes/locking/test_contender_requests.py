@@ -44,8 +44,8 @@ async def test_the_creates_are_one_multi_whose_first_reply_has_a_stat(zk):
 def test_the_deletes_are_one_multi_that_may_check_a_witness():
     records = tuple(map(multi.delete, MADE))
     assert deletes(MADE).request == jute.encode(MultiRequest(records))
-    checked = MultiRequest((*records, multi.check("/heir")))
-    assert deletes(MADE, "/heir").request == jute.encode(checked)
+    checked = MultiRequest((*records, multi.check("/sweeper")))
+    assert deletes(MADE, "/sweeper").request == jute.encode(checked)
 
 
 @pytest.mark.parametrize(

@@ -327,13 +327,13 @@ async def test_tries_at_the_head_of_the_queue_are_known_by_the_guard(
     assert fake.tree.names("/x") == [SHIELD]
 
 
-@pytest.mark.parametrize("has_had_an_heir", [False, True])
+@pytest.mark.parametrize("has_had_a_sweeper", [False, True])
 async def test_a_holder_that_is_killed_soon_has_already_deleted_the_stray(
-    fake, zk, other, has_had_an_heir
+    fake, zk, other, has_had_a_sweeper
 ):
     with suppress(Exception):  # it has lost the lock
         async with fake.connect() as killed, killed.lock("/x"):
-            if has_had_an_heir:
+            if has_had_a_sweeper:
                 assert await is_waited_for(zk.lock("/x"), 5)
             await trio.sleep(1)
             await GoLock(other).lock()

@@ -19,14 +19,14 @@ async def test_an_inherited_lock_stays_for_the_timeout_of_its_earlier_client(fak
                 leave(fake)
                 raise ZeroDivisionError
     fake.down = set()
-    async with fake.connect(session=exported) as heir:
+    async with fake.connect(session=exported) as resumed:
         await trio.sleep(29)
-        assert await heir.get_ephemerals() != []
+        assert await resumed.get_ephemerals() != []
         await trio.sleep(2)
-        assert await heir.get_ephemerals() == []
+        assert await resumed.get_ephemerals() == []
 
 
-async def test_an_heir_waits_anew_after_a_lost_connection(fake):
+async def test_a_resuming_client_waits_anew_after_a_lost_connection(fake):
     async with fake.connect(close_timeout=0.1) as killed:
         exported = attrs.evolve(killed.export_session(), timeout=30)
         with pytest.raises(ZeroDivisionError):
@@ -34,16 +34,16 @@ async def test_an_heir_waits_anew_after_a_lost_connection(fake):
                 leave(fake)
                 raise ZeroDivisionError
     fake.down = set()
-    async with fake.connect(session=exported) as heir:
+    async with fake.connect(session=exported) as resumed:
         await trio.sleep(20)
         fake.cut()
         await trio.sleep(29)
-        assert await heir.get_ephemerals() != []
+        assert await resumed.get_ephemerals() != []
         await trio.sleep(5)
-        assert await heir.get_ephemerals() == []
+        assert await resumed.get_ephemerals() == []
 
 
-async def test_an_heir_deletes_a_lock_that_was_under_way_and_none_of_its_own(fake):
+async def test_a_resuming_client_deletes_a_lock_that_was_under_way_and_none_of_its_own(fake):
     async with fake.connect(close_timeout=0.1) as killed:
         exported = killed.export_session()
         await killed.create("/x")
@@ -51,19 +51,19 @@ async def test_an_heir_deletes_a_lock_that_was_under_way_and_none_of_its_own(fak
         fake.down = {-1}
         assert await is_waited_for(killed.lock("/x"))
     fake.down = set()
-    async with fake.connect(session=exported) as heir, heir.lock("/y"):
+    async with fake.connect(session=exported) as resumed, resumed.lock("/y"):
         fake.drop_reply(OpCode.DELETE)
         await trio.sleep(100)
-        await heir.sync()
+        await resumed.sync()
         assert fake.tree.names("/x") == []
 
 
-async def test_holds_that_an_heir_may_not_delete_are_logged_and_block_no_new_hold(fake, caplog):
+async def test_holds_that_a_sweeper_may_not_delete_are_logged_and_block_no_new_hold(fake, caplog):
     async with fake.connect() as earlier:
         exported = earlier.export_session()
     fake.refuse_next(OpCode.GET_EPHEMERALS, client.NoAuth.code)
-    async with fake.connect(session=exported) as heir:
-        assert not await is_waited_for(heir.lock("/x"))
+    async with fake.connect(session=exported) as resumed:
+        assert not await is_waited_for(resumed.lock("/x"))
     assert "left in this resumed session: NoAuth" in caplog.text
 
 

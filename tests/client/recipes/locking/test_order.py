@@ -91,7 +91,7 @@ async def test_an_upgrade_waits_for_readers_and_is_not_given_up_between(fake, zk
         nursery.start_soon(write)
     assert [what for what, _ in came] == ["reader leaves", "upgraded", "reads again", "writer"]
     assert came[3][1] - came[2][1] >= 1
-    await until_quiet()  # a sentry is deleted in the background
+    await until_quiet()  # a stand-in is deleted in the background
     assert fake.tree.names("/x") == []
 
 

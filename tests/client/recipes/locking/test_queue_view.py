@@ -102,11 +102,11 @@ async def test_one_of_many_readers_waits_for_a_writer_at_a_path_that_was_made_ag
         assert await is_waited_for(zk.read_lock("/x"))
 
 
-async def test_a_reader_leaves_although_its_heir_has_left_and_its_listing_is_refused(fake, zk):
+async def test_a_reader_leaves_although_its_sweeper_has_left_and_its_listing_is_refused(fake, zk):
     async with zk.read_lock("/x"):
-        fake.tree.put(heir := f"/x/{SWEEPS:0<32}-{99:016x}-{9:010d}", b"", owner=99)
+        fake.tree.put(sweeper := f"/x/{SWEEPS:0<32}-{99:016x}-{9:010d}", b"", owner=99)
         await until_quiet()
-        fake.before(OpCode.MULTI, lambda: fake.tree.delete(heir))
+        fake.before(OpCode.MULTI, lambda: fake.tree.delete(sweeper))
         fake.refuse_next(OpCode.GET_CHILDREN2, client.NoAuth.code)
     await until_quiet()
     assert fake.tree.names("/x") == []

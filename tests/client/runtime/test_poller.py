@@ -13,7 +13,7 @@ from trio.testing import wait_all_tasks_blocked
 from coord import client
 from coord.client._flavours import bridge
 from coord.client._flavours.mailbox import Mailbox
-from coord.client._poller import POLLER, install_poller
+from coord.client._runtime.poller import POLLER, install_poller
 from tests.support.processes import PATIENCE_S
 
 pytestmark = pytest.mark.skipif(

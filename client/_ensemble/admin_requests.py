@@ -10,7 +10,7 @@ from typing import Any, Final
 import attrs
 import trio
 
-from coord.client._pipeline import Pending
+from coord.client._network.pipeline import Pending
 from coord.client._requests.abilities import (
     ASK_ABILITIES,
     VISIT_FAILURES,
@@ -19,8 +19,8 @@ from coord.client._requests.abilities import (
     abilities_in,
     visit,
 )
-from coord.client.client import Client
 from coord.client.errors import Away
+from coord.client.operations import Operations
 from coord.wire.errors import BadArguments, Unimplemented
 from coord.wire.numbers import OpCode
 from coord.wire.requests import (
@@ -41,7 +41,7 @@ from coord.wire.requests import (
 )
 
 
-async def alter(zk: Client, wanted: ReconfigRequest, *, is_trial: bool = False) -> AlterReply:
+async def alter(zk: Operations, wanted: ReconfigRequest, *, is_trial: bool = False) -> AlterReply:
     """Change the configuration; with `is_trial`, only ask what it would become.
 
     A refusal comes in the reply, with its reason. Raises NoAuth without the right to write
@@ -53,7 +53,7 @@ async def alter(zk: Client, wanted: ReconfigRequest, *, is_trial: bool = False) 
     return reply
 
 
-async def log_entries(zk: Client, after: int, rehearsed_s: int = 0) -> EntriesReply:
+async def log_entries(zk: Operations, after: int, rehearsed_s: int = 0) -> EntriesReply:
     """Return the next log entries after the index `after`, if there are any yet.
 
     `rehearsed_s` reports the Unix time at which a restore from the caller's backup was last tested.
@@ -65,7 +65,7 @@ async def log_entries(zk: Client, after: int, rehearsed_s: int = 0) -> EntriesRe
     return reply
 
 
-async def whereabouts(zk: Client, paths: Sequence[str]) -> dict[str, WhereaboutsReply]:
+async def whereabouts(zk: Operations, paths: Sequence[str]) -> dict[str, WhereaboutsReply]:
     """Return where the owners of ephemeral znodes run, as far as the server knows and tells."""
     loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
     found: dict[str, WhereaboutsReply] = {}
@@ -96,7 +96,7 @@ async def whereabouts(zk: Client, paths: Sequence[str]) -> dict[str, Whereabouts
     return found
 
 
-async def kept_history(zk: Client, request: HistoryRequest) -> bytes | None:
+async def kept_history(zk: Operations, request: HistoryRequest) -> bytes | None:
     """Return the best answer of the replicas that keep a history; None if no replica does.
 
     It asks until one has no gap. The request's path includes the chroot. Raises NoAuth, and Away if
@@ -112,7 +112,7 @@ async def kept_history(zk: Client, request: HistoryRequest) -> bytes | None:
 
 
 async def history_answers(
-    zk: Client, request: HistoryRequest, *, asks_all: bool = False
+    zk: Operations, request: HistoryRequest, *, asks_all: bool = False
 ) -> tuple[list[Any], list[str]]:
     """Return the replicas' answers as JSON's types, and the addresses of the silent ones."""
     loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
@@ -162,7 +162,7 @@ def _joined(answers: list[Any]) -> Any:
     return best
 
 
-async def set_forget_mark(zk: Client, path: str, *, is_recursive: bool) -> ForgetReply:
+async def set_forget_mark(zk: Operations, path: str, *, is_recursive: bool) -> ForgetReply:
     """Set a mark of `coord history forget`. The path includes the chroot; raises NoAuth."""
     loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
     silent = []
@@ -202,7 +202,7 @@ ASK_AGAIN_S: Final = 0.1
 """The pause while the server writes a checkpoint or serves another backup."""
 
 
-async def backup_pieces(zk: Client, number: int) -> list[bytes]:
+async def backup_pieces(zk: Operations, number: int) -> list[bytes]:
     """Return piece `number` of a running backup and some after it. Raises as `backup_piece`."""
     requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
     asked = [Pending(OpCode.BACKUP, BackupRequest(number + more)) for more in range(BACKUP_PIECES)]
@@ -213,7 +213,7 @@ async def backup_pieces(zk: Client, number: int) -> list[bytes]:
     return pieces or [await backup_piece(zk, number)]
 
 
-async def backup_piece(zk: Client, number: int) -> bytes:
+async def backup_piece(zk: Operations, number: int) -> bytes:
     """Return one piece of a backup. Ask in order; piece 0 starts the backup.
 
     Raises NoAuth, and Unimplemented from ZooKeeper or an older coord. BadArguments means that the

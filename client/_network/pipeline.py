@@ -19,8 +19,8 @@ from mypy_extensions import mypyc_attr
 from coord import jute
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._inputs.arguments import refuse_odd_request
-from coord.client._parking import park
-from coord.client._proofs import Proofs
+from coord.client._runtime.parking import park
+from coord.client._runtime.proofs import Proofs
 from coord.client.errors import ReplyLost, refusal
 from coord.client.session import Clock, Session
 from coord.jute import EncodeError

@@ -8,7 +8,13 @@ import trio.testing
 from trio.testing import wait_all_tasks_blocked
 
 from coord import client
-from coord.client._pipeline import EARLY_BYTES, OUTBOX_BYTES_MAX, UNBATCHED_MAX, XID_MAX, Pending
+from coord.client._network.pipeline import (
+    EARLY_BYTES,
+    OUTBOX_BYTES_MAX,
+    UNBATCHED_MAX,
+    XID_MAX,
+    Pending,
+)
 from coord.client.connection import SessionConnection
 from coord.client.errors import ReplyLost
 from coord.wire.connection import ClientState
