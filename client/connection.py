@@ -22,6 +22,7 @@ from coord.client._runtime.poller import POLLER
 from coord.client._runtime.proofs import Proofs
 from coord.client._runtime.spawning import spawn
 from coord.client.config import ClientConfig
+from coord.client.errors import refused_identity
 from coord.client.session import Clock, Session
 from coord.frozen import frozen
 from coord.jute import DecodeError
@@ -36,6 +37,7 @@ from coord.wire.frames import FrameError
 from coord.wire.numbers import OpCode
 from coord.wire.records import ConnectRequest, ConnectResponse
 from coord.wire.requests import (
+    AuthRequest,
     GetEphemeralsReply,
     GetEphemeralsRequest,
     SaslReply,
@@ -389,14 +391,25 @@ def _session(response: ConnectResponse, sent_at: float) -> Session:
     return Session(response.session_id, response.password or b"", proofs)
 
 
-# The login by SASL comes first on each connection.
+# The logins that come first on each connection.
 
 SASL: Final = "sasl"
 """The scheme of a SASL identity; its credential is "user:password"."""
+ANONYMOUS: Final = "anonymous"
+"""The scheme that sheds the identities of the client's address and certificate."""
+FIRST_SCHEMES: Final = (ANONYMOUS, SASL)
+"""The client sends nothing else until the server has accepted these."""
 
 
-async def log_in(connection: SessionConnection, credential: bytes) -> None:
+async def log_in(connection: SessionConnection, scheme: str, credential: bytes) -> None:
     """Log in right after the handshake; raise AuthFailed if the server refuses."""
+    if scheme == SASL:
+        await _log_in_by_sasl(connection, credential)
+    elif (await connection.ask_first(OpCode.AUTH, AuthRequest(0, scheme, credential))).error:
+        raise refused_identity(scheme, credential)
+
+
+async def _log_in_by_sasl(connection: SessionConnection, credential: bytes) -> None:
     user, _, password = credential.decode().partition(":")
     challenge = await _next_step(connection, b"")
     try:

@@ -405,6 +405,11 @@ def refused_identity(scheme: str, credential: bytes = b"") -> AuthFailed:
         else "an identity in COORD_AUTH, auth or add_auth has an unknown scheme. For a password the"
         ' scheme is "digest", as in COORD_AUTH=digest:USER:PASSWORD'
     )
+    if scheme == "anonymous":
+        error.reason = (
+            'the server does not know the scheme "anonymous": upgrade all replicas to coord 0.5 or'
+            " later"
+        )
     if scheme == "digest" and (name := name_in(scheme, credential)):
         error.reason = f"the password of {name} is wrong, or was dropped or removed: {error.reason}"
     return error

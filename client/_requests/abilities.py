@@ -13,13 +13,12 @@ import trio
 from coord import jute
 from coord.client._network.pipeline import ConnectionBroken, Pending
 from coord.client._requests.session_loop import SessionLoop
-from coord.client.connection import FAILURES, SASL, SessionConnection, attach, log_in
-from coord.client.errors import refused_identity
+from coord.client.connection import FAILURES, SessionConnection, attach, log_in
 from coord.frozen import frozen
 from coord.wire.connection import Reply
 from coord.wire.errors import NoAuth, NoNode, error_for
 from coord.wire.numbers import ABILITIES_PATH, OpCode
-from coord.wire.requests import AuthRequest, CloseSessionRequest, GetDataReply, GetDataRequest
+from coord.wire.requests import CloseSessionRequest, GetDataReply, GetDataRequest
 
 ASK_ABILITIES: Final = GetDataRequest(ABILITIES_PATH, watch=False)
 WHEREABOUTS: Final = "whereabouts"
@@ -76,12 +75,7 @@ async def visit(loop: SessionLoop, address: tuple[str, int]) -> AsyncIterator[Se
         with trio.fail_after(seconds / 2):
             await attach(connection, None, loop.config, loop.clock)
             for each in loop.identities:
-                if each.scheme == SASL:
-                    await log_in(connection, each.credential)
-                else:
-                    auth = AuthRequest(0, each.scheme, each.credential)
-                    if (await connection.ask_first(OpCode.AUTH, auth)).error:
-                        raise refused_identity(each.scheme, each.credential)
+                await log_in(connection, each.scheme, each.credential)
         is_attached = True
         yield ServerVisit(loop, connection)
     finally:

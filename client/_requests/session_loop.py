@@ -29,7 +29,9 @@ from coord.client._requests.sender import TOGETHER_MAX, Sender, Waiting
 from coord.client._runtime.spawning import spawn
 from coord.client.config import Auth, ClientConfig
 from coord.client.connection import (
+    ANONYMOUS,
     FAILURES,
+    FIRST_SCHEMES,
     SASL,
     THROTTLED_SECONDS,
     PendingRequest,
@@ -105,6 +107,7 @@ class SessionLoop(Sender[SessionConnection]):
         self._identities = list(config.auth)
         """Sent on every connection; `add_auth` appends to it."""
         shows = config.tls is not None and config.tls.certificate is not None
+        shows = shows and all(each.scheme != ANONYMOUS for each in config.auth)
         self.user_path = Viewpoint(config.hosts.user_path, self._identities, has_certificate=shows)
         self.watchdog = Watchdog(clock)
         self._zxid = 0 if given is None else given.zxid
@@ -133,7 +136,9 @@ class SessionLoop(Sender[SessionConnection]):
     @property
     def identities(self) -> list[Auth]:
         """The client's logins, in the order in which a new connection needs them."""
-        return sorted(self._identities, key=lambda each: each.scheme != SASL)
+        return sorted(
+            self._identities, key=lambda each: (each.scheme != ANONYMOUS, each.scheme != SASL)
+        )
 
     @property
     def zxid(self) -> int:
@@ -189,6 +194,11 @@ class SessionLoop(Sender[SessionConnection]):
             raise ValueError(
                 "add_auth() cannot add a SASL login, which must begin a connection: pass"
                 ' auth=[("sasl", "user:password")] to connect()'
+            )
+        if scheme == ANONYMOUS:
+            raise ValueError(
+                'add_auth() cannot add the scheme "anonymous", which must begin a connection: pass'
+                ' auth=[("anonymous", "")] to connect()'
             )
         post = partial(SessionConnection.post_auth, scheme=scheme, credential=credential)
         reply = None
@@ -670,7 +680,7 @@ class SessionLoop(Sender[SessionConnection]):
 
     def _install(self, connection: SessionConnection) -> None:
         for identity in self._identities:
-            if identity.scheme != SASL:
+            if identity.scheme not in FIRST_SCHEMES:
                 posted = connection.post_auth(identity.scheme, identity.credential)
                 posted.then = partial(self._check_credential, connection, identity)
         connection.on_abilities = self.user_path.learn
@@ -682,12 +692,13 @@ class SessionLoop(Sender[SessionConnection]):
         self._wake()
 
     async def _log_in(self, connection: SessionConnection) -> None:
-        for identity in self._identities:
-            if identity.scheme == SASL:
+        for identity in self.identities:
+            if identity.scheme in FIRST_SCHEMES:
                 try:
-                    await log_in(connection, identity.credential)
+                    await log_in(connection, identity.scheme, identity.credential)
                 except AuthFailed as error:
                     self._fail(error)
+                    return
 
     def _check_credential(self, connection: SessionConnection, login: Auth, reply: Reply) -> None:
         """Fail the client if the server refuses a credential: no connection would work."""

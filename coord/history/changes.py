@@ -7,7 +7,7 @@ import attrs
 from coord import jute
 from coord.frozen import frozen
 from coord.state import record as znode
-from coord.state.permissions import AclList, claimed_users, identities_of, user_name
+from coord.state.permissions import HOST_SCHEMES, AclList, claimed_users, identities_of, user_name
 from coord.state.record import OPEN_ACL
 from coord.wire.numbers import letters_of
 from coord.wire.records import Acl
@@ -85,8 +85,10 @@ class Author:
     def of(cls, session: int, encoded_identities: bytes, acl: bytes = OPEN_ACL) -> "Author":
         """Read the identities that travel with a write, to a znode that had this ACL."""
         ids = identities_of(encoded_identities)
-        users = (f"{i.scheme}:{user_name(i)}" for i in ids if i.scheme not in ("ip", "super"))
-        address = next((each.id or "" for each in ids if each.scheme == "ip"), "")
+        users = (
+            f"{i.scheme}:{user_name(i)}" for i in ids if i.scheme not in (*HOST_SCHEMES, "super")
+        )
+        address = next((each.id or "" for each in ids if each.scheme in HOST_SCHEMES), "")
         return cls(session, tuple(dict.fromkeys(users)), address, claimed_users(ids, acl))
 
 

@@ -5,11 +5,13 @@ from typing import Final
 from coord import jute
 from coord.operations.context import Caller, ReadView
 from coord.operations.queries import readable
+from coord.operations.refusals import host_in
 from coord.operations.request_fields import BODY_AT, RequestLayout, decoded
 from coord.state import record as znode
 from coord.state.access import AccessTable
 from coord.state.passwords import proof_of
 from coord.state.permissions import (
+    ANONYMOUS,
     SASL,
     SUPER,
     authenticate,
@@ -42,6 +44,9 @@ def get_acl(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Add identities to the caller. After AuthFailed, the replica closes the connection."""
     request = decoded(AuthRequest, frame)
+    if request.scheme == ANONYMOUS:
+        _shed(view, caller)
+        return b""
     algorithms, access = view.settings.digest_algorithms, view.access_table
     is_password = request.scheme == "digest"
     before = () if is_password else caller.identities
@@ -67,6 +72,16 @@ def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     caller.identities = gathered(caller.identities, *shown)
     caller.unproven = tuple(dict.fromkeys((*caller.unproven, proof)))
     return b""
+
+
+def _shed(view: ReadView, caller: Caller) -> None:
+    """Drop the identities of the address and the certificate, before anything rests on them."""
+    has_logged_in = any(each.scheme in ("digest", SASL) for each in caller.identities)
+    if has_logged_in or view.watches.kinds_of(caller.watcher):
+        raise AuthFailed(
+            "the client sent the auth scheme 'anonymous' after a login or a watch; send it first"
+        )
+    caller.identities = (Id(ANONYMOUS, host_in(caller.identities)),)
 
 
 def _supers(view: ReadView) -> list[str | None]:

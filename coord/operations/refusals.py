@@ -4,7 +4,7 @@ import shlex
 from typing import Final
 
 from coord.state.access import EVERYBODY, TO_WRITE, AccessTable, Rights
-from coord.state.permissions import user_name
+from coord.state.permissions import HOST_SCHEMES, user_name
 from coord.wire.records import Id
 
 KINDS_MAX: Final = 1000
@@ -66,7 +66,7 @@ class Refusals:
 
 def host_in(identities: tuple[Id, ...]) -> str:
     """Return the client's host."""
-    return next((each.id or "" for each in identities if each.scheme == "ip"), "")
+    return next((each.id or "" for each in identities if each.scheme in HOST_SCHEMES), "")
 
 
 def described(rights: Rights) -> str:

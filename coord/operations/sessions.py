@@ -40,7 +40,14 @@ from coord.state.genesis import (
     BOUNDED_ENTRIES_LEVEL,
     LOCAL_SESSIONS_LEVEL,
 )
-from coord.state.permissions import IDENTITIES_MAX, SUPER, IdList, identities_of, with_login
+from coord.state.permissions import (
+    ANONYMOUS,
+    IDENTITIES_MAX,
+    SUPER,
+    IdList,
+    identities_of,
+    with_login,
+)
 from coord.state.sessions import BARRED, LOCAL_IDS, PASSWORD_SIZE, password_of, path_in
 from coord.state.undeleted_ephemerals import Remains
 from coord.wire.errors import SessionExpired
@@ -49,6 +56,9 @@ from coord.wire.records import Id
 ADDRESS: Final = "address"
 """The scheme of the identity in which an ATTACH or UPGRADE names its connection's host:port."""
 HOST_BYTES_MAX: Final = 255
+_SHED: Final = Id(ANONYMOUS, "")
+_SHED_SUPER: Final = Id(ANONYMOUS, "super")
+"""Recorded logins: the session has shed its certificate; it has become a super user after that."""
 
 
 class Internal(IntEnum):
@@ -170,8 +180,19 @@ def introduce(context: Context, _needs: int, fields: Fields) -> bytes:
 
 
 def verified_among(identities: tuple[Id, ...]) -> tuple[Id, ...]:
-    """Return the identities that can have rights."""
-    return tuple(each for each in identities if each == SUPER or grantee_of(each))
+    """Return the identities that can have rights, as a session records them."""
+    verified = tuple(each for each in identities if each == SUPER or grantee_of(each))
+    if any(each.scheme == ANONYMOUS for each in identities):
+        return (*verified, _SHED_SUPER if SUPER in verified else _SHED)
+    return verified
+
+
+def in_force(logins: tuple[Id, ...]) -> tuple[Id, ...]:
+    """Return the recorded logins that count: a certificate is recorded before it can be shed."""
+    if not any(each.scheme == ANONYMOUS for each in logins):
+        return logins
+    kept = tuple(each for each in logins if each.scheme != "x509" and each != SUPER)
+    return (*kept, SUPER) if _SHED_SUPER in logins else kept
 
 
 def log_in(context: Context, _needs: int, fields: Fields) -> bytes:

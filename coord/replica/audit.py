@@ -10,7 +10,7 @@ from typing import Any, Final
 from coord import jute
 from coord.operations.context import Caller
 from coord.operations.request_fields import BODY_AT
-from coord.state.permissions import claimed_users, user_name
+from coord.state.permissions import HOST_SCHEMES, claimed_users, user_name
 from coord.wire.errors import ERRORS
 from coord.wire.multi import MultiReply, MultiRequest
 from coord.wire.numbers import UserAction
@@ -48,7 +48,9 @@ def entries(
     who = {
         "session": f"0x{caller.session_id:x}",
         "address": address,
-        "users": [f"{i.scheme}:{user_name(i)}" for i in caller.identities if i.scheme != "ip"],
+        "users": [
+            f"{i.scheme}:{user_name(i)}" for i in caller.identities if i.scheme not in HOST_SCHEMES
+        ],
     }
     if claimed := claimed_users(caller.identities):
         who["claimed"] = list(claimed)

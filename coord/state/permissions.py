@@ -35,6 +35,10 @@ SUPER: Final = Id("super", "")
 """The identity that a super user gets. It passes every check."""
 SASL_SUPER: Final = Id(SASL, "super")
 """Matches every ACL entry of the scheme `sasl`."""
+ANONYMOUS: Final = "anonymous"
+"""A login with this scheme *sheds* the identities of the connection's address and certificate, as a
+gateway must. It leaves one identity, which names the host for the logs and gives no right."""
+HOST_SCHEMES: Final = ("ip", ANONYMOUS)
 
 SCHEME_SHOWN_MAX: Final = 60
 IDENTITIES_MAX: Final = 100

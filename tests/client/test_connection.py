@@ -281,7 +281,7 @@ async def test_a_login_refuses_a_server_that_does_not_know_the_password():
             return Reply(1, 0, 0, jute.encode(SaslReply(tokens.pop(0))))
 
     with pytest.raises(client.AuthFailed, match="could not prove that it knows"):
-        await log_in(GuessingServer(), b"ann:with:colons")
+        await log_in(GuessingServer(), "sasl", b"ann:with:colons")
     assert b'username="ann",' in sent[-1]
 
 
@@ -320,4 +320,4 @@ async def test_a_login_refuses_a_challenge_of_another_mechanism():
             return Reply(1, 0, 0, jute.encode(SaslReply(b"")))
 
     with pytest.raises(client.AuthFailed, match="does not support password logins"):
-        await log_in(KerberosServer(), b"ann:secret")
+        await log_in(KerberosServer(), "sasl", b"ann:secret")

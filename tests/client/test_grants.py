@@ -233,3 +233,32 @@ async def test_work_that_loses_its_right_ends_with_an_error(servers, root, nurse
         with trio.fail_after(3 * TIMEOUT_S), pytest.raises(ends):
             await FOLLOW[follow](zk)
     assert servers.requests.total() < 100
+
+
+async def test_a_client_sheds_its_address_first_on_every_connection(servers, root):
+    address = dict(await root.who_am_i())["ip"]
+    await root.create("/teams/shop/a", acl=[Acl(Permission.ALL, Id("ip", f"{address}/0"))])
+    async with servers.connect(auth=SHOP) as zk:
+        await zk.get("/teams/shop/a", sync=True)
+        with pytest.raises(ValueError, match="must begin a connection"):
+            await zk.add_auth("anonymous", b"")
+    async with servers.connect(auth=[*SHOP, "anonymous:"]) as zk:
+        for _ in range(2):
+            with pytest.raises(NoAuth):
+                await zk.get("/teams/shop/a")
+            assert [*dict(await zk.who_am_i())] == ["anonymous", "digest"]
+            servers.disconnect(zk)
+
+
+async def test_a_super_password_counts_after_shedding(servers, root):
+    async with servers.connect(auth=["anonymous:", *SUPER]) as zk, zk.lock("/teams/pay/l"):
+        session = zk.session.id
+        await change(root, UserAction.REVOKE, write="/teams/shop")
+        await trio.sleep(2 * TIMEOUT_S)
+        assert zk.session.id == session
+
+
+async def test_a_server_that_cannot_shed_gets_no_request(servers, monkeypatch):
+    monkeypatch.setattr("coord.operations.acls.ANONYMOUS", "unknown to older releases")
+    with pytest.raises(AuthFailed, match="upgrade all replicas"):
+        await entered(servers.connect(auth=["anonymous:"]))

@@ -44,9 +44,11 @@ class ServedClient:
     is_secure = False
     woken = NOWHERE.woken  # the tests look by themselves
 
-    def __init__(self, served: "Served", host: str = "10.0.0.1") -> None:
+    def __init__(
+        self, served: "Served", host: str = "10.0.0.1", shown: tuple[Id, ...] = ()
+    ) -> None:
         self.served = served
-        self.connection: Connection = served.clients.opened(self, f"{host}:999")
+        self.connection: Connection = served.clients.opened(self, f"{host}:999", shown)
         self.frames = FrameBuffer(limit=1 << 30)
         self.session = ConnectResponse(0, 0, 0, b"")
         self.last_xid = 0

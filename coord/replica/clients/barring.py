@@ -24,7 +24,7 @@ from coord.operations.acls import prove_again
 from coord.operations.grant_checks import may_own, right_to_watch, rights_of
 from coord.operations.machine import StateMachine
 from coord.operations.refusals import described
-from coord.operations.sessions import Internal, SessionRequest
+from coord.operations.sessions import Internal, SessionRequest, in_force
 from coord.replica.clients.connections import Connection
 from coord.replica.clients.local_sessions import LocalSessions
 from coord.replica.clients.logins import Logins
@@ -137,7 +137,7 @@ class Barring:
         access, sessions = machine.access, machine.session_table
         living = list(sessions.living())
         for session_id in living:
-            if (rights := access.rights_of(sessions.logins(session_id))).is_stale:
+            if (rights := access.rights_of(in_force(sessions.logins(session_id)))).is_stale:
                 self._bar(session_id, rights, STALE)
             yield CLIENT_WORK
         least = b""
@@ -156,7 +156,7 @@ class Barring:
         for key, row in rows:
             if (session_id := number_in(key)) != owner:
                 owner, is_living = session_id, sessions.is_living(session_id)
-                rights = access.rights_of(sessions.logins(owner)) if is_living else None
+                rights = access.rights_of(in_force(sessions.logins(owner))) if is_living else None
             if rights is None or rights.is_stale or may_own(rights, path_in(row)):
                 continue
             machine.refusals.lacks_grant(access, rights, path_in(row), TO_WRITE)

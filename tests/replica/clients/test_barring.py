@@ -8,6 +8,8 @@ from coord.state.sessions import BARRED
 from coord.wire import requests as r
 from coord.wire.errors import NoAuth
 from coord.wire.numbers import OpCode
+from coord.wire.records import Id
+from tests.operations.server import grant
 from tests.operations.shell import user_change
 from tests.replica.ensemble import ServedEnsemble, WakingClient, superuser
 
@@ -38,11 +40,13 @@ class Company:
         wanted = r.ReconfigRequest(f"access={mode}", None, None, -1)
         assert self.as_super(OpCode.ALTER, r.AlterRequest(wanted, False)).startswith(bytes(4))
 
-    def client(self, login="shop:pw", holds=None):
-        client = WakingClient(self.ensemble[self.follower])
+    def client(self, login="shop:pw", holds=None, shown=(), *, sheds=False):
+        client = WakingClient(self.ensemble[self.follower], shown=shown)
         client.connect()
         self.ensemble.run(100)
         client.welcome()
+        if sheds:
+            client.send(OpCode.AUTH, r.AuthRequest(0, "anonymous", b""), xid=-4)
         if login:
             client.send(OpCode.AUTH, r.AuthRequest(0, "digest", login.encode()), xid=-4)
         if holds:
@@ -231,3 +235,19 @@ def test_a_reconfig_is_answered_although_its_user_was_removed_meanwhile(monkeypa
     company.ensemble.run(1000)
     [(_xid, error, body)] = operator.replies()
     assert (error, b"server.1=" in body) == (0, True)
+
+
+@pytest.mark.parametrize("sheds", [True, False], ids=["shed", "kept"])
+@pytest.mark.parametrize("is_super", [True, False], ids=["super user", "grantee"])
+def test_a_shed_certificate_does_not_keep_a_holder_from_being_barred(is_super, sheds):
+    company, certificate = Company(), (Id("x509", "CN=gateway"),)
+    if is_super:
+        grant(
+            company.ensemble[company.follower].replica.machine, super_users=frozenset(certificate)
+        )
+    else:
+        company.change("grant x509:CN=gateway w:/shop")
+    holder = company.client(holds="/shop/lock", shown=certificate, sheds=sheds)
+    company.change("revoke shop w:/shop")
+    company.run(1500, holder)
+    assert company.is_barred(holder) == sheds

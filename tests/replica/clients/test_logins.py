@@ -7,9 +7,10 @@ from coord.replica.clients import logins
 from coord.state import access
 from coord.state.permissions import SUPER
 from coord.wire import requests as r
-from coord.wire.errors import AuthFailed
+from coord.wire.errors import AuthFailed, InvalidAcl, NoAuth
 from coord.wire.numbers import OpCode
-from tests.operations.server import configuration
+from coord.wire.records import Acl, Id
+from tests.operations.server import configuration, grant
 from tests.operations.shell import user_change
 from tests.replica.served import SETTINGS, ServedClient
 
@@ -123,3 +124,87 @@ def test_the_owner_of_an_ephemeral_znode_is_known_by_address_host_process_and_lo
     told = jute.decode_all(r.WhereaboutsReply, client.replies()[-1][2])
     assert told == r.WhereaboutsReply("10.0.0.1:999", "web-é", 7)
     assert served.machine.session_table.logins(client.session.session_id)
+
+
+# The scheme `anonymous`. Each test also shows the right that a connection has without it.
+
+GATEWAY = Id("x509", "CN=gateway")
+with_and_without = pytest.mark.parametrize("sheds", [True, False], ids=["shed", "kept"])
+
+
+def shed(client):
+    client.send(OpCode.AUTH, r.AuthRequest(0, "anonymous", b""), xid=-4)
+    return client.replies()
+
+
+def gateway(served, *, sheds=True):
+    client = ServedClient(served, shown=(GATEWAY,))
+    client.attach()
+    assert not sheds or shed(client) == OK
+    return client
+
+
+def errors(served, client):
+    served.commit()
+    return [error for _xid, error, _body in client.replies()]
+
+
+@with_and_without
+@pytest.mark.parametrize("who", [GATEWAY, Id("ip", "10.0.0.0/8")], ids=["x509", "ip"])
+def test_a_shed_identity_passes_no_acl(served, who, sheds):
+    served.machine.configure(configuration(SETTINGS, (1,)), 0)
+    client = gateway(served, sheds=sheds)
+    client.send(OpCode.AUTH, r.AuthRequest(0, "ip", b"10.0.0.1"), xid=-4)
+    client.send(OpCode.CREATE, r.CreateRequest("/a", b"", (Acl(31, who),), 0))
+    assert errors(served, client) == [0, 0]
+    client.get("/a")
+    client.set("/a", b"")
+    assert errors(served, client) == [NoAuth.code if sheds else 0] * 2
+
+
+@with_and_without
+def test_the_acl_auth_does_not_stand_for_a_shed_certificate(served, sheds):
+    served.machine.configure(configuration(SETTINGS, (1,)), 0)
+    client = gateway(served, sheds=sheds)
+    client.send(OpCode.CREATE, r.CreateRequest("/a", b"", (Acl(31, Id("auth", "")),), 0))
+    assert errors(served, client) == [InvalidAcl.code if sheds else 0]
+
+
+@with_and_without
+def test_a_shed_certificate_makes_no_super_user(served, sheds):
+    grant(served.machine, super_users=frozenset((GATEWAY,)))
+    client = gateway(served, sheds=sheds)
+    client.get("/shop")
+    client.set("/shop", b"")
+    assert errors(served, client) == [NoAuth.code if sheds else 0] * 2
+
+
+@with_and_without
+def test_a_shed_certificate_does_not_satisfy_require_auth(served, sheds):
+    served.clients.require_auth = frozenset(("x509",))
+    client = gateway(served, sheds=sheds)
+    client.exists("/")
+    assert errors(served, client) == [-124 if sheds else 0]
+
+
+def test_shedding_is_refused_after_a_login_or_a_watch(served):
+    user, watcher = logging_in(served, b"right"), served.attached()
+    watcher.exists("/", watch=True)
+    for client in (user, watcher):
+        assert errors(served, client) == [0]
+        assert (shed(client), client.is_cut) == (REFUSED, True)
+
+
+def test_a_guesser_behind_a_gateway_is_slowed_and_locks_no_other_caller_out(served):
+    def caller(login):
+        client = gateway(served)
+        client.send(OpCode.AUTH, r.AuthRequest(0, "digest", login), xid=-4)
+        return client
+
+    for number in range(100):
+        caller(b"shop:%d" % number)
+    assert caller(b"another:name").replies() == OK
+    owner = caller(b"shop:right")
+    assert logins.WAIT_MS_MAX <= waited_ms(served, owner) <= 1500
+    assert owner.replies() == OK
+    assert "10.0.0.1 has sent a wrong password for shop" in served.warnings[0]
