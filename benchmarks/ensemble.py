@@ -23,6 +23,7 @@ from benchmarks.machine import NotCompiled, slow_disk, slow_links
 from benchmarks.workloads import EncodedRequests
 from coord.text.duration import seconds_of
 from tests.support.processes import reserve_ports
+from tests.support.runs import print_version
 from tests.support.servers import (
     JVM_BENCHMARK,
     CoordEnsemble,
@@ -395,7 +396,9 @@ def standing(ensemble: ProcessEnsemble, options: argparse.Namespace) -> Iterator
             targets = {port: ensemble.peer_ports[i] for i, port in relayed.items()}
             delays = options.delay_ms, targets, options.jitter_ms
             stack.enter_context(slow_links(ensemble.folder, *delays))
-        yield stack.enter_context(ensemble)
+        stack.enter_context(ensemble)
+        print_version(ensemble)
+        yield ensemble
 
 
 def title(options: argparse.Namespace) -> str:

@@ -20,7 +20,7 @@ from benchmarks.ensemble import TICK_MS
 from benchmarks.trial import SESSION_MS, Trial
 from coord.client import ZooKeeperError
 from tests.support.probe import ClosedError
-from tests.support.runs import KINDS, options
+from tests.support.runs import KINDS, options, print_version
 from tests.support.servers import (
     CoordEnsemble,
     ProcessEnsemble,
@@ -102,6 +102,7 @@ class HostingServers(ExitStack):
             folder = Path(self.enter_context(TemporaryDirectory()))
             servers = CoordWithConsole if self.kind == "coord" else RoomyZooKeeper
             self._ensemble = self.enter_context(servers(folder, tick_ms=TICK_MS))
+            print_version(self._ensemble)
         return self._ensemble
 
 

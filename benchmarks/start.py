@@ -25,7 +25,7 @@ from benchmarks.ensemble import TICK_MS
 from benchmarks.load import LoadSession, close
 from coord.client import blocking
 from tests.support.processes import PATIENCE_S, four_letter_word
-from tests.support.runs import options
+from tests.support.runs import options, print_version
 from tests.support.servers import (
     JVM_BENCHMARK,
     CoordEnsemble,
@@ -145,10 +145,11 @@ def rows(
     ours = CoordEnsemble(folder / "again", 1, tick_ms=TICK_MS)
     found["coord serve"] = partial(time_server, stopped(ours))
     if with_zookeeper:
-        theirs = stack.enter_context(ZooKeeperEnsemble(folder / "zookeeper", 1)).hosts
+        theirs = stack.enter_context(ZooKeeperEnsemble(folder / "zookeeper", 1))
+        print_version(theirs)
         if ZKCLI.exists():
             found["zkCli.sh get /"] = partial(
-                time_command, str(ZKCLI), "-server", theirs, "get", "/"
+                time_command, str(ZKCLI), "-server", theirs.hosts, "get", "/"
             )
         again = ZooKeeperEnsemble(folder / "zookeeper-again", 1, tick_ms=TICK_MS, jvm=JVM_BENCHMARK)
         found["ZooKeeper's server"] = partial(time_server, stopped(again))

@@ -5,7 +5,7 @@
 
 coord, ZooKeeper and etcd have three servers each. One PostgreSQL and one Redis, which replicate
 nothing, are there for orientation. A peer that is not installed is skipped. The rounds of a rate
-alternate between the floor and the peers, and each figure is their median. The exit status is 1
+alternate between plain calls and the peers, and each figure is their median. The exit status is 1
 when a measurement fails or coord misses a goal.
 """
 
@@ -27,7 +27,7 @@ from benchmarks.machine import NotCompiled
 from benchmarks.uses import rates, servers
 from benchmarks.uses.crew import Failed
 from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo, PeerLibrary
-from benchmarks.uses.rows import FLOOR, GROUPS, RATE, ROWS, UseRow, verdict
+from benchmarks.uses.rows import GROUPS, PLAIN, RATE, ROWS, UseRow, verdict
 from benchmarks.uses.stage import Figure, UseStage
 from tests.support.servers import ProcessEnsemble, zookeeper_missing
 
@@ -88,8 +88,8 @@ def warm_up(zookeeper: ProcessEnsemble, seconds: float) -> None:
 def measure(
     row: UseRow, standing: Standing, options: argparse.Namespace
 ) -> dict[str, Figure | str]:
-    """Return the figure of the floor and of each library, or why there is none."""
-    bare = {FLOOR: row.floor, **row.bounds}
+    """Return the figure of plain calls and of each library, or why there is none."""
+    bare = {PLAIN: row.plain, **row.bounds}
     ways = {label: (way, Coord) for label, way in bare.items() if way is not None}
     ways |= {each.label: (row.measure, each) for each in row.libraries if each.server in standing}  # type: ignore[misc]
     rounds: dict[str, list[Figure]] = {label: [] for label in ways}

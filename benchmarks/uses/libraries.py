@@ -102,6 +102,11 @@ class CoordReleasingOnCrash(Coord):
     options = {"release_on_crash": True}
 
 
+class CoordWithTimeout(Coord):
+    def lock(self, name: str) -> Block:
+        return lambda: self.handle.lock(name, timeout=LASTING_S)
+
+
 class Kazoo(PeerLibrary):
     server, label, module = "zookeeper", "kazoo on ZooKeeper", "kazoo"
 
@@ -120,6 +125,19 @@ class Kazoo(PeerLibrary):
 
     def watch(self, name: str, heard: Heard) -> None:
         self.handle.DataWatch(name, lambda data, _stat: heard(data or b""))
+
+
+class KazooWithTimeout(Kazoo):
+    def lock(self, name: str) -> Block:
+        lock = self.handle.Lock(name)
+
+        @contextmanager
+        def block() -> Iterator[None]:
+            lock.acquire(timeout=LASTING_S)
+            yield
+            lock.release()
+
+        return block
 
 
 class Etcd(PeerLibrary):

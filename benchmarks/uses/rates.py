@@ -1,4 +1,7 @@
-"""Locks a second, and their floors: the bare writes that no lock can do without.
+"""Locks a second, and *plain calls*: the fewest writes of a lock, made by the client's operations.
+
+Those are no bound. Each write of a thread starts a Trio task and its lock starts none, so the lock
+may be faster.
 
 Each process repeats a step, first to warm up and then for the stage's seconds. A step counts if it
 ends within these seconds.
@@ -108,7 +111,7 @@ def own_locks(stage: UseStage, threads: int) -> Figure:
 
 
 def own_znodes(stage: UseStage, threads: int) -> Figure:
-    """The floor of `own_locks`."""
+    """Plain calls for `own_locks`."""
     return _of_one_process(stage, threads, creating)
 
 
@@ -127,7 +130,7 @@ def one_lock(stage: UseStage, processes: int, *, is_bare: bool = False) -> Figur
 
 
 def one_writer(stage: UseStage, _processes: int) -> Figure:
-    """The floor of `one_lock`: each pass needs a write that waits for the one before it."""
+    """Plain calls for `one_lock`: each pass needs a write that waits for the one before it."""
     return _of_one_process(stage, 1, writing)
 
 
@@ -153,7 +156,7 @@ def task_locks(stage: UseStage, tasks: int) -> Figure:
 
 
 def task_znodes(stage: UseStage, tasks: int) -> Figure:
-    """The floor of `task_locks`."""
+    """Plain calls for `task_locks`."""
 
     async def step(zk: client.Client, name: str) -> None:
         await zk.delete(await zk.create(f"{name}/n", b"", ephemeral=True, sequence=True))

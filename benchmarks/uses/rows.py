@@ -8,14 +8,22 @@ from functools import partial
 import attrs
 
 from benchmarks.uses import rates, releases, trips, waits
-from benchmarks.uses.libraries import LIBRARIES, Coord, CoordReleasingOnCrash, Kazoo, PeerLibrary
+from benchmarks.uses.libraries import (
+    LIBRARIES,
+    Coord,
+    CoordReleasingOnCrash,
+    CoordWithTimeout,
+    Kazoo,
+    KazooWithTimeout,
+    PeerLibrary,
+)
 from benchmarks.uses.stage import Measure
 
-FLOOR = "the floor"
+PLAIN = "plain calls"
 WRITES = "a lock's writes alone"
 BARE = "a bare socket"
-FLOOR_SHARE = 0.8
-"""No goal asks for more than this share of the floor's rate."""
+PLAIN_SHARE = 0.8
+"""No goal asks for more than this share of the plain calls' rate."""
 RATE, MS, TRIPS = "a second", "ms", "round trips"
 
 
@@ -32,21 +40,21 @@ class UseRow:
     beside: str | None = Kazoo.label
     count: int = 1
     """Of processes, threads, tasks or watchers. --scale multiplies it, unless it is 1."""
-    floor: Measure | None = None
+    plain: Measure | None = None
     libraries: tuple[type[PeerLibrary], ...] = LIBRARIES
     bounds: Mapping[str, Measure] = attrs.field(factory=dict)
     """Parts of a lock, which show where its time goes. They change no goal."""
 
 
 def _own_locks(title: str, count: int, goal: float) -> UseRow:
-    row = UseRow(title, rates.own_locks, RATE, goal, count=count, floor=rates.own_znodes)
+    row = UseRow(title, rates.own_locks, RATE, goal, count=count, plain=rates.own_znodes)
     return attrs.evolve(row, bounds={WRITES: rates.own_writes})
 
 
 def _one_lock(processes: int) -> UseRow:
     row = UseRow("{} processes on one lock", rates.one_lock, RATE, 1.5, count=processes)
     bare = partial(rates.one_lock, is_bare=True)
-    return attrs.evolve(row, floor=rates.one_writer, bounds={BARE: bare})
+    return attrs.evolve(row, plain=rates.one_writer, bounds={BARE: bare})
 
 
 def _trips(title: str, measure: Measure, goal: int, count: int = 1) -> UseRow:
@@ -61,6 +69,13 @@ def _release(files: int, readers: int) -> UseRow:
 
 ROWS = {
     "one": _own_locks("one process takes and releases", 1, 1.7),
+    "timeout": UseRow(
+        "one process takes with timeout= and releases",
+        rates.own_locks,
+        RATE,
+        1,
+        libraries=(CoordWithTimeout, KazooWithTimeout),
+    ),
     "two": _one_lock(2),
     "sixteen": _one_lock(16),
     "threads": _own_locks("{} threads, a lock each", 100, 5),
@@ -69,9 +84,9 @@ ROWS = {
         rates.task_locks,
         RATE,
         0.4,
-        beside=FLOOR,
+        beside=PLAIN,
         count=200,
-        floor=rates.task_znodes,
+        plain=rates.task_znodes,
         libraries=(Coord,),
         bounds={WRITES: rates.task_writes},
     ),
@@ -125,6 +140,6 @@ def verdict(row: UseRow, values: dict[str, float]) -> tuple[str, bool]:
         return f"wanted: at most {row.goal:g}", is_met
     theirs, goal, why = values[row.beside], row.goal, ""
     ratio = ours / theirs if row.unit == RATE else theirs / ours
-    if FLOOR in values and (most := FLOOR_SHARE * values[FLOOR] / theirs) < goal:
-        goal, why = most, f", which is {FLOOR_SHARE:.0%} of the floor, in place of {row.goal:g}"
+    if PLAIN in values and (most := PLAIN_SHARE * values[PLAIN] / theirs) < goal:
+        goal, why = most, f", which is {PLAIN_SHARE:.0%} of plain calls, in place of {row.goal:g}"
     return f"{ratio:.2f} times as fast as {row.beside}; wanted: {goal:.2f}{why}", ratio >= goal

@@ -40,6 +40,7 @@ KINDS = {
     "computing": "compute",
     "100 writes a second": "write",
     "writes without a pause": "flood",
+    "the same, by a second client": "flood beside",
 }
 """What a holder does when it is killed, and the order for that."""
 SOON_S = 0.3

@@ -37,6 +37,11 @@ def keep_writing(zk, lock, pause_s):
         time.sleep(pause_s)
 
 
+def flood_beside(url, lock):
+    with client.blocking.connect(url) as second:
+        keep_writing(second, lock, 0)
+
+
 def compute():
     while True:
         sum(range(1000))
@@ -60,7 +65,7 @@ def fork():
         sys.exit()
 
 
-def obey(zk, lock):
+def obey(zk, url, lock):
     orders = {
         "settle": lambda: [zk.sync() for _ in range(10)],  # the library's own requests end, too
         "ask": lambda: in_background(zk.sync),
@@ -73,6 +78,7 @@ def obey(zk, lock):
         "compute": lambda: in_background(compute),
         "write": lambda: in_background(lambda: keep_writing(zk, lock, 0.01)),
         "flood": lambda: in_background(lambda: keep_writing(zk, lock, 0)),
+        "flood beside": lambda: in_background(lambda: flood_beside(url, lock)),
     }
     while order := os.read(0, 100).decode().strip():
         orders[order]()
@@ -82,7 +88,7 @@ def obey(zk, lock):
 def in_threads(url, lock):
     with client.blocking.connect(url, release_on_crash=True) as zk, zk.lock(lock):
         say("holds")
-        obey(zk, lock)
+        obey(zk, url, lock)
 
 
 class Lingering:

@@ -34,4 +34,11 @@ def options(
 @contextmanager
 def ensemble_of(kind: str = "coord", size: int = 3, **more: object) -> Iterator[ProcessEnsemble]:
     with TemporaryDirectory() as folder, KINDS[kind](Path(folder), size, **more) as ensemble:
+        print_version(ensemble)
         yield ensemble
+
+
+def print_version(ensemble: ProcessEnsemble) -> None:
+    """Say which ZooKeeper is measured, as the running server tells it."""
+    if ensemble.kind == "zookeeper":
+        print("ZooKeeper", ensemble.metrics(1)["zk_version"].partition("-")[0], flush=True)

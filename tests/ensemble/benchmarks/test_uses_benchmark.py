@@ -1,7 +1,8 @@
-"""`benchmarks uses` measures every peer, judges by the floor, and notices a second holder."""
+"""`benchmarks uses` measures every peer, judges by plain calls, and notices a second holder."""
 
 import json
 import os
+import re
 import subprocess
 import sys
 
@@ -11,7 +12,7 @@ from benchmarks import uses
 from benchmarks.uses.crew import Failed
 from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo
 from benchmarks.uses.rates import passed_share
-from benchmarks.uses.rows import BARE, FLOOR, ROWS, WRITES, verdict
+from benchmarks.uses.rows import BARE, PLAIN, ROWS, WRITES, verdict
 from tests.ensemble.benchmarks.test_slower_machine import needs_compiler
 from tests.support.processes import REPOSITORY, stretched
 
@@ -49,16 +50,24 @@ def test_a_peer_is_measured_beside_coord(tmp_path, library):
         pytest.skip(reason)
     pytest.importorskip(library.module)
     rows, _ = run(tmp_path, "--peers", library.server, "--rows", "two", "watchers")
-    assert list(rows["two"]["figures"]) == [FLOOR, BARE, "coord", library.label]
+    assert list(rows["two"]["figures"]) == [PLAIN, BARE, "coord", library.label]
     assert list(rows["watchers"]["figures"]) == ["coord", library.label]
     assert all(each["value"] > 0 for row in rows.values() for each in row["figures"].values())
+
+
+def test_both_locks_are_measured_with_a_timeout_and_zookeepers_version_is_named(tmp_path):
+    if reason := uses.MISSING["zookeeper"]():
+        pytest.skip(reason)
+    rows, printed = run(tmp_path, "--peers", "zookeeper", "--rows", "timeout")
+    assert list(rows["timeout"]["figures"]) == [Coord.label, Kazoo.label]
+    assert re.search(r"^ZooKeeper 3\.\d+\.\d+$", printed, re.MULTILINE)
 
 
 @needs_compiler
 def test_tasks_and_round_trips_need_no_peer(tmp_path):
     rows, _ = run(tmp_path, "--rows", "one", "tasks", "enter", "pass", "--peers")
     assert [row["failures"] for row in rows.values()] == [{}] * 4
-    assert "times as fast as the floor" in rows["tasks"]["verdict"]
+    assert "times as fast as plain calls" in rows["tasks"]["verdict"]
     assert "wanted: at most 1" in rows["pass"]["verdict"]
 
 
@@ -72,7 +81,7 @@ def test_a_lock_that_excludes_nobody_fails_its_row(tmp_path):
 def test_a_peer_that_is_not_installed_is_skipped(tmp_path):
     rows, printed = run(tmp_path, "--rows", "one", "--peers", "zookeeper", PATH=str(tmp_path))
     assert "kazoo on ZooKeeper is skipped: no ZooKeeper to compare with: java" in printed
-    assert list(rows["one"]["figures"]) == [FLOOR, WRITES, "coord"]
+    assert list(rows["one"]["figures"]) == [PLAIN, WRITES, "coord"]
 
 
 def test_holds_may_touch_but_not_overlap():
@@ -82,10 +91,10 @@ def test_holds_may_touch_but_not_overlap():
 
 
 @pytest.mark.parametrize(
-    ("floor", "ours", "wanted", "is_met"),
+    ("plain", "ours", "wanted", "is_met"),
     [(900, 169, 1.7, False), (900, 171, 1.7, True), (150, 119, 1.2, False), (150, 121, 1.2, True)],
 )
-def test_no_goal_asks_for_more_than_four_fifths_of_the_floor(floor, ours, wanted, is_met):
-    line, found = verdict(ROWS["one"], {FLOOR: floor, Coord.label: ours, Kazoo.label: 100})
+def test_no_goal_asks_for_more_than_four_fifths_of_plain_calls(plain, ours, wanted, is_met):
+    line, found = verdict(ROWS["one"], {PLAIN: plain, Coord.label: ours, Kazoo.label: 100})
     assert f"wanted: {wanted:.2f}" in line
     assert found == is_met
