@@ -213,7 +213,7 @@ class Context:
         if event != _CHILDREN_CHANGED:
             if event == _DELETED and acl != OPEN_ACL:
                 self.recent.note_last_acl(path, czxid_of(before), zxid, acl)
-            self.recent.add(event, path, zxid, after or acl)
+            self.recent.add(event, path, zxid, acl if event == _DELETED else after)
             self.record(path, before, after)
         self.audience.changed(event, path, zxid, acl)
 

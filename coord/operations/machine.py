@@ -227,7 +227,7 @@ class StateMachine:
             audience.write_applied(replica, start, n, tree.zxid, error, body)
             n += 1
         self._origins[replica] = start, n - 1
-        tree.put_row(Table.ORIGINS, bytes([replica]), _ORIGIN.pack(start, n - 1))
+        tree.put_row(Table.ORIGINS, replica.to_bytes(1, "big"), _ORIGIN.pack(start, n - 1))
 
     def _finish_touched(self, opcode: int, fields: Fields) -> None:
         """The history tells these deletes as the ended session's, not as the writer's."""

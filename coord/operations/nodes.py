@@ -17,11 +17,8 @@ from coord.state.genesis import LEADERS_TIME_LEVEL, QUOTA_PATH, SASL_ACLS_LEVEL,
 from coord.state.paths import ROOT, is_name, is_path, last_slash, parent_of
 from coord.state.permissions import fixed_acl, identities_of
 from coord.state.record import (
-    ACL_LENGTH_AT,
     KIND_AT,
     OPEN_ACL,
-    OPEN_ACL_PREFIXED,
-    OPEN_BODY_AT,
     STAT_SIZE,
     NodeKind,
     new_head,
@@ -67,6 +64,7 @@ _TTL_KIND: Final = int(NodeKind.TTL)
 _QUOTA_PATH: Final = QUOTA_PATH
 _SPECIAL_PATHS: Final = SPECIAL_PATHS
 _OPEN_HEADS: Final = [new_head(kind, 0, OPEN_ACL) for kind in NodeKind]
+_LENGTHS: Final = [length.to_bytes(4, "big") for length in range(256)]  # `to_bytes` is slow
 
 
 # For each family of op codes: flags -> (kind, is sequential). Other flags get a `_refusal`.
@@ -89,7 +87,7 @@ _TTL: Final[dict[int, tuple[int, bool]]] = {
 def create(context: Context, needs: int, fields: Fields) -> bytes:
     """Answer with the path."""
     path, _ = _create(context, needs, fields, _PLAIN)
-    return len(path).to_bytes(4, "big") + path
+    return _with_length(path)
 
 
 def create2(context: Context, needs: int, fields: Fields) -> bytes:
@@ -109,7 +107,12 @@ def create_ttl(context: Context, needs: int, fields: Fields) -> bytes:
 
 def _path_and_stat(created: tuple[bytes, bytes]) -> bytes:
     path, record = created
-    return len(path).to_bytes(4, "big") + path + record[-STAT_SIZE:]
+    return _with_length(path) + record[-STAT_SIZE:]
+
+
+def _with_length(path: bytes) -> bytes:
+    length = len(path)
+    return (_LENGTHS[length] if length < len(_LENGTHS) else length.to_bytes(4, "big")) + path
 
 
 def _create(
@@ -157,10 +160,8 @@ def _place(
     parent = tree.parent(parent_path)
     if parent is None:
         raise NoNode
-    parent_acl = OPEN_ACL
-    if parent[ACL_LENGTH_AT:OPEN_BODY_AT] != OPEN_ACL_PREFIXED:
-        parent_acl = znode.acl_of(parent)
-        context.require(needs, parent_acl)
+    parent_acl = znode.acl_of(parent)
+    context.require(needs, parent_acl)
     if is_sequential:
         path += b"%010d" % tree.creates_under(parent_path, parent)
     name = path[cut + 1 :]
@@ -271,10 +272,8 @@ def set_data(context: Context, needs: int, fields: Fields) -> bytes:
     record = tree.node(path)
     if record is None:
         raise _missing(path)
-    acl = OPEN_ACL
-    if record[ACL_LENGTH_AT:OPEN_BODY_AT] != OPEN_ACL_PREFIXED:
-        acl = znode.acl_of(record)
-        context.require(needs, acl)
+    acl = znode.acl_of(record)
+    context.require(needs, acl)
     more_bytes = 0
     if tree.quotas:
         more_bytes = len(data) - 4 - znode.data_length_of(record)

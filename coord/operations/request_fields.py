@@ -16,7 +16,7 @@ from librt.strings import read_i32_be, read_i64_be
 from coord import jute
 from coord.jute import Encoding
 from coord.state.permissions import end_of_acl
-from coord.state.record import OPEN_ACL
+from coord.state.record import OPEN_ACL, is_open_acl_at
 from coord.wire.errors import MarshallingError
 from coord.wire.records import Acl
 
@@ -75,6 +75,10 @@ class RequestLayout:
     def read(self, data: bytes, at: int, found: Fields) -> int:
         """Append the fields of the body that begins at `at`, and return where it ends."""
         for form in self._forms:
+            if form == _ACL and is_open_acl_at(data, at):
+                found.append(OPEN_ACL)
+                at += len(OPEN_ACL)
+                continue
             end = _end(form, data, at)
             if form == _NEVER_NULL:
                 found.append(data[at + 4 : end])
@@ -170,8 +174,7 @@ def _end(form: int, data: bytes, at: int) -> int:
     if form > 0:
         end = at + form
     elif form == _ACL:
-        end = at + len(OPEN_ACL)
-        return end if data[at:end] == OPEN_ACL else _end_of_acl(data, at)
+        return at + len(OPEN_ACL) if is_open_acl_at(data, at) else _end_of_acl(data, at)
     else:
         end = at + 4
         if end <= len(data):

@@ -17,6 +17,7 @@ from struct import Struct
 from typing import Any, Final
 
 from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be, write_i64_be
+from mypy_extensions import i64
 
 from coord.wire.records import StatRecord
 
@@ -56,6 +57,12 @@ OWNER: Final = 44
 DATA_LENGTH: Final = 52
 CHILDREN: Final = 56
 PZXID: Final = 60
+
+# The 27 bytes of OPEN_ACL as four words; the last two overlap.
+_OPEN_0: Final[i64] = read_i64_be(OPEN_ACL, 0)
+_OPEN_8: Final[i64] = read_i64_be(OPEN_ACL, 8)
+_OPEN_16: Final[i64] = read_i64_be(OPEN_ACL, 16)
+_OPEN_19: Final[i64] = read_i64_be(OPEN_ACL, 19)
 
 _INT_MAX: Final = 2**31 - 1
 _INT_MIN: Final = -(2**31)
@@ -209,8 +216,21 @@ def checksum_of(record: bytes) -> int:
     return term & 0xFFFFFFFF
 
 
+def is_open_acl_at(data: bytes, at: i64) -> bool:
+    """Tell whether OPEN_ACL begins here. Compiled, a slice or `startswith` costs far more."""
+    return (
+        at + len(OPEN_ACL) <= len(data)
+        and read_i64_be(data, at) == _OPEN_0
+        and read_i64_be(data, at + 8) == _OPEN_8
+        and read_i64_be(data, at + 16) == _OPEN_16
+        and read_i64_be(data, at + 19) == _OPEN_19
+    )
+
+
 def acl_of(record: bytes) -> bytes:
     """Return the ACL as vector<ACL>."""
+    if is_open_acl_at(record, ACL_AT):  # its count of entries says that nothing follows
+        return OPEN_ACL
     return record[ACL_AT : ACL_AT + read_i32_be(record, ACL_LENGTH_AT)]
 
 

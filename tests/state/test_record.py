@@ -106,3 +106,12 @@ def test_a_record_of_any_size_is_intact_at_its_own_path_only(size):
     record = znode.new_record(b"/a", head, size.to_bytes(4) + bytes(size), 1, 1, 0)
     assert znode.is_intact(b"/a", record)
     assert not znode.is_intact(b"/b", record)
+
+
+def test_every_byte_of_the_open_acl_is_compared():
+    assert znode.is_open_acl_at(b"x" + OPEN_ACL, 1)
+    for at in range(len(OPEN_ACL)):
+        other = bytearray(OPEN_ACL)
+        other[at] ^= 1
+        assert not znode.is_open_acl_at(bytes(other), 0)
+        assert not znode.is_open_acl_at(OPEN_ACL[:at], 0)

@@ -42,10 +42,10 @@ def receive(sock: Stream, size: int = RECEIVE_BYTES) -> bytes | None:
 class SendBuffer:
     """The bytes that a socket has not taken yet."""
 
-    __slots__ = ("_offset", "_parts", "_socket", "unsent_bytes")
+    __slots__ = ("_offset", "_parts", "_send", "unsent_bytes")
 
     def __init__(self, sock: socket.socket) -> None:
-        self._socket = sock
+        self._send = sock.send  # looked up once
         self._parts: list[bytes] = []
         self._offset = 0
         """The bytes of the first part that are sent."""
@@ -73,7 +73,7 @@ class SendBuffer:
             data = self._next_part()
             offset = self._offset
             try:
-                sent = self._socket.send(memoryview(data)[offset:] if offset else data)
+                sent = self._send(memoryview(data)[offset:] if offset else data)
             except BlockingIOError:
                 return False
             self.unsent_bytes -= sent
