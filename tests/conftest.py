@@ -129,16 +129,22 @@ def is_long(item: pytest.Item) -> bool:
     return item.nodeid.startswith(tuple(f"tests/{folder}/" for folder in LONG))
 
 
+def is_quick(item: pytest.Item) -> bool:
+    return not (is_long(item) or item.get_closest_marker("zookeeper"))
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Part of the protocol of pytest: long tests first, and mark what needs Debian's package."""
+    """Part of the protocol of pytest: long tests first, and the marks that follow from a rule."""
     items.sort(key=lambda item: not is_long(item))
     for item in items:
         if is_long(item) and config.getoption("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
         if config.getoption("--servers") == "zookeeper" or "[zookeeper" in item.nodeid:
             item.add_marker("zookeeper")
+        if is_quick(item) and not item.get_closest_marker("costly"):
+            item.add_marker("short")
     if config.getoption("--quick"):
-        items[:] = [x for x in items if not (is_long(x) or x.get_closest_marker("zookeeper"))]
+        items[:] = filter(is_quick, items)
 
 
 class Scopes(LoadScopeScheduling):

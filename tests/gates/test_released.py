@@ -12,6 +12,8 @@ import pytest
 
 from tests.gates import surface
 
+pytestmark = pytest.mark.short
+
 RELEASED = [
     (kind, place, word)
     for line in Path(__file__).with_name("released.txt").read_text().splitlines()

@@ -7,6 +7,8 @@ from tests.simulation.library import PROGRAMS, LibraryRun
 from tests.simulation.run import Run
 from tests.support.commands import run_python
 
+pytestmark = pytest.mark.short
+
 
 def test_a_seed_keeps_every_rule_and_ends_with_everything_at_work():
     run = Run.of(2)  # repeat with: python -m tests.simulation --seeds 2:3

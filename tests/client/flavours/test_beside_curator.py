@@ -13,6 +13,8 @@ from tests.client.flavours.test_beside_kazoo import is_taken
 from tests.client.pairs import OURS, is_kept_out
 from tests.client.waiting import until_contended
 
+pytestmark = pytest.mark.costly
+
 JAVA = Path("/usr/share/java")
 JARS = ("zookeeper", "curator-recipes", "curator-framework", "curator-client", "guava", "slf4j-nop")
 CLASSPATH = ":".join(str(JAVA / f"{name}.jar") for name in JARS)

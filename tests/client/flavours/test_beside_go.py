@@ -14,6 +14,8 @@ from tests.client.flavours.test_beside_kazoo import is_taken
 from tests.client.waiting import until_contended
 from tests.support.commands import run_coord
 
+pytestmark = pytest.mark.costly
+
 GOPATH = os.environ.get("COORD_TEST_GOPATH", "/usr/share/gocode")
 """Where the library is; Debian's is from 2018, and a later one may be put under the same name."""
 DONE = "<nil>"

@@ -16,6 +16,8 @@ from tests.client.waiting import without_twins
 from tests.ensemble.held import lose, verify
 from tests.support.servers import CoordEnsemble
 
+pytestmark = pytest.mark.short
+
 SESSION_S = 15.0
 """Every margin is a share of it: the guardian has 0.3 s to be scheduled."""
 

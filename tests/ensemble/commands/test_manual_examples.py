@@ -15,6 +15,8 @@ from tests.support.commands import dev_port, run_coord
 from tests.support.pages import PAGES, blocks, page
 from tests.support.servers import ProcessEnsemble
 
+pytestmark = pytest.mark.short
+
 FRAME = """\
 from coord import client
 

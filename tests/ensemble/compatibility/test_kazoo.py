@@ -11,6 +11,8 @@ from kazoo.recipe.cache import TreeCache
 
 from tests.support.servers import kazoo
 
+pytestmark = pytest.mark.short
+
 SECONDS = 60
 
 

@@ -3,10 +3,14 @@
 `python -m benchmarks kills` does so at length, and says for how long no write was answered.
 """
 
+import pytest
+
 from benchmarks.kills import VICTIMS
 from tests.ensemble.storm import Storm
 from tests.support.processes import wait_for
 from tests.support.servers import PATIENT_MS, CoordEnsemble
+
+pytestmark = pytest.mark.short
 
 GAP_S_MAX = 40.0
 """Much more than it takes, and much less than followers wait for a leader that is only silent."""
