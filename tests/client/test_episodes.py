@@ -18,6 +18,8 @@ from coord.wire.numbers import OpCode
 from tests.client.waiting import compute_until, cut_off, leave, until_quiet
 from tests.support.episodes import twice_async
 
+pytestmark = pytest.mark.costly
+
 MAY_DIFFER = {
     "since": "a clock",
     "heard_at": "a clock",

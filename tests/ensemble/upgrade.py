@@ -1,5 +1,6 @@
 """An ensemble of an earlier release is upgraded under load, replica by replica."""
 
+import shutil
 import socket
 import subprocess
 from collections.abc import Callable
@@ -37,6 +38,8 @@ vars(_socket).update(TCP_USER_TIMEOUT=18, TCP_NOTSENT_LOWAT=25)
 
 
 def has(revision: str) -> bool:
+    if shutil.which("git") is None:
+        return False
     command = ["git", "cat-file", "-e", f"{revision}^{{commit}}"]
     return subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=False).returncode == 0
 

@@ -1,6 +1,7 @@
 """`coord config fetch` brings a folder into line with a subtree, and loses no local change."""
 
 import os
+import shutil
 
 import pytest
 
@@ -75,6 +76,7 @@ def test_git_reports_the_files_that_it_could_not_restore(tmp_path):
     assert [each.name for each in found] == ["edited", "ignored", "new", "staged"]
 
 
+@pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
 def test_a_repository_that_git_cannot_read_protects_all_files_and_ignores_none(tmp_path):
     write(tmp_path, {".git": b"nonsense", "a": b""})
     with pytest.raises(PublishError, match=r"git cannot tell .*\(fatal: .*\); --force"):

@@ -11,6 +11,8 @@ from tests.replica.served import ServedClient
 from tests.simulation import stock
 from tests.support.episodes import twice
 
+pytestmark = pytest.mark.costly
+
 CLOCKS = "now_ms echoed_ms heard_ms quiet_since_ms paused_ms"
 INDEXES = (
     "RefusalLog.count admitted first_pending applied Transfers.<number> PendingChanges.<number>"

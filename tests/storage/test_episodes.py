@@ -26,6 +26,8 @@ from tests.storage.samples import (
 from tests.storage.survivors import StoredReplica
 from tests.support.episodes import twice
 
+pytestmark = pytest.mark.costly
+
 LOG_MOVES_ON = {
     **dict.fromkeys(("hard", "base", "last_index", "configuration"), "where the log stands"),
     "<running>": "the numbers of transactions",

@@ -30,6 +30,8 @@ from coord.host.clock import boottime
 from tests.client.conftest import SESSION_SECONDS, ensemble_of
 from tests.support.processes import wait_for
 
+pytestmark = pytest.mark.costly
+
 HOLDS = {
     "lock": lambda zk: zk.lock("/lock"),
     "lock with a timeout": lambda zk: zk.lock("/timed", timeout=60),

@@ -12,6 +12,8 @@ from coord.wire.numbers import OpCode
 from tests.client.waiting import is_taken, is_waited_for, leave, until_quiet
 from tests.support.episodes import twice_async
 
+pytestmark = pytest.mark.costly
+
 MAY_GROW = dict.fromkeys(
     ["loop", "sender", "Janitor.<Sender>", "Queues.<Introduction>"],
     "it leads to the test's servers; `as_new_after` checks what recipes put there",

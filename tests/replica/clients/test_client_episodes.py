@@ -18,6 +18,8 @@ from tests.replica.clients.test_sliced_replies import MANY, children, fill
 from tests.replica.served import Served, ServedClient
 from tests.support.episodes import twice
 
+pytestmark = pytest.mark.costly
+
 TIMEOUT_MS = 4000
 ROOMY = Space(100_000 * MIB, 50_000 * MIB, 0, 0)
 CLOCKS = "now_ms echoed_ms heard_ms BackPressure.<number>"
