@@ -21,6 +21,21 @@ from coord.client._flavours.asyncio_cancelling import Cancellation
 from coord.client._process import exit_and_fork, worker_threads
 from coord.client.testing.chance import decided_by
 from coord.driver import lifecycle
+from tests.support.plugins.stalls import SystemClock
+
+
+def clock_under_a_lock(clock):
+    async def main():
+        async with testing.ensemble(replicas=1) as servers, servers.connect() as zk, zk.lock("/a"):
+            return type(trio.lowlevel.current_clock()).__name__
+
+    return trio.run(main, clock=clock)
+
+
+def test_trios_clock_is_changed_only_under_its_known_name(monkeypatch):
+    assert clock_under_a_lock(SystemClock()) == "SteadyClock"
+    monkeypatch.setattr(SystemClock, "__name__", "Renamed")
+    assert clock_under_a_lock(SystemClock()) == "Renamed"
 
 
 async def test_trio_has_the_names():

@@ -33,18 +33,20 @@ import math
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from functools import partial
+from typing import cast
 
 import attrs
 import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
-from coord.client._requests.steps import TaskStep
+from coord.client._requests.steps import Run, Steps, TaskStep
 from coord.client._requests.watch_set import WatchSet
 from coord.client._runtime.proofs import DRIFT, MARGIN
 from coord.client._runtime.spawning import spawn
 from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
+from coord.client.recipes._locking.acquiring import in_line
 from coord.client.recipes._locking.holding import Acquirer, BaseHold
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.lock_queue import LockQueue
@@ -223,14 +225,14 @@ class LeaseContender(Acquirer):
 
     async def acquire(self, *, wait: bool) -> LeaseTerm:
         """Begin a term once no other term is running."""
-        position = await self.lines.take(f"{self.parent} (lease)", alone=True, wait=wait)
-        try:
-            term = await self._acquire(wait=wait)
-        except BaseException:
-            position.leave()
-            raise
-        term.position = position
-        return term
+
+        def beginning(_position: object) -> Steps[Place]:
+            term: Place = yield partial(self._acquire, wait=wait)
+            return term
+
+        until = math.inf if wait else -math.inf
+        steps = in_line(self.lines, f"{self.parent} (lease)", beginning, alone=True, until=until)
+        return cast(LeaseTerm, await Run(steps).finish())
 
     async def _acquire(self, *, wait: bool) -> LeaseTerm:
         self._ends.clear()  # a decorated function reuses this object for each call

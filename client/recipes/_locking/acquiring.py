@@ -16,13 +16,13 @@ round trip, because the listing travels behind the create. These rules keep the 
    watched its own znodes all the while on one connection: `resign_to` deletes waiters. It reads
    again after a blocker of another library, which may have left something behind. Curator's writer
    can leave a reader with the same number, and kazoo's lock a lease.
-6. A waiter watches only the two nearest groups ahead, so a release wakes few clients. When one of
-   them ends, it lists the queue while the other one runs.
-7. A refusal rests on a listing behind a sync or behind our create, never on a replica that lags.
+6. A waiter watches only the two nearest groups ahead, so a release wakes few clients. A group is
+   one writer or a run of readers. When one group ends, the waiter lists while the other holds.
+7. WouldBlock needs a listing that was sent behind a sync or our create, because a replica may lag.
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -61,8 +61,30 @@ _LAST: Final = 1 << 62
 """The number of a contender that has not joined yet: above every real one."""
 
 
+def in_line(
+    lines: Lines,
+    path: str,
+    acquiring: Callable[[Position], Steps[Place]],
+    *,
+    alone: bool,
+    until: float,
+) -> Steps[Place]:
+    """Wait for this client's other tasks, then acquire a place, which keeps the position.
+
+    until: when to stop waiting; minus infinity for a single try.
+    """
+    position = yield from lines.taking(path, alone=alone, wait=until > -math.inf, until=until)
+    try:
+        place = yield from acquiring(position)
+    except BaseException:
+        position.leave()
+        raise
+    place.position = position
+    return place
+
+
 class Acquisition:
-    """One call's way to the head of a queue. See `LockQueue` for the arguments.
+    """Joins a queue for one call, and waits for the lock. See `LockQueue` for the arguments.
 
     until: when to stop waiting for others; minus infinity for a single try.
     """
@@ -90,19 +112,9 @@ class Acquisition:
         """Wait for this client's other tasks, and then for the other clients."""
         if self._base is not None:
             self._sender.check_use()
-            return (yield from self._acquire(None))
-        lines: Lines = self._source.lines
-        alone = self._kind == "write"
-        position = yield from lines.taking(
-            self._parent, alone=alone, wait=self._waits, until=self._until
-        )
-        try:
-            place = yield from self._acquire(position)
-        except BaseException:
-            position.leave()
-            raise
-        place.position = position
-        return place
+            return self._acquire(None)
+        lines, alone = self._source.lines, self._kind == "write"
+        return in_line(lines, self._parent, self._acquire, alone=alone, until=self._until)
 
     def _acquire(self, position: Position | None) -> Steps[Place]:
         queues, base, sweeps = self._queues, self._base, bool(self._layout.twins)
@@ -268,7 +280,7 @@ class Acquisition:
 
 
 class _Wait:
-    """The wait of one place for its blockers (rules 5 and 6)."""
+    """Watches the blockers of one contender until they are gone (rules 5 and 6)."""
 
     def __init__(self, watches: WatchRegistry, place: QueuePlace, *, is_syncing: bool) -> None:
         self._watches, self._place = watches, place

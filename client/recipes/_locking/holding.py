@@ -46,7 +46,7 @@ from coord.frozen import define, record
 
 @record
 class Acquirer:
-    """Takes places of one kind for a client, and releases them."""
+    """Acquires and releases one kind of hold, such as a lock or a lease, for a client."""
 
     calls: Calls
     janitor: Janitor
@@ -64,7 +64,7 @@ class Acquirer:
         raise NotImplementedError
 
     def acquiring(self, *, wait: bool) -> Steps[Place]:
-        """Take the steps of `acquire`."""
+        """Return `acquire` as steps. By default they need a task."""
         place: Place = yield partial(self.acquire, wait=wait)
         return place
 
@@ -73,7 +73,7 @@ class Acquirer:
         return await Run(self.releasing(place)).finish()
 
     def releasing(self, place: Place) -> Steps[bool]:
-        """Take the steps of `release`."""
+        """Delete the znode, then admit the client's next task: `release` as steps."""
         try:
             return (yield from self.janitor.removing(place))
         finally:

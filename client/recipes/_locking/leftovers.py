@@ -75,9 +75,9 @@ class Place:
         self.is_unwanted = False
         """Whether its release has begun. A hold then reports that it has ended."""
         self.is_done = False
-        """Whether it is gone, or the janitor has given up."""
+        """Whether the release has ended: the znode is gone, or the janitor has given up."""
         self.was_missing = False
-        """Whether it had gone before the janitor deleted it."""
+        """Whether the znode was already missing when the janitor tried to delete it."""
         self._done: trio.Event | None = None
 
     @property
@@ -97,14 +97,14 @@ class Place:
             self.position = None
 
     def finish(self) -> None:
-        """Record that it is gone, or that the janitor has given up."""
+        """End the release: stop watching the znode, and wake the tasks that wait in `done`."""
         self.presence.close()
         self.is_done = True
         if self._done is not None:
             self._done.set()
 
     async def done(self) -> None:
-        """Wait until it is gone, or the janitor has given up."""
+        """Wait until the znode is gone, or the janitor has given up."""
         if self.is_done:
             await trio.lowlevel.checkpoint()
         else:
@@ -112,11 +112,11 @@ class Place:
             await self._done.wait()
 
     def usual_delete(self) -> Pending | None:
-        """Return one request that will probably delete it, if any. Else `take_away` does."""
+        """Return a single request that usually deletes the znode; None to use `take_away`."""
         return None
 
     async def take_away(self, calls: Calls) -> None:
-        """Delete it; raise NoNode when it is missing."""
+        """Delete the znode and its twins; raise NoNode when it is missing."""
         path = self.path or await self.find(calls)
         if not path:
             return
@@ -154,7 +154,7 @@ class SharedName(Place):
         return znode.data == self.marker.encode()
 
     async def take_away(self, calls: Calls) -> None:
-        """Delete it; raise NoNode when it is missing or another client's."""
+        """Delete the znode; raise NoNode when it is missing or another client's."""
         session = self.session if self.is_owned else None
         await calls.sync(session)
         znode = await calls.get(self.path, session=session)
@@ -190,7 +190,7 @@ class Janitor:
         return await Run(self.removing(place)).finish()
 
     def removing(self, place: Place) -> Steps[bool]:
-        """Take the steps of `remove`."""
+        """Send the delete and wait briefly; leave retries to a task. This is `remove` as steps."""
         place.is_unwanted = True
         place.presence.then = None
         if place.is_done or place in self._leaving:

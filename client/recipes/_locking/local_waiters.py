@@ -48,9 +48,9 @@ class _Line:
     def __init__(self) -> None:
         self.positions: dict[Position, None] = {}
         self.waiting: OrderedDict[Position, Flag] = OrderedDict()
-        """The positions that are not through yet, in order of arrival."""
+        """The positions that are not admitted yet, in order of arrival."""
         self.writer: Position | None = None
-        """The position that is through and alone."""
+        """The admitted position that excludes others."""
         self.by_asker: dict[int, list[Position]] = {}
         """The same positions by `Asker.key`: thousands of tasks may stand in line."""
         self.watching: trio.CancelScope | None = None
@@ -64,7 +64,7 @@ class _Line:
         return position.is_through
 
     def move_up(self) -> None:
-        """Let the first positions through, as far as possible."""
+        """Admit waiting positions in order, up to the first that must wait for a writer."""
         while self.waiting and self.admits(next(iter(self.waiting))):
             self.waiting.popitem(last=False)[1].set()
 
@@ -110,7 +110,7 @@ class Position:
         self.is_through = False
         """Whether its wait in the line is over."""
         self.has_joined = False
-        """Whether it has its place in the queue at the servers."""
+        """Whether the task has joined the queue at the servers."""
         self.is_named = False
         """Whether the log has said that another task waits for it."""
         self.parents = PARENTS.get()
@@ -121,7 +121,7 @@ class Position:
         return self._lines[self._path].notes
 
     def joined(self) -> None:
-        """Record that it has its place at the servers, and admit the readers behind it."""
+        """Admit the readers behind this task, which has now joined the queue at the servers."""
         self.has_joined = True
         if (line := self._lines[self._path]).waiting:
             line.move_up()
@@ -166,7 +166,7 @@ class Lines:
         return await Run(self.taking(path, alone=alone, wait=wait, until=until)).finish()
 
     def taking(self, path: str, *, alone: bool, wait: bool, until: float) -> Steps[Position]:
-        """Take the steps of `take`."""
+        """Join the line and wait to be admitted: `take` as steps."""
         asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
         line = self._lines[path] = self._lines.get(path) or _Line()
         own = line.by_asker.get(asker.key)

@@ -1,4 +1,4 @@
-"""What a call such as `zk.lock` asks for: a place of some kind in the queue at a path."""
+"""The arguments of a call such as `zk.lock`, and the start of its acquisition and its release."""
 
 import math
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ from coord.frozen import record
 
 @record
 class LockQueue(Acquirer):
-    """Joins the contenders under one znode."""
+    """Acquires a lock by joining the queue of contenders under one znode."""
 
     parent: str
     layout: Layout
@@ -31,14 +31,14 @@ class LockQueue(Acquirer):
     async def acquire(self, *, wait: bool, until: float = math.inf) -> Place:
         """Join and wait for the lock. Without `wait`, list first: a failed try costs no write.
 
-        One of many readers joins at once even so: a listing for each would cost their square.
+        One of many readers joins at once even so: a listing for each would take quadratic time.
 
         until: when, by Trio's clock, to stop waiting for others and raise WouldBlock.
         """
         return await Run(self.acquiring(wait=wait, until=until)).finish()
 
     def acquiring(self, *, wait: bool, until: float = math.inf) -> Steps[Place]:
-        """Take the steps of `acquire`."""
+        """Return `acquire` as steps, which usually need no task."""
         until = until if wait else -math.inf
         return Acquisition(
             self, self.parent, self.layout, self.data, self.kind, self.base, self.purpose, until

@@ -68,7 +68,7 @@ class Presence:
             self.then("")
 
     def ask_again(self) -> None:
-        """Record that the latest questions may not have been sent."""
+        """Make `questions` return all its requests again: the latest may not have been sent."""
         self._watched.clear()
         self.is_blind = True
 

@@ -53,7 +53,7 @@ class QueueKnowledge:
         self._covered: set[Place] = set()
         """The holders that rely on the watch of the listing (rule 2)."""
         self._is_at_front = False
-        """Whether a place holds or is about to, so that strays are this client's concern."""
+        """Whether one of our contenders holds the lock or is about to. The client then sweeps."""
         self._changes = self._watches.wait_for(parent, WatcherType.CHILDREN)
         self._changes.then = self._on_change
         self._has_watch = False
@@ -84,22 +84,22 @@ class QueueKnowledge:
         return czxid == self._czxid and number_of(place.path) == self._next_number
 
     def stay(self, place: Place) -> None:
-        """Record that all contenders ahead of a place are known."""
+        """Count a place as queued: a listing has shown all contenders ahead of it."""
         if place not in self.staying:
             self.staying[place] = None
             self._next_number = number_of(place.path) + 1 + len(place.twins)
 
     def come_to_front(self) -> None:
-        """Record that a place holds, or will be the next or the one after."""
+        """Start to look out for strays: at most two groups are ahead of one of our contenders."""
         self._is_at_front = True
         self._plan_patrol()
 
     def excuse_change(self) -> None:
-        """Record that a blocker's znode has just been deleted, which explains the next event."""
+        """Take the next change of the queue for the deletion of a blocker, not for a new stray."""
         self._is_excused = self._is_current
 
     def cover(self, place: Place) -> None:
-        """Spare a new holder the watches on its znodes for as long as rule 2 allows."""
+        """Let a new holder rely on the listing's watch instead of watching its znodes (rule 2)."""
         if (
             place.presence.is_blind
             and self._is_current
@@ -123,7 +123,7 @@ class QueueKnowledge:
         return self._latest if self._decoded() is self._cleaned else None
 
     def sweeper_behind(self, place: Place) -> str | None:
-        """Return the path of a place's sweeper, as of the latest listing."""
+        """Return the path of another client's next contender that sweeps, by the latest listing."""
         listing = self._cleaned
         if listing is None or not listing.queue or listing.queue[-1].name == _name_of(place):
             return None
@@ -134,7 +134,7 @@ class QueueKnowledge:
         return None
 
     def begin_leaving(self, place: Place) -> None:
-        """Record that the release of a place has begun."""
+        """Stop counting a place as queued. The patrol ends with the last one."""
         self.staying.pop(place, None)
         self._covered.discard(place)
         if not self.staying:

@@ -1,6 +1,7 @@
 """The requests and tasks by which a client's contenders list a queue, sweep it, and leave it.
 
-The numbered rules are those of `queue_knowledge`.
+To *sweep* is to delete strays (`go_strays`). The *patrol* is a task that sweeps while a contender
+holds the lock or is about to. The numbered rules are those of `queue_knowledge`.
 """
 
 import math
@@ -52,9 +53,9 @@ class QueuePlace(Place):
     """A contender of this client."""
 
     _has_looked = False
-    """Whether it has done its duty by rule 4, or has none."""
+    """Whether the release has dealt with strays (rule 4), or need not."""
     _has_tried = False
-    """Whether `usual_delete` was asked."""
+    """Whether `usual_delete` has begun the release."""
     _has_asked_sweeper = False
 
     def __init__(self, view: "QueueView", marker: str, kind: Kind) -> None:
@@ -62,7 +63,7 @@ class QueuePlace(Place):
         self.view = view
         self.kind: Kind = kind
         self._was_janitor_idle = view.janitor.is_idle
-        """Whether the client was deleting no znode when this place joined: no change is its own."""
+        """Whether the client was deleting nothing at the join. Changes then come from others."""
 
     @property
     def contender(self) -> Contender:
@@ -85,19 +86,17 @@ class QueuePlace(Place):
             return None
         self._has_tried = True
         view.begin_leaving(self)
-        if view.sweeps and not view.staying:
-            if sweeper := view.sweeper_behind(self):
-                self._has_asked_sweeper = self.kind != "read"
-                return deletes(self.paths, sweeper) if self._has_asked_sweeper else None
-            if view.may_have_strays:
-                return None
-            self._has_looked = True
+        sweeper, may_sweep = self._plan_leaving()
+        if may_sweep:
+            return None
+        if sweeper:
+            return deletes(self.paths, sweeper)
         if not self.twins:
             return Pending(OpCode.DELETE, DeleteRequest(self.path, -1))
         return deletes(self.paths)
 
     async def take_away(self, calls: Calls) -> None:
-        """Delete it (rule 4); raise NoNode when it is missing."""
+        """Delete the contender's znodes (rule 4); raise NoNode when they are missing."""
         view = self.view
         if not (self._has_tried or self in view.staying) and len(view.places) > FEW:
             self._has_looked = True  # one of many that give up as they join: not a listing each
@@ -105,29 +104,42 @@ class QueuePlace(Place):
         self.path = self.path or await self.find(calls)
         if not self.path:
             return
-        if view.sweeps and not (view.staying or self._has_looked):
+        sweeper, may_sweep = self._plan_leaving()
+        if sweeper or may_sweep:
             self._has_looked = True
-            if await self._leave_strays(calls):
+            if await self._leave_strays(calls, sweeper, may_sweep=may_sweep):
                 return
         await Place.take_away(self, calls)
 
     async def _marked(self, calls: Calls) -> list[str]:  # noqa: ARG002
         return await self.view.marked(self.marker)
 
-    async def _leave_strays(self, calls: Calls) -> bool:
+    def _plan_leaving(self) -> tuple[str | None, bool]:
+        """Decide who deletes the strays after this contender has left (rule 4).
+
+        Returns the sweeper whose existence the release must check, if any, and whether the first
+        round trip must prepare a sweep of our own.
+        """
+        view = self.view
+        if not view.sweeps or view.staying or self._has_looked:
+            return None, False
+        if self._has_asked_sweeper:  # in vain: the sweeper has left
+            return None, True
+        if sweeper := view.sweeper_behind(self):
+            is_reader = self.kind == "read"  # its sweeper may be leaving at the same moment
+            self._has_asked_sweeper = not is_reader
+            return sweeper, is_reader
+        self._has_looked = not view.may_have_strays
+        return None, not self._has_looked
+
+    async def _leave_strays(self, calls: Calls, sweeper: str | None, *, may_sweep: bool) -> bool:
         """Leave the strays to the sweeper, or sweep them. Return whether our znodes are deleted."""
         view = self.view
-        before: list[Pending] = []
-        if self._has_asked_sweeper:
-            pass  # in vain: the sweeper has left
-        elif sweeper := view.sweeper_behind(self):
-            before = [deletes(self.paths, sweeper)]
-            if self.kind != "read":  # a reader's sweeper may be leaving at the same moment
-                await calls.exchange_all(before, self.session)
-                if is_applied(before.pop()):
-                    return True
-        elif not view.may_have_strays:
-            return False
+        before = [deletes(self.paths, sweeper)] if sweeper else []
+        if not may_sweep:
+            await calls.exchange_all(before, self.session)
+            if is_applied(before.pop()):
+                return True
         twins, number = self.twins, self.contender.number
         stand_in = f"{self.parent}/{self.marker}-{0:016x}-leaving-{number:010d}"
         create = multi.create(calls, stand_in, b"", CreateFlag.EPHEMERAL)
@@ -151,7 +163,7 @@ class QueuePlace(Place):
         return True
 
     def finish(self) -> None:
-        """Record that it is gone, or that the janitor has given up."""
+        """End the release, and remove the contender from the view."""
         Place.finish(self)
         self.view.leave(self)
 
@@ -175,7 +187,7 @@ class QueueView(QueueKnowledge):
         return self._lock
 
     def exchanging(self, requests: list[Pending]) -> Steps[None]:
-        """Take the steps of `Calls.exchange_all`."""
+        """Send requests together and wait for their replies: `Calls.exchange_all` as steps."""
         if (connection := self._sender.ready_for(len(requests), self.session)) is not None:
             connection.post_together(requests)
             try:
@@ -197,13 +209,13 @@ class QueueView(QueueKnowledge):
             yield partial(self._calls.exchange_all, requests, self.session)
 
     def reading(self, reads: list[Pending]) -> Steps[None]:
-        """Take the steps of `Calls.read_all`."""
+        """Send reads together, and retry the lost ones: `Calls.read_all` as steps."""
         yield from self.exchanging(reads)
         if not all(each.error in ANSWERS for each in reads):
             yield partial(self._calls.read_again, reads, self.session)
 
     def listed(self, *, again: bool, is_busy: bool = False) -> Steps[Listing]:
-        """Take the steps of `listing`."""
+        """Return the latest listing, without strays: `listing` as steps."""
         if again and len(self.places) == 1:  # no other contender could share the reply
             yield from self.reading([self.question(is_busy=is_busy)])
             again = False
@@ -240,7 +252,7 @@ class QueueView(QueueKnowledge):
         return list(self._decoded().marked(marker))
 
     async def _clean(self, listing: Listing) -> bool:
-        """Take all that is no contender out of a listing; return False if it is outdated."""
+        """Remove strays and persistent znodes from a listing; return False if it is outdated."""
         listing.leave_out(await persistent_among(self._calls, self.parent, listing, self.session))
         places = [each for each in self.places if isinstance(each, QueuePlace)]
         listed = [each for each in places if each.path and each.is_in(listing)]
@@ -302,7 +314,7 @@ async def persistent_among(
 
 
 class Queues:
-    """The views of one client."""
+    """One client's `QueueView` of each queue in which it has a contender."""
 
     def __init__(self, calls: Calls, nursery: trio.Nursery, janitor: Janitor) -> None:
         self.calls, self.nursery, self.janitor = calls, nursery, janitor

@@ -1,6 +1,6 @@
 """The lock of a thread or an asyncio task: callbacks run the usual one, and a task all others.
 
-The test stands for the caller, so that no thread decides the order.
+The test plays the calling thread, so that no thread decides the order.
 """
 
 from functools import partial
@@ -26,7 +26,7 @@ zk = conftest.zk  # not the one for threads that other files here have
 
 
 class Caller:
-    """Begins a block as `with` does in another thread, and keeps what it is told."""
+    """Begins a block as `with` does in another thread, and records the outcomes."""
 
     def __init__(self, nursery, method, *, within=(), is_gone=None, **options):
         mailbox = Mailbox(trio.lowlevel.current_trio_token().run_sync_soon)

@@ -44,7 +44,7 @@ KINDS: dict[str, Take] = {
 
 @pytest.fixture
 async def zk(fake, zk):
-    """With znodes to write under guard, an entry to claim, and servers whose clock is right."""
+    """A client with znodes to write, an entry to claim, and servers whose clock is right."""
     fake.tree.now_ms = lambda: round((trio.current_time() + 3600) * 1000)
     await zk.create("/state")
     await zk.create("/number", b"7")
@@ -53,7 +53,7 @@ async def zk(fake, zk):
 
 
 async def held_once(zk, take, inside):
-    """Hold it, and give it back by an error: so an entry that was claimed is there again."""
+    """Acquire a hold and leave it by an error, so that a claimed entry returns to its queue."""
     with suppress(ZeroDivisionError):
         async with take(zk) as held:
             inside(held)

@@ -23,7 +23,7 @@ async def upgraded(zk):
 
 
 def put_two(fake):
-    """Let there be two entries of a queue, never claimed before."""
+    """Make sure that the queue has two entries that were never claimed."""
     for path in ("/x", "/x/q", "/x/q/entries", BUCKET, "/x/q/taken", "/x/q/dead", "/x/q/marks"):
         if path not in fake.tree:
             fake.tree.put(path, b"")

@@ -104,7 +104,7 @@ MEETINGS = {
 
 @pytest.mark.parametrize("meet", MEETINGS.values(), ids=MEETINGS)
 async def test_a_resigning_leader_can_name_its_successor(fake, zk, meet):
-    """Those before that one stand behind it then, and all have greater tokens than before."""
+    """The contenders ahead of the successor move behind it, and tokens still rise."""
     led: list[tuple[bytes, int]] = []
 
     async def stand(data):

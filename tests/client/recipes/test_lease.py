@@ -1,4 +1,4 @@
-"""Leases: good for so many seconds by the servers' clock, whatever becomes of sessions."""
+"""A lease lasts a fixed time by the servers' clock, even if its session ends."""
 
 from functools import partial
 
@@ -61,7 +61,7 @@ async def test_cancelling_its_scope_ends_the_body_and_the_term(timed, zk):
 
 @pytest.mark.parametrize("quietly", [False, True])
 async def test_a_lease_outlives_its_session(timed, zk, quietly):
-    """Also where a renewal finds out that the session has ended."""
+    """The lease stays held even if a renewal is the first request to meet the expiry."""
     async with zk.lease("/l", TERM) as lease:
         for _ in range(3):
             timed.expire(zk.session.id, quietly=quietly)

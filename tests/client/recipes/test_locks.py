@@ -1,7 +1,7 @@
 """Locks as scopes: order, tokens, loss, release, and several locks at once.
 
-`test_cancellation.py` cancels at every checkpoint, amid lost requests and replies. Where a test
-says what happens elsewhere, other clients' locks are known for it.
+`test_cancellation.py` cancels at every checkpoint, amid lost requests and replies. Some tests
+name a known bug of other libraries' locks.
 """
 
 from contextlib import suppress
@@ -147,7 +147,7 @@ async def test_an_error_of_the_body_comes_out_and_is_kept_when_the_lock_is_lost_
 
 @pytest.mark.parametrize("quietly", [False, True])
 async def test_a_waiter_whose_session_expires_joins_the_queue_again(fake, zk, other, quietly):
-    """Quietly: the session is gone before the holder leaves, and its server has not told."""
+    """The session expires before the holder leaves, and the server does not tell the waiter."""
     owners = []
 
     async def wait_for_it():
@@ -166,7 +166,7 @@ async def test_a_waiter_whose_session_expires_joins_the_queue_again(fake, zk, ot
 
 
 async def test_a_znode_of_an_earlier_session_is_not_taken_for_ours(fake, zk):
-    """The server of the new session still shows it: elsewhere it was adopted, and two held."""
+    """The new session's server still lists the znode. Libraries that adopt it get two holders."""
     await zk.ensure_path("/x")
     old = zk.session.id
 
@@ -190,7 +190,7 @@ async def test_a_znode_of_an_earlier_session_is_not_taken_for_ours(fake, zk):
     ids=["of the holder", "of one that waits"],
 )
 async def test_a_lock_of_which_a_znode_is_deleted_has_one_holder(fake, deleted, expected):
-    """Elsewhere both took it for held: the one whose znode had gone, and the one behind it."""
+    """In other libraries, both the owner of the deleted znode and the next contender hold it."""
     stays: list[tuple[str, int]] = []
 
     async def hold(name):
@@ -244,7 +244,7 @@ async def test_a_waiter_that_has_lost_an_alias_does_not_enter_beside_a_kazoo_hol
 async def test_a_lock_is_refused_once_sequence_numbers_have_overflowed(
     fake, zk, layout, numbers, has_order
 ):
-    """All that come then have the same one, or one below zero: the last may look like the first."""
+    """New contenders then get equal or negative numbers, so the last may look like the first."""
     await zk.ensure_path("/x")
     for owner, number in enumerate(numbers):
         name = LOCKS[layout].paths("", "write", f"{owner:032x}", owner)[0][1:]

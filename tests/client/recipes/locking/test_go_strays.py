@@ -1,4 +1,4 @@
-"""go-zookeeper's Lock beside ours: never both inside, and what it leaves holds nobody up.
+"""go-zookeeper's Lock and ours never hold together, and the znodes that Go leaves block nobody.
 
 `GoLock` does what its `lock.go` does, request by request. `flavours/test_beside_go.py` has the real
 one.
@@ -54,7 +54,7 @@ class GoLock:
         return self
 
     async def wait(self):
-        """Whether it holds; False for the error after which its znode stays."""
+        """Return True once Go holds the lock; False if Go fails and leaves its znode behind."""
         while True:
             await self.stall()
             listed = await self.zk.get_children(self.parent)
@@ -76,13 +76,13 @@ class GoLock:
 
 @pytest.fixture
 def released(monkeypatch):
-    """Let the layout "zk" give the names that it gives in the releases."""
+    """Make the layout "zk" name its znodes as older versions of coord do."""
     monkeypatch.setitem(LOCKS, "zk", LOCKS["zk"]._replace(sign=""))
 
 
 @asynccontextmanager
 async def released_lock(zk, parent):
-    """What `lock` does in the releases with the layout "zk", request by request."""
+    """Take a lock as older versions of coord do with the layout "zk", request by request."""
     while True:
         path = f"{parent}/_c_{LIKE_A_UUID}{next(GoLock._tries) % 65536:04x}-lock-"
         try:
@@ -145,7 +145,7 @@ class GoRace:
 
 
 async def race(seed):
-    """Run 60 races. Return who got in how often, and as "second" those who were not alone."""
+    """Run 60 races. Count the entries of each kind of client, and overlaps under "second"."""
     got_in = Counter()
     async with (
         testing.ensemble(seed=seed, latency=0.005) as servers,
@@ -204,7 +204,7 @@ async def test_the_races_fail_if_a_pause_replaces_the_guard(zk, other, monkeypat
 
 
 async def test_a_contender_that_has_just_lost_its_znodes_deletes_no_stray(fake, zk, other):
-    """Nothing makes Go fail any more, so it may have the lock."""
+    """Without our znodes Go can parse the queue, so Go may hold the lock."""
 
     def leave_go_alone():
         for path, _znode in fake.tree.items("/x")[1:]:
@@ -220,7 +220,7 @@ async def test_a_contender_that_has_just_lost_its_znodes_deletes_no_stray(fake, 
 
 
 async def test_no_znode_is_deleted_that_has_just_come_to_the_head_of_the_queue(fake, zk, other):
-    """It may be a released client's with the layout "zk", which has the lock by now."""
+    """The znode may belong to an older coord with the layout "zk", which now holds the lock."""
     head = await other.create("/x/_c_curator-lock-", sequence=True, makepath=True)
     second = await GoLock(other, LIKE_A_UUID).join()
     fake.before(OpCode.MULTI, list)  # the contender joins

@@ -185,9 +185,9 @@ async def test_a_closing_client_acquires_nothing(fake, nursery):
 @kinds
 @pytest.mark.parametrize("is_cancelled", [False, True], ids=["ends", "is cancelled"])
 async def test_a_hold_reports_its_end_as_soon_as_its_release_begins(fake, zk, take, is_cancelled):
-    """A task that outlives the block asks all the time, while no release gets through.
+    """A task that outlives the block keeps checking the hold, while the delete cannot be sent.
 
-    That is made up for as soon as there is a connection.
+    The client deletes the znode once it has a connection again.
     """
     heard: list[str] = []
 
@@ -224,7 +224,7 @@ async def test_a_hold_reports_its_end_as_soon_as_its_release_begins(fake, zk, ta
 
 @all_kinds
 async def test_a_guard_fails_after_the_release_of_its_hold(zk, other, take):
-    """Nor does it where the next holder's znode is called the same."""
+    """The guard fails even if the next holder's znode has the same name."""
     guards: list[client.Guard] = []
 
     def keep(held):

@@ -1,4 +1,4 @@
-"""Tasks of one client take turns at a lock, and the log names those that wait for each other."""
+"""Tasks of one client line up for a lock, and the log names those that wait for each other."""
 
 import pytest
 import trio

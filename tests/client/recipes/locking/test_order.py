@@ -100,7 +100,7 @@ async def test_an_upgrade_waits_for_readers_and_is_not_given_up_between(fake, zk
 async def test_an_upgrade_behind_a_waiting_writer_is_refused_as_a_deadlock(
     zk, other, layout, first
 ):
-    """Each would wait for the other to leave; the one that came first gets its turn then."""
+    """Each would wait for the other. The writer gets the lock once the reader has left."""
     alone = trio.Event()
 
     async def want(who):

@@ -1,4 +1,4 @@
-"""Two recipes on one path exclude each other, or the later one is told."""
+"""Two recipes on one path exclude each other, or the later one raises an error."""
 
 from contextlib import suppress
 from functools import partial
