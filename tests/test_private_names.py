@@ -34,8 +34,8 @@ def clock_under_a_lock(clock):
 
 def test_trios_clock_is_changed_only_under_its_known_name(monkeypatch):
     assert clock_under_a_lock(SystemClock()) == "SteadyClock"
-    monkeypatch.setattr(SystemClock, "__name__", "Renamed")
-    assert clock_under_a_lock(SystemClock()) == "Renamed"
+    monkeypatch.setattr(SystemClock, "__module__", "elsewhere")
+    assert clock_under_a_lock(SystemClock()) == "SystemClock"
 
 
 async def test_trio_has_the_names():

@@ -140,7 +140,7 @@ def test_each_metric_is_explained():
 def test_a_module_that_a_page_names_is_there():
     named = found(r"`((?:\w+/)+\w+\.py)`")
     assert len(named) > 20
-    places = (ROOT, ROOT / "coord")
+    places = (ROOT, ROOT / "coord", ROOT / "client")
     assert [n for n in named if not any((place / n[1]).exists() for place in places)] == []
 
 
