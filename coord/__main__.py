@@ -5,7 +5,9 @@ import sys
 
 from coord.host import unix
 
-SERVER_EXTRA = frozenset({"click", "h11", "lmdb", "prompt_toolkit", "rich"})
+SERVER_EXTRA = frozenset(
+    {"click", "h11", "httptools", "lmdb", "prompt_toolkit", "rich", "starlette", "uvicorn"}
+)
 """The modules that the commands need and the client library does not."""
 _COERCED = ("C.UTF-8", "C.utf8", "UTF-8")
 """Python sets LC_CTYPE to one of these if it starts in the locale C (PEP 538)."""

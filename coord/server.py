@@ -44,6 +44,7 @@ from coord.driver.other_tasks import watching_other_tasks
 from coord.driver.replica_loop import ReplicaLoop, clock_ms, wall_clock_ms
 from coord.driver.reporting import Reporter
 from coord.driver.service_manager import ServiceManager
+from coord.host.descriptors import take_descriptors
 from coord.replica.audit import Entry
 from coord.replica.clients.origin import OvertakenError
 from coord.replica.driver_interface import ClientLimits, RecoveredState, ReplicaSettings
@@ -304,7 +305,7 @@ Join = Callable[[Config], Awaitable[Config]]
 
 async def run(config: Config, join: Join | None = None) -> None:
     """Run one replica until it is told to end; raises StartError, StopError."""
-    resources.take_descriptors()
+    take_descriptors()
     fault = ""
     warn = partial(_warn, config.id)
     with (

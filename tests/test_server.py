@@ -77,7 +77,7 @@ def starts(monkeypatch):
 
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(script.signals))
-    monkeypatch.setattr(server.resources, "take_descriptors", lambda: None)
+    monkeypatch.setattr(server, "take_descriptors", lambda: None)
     monkeypatch.setattr(server, "gc", SimpleNamespace(unfreeze=lambda: None))
     monkeypatch.setattr(server, "Storage", SimpleNamespace(open=opened))
     monkeypatch.setattr(Server, "_started", lambda self: script.started(self))

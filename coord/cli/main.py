@@ -36,6 +36,7 @@ GROUPS = {
         "init": ("serve.init", "Write the files of a production ensemble."),
         "certificates": ("serve.certificates", "Renew the certificates, or make a new member's."),
         "serve": ("serve.serve", "Run one replica."),
+        "http": ("serve.http", "Serve data, watches and locks over HTTP."),
         "status": ("ensemble.status", "Show every replica, and say what is wrong."),
         "member": ("ensemble.member", "List or change the ensemble's members."),
         "leader": ("ensemble.settings_and_leader", "Make another replica the ensemble's leader."),
@@ -82,11 +83,12 @@ GUESSES = {
     "backup FILE": "snapshot save dump",
     "shell": "cli zkcli repl connect",
     "dev": "console ui",
+    "http": "gateway rest api",
     "--version": "version",
     "--help": "help",
 }
 """What to type -> the words that people try instead, often from other tools."""
-SERVICES = frozenset({"dev", "elect", "lock", "migrate", "serve", "watch"})
+SERVICES = frozenset({"dev", "elect", "http", "lock", "migrate", "serve", "watch"})
 """These and `backup --follow` may run as services, where SIGHUP can mean a rotated log."""
 NEED_UNIX = frozenset(
     {

@@ -114,17 +114,6 @@ def collect_young() -> float:
     return COLLECT_EVERY_S
 
 
-def take_descriptors() -> None:
-    """Raise the limit on open files as far as allowed. The usual 1024 is too few for clients."""
-    soft, hard = unix.getrlimit(unix.RLIMIT_NOFILE)
-    # macOS usually has no hard limit, but refuses more than kern.maxfilesperproc.
-    lesser = (1 << bits for bits in range(20, 8, -1) if 0 <= soft < 1 << bits)
-    for wanted in (hard, *lesser):
-        with contextlib.suppress(ValueError, OSError):
-            unix.setrlimit(unix.RLIMIT_NOFILE, (wanted, hard))
-            return
-
-
 OWN_DESCRIPTORS: Final = 64
 """Descriptors reserved for links, snapshots and the admin address; at most a quarter of all."""
 

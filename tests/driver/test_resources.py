@@ -9,6 +9,7 @@ import pytest
 
 from coord.driver import resources
 from coord.driver.resources import WORTH_BYTES, DiskSpace, MemoryTrimmer, disk_use, own_bytes, trim
+from coord.host.descriptors import take_descriptors
 from coord.replica.disk_reserve import MIB, DiskReserve
 from coord.storage.storage import Storage
 
@@ -155,7 +156,8 @@ def test_the_limit_on_open_files_is_raised_as_far_as_the_system_lets(monkeypatch
     limits = [1024, 1 << 30]
     system = SimpleNamespace(RLIMIT_NOFILE=0, getrlimit=lambda _: limits, setrlimit=set_limit)
     monkeypatch.setattr(resources, "unix", system)
-    resources.take_descriptors()
+    monkeypatch.setattr("coord.host.descriptors.unix", resources.unix)
+    take_descriptors()
     assert (limits, resources.client_descriptors()) == ([taken, 1 << 30], taken - 64)
     limits[0] = 100
     assert resources.client_descriptors() == 75

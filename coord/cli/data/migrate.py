@@ -21,8 +21,8 @@ from coord.cli.output import INTERRUPTED, REFUSED, UNAVAILABLE, WRONG, Advance, 
 from coord.client import Client, ClientConfig, NoAuth, Unimplemented, ZooKeeperError
 from coord.client.config import is_service
 from coord.driver.net import sockets
-from coord.driver.resources import take_descriptors
 from coord.host import unix
+from coord.host.descriptors import take_descriptors
 from coord.migration.copy import Copy
 from coord.migration.digest_algorithm import hash_alike, probed_algorithms
 from coord.migration.direct_clients import Bypassers

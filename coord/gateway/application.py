@@ -1,0 +1,240 @@
+"""The way of a request: its body, its checks, its login, its operation and its response."""
+
+import asyncio
+import logging
+import socket
+import ssl
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import ExitStack, asynccontextmanager, suppress
+from time import monotonic
+from typing import Final
+
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import Response
+from starlette.routing import compile_path
+from starlette.types import Receive, Scope, Send
+
+from coord.client import AuthFailed, ClientClosed, ZooKeeperError
+from coord.gateway.browsers import refuse_pages
+from coord.gateway.connections import Connection, Server
+from coord.gateway.limits import BODY_BYTES_MAX, SMALL_BYTES, Limits, Shares
+from coord.gateway.logins import Login, Logins, interrupt
+from coord.gateway.operations import ROUTES, Operation, description
+from coord.gateway.parameters import Call, credential_in, path_in, query_in, tags_in
+from coord.gateway.problems import Problem, refusal, respond
+from coord.gateway.topics import Topics
+from coord.host.clock import boottime
+
+DESCRIPTION: Final = "/v1/openapi.json"
+PIECE_BYTES: Final = 32 << 10
+"""A response is written in such pieces, since a transport copies what it cannot send."""
+LAST_S: Final = 1.0
+"""The time for a caller to read a last response, and for requests to end at a stop."""
+_PATTERNS: Final = {route: compile_path(route.replace("}", ":path}"))[0] for route in ROUTES}
+
+_log = logging.getLogger("coord.http")
+
+
+class Gateway:
+    """The ASGI application."""
+
+    def __init__(self, logins: Logins, limits: Limits, hosts: Collection[str] = ()) -> None:
+        """hosts: the public names by which callers may reach it; see `browsers`."""
+        self._logins, self._limits, self._hosts = logins, limits, hosts
+        self._requests = Shares(limits.connections * 3 // 4, "open requests of this login")
+        self._memory = Shares(limits.memory_bytes, "large values are on their way")
+        self._topics = Topics(limits, self._memory)
+        self._readers: Counter[Response] = Counter()
+        """How many callers are reading each large response. Its memory counts once."""
+        self._description = respond(200, description())
+        self._is_stopping = False
+
+    @asynccontextmanager
+    async def serving(
+        self, listener: socket.socket, tls: Callable[[], ssl.SSLContext] | None = None
+    ) -> AsyncIterator[None]:
+        """Serve while a block runs. At its end, requests that wait get a 503."""
+        server = Server(self, self._limits, tls)
+        tasks = [
+            asyncio.create_task(each) for each in (server.keep_time(), server.accept(listener))
+        ]
+        try:
+            yield
+        finally:
+            self._is_stopping = True
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+            listener.close()
+            for each in server.connections:
+                if each.on_loss is not None:
+                    each.on_loss()
+            await server.finish(LAST_S)
+            await self._topics.close()
+            await self._logins.close()
+            await server.finish(LAST_S)
+            for each in [*server.connections]:
+                each.abort()
+            await asyncio.sleep(0)
+            await server.finish(LAST_S)
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        arrived, request = boottime(), Request(scope, receive)
+        caller: Connection = scope["state"]["connection"]
+        with ExitStack() as held, suppress(ClientDisconnect):
+            try:
+                body = await self._body(request, caller, held)
+            except Problem as problem:
+                await _refuse_body(problem.response, caller, send)
+                return
+            caller.await_gateway()
+            try:
+                response = await self._answer(request, body, arrived, held)
+            except Problem as problem:
+                response = problem.response
+            except Exception:  # noqa: BLE001  (other callers go on)
+                _log.exception("%s %r has failed: report this bug", request.method, scope["path"])
+                response = Problem("bug", "the gateway has failed: report its log").response
+            caller.await_caller()
+            await _send(response, caller, send)
+            caller.await_caller(is_idle=True)
+
+    async def _body(self, request: Request, caller: Connection, held: ExitStack) -> bytes:
+        """Read the body as it is, whatever its type: `curl -d` calls everything a form."""
+        headers, body = request.headers, bytearray()
+        declared = int(headers.get("content-length", 0))
+        if not declared and "transfer-encoding" not in headers:
+            return b""
+        if "upgrade" in headers and not caller.reads_upgrades:
+            raise Problem("bad-request", "the gateway speaks HTTP/1.1: omit the header Upgrade")
+        caller.await_caller()
+        if declared <= BODY_BYTES_MAX:
+            async for piece in request.stream():
+                caller.note_read()
+                if len(body) <= SMALL_BYTES < len(body) + len(piece):
+                    size = declared or BODY_BYTES_MAX
+                    held.enter_context(self._memory.taken(_address(request), size))
+                body += piece
+                if len(body) > BODY_BYTES_MAX:
+                    break
+            else:
+                return bytes(body)
+        raise Problem("too-large", f"a body may have {BODY_BYTES_MAX} bytes: split the value")
+
+    async def _answer(
+        self, request: Request, body: bytes, arrived: float, held: ExitStack
+    ) -> Response:
+        refuse_pages(request.headers, self._hosts)
+        if request.scope["path"] == DESCRIPTION:
+            _method_among({"GET"}, request)
+            return self._description
+        operation, call = _parsed(request, body, arrived)
+        if self._is_stopping:
+            raise Problem("unavailable", "the gateway is stopping: retry, or use another")
+        credential = credential_in(request.headers.getlist("authorization"))
+        login = self._logins.get(credential, _address(request))
+        try:
+            with self._requests.taken((login, bool(call.wait))):  # waiters must not block renewals
+                response = await self._perform(operation, call, login, request.state.connection)
+        except Exception as error:
+            if problem := refusal(error, has_login=bool(credential)):
+                raise problem from None
+            if isinstance(error, TimeoutError | ClientClosed | ZooKeeperError):
+                raise self._failure(error, call, login) from None
+            raise
+        if operation.query:  # the health check needs no right
+            self._logins.note_served(login)
+        if len(response.body) > SMALL_BYTES:
+            self._count_reader(response, login, 1)
+            held.callback(self._count_reader, response, login, -1)
+        return response
+
+    async def _perform(
+        self, operation: Operation, call: Call, login: Login, caller: Connection
+    ) -> Response:
+        """Run an operation until its time is up, its login fails, or a waiter's caller leaves."""
+        if login.trouble or (call.wait and caller.is_lost):
+            raise TimeoutError
+        async with asyncio.timeout(call.wait + self._limits.work_s) as limit:
+            login.requests.add(limit)
+            caller.on_loss = (lambda: interrupt(limit)) if call.wait else None
+            try:
+                await login.judged.wait()
+                return await operation.answer(call, login, self._topics)
+            finally:
+                login.requests.remove(limit)
+                login.used_at, caller.on_loss = monotonic(), None
+
+    def _failure(self, error: Exception, call: Call, login: Login) -> Problem:
+        """Return the problem for a request to which the servers gave no answer."""
+        if isinstance(error, AuthFailed):
+            self._logins.note_failure(login, error)
+        if login.is_refused:
+            return Problem("login", "the password is wrong, or was dropped: send the present one")
+        why = "the gateway is stopping" if self._is_stopping else login.trouble
+        why = why or "the gateway got no answer from the servers"
+        if not call.may_have_written:
+            return Problem("unavailable", f"{why}. Nothing was changed: retry, at any gateway")
+        is_lock = call.holder and not call.lock
+        way = "repeat the same request, at any gateway" if is_lock else "read before you retry"
+        return Problem("outcome-unknown", f"{why}. The outcome is unknown: {way}")
+
+    def _count_reader(self, response: Response, login: Login, change: int) -> None:
+        before = self._readers[response]
+        if 0 in (before, before + change):
+            self._memory.take(login, change * len(response.body))
+        self._readers[response] += change
+        if not self._readers[response]:
+            del self._readers[response]
+
+
+def _address(request: Request) -> str:
+    return request.client.host if request.client else ""
+
+
+def _method_among(methods: Collection[str], request: Request) -> str:
+    method = "GET" if request.method == "HEAD" else request.method
+    if method not in methods:
+        allowed = ", ".join([*methods, "HEAD"])
+        text = f"{method} is not allowed here: use {allowed}. With -d, curl needs -X PUT"
+        raise Problem("method", text, {"allow": allowed})
+    return method
+
+
+def _parsed(request: Request, body: bytes, arrived: float) -> tuple[Operation, Call]:
+    scope = request.scope
+    route = next((each for each in ROUTES if _PATTERNS[each].match(scope["path"])), None)
+    try:
+        path = path_in(scope["raw_path"])
+        if route is None:
+            raise Problem("not-found", f"no such route: use {', '.join(ROUTES)} or {DESCRIPTION}")
+        operation = ROUTES[route][_method_among(ROUTES[route], request)]
+        query = query_in(scope["query_string"], operation.query, operation.required)
+    except ValueError as error:
+        raise Problem("bad-request", str(error)) from None
+    match, none_match = (tags_in(request.headers.getlist(n)) for n in ("if-match", "if-none-match"))
+    if (match or none_match) and not operation.is_conditional:
+        raise Problem("bad-request", "this request takes no If-Match or If-None-Match: omit it")
+    return operation, Call(path, body, arrived, match, none_match, **query)
+
+
+async def _send(response: Response, caller: Connection, send: Send, *, ends: bool = True) -> None:
+    head = {"status": response.status_code, "headers": response.raw_headers}
+    await send({"type": "http.response.start", **head})
+    body, at = response.body, 0
+    while len(body) - at > PIECE_BYTES and not caller.is_lost:
+        piece = body[at : (at := at + PIECE_BYTES)]
+        await send({"type": "http.response.body", "body": piece, "more_body": True})
+        await asyncio.sleep(0)  # other callers get a turn, and a loss gets noticed
+    await send({"type": "http.response.body", "body": body[at:], "more_body": not ends})
+
+
+async def _refuse_body(response: Response, caller: Connection, send: Send) -> None:
+    """Answer at once, but close later: a reset would keep the caller from reading the answer."""
+    caller.discard_input()
+    response.headers["connection"] = "close"
+    await _send(response, caller, send, ends=False)
+    await asyncio.sleep(LAST_S)
+    await send({"type": "http.response.body"})

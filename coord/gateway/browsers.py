@@ -1,0 +1,33 @@
+"""Keeps web pages out, which run inside the network that the gateway trusts.
+
+A browser marks a page's requests with Origin or Sec-Fetch-Site. It may send neither in a GET to the
+page's own host, whose name the page's owner can point at the gateway (DNS rebinding). So without
+TLS, the Host must be one that no public DNS server controls, or one that the operator has named.
+"""
+
+import re
+from collections.abc import Collection
+from typing import Final
+
+from starlette.datastructures import Headers
+
+from coord.gateway.problems import Problem
+
+_PRIVATE: Final = re.compile(r"[\d.]+|\[.*\]|[^.]*|.*\.(localhost|internal|svc|cluster\.local)")
+
+
+def refuse_pages(headers: Headers, hosts: Collection[str]) -> None:
+    """Raise Problem if a web page may have sent a request. A host "*" allows all."""
+    if "origin" in headers or "sec-fetch-site" in headers:
+        raise Problem(
+            "forbidden",
+            "the gateway serves no browsers: call it from a program such as curl, without the"
+            " headers Origin and Sec-Fetch-Site",
+        )
+    host = re.sub(r"\.?(:\d*)?$", "", headers.get("host", "").lower())
+    if not (host in hosts or "*" in hosts or _PRIVATE.fullmatch(host)):
+        raise Problem(
+            "forbidden",
+            f"a web page could own the name {host[:255]!r}: call the gateway by its IP address,"
+            " or start `coord http` with --allow-host and that name",
+        )

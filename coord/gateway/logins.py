@@ -1,0 +1,179 @@
+"""One client, and so one session, for each login that callers use.
+
+1. A client sheds the identities of the gateway's address and certificate, and has no login but its
+   caller's. The servers judge every password and every request.
+2. Sessions own nothing, so an idle one may end at any time. When all places are taken, a login that
+   the servers have never served goes first. If none is idle, an address with over half gives way.
+3. Logins that wait for the servers' verdict are limited by address and name. A login that was
+   served before is exempt, so wrong passwords cannot keep it out.
+4. While a login has requests, its client syncs twice a second. If that takes too long, its requests
+   fail, and new ones are refused until a sync succeeds.
+"""
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, ExitStack
+from functools import partial
+from hashlib import sha256
+from time import monotonic
+from typing import Any, Final, TypeVar
+
+import attrs
+
+from coord.client import Auth, AuthFailed, Client, ClientConfig, ZooKeeperError
+from coord.client._flavours.asyncio_tasks import ASYNCIO
+from coord.gateway.limits import Limits, Shares
+from coord.gateway.problems import Problem
+
+Result = TypeVar("Result")
+Connect = Callable[[ClientConfig], AbstractAsyncContextManager[Any]]
+"""Opens a client for asyncio, without waiting for a session."""
+
+PULSE_S: Final = 0.5
+UNJUDGED_OF_A_NAME: Final = 4
+SERVED_KEPT: Final = 10_000
+READS_AT_ONCE: Final = 16
+"""Of one login. This bounds the memory of replies whose size is not known yet."""
+NO_QUORUM: Final = "the gateway reaches no replica with a quorum (see `coord status`)"
+
+_log = logging.getLogger("coord.http")
+
+
+def interrupt(limit: asyncio.Timeout) -> None:
+    """Let a request's time run out now."""
+    if not limit.expired():
+        limit.reschedule(0)
+
+
+class Login:
+    """The client of one name and password."""
+
+    def __init__(self, key: bytes, origin: tuple[str, bytes]) -> None:
+        self.key = key
+        self.origin = origin
+        """The address of its first caller, and the user's name."""
+        self.zk: Any = None
+        self.judged = asyncio.Event()
+        self.requests: set[asyncio.Timeout] = set()
+        self.reading = asyncio.Semaphore(READS_AT_ONCE)
+        self.used_at = monotonic()
+        self.trouble = ""
+        """Why requests fail at present."""
+        self.is_refused = False
+
+    async def run(self, work: Callable[..., Awaitable[Result]], *arguments: object) -> Result:
+        """Run `work(zk, *arguments)` in the Trio thread, with the client for Trio."""
+        result: Result = await ASYNCIO.call(self.zk, partial(work, self.zk._target, *arguments))
+        return result
+
+    def fail(self, trouble: str) -> None:
+        """End the present requests, and refuse new ones."""
+        self.trouble = trouble
+        for each in self.requests:
+            interrupt(each)
+
+
+class Logins:
+    """All clients of a gateway."""
+
+    def __init__(self, config: ClientConfig, connect: Connect, limits: Limits) -> None:
+        self._config = attrs.evolve(
+            config, when_away="wait", read_only=False, connect_timeout=None, release_on_crash=False
+        )
+        self._connect = connect
+        self._limits = limits
+        self._open: dict[bytes, Login] = {}
+        self._tasks: dict[Login, asyncio.Task[None]] = {}
+        self._served: dict[bytes, None] = {}
+        self._unjudged = Shares(limits.logins // 2, "new logins from this address")
+
+    def get(self, credential: bytes, address: str) -> Login:
+        """Return the login, which may still be connecting. Raises Problem."""
+        key = sha256(credential).digest()
+        if (login := self._open.get(key)) is not None:
+            return login
+        login = Login(key, (address, credential.partition(b":")[0]))
+        with ExitStack() as trial:
+            if credential and key not in self._served:
+                unjudged = [each.origin for each in self._tasks if not each.judged.is_set()]
+                if unjudged.count(login.origin) >= UNJUDGED_OF_A_NAME:
+                    raise Problem("busy", "other passwords of this user are being tried: retry")
+                trial.enter_context(self._unjudged.taken(address))
+            if len(self._open) >= self._limits.logins:
+                self._make_room(address)
+            self._open[key] = login
+            self._tasks[login] = asyncio.create_task(self._keep(login, credential, trial.pop_all()))
+        self._tasks[login].add_done_callback(lambda _task: self._tasks.pop(login))
+        return login
+
+    def note_served(self, login: Login) -> None:
+        """Remember that the servers have permitted a request of this login."""
+        self._served.pop(login.key, None)
+        self._served[login.key] = None
+        if len(self._served) > SERVED_KEPT:
+            del self._served[next(iter(self._served))]
+
+    async def close(self) -> None:
+        """Fail all requests, and close the sessions."""
+        for login in [*self._open.values()]:
+            self._drop(login, "the gateway is stopping")
+            self._tasks[login].cancel()
+        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
+
+    def _make_room(self, address: str) -> None:
+        idle = [each for each in self._open.values() if not each.requests]
+        counts = Counter(each.origin[0] for each in self._open.values())
+        [(greediest, most)] = counts.most_common(1)
+        if not idle and greediest != address and most > len(self._open) // 2:
+            idle = [each for each in self._open.values() if each.origin[0] == greediest]
+        if not idle:
+            raise Problem("busy", f"{len(self._open)} logins are in use: use another gateway")
+        login = min(idle, key=lambda each: (each.key in self._served, each.used_at))
+        self._drop(login)
+        self._tasks[login].cancel()
+
+    def _drop(self, login: Login, why: str = "the gateway's session has ended") -> None:
+        if self._open.get(login.key) is login:
+            del self._open[login.key]
+            login.fail(why)
+
+    async def _keep(self, login: Login, credential: bytes, trial: ExitStack) -> None:
+        auth = [Auth("anonymous", b""), *([Auth("digest", credential)] if credential else [])]
+        try:
+            async with self._connect(attrs.evolve(self._config, auth=auth)) as login.zk:
+                await self._reach_quorum(login)
+                login.judged.set()
+                trial.close()
+                while login.requests or monotonic() < login.used_at + self._limits.idle_s:
+                    await asyncio.sleep(PULSE_S)
+                    if login.requests:
+                        await self._reach_quorum(login)
+                self._drop(login)
+        except ZooKeeperError as error:
+            self.note_failure(login, error)
+        except Exception:  # noqa: BLE001  (other callers go on)
+            _log.exception("a client of the gateway has failed: report this bug")
+        finally:
+            trial.close()
+            self._drop(login)
+
+    def note_failure(self, login: Login, error: ZooKeeperError) -> None:
+        """Give up a login whose client cannot go on. The next request starts anew."""
+        login.is_refused = isinstance(error, AuthFailed) and error.reason.startswith("the password")
+        if login.is_refused:
+            self._served.pop(login.key, None)
+        self._drop(login, error.reason or str(error))
+
+    async def _reach_quorum(self, login: Login) -> None:
+        timer = asyncio.get_running_loop().call_later(self._limits.quorum_s, login.fail, NO_QUORUM)
+        try:
+            await login.run(_sync)
+        finally:
+            timer.cancel()
+        login.trouble = ""
+
+
+async def _sync(zk: Client) -> None:
+    await zk._calls.sync()

@@ -1,0 +1,178 @@
+"""Parses a request's path, query and headers. No message repeats a holder's id or a password."""
+
+import re
+from base64 import b64decode
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, NamedTuple
+from urllib.parse import parse_qsl, unquote_to_bytes
+
+from coord.client.config import refuse_odd_path
+from coord.client.errors import fault_of_path
+from coord.frozen import define
+from coord.gateway.limits import PATH_BYTES_MAX
+from coord.gateway.problems import Problem
+from coord.text.duration import seconds_of
+
+MISSING: Final = '"missing"'
+"""The ETag of a znode that does not exist."""
+
+
+@define
+class Call:
+    """A parsed request."""
+
+    path: str
+    body: bytes
+    arrived: float
+    if_match: list[str] | None
+    if_none_match: list[str] | None
+    children: bool = False
+    tree: bool = False
+    wait: float = 0.0
+    ttl: float | None = None
+    lock: str = ""
+    holder: str = ""
+    token: int = 0
+    may_have_written: bool = False
+    """Set before a write is sent. From then on, the outcome of a failure is unknown."""
+
+    def expects(self, tag: str) -> bool:
+        """Whether If-Match permits a tag. A weak tag never matches."""
+        strong = [each for each in self.if_match or () if not each.startswith("W/")]
+        return self.if_match is None or _is_among(tag, strong)
+
+    def knows(self, tag: str) -> bool:
+        """Whether If-None-Match names a tag. A proxy that compresses may have weakened it."""
+        known = [each.removeprefix("W/") for each in self.if_none_match or ()]
+        return _is_among(tag.removeprefix("W/"), known)
+
+
+def _is_among(tag: str, tags: list[str]) -> bool:
+    return tag in tags or ("*" in tags and tag != MISSING)
+
+
+def tags_in(lines: list[str]) -> list[str] | None:
+    """Return the tags of a header; None without it. A shell may have taken their quotes."""
+    if not lines:
+        return None
+    found = re.findall(r'(W/)?("[^"]*"|[^\s,"]+)', ",".join(lines))
+    return [weak + (tag if tag[0] in '"*' else f'"{tag}"') for weak, tag in found]
+
+
+def credential_in(lines: list[str]) -> bytes:
+    """Return b"USER:PASSWORD" from the header Authorization; b"" without it."""
+    if not lines:
+        return b""
+    with suppress(ValueError):
+        scheme, encoded = " ".join(lines).split()
+        credential = b64decode(encoded, validate=True)
+        if scheme.lower() == "basic" and credential.find(b":") > 0:
+            return credential
+    raise Problem("login", "Authorization must be `Basic`, then USER:PASSWORD in base64")
+
+
+def path_in(raw: bytes) -> str:
+    """Return the path behind /v1/NAME, decoded once. %2F is a slash, since no name has one."""
+    if re.search(rb"%(?![0-9a-fA-F]{2})", raw):
+        raise ValueError('the path has a "%" that begins no escape: write "%25" for it')
+    try:
+        return _path("/" + "/".join(unquote_to_bytes(raw).decode().split("/")[3:]))
+    except UnicodeDecodeError:
+        raise ValueError('the path is not UTF-8: write "%C3%A4" for "ä"') from None
+
+
+def _path(text: str) -> str:
+    if not 0 < len(text.encode()) <= PATH_BYTES_MAX:
+        raise ValueError(f"a path must have 1 to {PATH_BYTES_MAX} bytes")
+    refuse_odd_path(path := "/" + text.removeprefix("/"))
+    if fault := fault_of_path(path):
+        raise ValueError(fault)
+    return path
+
+
+def _flag(text: str) -> bool:
+    if text not in ("", "true", "false"):
+        raise ValueError("write it without a value, or with true or false")
+    return text != "false"
+
+
+def _duration(least: str, most: str, text: str) -> float:
+    if len(text) > 40 or not seconds_of(least) <= (seconds := seconds_of(text)) <= seconds_of(most):
+        raise ValueError(f"write a duration from {least} to {most}, such as 30s")
+    return seconds
+
+
+def _holder(text: str) -> str:
+    if not 0 < len(text) <= 200:
+        raise ValueError("write a random id of 1 to 200 characters, such as a UUID")
+    return text
+
+
+def _token(text: str) -> int:
+    if not re.fullmatch("[0-9]{1,19}", text) or not 0 < int(text) < 1 << 63:
+        raise ValueError("write the number that you got with the lock")
+    return int(text)
+
+
+class Parameter(NamedTuple):
+    """A parameter of the query, which fills the field of `Call` with its name."""
+
+    parse: Callable[[str], object]
+    schema: dict[str, Any]
+    description: str
+
+
+QUERY: Final = {
+    "children": Parameter(_flag, {"type": "boolean"}, "List the names of the children."),
+    "tree": Parameter(_flag, {"type": "boolean"}, "Return the subtree as it was at one moment."),
+    "wait": Parameter(
+        partial(_duration, "0s", "10m"),
+        {"type": "string", "examples": ["100ms"]},
+        "How long to wait for another ETag, or for the lock: up to 10m.",
+    ),
+    "ttl": Parameter(
+        partial(_duration, "1s", "7d"),
+        {"type": "string", "examples": ["30s"]},
+        "How long the hold lasts: 1s to 7d. Only a renewal may omit it.",
+    ),
+    "lock": Parameter(
+        _path,
+        {"type": "string", "minLength": 1},
+        "Write only while `holder` holds the lock at this path with `token`.",
+    ),
+    "holder": Parameter(
+        _holder,
+        {"type": "string", "minLength": 1, "maxLength": 200},
+        "A secret, random id that the caller makes for this one hold.",
+    ),
+    "token": Parameter(
+        _token, {"type": "integer", "format": "int64", "minimum": 1}, "The token of the hold."
+    ),
+}
+
+
+def query_in(raw: bytes, allowed: Collection[str], required: Collection[str]) -> dict[str, Any]:
+    """Return the values by name. A misspelt `token` must not turn a renewal into a take."""
+    found: dict[str, Any] = {}
+    try:
+        pairs = parse_qsl(raw.decode(), keep_blank_values=True, errors="strict")
+    except UnicodeDecodeError:
+        raise ValueError('the query is not UTF-8: write "%C3%A4" for "ä"') from None
+    for name, text in pairs:
+        if name not in allowed:
+            raise ValueError(
+                f"the parameter {name[:40]!r} is unknown here; this request takes"
+                f' {", ".join(allowed) or "none"}. For a "?" in a path, write "%3F"'
+            )
+        if name in found:
+            raise ValueError(f"the parameter {name} is repeated: give it once")
+        try:
+            found[name] = QUERY[name].parse(text)
+        except ValueError as error:
+            raise ValueError(f"the parameter {name} is invalid: {error}") from None
+    for name in required:
+        if name not in found:
+            raise ValueError(f"add the parameter {name} to the URL. {QUERY[name].description}")
+    return found

@@ -1,0 +1,103 @@
+"""Responses, and errors as problem details (RFC 9457)."""
+
+import json
+from base64 import b64encode
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Final
+
+from starlette.responses import Response
+
+from coord import client
+from coord.wire.errors import MarshallingError
+
+JSON: Final = "application/json"
+PROBLEM: Final = "application/problem+json"
+BYTES: Final = "application/octet-stream"
+STATUS_OF: Final = {
+    "bad-request": 400,
+    "login": 401,
+    "forbidden": 403,
+    "not-found": 404,
+    "method": 405,
+    "held": 409,
+    "conflict": 409,
+    "lost": 410,
+    "changed": 412,
+    "too-large": 413,
+    "busy": 429,
+    "bug": 500,
+    "old-servers": 501,
+    "unavailable": 503,
+    "outcome-unknown": 503,
+    "no-room": 507,
+}
+"""A problem's `code` -> its status."""
+_HEADERS_OF: Final = {
+    401: {"www-authenticate": 'Basic realm="coord", charset="UTF-8"'},
+    429: {"retry-after": "1"},
+    503: {"retry-after": "1"},
+}
+_INERT: Final = {
+    "cache-control": "no-store",
+    "x-content-type-options": "nosniff",
+    "content-security-policy": "sandbox; default-src 'none'",
+}
+"""No cache keeps a value, and no browser runs one."""
+_REFUSALS: Final[dict[type[Exception], tuple[str, str]]] = {
+    client.NotEmpty: ("conflict", "the znode has children: delete those first"),
+    client.NoChildrenForEphemerals: ("conflict", "an ancestor is ephemeral: use another path"),
+    client.WouldBlock: ("conflict", ""),
+    client.QuotaExceeded: ("no-room", "a quota or a disk is full: delete znodes, or raise it"),
+    client.Unimplemented: ("old-servers", "upgrade all replicas to coord 0.5 or later"),
+    client.InvalidAcl: ("login", "the gateway's default ACL needs a user: log in"),
+    client.BadArguments: ("bad-request", "the servers do not allow this here: use another path"),
+    MarshallingError: ("too-large", "this is too large for the servers: split it"),
+    ValueError: ("bad-request", ""),
+}
+"""The client's errors that are the caller's business -> a code, and a better text."""
+
+
+def respond(
+    status: int, body: object = None, headers: Mapping[str, str] = {}, kind: str = JSON
+) -> Response:
+    """Return a response without a body, with bytes, or with JSON."""
+    headers = {**_INERT, **headers}
+    if body is None:
+        return Response(None, status, headers)
+    if isinstance(body, bytes):
+        return Response(body, status, headers, BYTES)
+    return Response(json.dumps(body, ensure_ascii=False) + "\n", status, headers, kind)
+
+
+def shown(data: bytes) -> dict[str, str]:
+    """Return data as a member of a JSON object: as text if they are UTF-8."""
+    try:
+        return {"data": data.decode()}
+    except UnicodeDecodeError:
+        return {"base64": b64encode(data).decode()}
+
+
+class Problem(Exception):  # noqa: N818  (the RFC's word)
+    """A refusal. Its text says what to do."""
+
+    def __init__(
+        self, code: str, detail: str, headers: Mapping[str, str] = {}, **members: object
+    ) -> None:
+        super().__init__(detail)
+        status = STATUS_OF[code]
+        told = {"title": HTTPStatus(status).phrase, "status": status, "code": code}
+        headers = {**_HEADERS_OF.get(status, {}), **headers}
+        self.response = respond(status, {**told, "detail": detail, **members}, headers, PROBLEM)
+
+
+def refusal(error: Exception, *, has_login: bool) -> Problem | None:
+    """Return the problem for an error of the client; None if the servers have refused nothing."""
+    if isinstance(error, client.NoAuth) and has_login:
+        return Problem("forbidden", error.reason or f"an ACL forbids this user: check {error}")
+    if isinstance(error, client.NoAuth):
+        return Problem("login", "log in with `Authorization: Basic`, as by curl -u USER:PASSWORD")
+    for kind, (code, text) in _REFUSALS.items():
+        if isinstance(error, kind):
+            return Problem(code, getattr(error, "reason", "") or text or str(error))
+    return None

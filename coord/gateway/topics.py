@@ -1,0 +1,219 @@
+"""Shares reads and watches. A *topic* is what one login sees at one path in one form.
+
+1. One task reads a topic, always behind a sync. So its views never go back in time.
+2. A request gets a view whose read began after the request came. Requests that come during a read
+   share the next one.
+3. While requests wait, one watch starts a read after each change. All get the same response.
+4. A request may begin to wait without a read if it knows the latest tag of a watched topic. A 304
+   still follows rule 2, because a watch does not tell of a changed ACL.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import ClassVar, Final, NamedTuple
+
+from starlette.responses import Response
+
+from coord.client import Client, Event, EventType, NoNode
+from coord.gateway.limits import Limits, Shares
+from coord.gateway.logins import Login
+from coord.gateway.parameters import MISSING, Call
+from coord.gateway.problems import Problem, respond
+
+LINGER_S: Final = 2.0
+"""A watch outlives its last request by this long, since most callers ask again at once."""
+
+
+class View(NamedTuple):
+    """A topic at one moment."""
+
+    tag: str
+    response: Response
+
+
+class Source:
+    """Reads one form of a path. Its methods run in the Trio thread."""
+
+    is_recursive: ClassVar = False
+    ignores: ClassVar[EventType | None] = None
+    kept_bytes = 0
+    """The memory that it keeps between reads."""
+
+    def __init__(self, path: str, limits: Limits) -> None:
+        self.path = path
+        self.limits = limits
+
+    async def read(self, zk: Client) -> View:
+        """Return a view with every write that has ended before this call."""
+        raise NotImplementedError
+
+    async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
+        """Call `changed` once the watch is set, and whenever the view may have changed."""
+        async with zk.events(self.path, recursive=self.is_recursive) as events:
+            async for event in events:
+                if not (isinstance(event, Event) and event.kind == self.ignores):
+                    changed()
+
+    async def close(self, zk: Client) -> None:
+        """Free what it keeps. Only a recursive source keeps anything."""
+
+
+class Topic:
+    """The requests for one source."""
+
+    def __init__(self, login: Login, source: Source, memory: Shares) -> None:
+        self._login, self._source, self._memory = login, source, memory
+        self._loop = asyncio.get_running_loop()
+        self._asking: list[asyncio.Future[View | Exception]] = []
+        """Those that take the next view that is begun."""
+        self._waiting: dict[asyncio.Future[View | Exception], Call] = {}
+        """Those that take any view which they do not know."""
+        self._due = asyncio.Event()
+        self._watch: asyncio.Task[None] | None = None
+        self._tag = ""
+        self._kept_bytes = 0
+        self._users = 0
+
+    async def view(self, call: Call | None) -> View:
+        """Return a fresh view. A call waits up to its `wait` for one that it does not know."""
+        self._users += 1
+        try:
+            if call is None or not call.wait:
+                return await self._fresh()
+            until = self._loop.time() + call.wait
+            while not (self._tag and call.knows(self._tag)):
+                if not call.knows((view := await self._fresh()).tag):
+                    return view
+                del view  # a request that waits must keep no body
+            return await self._other(call, until)
+        finally:
+            self._users -= 1
+
+    def _ask(self, future: asyncio.Future[View | Exception]) -> None:
+        self._asking.append(future)
+        self._due.set()
+
+    async def _fresh(self) -> View:
+        self._ask(future := self._loop.create_future())
+        return _unwrapped(await future)
+
+    async def _other(self, call: Call, until: float) -> View:
+        self._watch = self._watch or asyncio.create_task(self._keep_watch())
+        self._waiting[future := self._loop.create_future()] = call
+        timer = self._loop.call_at(until, self._ask, future)
+        try:
+            return _unwrapped(await future)
+        finally:
+            timer.cancel()
+            del self._waiting[future]
+
+    async def _keep_watch(self) -> None:
+        def changed() -> None:
+            self._loop.call_soon_threadsafe(self._due.set)
+
+        try:
+            await self._login.run(self._source.watch, changed)
+        except Exception as error:  # noqa: BLE001  (the requests raise it)
+            self._watch = None
+            self._publish(error, [])
+
+    async def serve(self, forget: Callable[[], object]) -> None:
+        """Read whenever that is due, until nobody asks any more."""
+        try:
+            while await self._is_needed():
+                self._due.clear()
+                if self._asking or self._waiting:
+                    asking, self._asking = self._asking, []
+                    self._publish(await self._read(), asking)
+                    del asking  # its futures keep the body
+                    await asyncio.sleep(0)  # lets those requests leave, or begin to wait
+                else:
+                    self._tag = ""
+        finally:
+            forget()
+            self._memory.take(self._login, -self._kept_bytes)
+            if (watch := self._watch) is not None:
+                watch.cancel()
+                await asyncio.wait([watch])
+            if self._source.is_recursive:
+                await self._login.run(self._source.close)
+
+    async def _is_needed(self) -> bool:
+        lingers = bool(self._watch and self._tag)
+        while self._users or lingers:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LINGER_S):
+                    return await self._due.wait()
+            lingers = False
+        return False
+
+    async def _read(self) -> View | Exception:
+        try:
+            async with asyncio.timeout(self._source.limits.work_s), self._login.reading:
+                view = await self._login.run(self._source.read)
+            self._memory.take(self._login, self._source.kept_bytes - self._kept_bytes)
+        except NoNode:
+            return View(MISSING, missing(self._source.path).response)
+        except Exception as error:  # noqa: BLE001  (the requests raise it)
+            return error
+        self._kept_bytes = self._source.kept_bytes
+        return view
+
+    def _publish(
+        self, news: View | Exception, asking: list[asyncio.Future[View | Exception]]
+    ) -> None:
+        self._tag = tag = news.tag if isinstance(news, View) else ""
+        woken = [each for each, call in self._waiting.items() if not (tag and call.knows(tag))]
+        for future in asking + woken:
+            if not future.done():
+                future.set_result(news)
+
+
+def _unwrapped(news: View | Exception) -> View:
+    if isinstance(news, Exception):
+        raise news.with_traceback(None)
+    return news
+
+
+class Topics:
+    """The topics that are in use."""
+
+    def __init__(self, limits: Limits, memory: Shares) -> None:
+        self._limits, self._memory = limits, memory
+        self._open: dict[tuple[Login, type[Source], str], Topic] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def of(self, login: Login, form: type[Source], path: str) -> Topic:
+        """Return a topic, which must be used at once."""
+        key = login, form, path
+        if (topic := self._open.get(key)) is None:
+            topic = self._open[key] = Topic(login, form(path, self._limits), self._memory)
+            self._tasks.add(task := asyncio.create_task(topic.serve(lambda: self._open.pop(key))))
+            task.add_done_callback(self._tasks.discard)
+        return topic
+
+    async def get(self, login: Login, form: type[Source], call: Call) -> Response:
+        """Answer a GET."""
+        tag, response = await self.of(login, form, call.path).view(call)
+        if not call.expects(tag):
+            raise changed(tag)
+        return respond(304, None, {"etag": tag}) if call.knows(tag) else response
+
+    async def close(self) -> None:
+        """End all reads and watches."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+
+def changed(tag: str) -> Problem:
+    """Return the problem for a precondition that has failed."""
+    text = f"the present ETag, {tag}, fails If-Match or If-None-Match: read again, then retry"
+    return Problem("changed", text, {"etag": tag})
+
+
+def missing(path: str) -> Problem:
+    """Return the problem for a znode that does not exist."""
+    text = f"{path} does not exist: create it with PUT, or wait for it with this ETag"
+    return Problem("not-found", text, {"etag": MISSING})

@@ -1,0 +1,78 @@
+"""One caller does not stop the others."""
+
+import socket
+from contextlib import suppress
+
+from coord.gateway.limits import BODY_BYTES_MAX
+from tests.gateway.callers import Answer
+from tests.support.processes import wait_for
+
+PUT = b"PUT /v1/data/a HTTP/1.1\r\nhost: a\r\n"
+GET = b"GET /v1/data/a HTTP/1.1\r\nhost: a\r\n\r\n"
+
+
+def is_closed(sock):
+    with suppress(ConnectionResetError):
+        return sock.recv(1) == b""
+    return True
+
+
+def test_the_largest_body_passes_and_a_larger_one_is_refused_at_once(http):
+    largest = bytes(BODY_BYTES_MAX)
+    assert http("PUT data/a", largest).status == 201
+    assert http("PUT data/a", iter([largest])).status == 204  # chunked
+    assert http("GET data/a").body == largest
+    for body in (largest * 9, iter([largest, b"1"])):
+        assert http("PUT data/a", body).problem == (413, "too-large")
+    assert Answer(http.raw(PUT + b"content-length: 1000001\r\n\r\n")).status == 413
+
+
+def test_an_offer_of_http2_loses_no_body(http):
+    offer = PUT + b"Connection: Upgrade\r\nUpgrade: h2c\r\ncontent-length: 1\r\n\r\n"
+    assert Answer(http.raw(offer + b"1")).status == 201
+    used = http.raw(GET)
+    assert Answer(used).body == b"1"
+    used.sendall(offer + b"2")
+    assert Answer(used).problem == (400, "bad-request")
+
+
+def test_a_slow_caller_is_closed_and_writes_nothing(start, zk):
+    http = start(transfer_s=0.1)
+    slow = [http.raw(each) for each in (b"", PUT, PUT + b"content-length: 2\r\n\r\n1")]
+    assert all(map(is_closed, slow))
+    assert zk.exists("/a", sync=True) is None
+
+
+def test_an_endless_head_or_pipeline_is_cut_off(http):
+    assert Answer(http.raw((PUT + b"x: ").ljust(32769, b"x"))).status == 431
+    assert is_closed(http.raw(GET * 100))
+
+
+def test_silent_connections_give_way_and_waiters_do_not(start):
+    http = start(connections=8)
+    waiting = http.begin("GET data/a?wait=5m", if_none_match='"missing"')
+    http.until_waiting(1)
+    silent = [http.raw() for _ in range(20)]
+    assert http("PUT data/a", b"1").status == 201
+    assert Answer(waiting).body == b"1"
+    assert is_closed(silent[0])
+
+
+def test_unfinished_bodies_take_only_their_share_of_memory(start):
+    http = start(memory_bytes=2 * BODY_BYTES_MAX)
+    slow = http.raw(PUT + b"content-length: 1000000\r\n\r\n" + bytes(20_000))
+    wait_for(lambda: http.gateway._memory._used, "the first bytes")
+    assert http("PUT data/a", bytes(20_000)).problem == (429, "busy")
+    assert http("PUT data/a", b"small").status == 201
+    slow.close()
+    wait_for(lambda: http("PUT data/a", bytes(20_000)).status == 204, "free memory")
+
+
+def test_unread_responses_take_only_their_share_of_memory(start, zk):
+    zk.put_many({f"/a/{number}": bytes(BODY_BYTES_MAX) for number in range(3)})
+    http = start(memory_bytes=50 * BODY_BYTES_MAX)  # in JSON, these take 18 MB
+    (deaf := http.begin("GET data/a?tree")).recv(1, socket.MSG_PEEK)
+    assert http("GET data/a?tree").problem == (429, "busy")
+    assert http("GET data/a/0", login="ann:a").status == 200
+    deaf.close()
+    wait_for(lambda: not http.gateway._memory._used, "free memory")

@@ -1,0 +1,83 @@
+"""/v1/data without waiting."""
+
+import pytest
+
+from coord.client.releases import digest_of
+from coord.wire.numbers import OpCode
+
+
+def test_bytes_are_put_read_and_deleted(http, zk):
+    value = bytes(range(256)) + b"a=%41+b"
+    made = http("PUT data/a/b", value, content_type="application/x-www-form-urlencoded")
+    assert (made.status, zk.get("/a/b", sync=True).data) == (201, value)
+    got, head = http("GET data/a/b"), http("HEAD data/a/b")
+    assert (got.status, got.body, got.tag) == (200, value, made.tag)
+    assert (head.tag, head.headers["content-length"]) == (made.tag, str(len(value)))
+    assert http("PUT data/a/b").status == 204
+    assert http("DELETE data/a").problem == (409, "conflict")
+    assert http("DELETE data/a/b").status == 204
+    assert http("DELETE data/a/b").problem == http("GET data/a/b").problem == (404, "not-found")
+
+
+def test_a_write_obeys_its_conditions(http):
+    assert http("PUT data/a/b", b"0", if_match="*").problem == (412, "changed")
+    assert http("GET data/a").status == 404
+    tag = http("PUT data/a/b", b"1", if_none_match="*").tag
+    for header in ('"other"', f"W/{tag}", '"missing"', ""):
+        assert http("PUT data/a/b", b"2", if_match=header).status == 412
+        assert http("DELETE data/a/b", if_match=header).status == 412
+    refused = http("PUT data/a/b", b"2", if_none_match="*")
+    assert (refused.status, refused.tag) == (412, tag)
+    assert http("GET data/a/b", if_none_match=f'"x", W/{tag}').status == 304
+    tag = http("PUT data/a/b", b"3", if_match=f'"x,y", {tag}').tag
+    assert http("DELETE data/a/b", if_match=tag.strip('"')).status == 204
+    assert http("PUT data/a/b", b"4", if_match='"missing"').status == 201
+
+
+def test_a_znode_that_is_created_again_has_another_tag(http):
+    tag = http("PUT data/a", b"1").tag
+    http("DELETE data/a")
+    assert http("PUT data/a", b"1").tag != tag
+    assert http("PUT data/a", b"2", if_match=tag).status == 412
+
+
+def test_children_and_a_tree(http, zk):
+    files = {"/": b"", "/b": b"\xff", "/a": "ä".encode()}
+    zk.put_many({f"/app{path}".rstrip("/"): value for path, value in files.items()})
+    assert http("GET data/app?children").json == {"children": ["a", "b"]}
+    tree = http("GET data/app?tree").json
+    assert tree["release"] == digest_of(files)
+    assert tree["znodes"]["/a"] == {"data": "ä", "etag": http("GET data/app/a").tag}
+    assert tree["znodes"]["/b"]["base64"] == "/w=="
+    assert [*http("GET data/?tree").json["znodes"]] == ["/", "/app", "/app/a", "/app/b"]
+
+
+def test_a_tree_names_what_the_caller_may_not_read(http, servers, zk):
+    zk.put("/app/open", b"1")
+    with servers.connect(auth="digest:ann:a", default_acl="auth::cdrwa") as ann:
+        ann.put("/app/secret", b"2")
+    tree = http("GET data/app?tree").json
+    assert ([*tree["znodes"]], tree["unreadable"]) == (["/", "/open"], ["/secret"])
+
+
+@pytest.mark.parametrize("limit", [{"tree_znodes": 5}, {"tree_bytes": 1000}])
+def test_a_huge_tree_is_refused_before_it_is_read(start, servers, zk, limit):
+    zk.put_many({f"/app/{number}": bytes(1000) for number in range(300)})
+    assert start(**limit)("GET data/app?tree").problem == (413, "too-large")
+    assert servers.requests[OpCode.GET_DATA] < 150
+
+
+def test_paths_are_below_the_chroot(start, servers, zk):
+    http = start(f"{servers.hosts}/team/x")
+    assert http("PUT data/a", b"1", if_none_match="*").status == 201
+    assert zk.get("/team/x/a", sync=True).data == b"1"
+    assert [*http("GET data/?tree").json["znodes"]] == ["/", "/a"]
+
+
+def test_a_lost_reply_is_decided_or_called_unknown(http, servers):
+    http("PUT data/a", b"1")
+    servers.drop_next_reply(None, OpCode.SET_DATA)
+    tag = http("PUT data/a", b"2").tag
+    servers.drop_next_reply(None, OpCode.MULTI)
+    assert http("PUT data/a", b"3", if_match=tag).problem == (503, "outcome-unknown")
+    assert http("GET data/a").body == b"3"

@@ -1,0 +1,85 @@
+"""Whose rights a caller has, and how its session begins and ends."""
+
+import attrs
+import pytest
+
+from coord.client import ClientConfig
+from coord.gateway.logins import UNJUDGED_OF_A_NAME
+from coord.wire.numbers import OpCode
+from tests.gateway.callers import Answer
+from tests.support.processes import wait_for
+
+
+def test_a_caller_has_its_own_login_and_not_the_gateways(start, servers):
+    with servers.connect(auth="digest:ann:ä:1", default_acl="auth::cdrwa") as ann:
+        ann.put("/a", b"1")
+    http = start(ClientConfig(servers.hosts, auth="digest:ann:ä:1"))
+    assert http("GET data/a", login="ann:ä:1").body == b"1"
+    assert http("GET data/a", login="ann:other").problem == (403, "forbidden")
+    refused = http("GET data/a")
+    assert (refused.status, refused.headers["www-authenticate"][:5]) == (401, "Basic")
+
+
+def test_a_login_has_one_session_until_it_is_idle(start, servers):
+    http = start(idle_s=0.1)
+    waiting = [http.begin("GET data/?wait=5m", login="a:b", if_none_match="*") for _ in range(9)]
+    http.until_waiting(9)
+    assert len(http.logins._open) == 1
+    for each in waiting:
+        each.close()
+    wait_for(lambda: servers.requests[OpCode.CLOSE_SESSION], "the end of the session")
+    assert http("GET data/", login="a:b").status == 200
+
+
+def test_idle_logins_give_way_and_busy_ones_do_not(start):
+    http = start(logins=4)
+    assert {http("GET data/", login=f"u{number}:p").status for number in range(9)} == {200}
+    for number in range(4):
+        http.begin("GET data/?wait=5m", login=f"u{number}:p", if_none_match="*")
+        http.until_waiting(number + 1)
+    assert http("GET data/", login="late:p").problem == (429, "busy")
+
+
+def test_guesses_keep_out_neither_the_owner_nor_other_users(start, servers):
+    http = start(idle_s=0.1)
+    http("GET data/", login="ann:right")
+    wait_for(lambda: not http.logins._tasks, "the end of the session")
+    for replica in servers.replicas:
+        servers.pause(replica)
+    for number in range(UNJUDGED_OF_A_NAME):
+        http.begin("GET data/", login=f"ann:{number}")
+    wait_for(lambda: len(http.logins._open) == UNJUDGED_OF_A_NAME, "the guesses")
+    assert http("GET data/", login="ann:more").problem == (429, "busy")
+    good = [http.begin("GET data/", login=each) for each in ("ann:right", "bob:new")]
+    wait_for(lambda: len(http.logins._open) == UNJUDGED_OF_A_NAME + 2, "the good logins")
+    for replica in servers.replicas:
+        servers.resume(replica)
+    assert [Answer(each).status for each in good] == [200, 200]
+
+
+def test_one_login_gets_only_its_share_of_the_waits(start):
+    http = start(connections=16)
+    for _ in range(6):
+        http.begin("GET data/?wait=5m", login="ann:a", if_none_match="*")
+    http.until_waiting(6)
+    assert http("GET data/?wait=5m", login="ann:a", if_none_match="*").problem == (429, "busy")
+    assert http("GET data/?wait=1ms", login="bob:b", if_none_match="*").status == 304
+    assert http("PUT data/a", login="ann:a").status == 201  # as a renewal must
+
+
+@pytest.mark.parametrize(("fault", "repair"), [("stop", "start"), ("pause", "resume")])
+def test_without_a_quorum_even_a_waiter_gets_503(http, servers, fault, repair):
+    waiting = http.begin("GET data/?wait=5m", if_none_match="*")
+    http.until_waiting(1)
+    patient = http.logins._limits
+    http.logins._limits = attrs.evolve(patient, quorum_s=0.2)
+    http("GET health")  # behind any sync that began with the patient limit
+    for replica in (1, 2):
+        getattr(servers, fault)(replica)
+    assert Answer(waiting).problem == (503, "unavailable")
+    assert http("PUT data/a").problem == http("GET health").problem == (503, "unavailable")
+    assert http("PUT data/a", login="new:p").problem == (503, "unavailable")
+    http.logins._limits = patient
+    getattr(servers, repair)(1)
+    wait_for(lambda: http("GET health").status == 200, "a quorum")
+    assert http("GET data/a").status == 404

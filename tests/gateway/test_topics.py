@@ -1,0 +1,86 @@
+"""Requests that wait for a change, and fresh reads."""
+
+import pytest
+
+from coord.wire.numbers import OpCode
+from tests.gateway.callers import Answer
+from tests.support.processes import wait_for
+
+FORMS = ["", "children&", "tree&"]
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_a_waiter_sees_a_znode_come_change_and_go(http, zk, form):
+    def change():
+        with zk.transaction() as both:
+            both.set_data("/a", b"1")
+            both.create("/a/b")
+
+    line = f"GET data/a?{form}wait=5m"
+    answer, statuses = http(line), []
+    for step in (lambda: zk.create("/a"), change, lambda: zk.delete("/a", recursive=True)):
+        assert http(f"GET data/a?{form}wait=10ms", if_none_match=answer.tag).status == 304
+        waiting = http.begin(line, if_none_match=answer.tag)
+        http.until_waiting(1)
+        step()
+        statuses.append((answer := Answer(waiting)).status)
+        assert answer.body == http(line).body
+    assert statuses == [200, 200, 404]
+
+
+def test_waiters_share_one_watch_and_one_read(http, servers, zk):
+    tag = http("PUT data/a", b"1").tag
+    waiting = [http.begin("GET data/a?wait=5m", if_none_match=tag) for _ in range(50)]
+    http.until_waiting(50)
+    wait_for(lambda: servers.requests[OpCode.ADD_WATCH], "the watch")
+    http("GET data/a")
+    reads = servers.requests[OpCode.GET_DATA]
+    zk.set("/a", b"2")
+    assert {Answer(each).body for each in waiting} == {b"2"}
+    assert (servers.requests[OpCode.GET_DATA], servers.requests[OpCode.ADD_WATCH]) == (reads + 1, 1)
+
+
+def test_a_caller_that_leaves_frees_its_watch_and_memory(http, servers):
+    waiting = http.begin("GET data/?tree&wait=5m", if_none_match="*")
+    http.until_waiting(1)
+    wait_for(lambda: http.gateway._memory._used, "the copy")
+    waiting.close()
+    wait_for(lambda: servers.requests[OpCode.REMOVE_WATCHES], "the end of the watch")
+    assert not http.gateway._topics._open
+    assert not http.gateway._memory._used
+
+
+def test_a_change_during_a_new_session_is_not_missed(http, servers, zk):
+    waiting = http.begin("GET data/a?wait=5m", if_none_match='"missing"')
+    http.until_waiting(1)
+    [login] = http.logins._open.values()
+    servers.expire(login.zk.session.id)
+    zk.put("/a", b"1")
+    assert Answer(waiting).body == b"1"
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_a_gateway_at_a_lagging_replica_does_not_go_back_in_time(start, servers, form):
+    behind = next(each for each in servers.replicas if each != servers.leader)
+    first, second = start(f"replica:{servers.leader}"), start(f"replica:{behind}")
+    line = f"GET data/a?{form}wait=5m"
+    second.begin(line, if_none_match='"missing"')
+    second.until_waiting(1)
+    servers.cut(behind, *{*servers.replicas} - {behind})
+    first("PUT data/a", b"1")
+    tag = first(line).tag
+    plain, waiting = second.begin(line), second.begin(line, if_none_match=tag)
+    [login] = second.logins._open.values()
+    wait_for(lambda: len(login.requests) == 3, "both requests")
+    servers.heal()
+    assert Answer(plain).tag == tag
+    second.until_waiting(1)
+    first("DELETE data/a")
+    assert Answer(waiting).status == 404
+
+
+def test_a_stop_answers_the_waiters(http):
+    waiting = http.begin("GET data/?wait=5m", if_none_match="*")
+    http.until_waiting(1)
+    http.stop()
+    assert Answer(waiting).problem == (503, "unavailable")
