@@ -171,7 +171,7 @@ class Gateway:
         """Return the problem for a request to which the servers gave no answer."""
         if isinstance(error, AuthFailed):
             self._logins.note_failure(login, error)
-        if login.is_refused:
+        if login.is_refused and (isinstance(error, AuthFailed) or not call.may_have_written):
             return Problem("login", "the password is wrong, or was dropped: send the present one")
         why = "the gateway is stopping" if self._is_stopping else login.trouble
         why = why or "the gateway got no answer from the servers"

@@ -95,17 +95,19 @@ class Logins:
         if (login := self._open.get(key)) is not None:
             return login
         login = Login(key, (address, credential.partition(b":")[0]))
-        with ExitStack() as trial:
+        with ExitStack() as refused:
             if credential and key not in self._served:
                 unjudged = [each.origin for each in self._tasks if not each.judged.is_set()]
                 if unjudged.count(login.origin) >= UNJUDGED_OF_A_NAME:
                     raise Problem("busy", "other passwords of this user are being tried: retry")
-                trial.enter_context(self._unjudged.taken(address))
+                refused.enter_context(self._unjudged.taken(address))
             if len(self._open) >= self._limits.logins:
                 self._make_room(address)
-            self._open[key] = login
-            self._tasks[login] = asyncio.create_task(self._keep(login, credential, trial.pop_all()))
-        self._tasks[login].add_done_callback(lambda _task: self._tasks.pop(login))
+            trial = refused.pop_all()
+        self._open[key] = login
+        task = self._tasks[login] = asyncio.create_task(self._keep(login, credential, trial))
+        task.add_done_callback(lambda _task: self._tasks.pop(login))
+        task.add_done_callback(lambda _task: trial.close())
         return login
 
     def note_served(self, login: Login) -> None:
@@ -119,7 +121,6 @@ class Logins:
         """Fail all requests, and close the sessions."""
         for login in [*self._open.values()]:
             self._drop(login, "the gateway is stopping")
-            self._tasks[login].cancel()
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
     def _make_room(self, address: str) -> None:
@@ -130,14 +131,14 @@ class Logins:
             idle = [each for each in self._open.values() if each.origin[0] == greediest]
         if not idle:
             raise Problem("busy", f"{len(self._open)} logins are in use: use another gateway")
-        login = min(idle, key=lambda each: (each.key in self._served, each.used_at))
-        self._drop(login)
-        self._tasks[login].cancel()
+        self._drop(min(idle, key=lambda each: (each.key in self._served, each.used_at)))
 
     def _drop(self, login: Login, why: str = "the gateway's session has ended") -> None:
         if self._open.get(login.key) is login:
             del self._open[login.key]
             login.fail(why)
+            if self._tasks[login] is not asyncio.current_task():
+                self._tasks[login].cancel()
 
     async def _keep(self, login: Login, credential: bytes, trial: ExitStack) -> None:
         auth = [Auth("anonymous", b""), *([Auth("digest", credential)] if credential else [])]
@@ -156,7 +157,6 @@ class Logins:
         except Exception:  # noqa: BLE001  (other callers go on)
             _log.exception("a client of the gateway has failed: report this bug")
         finally:
-            trial.close()
             self._drop(login)
 
     def note_failure(self, login: Login, error: ZooKeeperError) -> None:

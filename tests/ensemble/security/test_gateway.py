@@ -1,0 +1,119 @@
+"""`coord http` as a process, before a real replica with users."""
+
+import re
+import sys
+from contextlib import contextmanager
+
+import pytest
+from kazoo.security import make_acl
+
+from tests.ensemble.security.teams import SUPER, closed_ensemble, operate
+from tests.gateway.callers import Answer, Caller
+from tests.support.certificates import Authority
+from tests.support.commands import coord_after, run, run_coord
+from tests.support.processes import ServerProcess, reserve_ports, wait_for
+from tests.support.servers import kazoo
+
+PATIENT = """
+import functools, coord.gateway.process as process
+process.Limits = functools.partial(process.Limits, quorum_s=60, work_s=60)
+"""
+
+
+@pytest.fixture(scope="module")
+def hosts(tmp_path_factory):
+    with closed_ensemble(tmp_path_factory.mktemp("closed")) as ensemble:
+        yield ensemble.hosts
+
+
+@contextmanager
+def gateway(folder, hosts, *options, **environment):
+    [port] = reserve_ports(1)
+    words = ["http", "--hosts", hosts, "--listen", f"127.0.0.1:{port}", *map(str, options)]
+    process = ServerProcess([*coord_after(PATIENT), *words], folder, environment)
+    process.start()
+    try:
+        wait_for(lambda: "serving" in process.output or not process.running, "the gateway")
+        assert process.running, process.output
+        with Caller(port) as http:
+            http.process = process
+            yield http
+            assert process.terminate() == 0
+        assert "Traceback" not in process.output
+    finally:
+        process.kill()
+
+
+def team(hosts, name):
+    """Add a user with the subtree of its name; return its login."""
+    login = operate(hosts, "user", "add", name).rpartition(":")[2]
+    operate(hosts, "user", "grant", name, "--write", f"/{name}")
+    return f"{name}:{login}"
+
+
+def test_a_caller_gets_no_right_from_the_gateway(tmp_path, hosts):
+    shop = team(hosts, "shop")
+    with kazoo(hosts, auth_data=[("digest", shop)]) as zk:
+        zk.create("/shop/local", acl=[make_acl("ip", "127.0.0.1", all=True)])
+        zk.get("/shop/local")
+    with gateway(tmp_path, f"{hosts}?auth={SUPER}", COORD_AUTH=SUPER) as http:
+        assert http("GET health").status == 200
+        assert http("GET data/shop").problem == (401, "login")
+        assert http("PUT data/shop/a/b", login=shop, if_none_match="*").status == 201
+        assert http("GET data/shop/local", login=shop).problem == (403, "forbidden")
+        assert "coord user grant shop" in http("GET data/bank", login=shop).json["detail"]
+        assert http("PUT data/shop/a", login="shop:wrong").problem == (401, "login")
+        assert "secret" not in http.process.output
+
+
+@pytest.mark.parametrize(("name", "status"), [("removed", 403), ("dropped", 401)])
+def test_a_login_that_is_taken_away_ends_its_waits(tmp_path, hosts, name, status):
+    login = team(hosts, name)
+    with gateway(tmp_path, hosts) as http:
+        waiting = http.begin(f"GET data/{name}?wait=10m", login=login, if_none_match="*")
+        assert http(f"GET data/{name}", login=login).status == 200
+        if name == "removed":
+            operate(hosts, "user", "remove", name)
+        else:
+            operate(hosts, "user", "passwd", name)
+            operate(hosts, "user", "passwd", name, "--drop-old")
+        assert Answer(waiting).status in (status, 403)
+        wait_for(lambda: http(f"GET data/{name}", login=login).status == status, "the refusal")
+
+
+def test_a_renewed_certificate_needs_no_restart(tmp_path, hosts):
+    login, old, new = team(hosts, "tls"), Authority(tmp_path, "old"), Authority(tmp_path, "new")
+    certificate, key = old.sign("gateway")
+    with gateway(tmp_path, hosts, "--certificate", certificate, "--key", key) as http:
+        http.tls = old.context()
+        assert http("PUT data/tls", bytes(900_000), login=login, host="a.example").status == 204
+        new.sign("gateway")
+        http.tls = new.context()
+        assert http("GET data/tls", login=login).body == bytes(900_000)
+
+
+def test_a_start_that_fails_names_the_cause(tmp_path, hosts):
+    for options, cause in (
+        (["--listen", hosts], "in use"),
+        (["--certificate", str(tmp_path / "none.pem")], "none.pem"),
+    ):
+        done = run_coord("http", "--hosts", hosts, *options)
+        assert (done.returncode, cause in done.stderr) == (2, True), done.stderr
+
+
+def test_schemathesis_finds_no_mismatch_with_the_description(tmp_path, hosts):
+    login = team(hosts, "fuzz")
+    # No schema can say which paths, durations and combinations are valid, and a lock exists always.
+    unfit = "positive_data_acceptance,use_after_free"
+    (tmp_path / "schemathesis.toml").write_text('[parameters]\nwait = "10ms"\n')
+    with gateway(tmp_path, f"{hosts}/fuzz") as http:
+        done = run(
+            *(sys.executable, "-m", "schemathesis.cli", "run"),
+            f"http://127.0.0.1:{http.port}/v1/openapi.json",
+            *("--auth", login, "--seed", "1", "--max-examples", "30"),
+            *("--phases", "examples,coverage,fuzzing", "--suppress-health-check", "all"),
+            *("--checks", "all", "--exclude-checks", unfit, "--request-timeout", "120"),
+            folder=tmp_path,
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert re.search(r"\d{3} passed", done.stdout), done.stdout
