@@ -156,8 +156,7 @@ def connect(hosts: str | ClientConfig | None=None, *, instruments: Iterable[Inst
         `coord dev`.
     instruments: observe the client: see `Instrument`.
     session: a result of `Client.export_session`, to resume. If it has expired, the client opens a
-        new session, with another id. The holds of a killed client are released after the session's
-        timeout (with ZooKeeper: since 3.6).
+        new session, with another id. With ZooKeeper, releasing its old holds needs 3.6.
     open_stream: for other transports; with `tls`, the client encrypts the stream.
     clock: for tests.
     wait: False begins the block at once, without a session and without `connect_timeout`. Requests

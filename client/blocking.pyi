@@ -149,8 +149,7 @@ def connect(hosts: str | ClientConfig | None=None, *, instruments: Iterable[Inst
         `coord dev`.
     instruments: observe the client: see `Instrument`.
     session: a result of `Client.export_session`, to resume. If it has expired, the client opens a
-        new session, with another id. The holds of a killed client are released after the session's
-        timeout (with ZooKeeper: since 3.6).
+        new session, with another id. With ZooKeeper, releasing its old holds needs 3.6.
     open_stream: for other transports; with `tls`, the client encrypts the stream.
     clock: for tests.
     wait: False begins the block at once, without a session and without `connect_timeout`. Requests
@@ -208,10 +207,7 @@ class Barrier:
 
         with zk.barrier("/migration").closed():
             migrate()
-
-    Clients that must not go on meanwhile call:
-
-        zk.barrier("/migration").wait()
+        zk.barrier("/migration").wait()  # in the clients that must not go on meanwhile
 
     Every method waits while there is no connection, and raises the servers' errors, such as NoAuth."""
 
@@ -494,9 +490,9 @@ class Client(Operations):
     READ_ONLY) or OutcomeUnknown (its reply was lost). Calls raise ClientClosed after the block,
     ForeignUse in a fork, and Away if there is no connection and when_away="fail".
 
-    Recipes (`lock` and the methods after it) wait for a connection until their `timeout` passes or
-    the caller is cancelled. A cancelled recipe leaves nothing on the servers. Recipes create
-    their path and its ancestors if these are missing.
+    Recipes (locks, elections, groups, queues and the like) wait for a connection until their
+    `timeout` passes or the caller is cancelled. A cancelled recipe leaves nothing on the servers.
+    Recipes create their path and its ancestors if these are missing.
 
     A *hold* is the possession of a lock, a permit or a leadership during an `async with` block.
     Clients get it in the order in which they asked. Each recent reply of a server *proves* that the
@@ -814,7 +810,7 @@ class Client(Operations):
         check: a health check. The member is in the group only while it passes, and the block begins
             at once. It fails if it returns False, raises, or takes longer than `check_seconds`. A
             plain function runs in a thread.
-        check_seconds: the interval of the checks; 10 s by default.
+        check_seconds: the interval of the checks.
         timeout: limits the wait for the znode, as for `lock`; raises TimedOut.
 
         Raises RuntimeError if this client is that member already. If the servers refuse the znode,
@@ -834,7 +830,7 @@ class Client(Operations):
                     ask(instance.address)
 
         path: the service, a group of members.
-        strategy: how an instance is picked; every strategy respects the weights.
+        strategy: see `StrategyName`.
         eject_after: the number of failures in a row after which an instance is ejected.
         eject_seconds: how long the first ejection lasts; each further one lasts twice as long."""
 
@@ -848,7 +844,7 @@ class Client(Operations):
 
         attempts: how often an entry is claimed before it moves to `dead()`.
         bucket_entries: how many entries share a parent.
-        prove: which replies prove a claim; None: the setting of `connect`.
+        prove: as for `lock`.
 
         Raises ValueError when either number is below 1."""
 
@@ -877,7 +873,7 @@ class Client(Operations):
 
         Unlike an ephemeral znode, it stays when the session is lost.
 
-        seconds: its time to live; 30 s by default. An existing znode keeps its own.
+        seconds: its time to live. An existing znode keeps its own.
 
         Raises Unimplemented if the servers permit no time to live, and ValueError unless `seconds`
         is above 0. If the servers refuse the znode, at the start or later, the block ends with
@@ -1042,14 +1038,14 @@ class Ensemble:
         options: those of `client.connect`, whose errors it raises, too."""
 
     def open_stream(self, host: str, port: int) -> trio.abc.Stream:
-        """Replace `trio.open_tcp_stream` for a client that the code under test creates.
+        """Replace `trio.open_tcp_stream` for a Trio client that the code under test creates.
 
             here = {"open_stream": servers.open_stream, "clock": trio.current_time}
             with client.connect(servers.hosts, **here) as zk:
                 zk.sync()
 
         `host` and `port` name a replica, as in `hosts`. Other methods cannot name such a client.
-        Raises OSError if the replica is down."""
+        Give it `clock=trio.current_time`. Raises OSError if the replica is down."""
 
     @property
     def replicas(self) -> tuple[int, ...]:
@@ -1592,8 +1588,7 @@ class ReadHeld(Held):
                         rewrite(alone.token)
 
         Waits until the other readers have left: see `Client.lock` for `timeout` and `wait`.
-        Raises WouldDeadlock when a writer or another upgrade is waiting already, because each would
-        wait for the other: leave the read lock then, and take a write lock. Raises LockLost when
+        Raises WouldDeadlock when a writer or another upgrade is waiting already, and LockLost when
         the block has ended."""
 
 class Round(Held):
@@ -1740,8 +1735,8 @@ class Transaction:
             transaction.set_data("/state", b"busy")
             (stat,) = transaction.commit()
 
-        If a write fails, none is applied and its error is raised, such as NoNode or BadVersion. A
-        guard whose hold has ended raises NoNode; `held.transaction()` raises LockLost instead.
+        Raises a failed write's error, such as BadVersion. A guard whose hold has ended raises
+        NoNode; `held.transaction()` raises LockLost instead.
 
         After a success, the next commit or the end of the block applies only the writes that were
         added since, under the same guards. If there are none, it returns the same results. After an

@@ -94,9 +94,9 @@ class Client(Operations):
     READ_ONLY) or OutcomeUnknown (its reply was lost). Calls raise ClientClosed after the block,
     ForeignUse in a fork, and Away if there is no connection and when_away="fail".
 
-    Recipes (`lock` and the methods after it) wait for a connection until their `timeout` passes or
-    the caller is cancelled. A cancelled recipe leaves nothing on the servers. Recipes create
-    their path and its ancestors if these are missing.
+    Recipes (locks, elections, groups, queues and the like) wait for a connection until their
+    `timeout` passes or the caller is cancelled. A cancelled recipe leaves nothing on the servers.
+    Recipes create their path and its ancestors if these are missing.
 
     A *hold* is the possession of a lock, a permit or a leadership during an `async with` block.
     Clients get it in the order in which they asked. Each recent reply of a server *proves* that the
@@ -650,7 +650,7 @@ class Client(Operations):
         check: a health check. The member is in the group only while it passes, and the block begins
             at once. It fails if it returns False, raises, or takes longer than `check_seconds`. A
             plain function runs in a thread.
-        check_seconds: the interval of the checks; 10 s by default.
+        check_seconds: the interval of the checks.
         timeout: limits the wait for the znode, as for `lock`; raises TimedOut.
 
         Raises RuntimeError if this client is that member already. If the servers refuse the znode,
@@ -691,7 +691,7 @@ class Client(Operations):
                     await ask(instance.address)
 
         path: the service, a group of members.
-        strategy: how an instance is picked; every strategy respects the weights.
+        strategy: see `StrategyName`.
         eject_after: the number of failures in a row after which an instance is ejected.
         eject_seconds: how long the first ejection lasts; each further one lasts twice as long.
         """
@@ -716,7 +716,7 @@ class Client(Operations):
 
         attempts: how often an entry is claimed before it moves to `dead()`.
         bucket_entries: how many entries share a parent.
-        prove: which replies prove a claim; None: the setting of `connect`.
+        prove: as for `lock`.
 
         Raises ValueError when either number is below 1.
         """
@@ -769,7 +769,7 @@ class Client(Operations):
 
         Unlike an ephemeral znode, it stays when the session is lost.
 
-        seconds: its time to live; 30 s by default. An existing znode keeps its own.
+        seconds: its time to live. An existing znode keeps its own.
 
         Raises Unimplemented if the servers permit no time to live, and ValueError unless `seconds`
         is above 0. If the servers refuse the znode, at the start or later, the block ends with
@@ -840,8 +840,7 @@ async def connect(
         `coord dev`.
     instruments: observe the client: see `Instrument`.
     session: a result of `Client.export_session`, to resume. If it has expired, the client opens a
-        new session, with another id. The holds of a killed client are released after the session's
-        timeout (with ZooKeeper: since 3.6).
+        new session, with another id. With ZooKeeper, releasing its old holds needs 3.6.
     open_stream: for other transports; with `tls`, the client encrypts the stream.
     clock: for tests.
     wait: False begins the block at once, without a session and without `connect_timeout`. Requests

@@ -595,11 +595,8 @@ class ClientConfig:
         `makepath`. A list of `Acl`, or a text such as "auth::cdrwa,world:anyone:r"; None: OPEN_ACL.
     release_on_crash: whether the session ends 0.1 s after this process has died, so that its locks
         pass at once. The process's children and its last writes may outlive it: only the token
-        stops those. The timeout still applies, with one warning in the log, behind a proxy or NAT,
-        on Windows, and with servers other than coord on Linux. It also applies to an exported
-        session, while a fork lives, and often if the process dies amid a request. The option is
-        your word that only the death of the process closes its connection: no `exec`, no closing of
-        the client's descriptors, no transparent proxy that keeps addresses and ports.
+        stops those. The option is your word that only the process's death closes its connection:
+        first read "Release on crash" in the manual, which also says when the timeout still applies.
     """
 
     hosts: Hosts = attrs.field(converter=_hosts)

@@ -303,7 +303,7 @@ class WouldDeadlock(Exception):
             except WouldDeadlock:
                 print("leave, and take zk.write_lock")
 
-    Each would wait for the other. Leave the read lock, and take a write lock.
+    Leave the read lock, and take a write lock.
     """
 
 

@@ -283,8 +283,8 @@ class Transaction(Collector[MultiOperation]):
             transaction.set_data("/state", b"busy")
             (stat,) = await transaction.commit()
 
-        If a write fails, none is applied and its error is raised, such as NoNode or BadVersion. A
-        guard whose hold has ended raises NoNode; `held.transaction()` raises LockLost instead.
+        Raises a failed write's error, such as BadVersion. A guard whose hold has ended raises
+        NoNode; `held.transaction()` raises LockLost instead.
 
         After a success, the next commit or the end of the block applies only the writes that were
         added since, under the same guards. If there are none, it returns the same results. After an

@@ -69,10 +69,7 @@ class Barrier:
 
         async with zk.barrier("/migration").closed():
             await migrate()
-
-    Clients that must not go on meanwhile call:
-
-        await zk.barrier("/migration").wait()
+        await zk.barrier("/migration").wait()  # in the clients that must not go on meanwhile
 
     Every method waits while there is no connection, and raises the servers' errors, such as NoAuth.
     """

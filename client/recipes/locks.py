@@ -194,8 +194,7 @@ class ReadHeld(Held):
                         await rewrite(alone.token)
 
         Waits until the other readers have left: see `Client.lock` for `timeout` and `wait`.
-        Raises WouldDeadlock when a writer or another upgrade is waiting already, because each would
-        wait for the other: leave the read lock then, and take a write lock. Raises LockLost when
+        Raises WouldDeadlock when a writer or another upgrade is waiting already, and LockLost when
         the block has ended.
         """
         self._demand_block()

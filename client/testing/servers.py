@@ -114,14 +114,14 @@ class Ensemble:
                 del self._dialers[zk]
 
     async def open_stream(self, host: str, port: int) -> trio.abc.Stream:
-        """Replace `trio.open_tcp_stream` for a client that the code under test creates.
+        """Replace `trio.open_tcp_stream` for a Trio client that the code under test creates.
 
             here = {"open_stream": servers.open_stream, "clock": trio.current_time}
             async with client.connect(servers.hosts, **here) as zk:
                 await zk.sync()
 
         `host` and `port` name a replica, as in `hosts`. Other methods cannot name such a client.
-        Raises OSError if the replica is down.
+        Give it `clock=trio.current_time`. Raises OSError if the replica is down.
         """
         return await self._new_dialer().open_stream(host, port)
 

@@ -6,8 +6,15 @@ import inspect
 import json
 import logging
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Mapping
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Mapping
+from contextlib import (
+    AbstractAsyncContextManager,
+    AsyncExitStack,
+    ExitStack,
+    asynccontextmanager,
+    contextmanager,
+)
+from types import SimpleNamespace
 from typing import Any
 
 import attrs
@@ -15,9 +22,11 @@ import trio
 from documentation import compiled
 
 from coord import client
-from coord.client import testing
+from coord.client import blocking, testing
+from coord.client.threads import THREADS
 from coord.wire.numbers import OpCode
 from tests.client.test_typed import Service
+from tests.support.processes import PATIENCE_S
 
 SECONDS = 3.0
 """On the clock that jumps: for examples that go on for ever."""
@@ -157,18 +166,52 @@ def names_in(code: str) -> frozenset[str]:
     return frozenset(each.id for each in ast.walk(tree) if isinstance(each, ast.Name))
 
 
-async def run_example(servers: testing.Ensemble, number: int, name: str, code: str) -> None:
+async def run_example(servers: testing.Ensemble, number: int, name: str, code: str) -> bool:
+    """Return whether the example has ended by itself."""
     chroot, missing = f"/example-{number}", MISSING.get(name, "")
     async with names_for(code, servers, chroot, missing) as found:
-        for each in names_in(code) - found.keys() - set(dir(builtins)):
-            found[each] = Anything()
+        with trio.move_on_after(SECONDS) as limit, expected_refusal(name):
+            outcome = eval(compiled(code, name), completed(found, code))
+            if isinstance(outcome, Awaitable):
+                await outcome
+    return not limit.cancelled_caught
+
+
+def run_plain_example(name: str, code: str, *, ends: bool) -> None:
+    """Run an example in this thread. One that does not end is stopped where it waits."""
+    with (
+        blocking.entered(testing.ensemble(replicas=1)) as servers,
+        blocking.entered(
+            names_for(code, servers._target, "/example", MISSING.get(name, ""))
+        ) as made,
+    ):
+        found = {
+            key: THREADS.wrap(each, servers._thread)
+            for key, each in made.items()
+            if key not in client.__all__
+        }
+        found |= {"ExitStack": ExitStack, "serve": Anything()}
+        found["client"].blocking = SimpleNamespace(
+            connect=lambda *hosts, **more: blocking.entered(made["connect"](*hosts, **more)),
+            entered=blocking.entered,
+        )
         try:
-            with trio.move_on_after(SECONDS):
-                outcome = eval(compiled(code, name), found)
-                if isinstance(outcome, Awaitable):
-                    await outcome
-        except REFUSED.get(name, ()):
-            pass
-        except ExceptionGroup as group:
-            if name not in REFUSED or group.split(REFUSED[name])[1] is not None:
+            with blocking.fail_after(PATIENCE_S if ends else 0.2), expected_refusal(name):
+                exec(code, completed(found, code))
+        except TimeoutError:
+            if ends:
                 raise
+
+
+def completed(found: dict[str, Any], code: str) -> dict[str, Any]:
+    """Add the names that the user's own program would have."""
+    unknown = names_in(code) - {*dir(builtins), *client.__all__}
+    return dict.fromkeys(unknown, Anything()) | found
+
+
+@contextmanager
+def expected_refusal(name: str) -> Iterator[None]:
+    try:
+        yield
+    except* REFUSED.get(name, ()):
+        pass

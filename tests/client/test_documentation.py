@@ -2,13 +2,17 @@
 
 import re
 
+import pytest
 import reference
+import trio
+import trio.testing
 from documentation import HANDLED, UNSEEN, is_shared, modules, names
 
 from coord.client import testing
-from tests.client.example_world import names_in, run_example
+from tests.client.example_world import names_in, run_example, run_plain_example
 
 NAMES = list(names())
+PAGE = reference.Page()
 
 EXAMPLES = [(each.name, code) for each in [*NAMES, *modules()] for code in each.examples]
 
@@ -48,14 +52,33 @@ def test_every_parameter_is_explained():
 
 def test_no_field_or_parameter_is_described_twice():
     """A class that users construct describes its fields itself; any other, at each field."""
-    for each in NAMES:
-        described = re.findall(r"(?m)^\* `(\w+)`: ", "\n".join(reference.entry(each)))
-        assert len(described) == len(set(described)), each.name
+    for entry in re.split(r"\n(?:### |\*\*)", PAGE.text):
+        described = re.findall(r"(?m)^\* `(\w+)`: ", entry)
+        assert len(described) == len(set(described)), entry
 
 
 def test_the_reference_page_says_the_same():
     page = reference.PAGE.read_text(encoding="utf-8")
-    assert page == reference.text(), "run: python .build/reference.py"
+    assert page == PAGE.text, "run: python .build/reference.py"
+
+
+def test_the_reference_begins_with_connect_and_has_every_name():
+    sections = dict(each.split("\n", 1) for each in PAGE.text.split("\n### ")[1:])
+    assert next(iter(sections)) == "connect"
+    for name in {each.name for each in NAMES} - sections.keys():
+        cls, _, member = name.rpartition(".")
+        assert re.search(f"`{member}[`(]", sections[cls or "ZooKeeperError"]), name
+
+
+@pytest.mark.parametrize("example", PAGE.examples, ids=lambda example: example[0])
+def test_an_example_of_the_reference_runs_in_plain_python_and_ends_if_it_does_in_trio(example):
+    async def in_trio():
+        async with testing.ensemble(replicas=1) as servers:
+            return await run_example(servers, 0, name, written)
+
+    name, written, shown = example
+    ends = trio.run(in_trio, clock=trio.testing.MockClock(autojump_threshold=0))
+    run_plain_example(name, shown, ends=ends)
 
 
 async def test_examples_run(autojump_clock):
