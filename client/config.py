@@ -369,7 +369,7 @@ def encrypted(open_stream: OpenStream, tls: Tls) -> OpenStream:
 
 
 PREFIX: Final = "COORD_"
-_NOT_OURS: Final = ("PURE", "TEST_", "LOG_", "LOCK", "TERM", "WATCH", "FROM_", "SCRATCH_")
+_NOT_OURS: Final = ("PURE", "TEST_", "LOG_", "LOCK", "TERM", "WATCH", "FROM_", "SCRATCH_", "HTTP")
 """After the prefix, these begin variables that are not client settings: those of builds, tests and
 replicas, and those that `coord lock` and similar commands pass to their child."""
 _OF_A_SERVICE: Final = re.compile(

@@ -107,6 +107,7 @@ OTHERS = {
     "PATH": "/bin",
     "COORD_PURE": "1",  # the server's
     "COORD_SCRATCH_DATA": "1",
+    "COORD_HTTP": "http://127.0.0.1:4181",
     "COORD_LOG_LEVEL": "debug",  # a replica's
     "COORD_LOCK_TOKEN": "7",  # that of a command, to its child
     # What Kubernetes says of services named coord and coord-tls, and Docker of a link:

@@ -17,7 +17,7 @@ from coord.status.admin_pages import Page
 from coord.status.metrics import metrics
 from coord.status.status import Status
 from tests.replica.ensemble import ServedEnsemble
-from tests.support.commands import run
+from tests.support.commands import coord_here, run
 from tests.support.pages import DEPLOYMENT, ROOT
 
 MANIFEST = DEPLOYMENT / "kubernetes.yaml"
@@ -53,6 +53,15 @@ def test_a_host_boots_without_waiting_for_a_quorum(tmp_path):
     assert "Wants: coord.service" in done.stdout
     assert "Conflicts: shutdown.target" in done.stdout.partition("Unit coord.service")[2]
     assert "After: coord.service" not in done.stdout
+
+
+@needs("systemd-analyze")
+@pytest.mark.parametrize("options", [[], ["--secure"]], ids=["open", "secure"])
+def test_systemd_understands_the_gateways_unit(options, tmp_path):
+    coord_here(
+        "init", "--http", *options, "a", "2001:db8::3", "--program=/bin/true", f"-o{tmp_path}"
+    )
+    assert said("systemd-analyze", "verify", "--man=no", tmp_path / "a/coord-http.service") == ""
 
 
 def expressions(name):
@@ -139,11 +148,12 @@ def unknown(written, understood, at=""):
 
 
 @needs("kubectl")
-def test_kubernetes_understands_every_field_of_the_stateful_set(tmp_path):
-    written = objects(MANIFEST, "label", "checked=yes")["StatefulSet"]
+@pytest.mark.parametrize("kind", ["StatefulSet", "Deployment"])
+def test_kubernetes_understands_every_field_of_the_pods(kind, tmp_path):
+    written = objects(MANIFEST, "label", "checked=yes")[kind]
     path = tmp_path / "written.json"
     path.write_text(json.dumps(written))
-    assert list(unknown(written, objects(path, "set", "env", "CHECKED=yes")["StatefulSet"])) == []
+    assert list(unknown(written, objects(path, "set", "env", "CHECKED=yes")[kind])) == []
 
 
 @needs("kubectl")

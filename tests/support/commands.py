@@ -20,6 +20,7 @@ COMMAND_S = 1200
 """Some go through all of the sources, beside much else."""
 PEER_OFFSET = 707
 CONSOLE_OFFSET = 1000
+HTTP_OFFSET = 2000
 ENVIRONMENT = os.environ | {"PYTHONPATH": python_path()}
 COORD = (
     sys.executable,
@@ -120,7 +121,9 @@ def dev_port(replicas: int = 3, ensembles: int = 1) -> int:
     ensembles: each further one begins at the console's port of the one before.
     """
     starts = range(0, ensembles * CONSOLE_OFFSET, CONSOLE_OFFSET)
-    offsets = {start + each for start in starts for each in (0, PEER_OFFSET, CONSOLE_OFFSET)}
+    offsets = {
+        start + each for start in starts for each in (0, PEER_OFFSET, CONSOLE_OFFSET, HTTP_OFFSET)
+    }
     for first in range(PORTS.start, PORTS.stop - max(offsets) - replicas, replicas):
         ports = range(first, first + replicas)
         if all(is_reserved(port + offset) for port in ports for offset in offsets):

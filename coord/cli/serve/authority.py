@@ -2,6 +2,9 @@
 
 It issues none to clients, so nothing that a client holds can pass as a replica. The extensions are
 those that RFC 5280 demands, which Python checks from 3.13 on.
+
+The HTTP gateways have an authority of their own. A gateway shares its host's name with a replica,
+so even a certificate for servers only would pass as that replica's when another one dials it.
 """
 
 import secrets
@@ -69,7 +72,7 @@ class Authority:
         """Return when a certificate for so many days ends: not later than the authority."""
         return min(datetime.now(UTC) + timedelta(days=days), self._certificate.not_valid_after_utc)
 
-    def issue(self, hosts: Iterable[str], days: int) -> str:
+    def issue(self, hosts: Iterable[str], days: int, name: str = "coord replica") -> str:
         """Return a certificate for a host's names and IP addresses, followed by its new key.
 
         One file holds both, so that a running replica never reads half of a renewal.
@@ -78,7 +81,7 @@ class Authority:
         purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         certificate = (
-            _draft("coord replica", key, self.end_after(days), is_authority=False)
+            _draft(name, key, self.end_after(days), is_authority=False)
             .issuer_name(self._certificate.subject)
             .add_extension(signer, critical=False)
             .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)

@@ -15,7 +15,12 @@ from coord.cli.serve.ensemble_files import (
     AUTHORITY_KEY,
     CERTIFICATE,
     DAYS,
+    HTTP_AUTHORITY,
+    HTTP_AUTHORITY_KEY,
+    HTTP_CERTIFICATE,
+    HTTP_SUBJECT,
     INSTALL_CERTIFICATES,
+    INSTALL_HTTP_CERTIFICATE,
     OUTPUT,
     TRUSTED,
     folder_of,
@@ -61,35 +66,41 @@ def certificates(hosts: list[Address], folder: Path, also: list[Address], days: 
 
     It signs with the authority that `coord init --secure` has made, and writes into each host's
     folder. A renewed certificate has a new key, and keeps its names. No host is contacted: install
-    the files there, and running replicas take them without a restart.
+    the files there, and running replicas and gateways take them without a restart.
 
     Exit status: 0 done; 1 a file cannot be read or written; 2 an argument or a file cannot be used.
     """
     if also and len(hosts) != 1:
         raise click.UsageError("--also gives one host further names: name exactly one HOST")
     try:
-        authority = _authority_in(folder)
+        authority = _authority_in(folder / AUTHORITY, folder / AUTHORITY_KEY)
+        kinds = [(CERTIFICATE, authority, "coord replica")]
+        if has_gateways := (folder / HTTP_AUTHORITY).exists():
+            theirs = _authority_in(folder / HTTP_AUTHORITY, folder / HTTP_AUTHORITY_KEY)
+            kinds.append((HTTP_CERTIFICATE, theirs, HTTP_SUBJECT))
         known = {path.parent.name for path in folder.glob(f"*/{CERTIFICATE}")}
         issued = {}
         for name in dict.fromkeys(map(folder_of, hosts)) or sorted(known):
             kept = _hosts_in(authority, folder / name / CERTIFICATE) if name in known else []
             named = [*(each for each in hosts if folder_of(each) == name), *also]
-            issued[name] = authority.issue([*kept, *names_of(named)], days)
+            for file, signer, subject in kinds:
+                text = signer.issue([*kept, *names_of(named)], days, subject)
+                issued[folder / name / file] = text, signer.end_after(days)
         if not issued:
             give_up(f"{folder} has no host's certificate to renew: name the hosts", WRONG)
-        for name, text in issued.items():
-            _replace(folder / name / TRUSTED, authority.certificate_pem, 0o644)
-            _replace(folder / name / CERTIFICATE, text, 0o600)
-            print(f"{folder / name / CERTIFICATE}  ends on {authority.end_after(days):%Y-%m-%d}")
+        for path, (text, end) in issued.items():
+            _replace(path.with_name(TRUSTED), authority.certificate_pem, 0o644)
+            _replace(path, text, 0o600)
+            print(f"{path}  ends on {end:%Y-%m-%d}")
     except OSError as error:
         give_up(f"cannot use {error.filename or folder}: {error.strerror}", REFUSED)
     except ValueError as error:
         give_up(str(error), WRONG)
-    print("\n".join(_next_steps([each for each in hosts if folder_of(each) not in known])))
+    new = [each for each in hosts if folder_of(each) not in known]
+    print("\n".join(_next_steps(new, has_gateways=has_gateways)))
 
 
-def _authority_in(folder: Path) -> "Authority":
-    paths = folder / AUTHORITY, folder / AUTHORITY_KEY
+def _authority_in(*paths: Path) -> "Authority":
     try:
         return authority_class().of(*(path.read_bytes() for path in paths))
     except FileNotFoundError as error:
@@ -126,10 +137,12 @@ def _replace(path: Path, text: str, mode: int) -> None:
             raise
 
 
-def _next_steps(new: Sequence[Address]) -> Iterator[str]:
+def _next_steps(new: Sequence[Address], *, has_gateways: bool) -> Iterator[str]:
     yield "\nCopy each host's folder there. In that folder, as root:"
     yield from (f"  {line}" for line in INSTALL_CERTIFICATES)
-    yield "A running replica takes the files without a restart."
+    if has_gateways:
+        yield f"  {INSTALL_HTTP_CERTIFICATE}"
+    yield "A running replica or gateway takes the files without a restart."
     for place in new:
         yield f"\nThe configuration of a new member at {place.host} needs, beside `join`:"
         yield from (f"  {line}" for line in tls_lines(place))

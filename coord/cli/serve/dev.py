@@ -31,7 +31,8 @@ from coord.cli.child.start_failures import start_failure
 from coord.cli.connecting import monitor
 from coord.cli.options import BEFORE_COMMAND, PATH, command_argument, flag, option
 from coord.cli.output import WRONG, give_up
-from coord.cli.serve.dev_console import POLL_S, claim, relay, spare_address
+from coord.cli.serve.dev_console import POLL_S, claim, is_claimed, relay, spare_address
+from coord.cli.serve.dev_gateway import DevGateway
 from coord.cli.serve.dev_hints import uses, with_port
 from coord.cli.serve.log_output import log_options
 from coord.cli.sighup import Hangups
@@ -49,8 +50,9 @@ ENDS_WITHIN_S = 5.0
 PEER_PORT_OFFSET = 2888 - 2181
 """ZooKeeper's usual distance between client port and peer port."""
 CONSOLE_PORT_OFFSET = 1000
+HTTP_PORT_OFFSET = 2000
 YIELDS_WITHIN_S = 2.0
-"""Another `coord dev` gets this long to move its console away from a port."""
+"""Another `coord dev` gets this long to move its console or gateway away from a port."""
 PORT_MAX = 64000
 PORTS_TRIED = 200
 """The search for a free --port gives up after this many candidates."""
@@ -73,6 +75,7 @@ _quoted = partial(json.dumps, ensure_ascii=False)  # TOML quotes a string as JSO
 )
 @flag("--ttl", help="Permit znodes with a time to live.")
 @flag("--console", help="Serve the web console at each replica, also with COMMAND or --host.")
+@flag("--http", help="Serve HTTP at --port + 2000, also with COMMAND or --host.")
 @option("--super-password", help="Create a super user with this password, for `coord backup`.")
 @flag("-v", "--verbose", help="Show the replicas' log, not only their warnings.")
 @log_options
@@ -82,35 +85,37 @@ def dev(
 ) -> None:
     """Run a local ensemble for development until Ctrl-C, or as long as COMMAND runs.
 
-    Without COMMAND and on loopback, it also serves the web console, in which you can edit znodes.
+    Without COMMAND and on loopback, it also serves HTTP, and the web console, in which you can
+    edit znodes.
 
-    COMMAND finds the addresses in COORD_HOSTS. Its exit status becomes that of `coord dev`.
+    COMMAND finds the addresses in COORD_HOSTS, and with --http a URL in COORD_HTTP. Its exit status
+    becomes that of `coord dev`.
     """
     first = _checked(options["host"], options["port"], quorums, replicas)
-    clients, peers, consoles = _free_addresses(first, replicas, has_consoles=options["console"])
+    clients, peers, consoles = _free_addresses(first, replicas, options)
     no_console, place = "", Address(first.host, first.port + CONSOLE_PORT_OFFSET)
-    if first.is_loopback and not command and not consoles:
-        if _is_free(place):
+    has_extras = first.is_loopback and not command
+    until_relayed = click.get_current_context().with_resource(ExitStack())
+    if has_extras and not consoles:
+        claim(place, until_relayed)  # another `coord dev` may have its gateway there
+        if _becomes_free(clients, place):
             consoles = [spare_address(first.host)]
         else:
             no_console = f"No console: port {place.port} is in use. Another --port moves it."
     rules = _rules(quorums, options["super_password"], ttl=options["ttl"])
-    # With COORD_DEV a replica tells `client._network.dev_addresses` that it belongs to `coord dev`.
-    environment = os.environ | {"PYTHONPATH": _python_path(), "COORD_DEV": "1"}
-    environment |= {} if data else {SCRATCH: "1"}
-    hangups: Hangups = click.get_current_context().obj
+    log, environment = _log_options(options), _environment(is_scratch=not data)
     with _folder(data, replicas) as folder:
         ensemble = _Ensemble(folder, rules, clients, peers, consoles)
-        # The replicas log to the same file, so they must reopen it too.
-        hangups.pass_on(lambda: ensemble.signal(unix.SIGHUP))
-        if command:
-            hangups.keep_nohup()
+        _pass_on_hangups(ensemble, command)
         try:
             with ensemble:
-                ensemble.start(_log_options(options), environment)
+                if has_extras or options["http"]:
+                    ensemble.start_gateway(log, environment, is_asked=options["http"])
+                ensemble.start(log, environment)
                 if command:
                     sys.exit(trio.run(_run_beside, command, ensemble))
                 if consoles and not options["console"]:
+                    until_relayed.close()
                     place = relay(place, consoles[0])
                 console = no_console or (f"Console: http://{place}/console" if consoles else "")
                 print(_greeting(ensemble, console, is_asked=options["console"]), flush=True)
@@ -118,6 +123,14 @@ def dev(
         except _EndedError as ended:
             sys.exit(128 + ended.args[0] if command else 0)
     sys.exit(1)  # all replicas have exited by themselves
+
+
+def _pass_on_hangups(ensemble: "_Ensemble", command: Sequence[str]) -> None:
+    """The replicas log to the same file, so they must reopen it too."""
+    hangups: Hangups = click.get_current_context().obj
+    hangups.pass_on(lambda: ensemble.signal(unix.SIGHUP))
+    if command:
+        hangups.keep_nohup()
 
 
 def _checked(host: str, port: int, quorums: str, replicas: int) -> Address:
@@ -130,6 +143,12 @@ def _checked(host: str, port: int, quorums: str, replicas: int) -> Address:
         return Address.parse(f"[{host.strip('[]')}]:{port}")
     except ValueError as error:
         _refuse(f"cannot use --host: {error}")
+
+
+def _environment(*, is_scratch: bool) -> dict[str, str]:
+    # With COORD_DEV a replica tells `client._network.dev_addresses` that it belongs to `coord dev`.
+    environment = os.environ | {"PYTHONPATH": _python_path(), "COORD_DEV": "1"}
+    return environment | ({SCRATCH: "1"} if is_scratch else {})
 
 
 def _rules(quorums: str, super_password: str | None, *, ttl: bool) -> list[str]:
@@ -155,18 +174,32 @@ def _addresses(host: str, port: int, replicas: int) -> list[list[Address]]:
     return [[Address(host, port + offset + n) for n in range(replicas)] for offset in offsets]
 
 
-def _free_addresses(first: Address, replicas: int, *, has_consoles: bool) -> list[list[Address]]:
+def _gateway_address(host: str, port: int) -> list[Address]:
+    """Return the gateway's address if --port is `port`; none if there is no such port."""
+    return [Address(host, port + HTTP_PORT_OFFSET)] if port + HTTP_PORT_OFFSET < 1 << 16 else []
+
+
+def _free_addresses(
+    first: Address, replicas: int, options: Mapping[str, Any]
+) -> list[list[Address]]:
     """Like `_addresses`, but exit with a command that has free ports if one is in use."""
     host = first.host
     clients, peers, consoles = _addresses(host, first.port, replicas)
-    needed = [clients, peers, consoles if has_consoles else []]
+    needed = [clients, peers, consoles if options["console"] else []]
+    gateway = _gateway_address(host, first.port) if options["http"] else []
+    if options["http"] and not gateway:
+        _refuse(f"--http needs the port {HTTP_PORT_OFFSET} above --port: choose a lower --port")
     claims = click.get_current_context().with_resource(ExitStack())
-    for place in chain(*needed):
+    for place in chain(*needed, gateway):
         claim(place, claims)
-    if busy := next(filterfalse(_becomes_free, chain(*needed)), None):
+    if busy := next(filterfalse(partial(_becomes_free, clients), chain(*needed, gateway)), None):
         above = range(first.port + 10, PORT_MAX + 1, 10)
         for port in islice(chain(above, range(2181, first.port, 10)), PORTS_TRIED):
-            if all(map(_is_free, chain(*_addresses(host, port, replicas)))):
+            if all(
+                map(
+                    _is_free, chain(*_addresses(host, port, replicas), _gateway_address(host, port))
+                )
+            ):
                 way = f": {with_port(port)}"
                 break
         else:
@@ -175,11 +208,13 @@ def _free_addresses(first: Address, replicas: int, *, has_consoles: bool) -> lis
     return needed
 
 
-def _becomes_free(place: Address) -> bool:
-    """Whether a claimed port is free. If another `coord dev` may have its console there, wait."""
-    deadline, owners = time.monotonic() + YIELDS_WITHIN_S, place.port - CONSOLE_PORT_OFFSET
+def _becomes_free(own: Sequence[Address], place: Address) -> bool:
+    """Whether a claimed port is free. If another `coord dev` may yield it, wait."""
+    deadline = time.monotonic() + YIELDS_WITHIN_S
+    ports = place.port - CONSOLE_PORT_OFFSET, place.port - HTTP_PORT_OFFSET
+    owners = {Address(place.host, port) for port in ports if port > 0} - {*own}
     while not _is_free(place):
-        if time.monotonic() > deadline or owners < 1 or not _accepts(place.host, owners):
+        if time.monotonic() > deadline or not any(map(is_claimed, owners)):
             return False
         time.sleep(POLL_S)
     return True
@@ -211,7 +246,7 @@ class _EndedError(Exception):
 
 @attrs.define
 class _Ensemble:
-    """The processes of the replicas. As a context manager, it stops them at the end.
+    """The processes of the replicas and the gateway. As a context manager, it stops them.
 
     Inside that block SIGINT and SIGTERM are queued, and only `pause` acts on them. So no signal
     interrupts the start of a process, which would then be left running.
@@ -224,6 +259,9 @@ class _Ensemble:
     peers: Sequence[Address]
     consoles: Sequence[Address]
     processes: dict[int, subprocess.Popen[bytes]] = attrs.Factory(dict)
+    gateway: DevGateway | None = None
+    no_gateway: str = ""
+    """Why there is none, for the greeting."""
     _signals: SimpleQueue[int] = attrs.Factory(SimpleQueue)
     _cleanup: ExitStack = attrs.Factory(ExitStack)
 
@@ -240,10 +278,53 @@ class _Ensemble:
     def hosts(self) -> str:
         return ",".join(map(str, self.clients))
 
+    @property
+    def variables(self) -> dict[str, str]:
+        """What COMMAND gets."""
+        http = {"COORD_HTTP": f"http://{self.gateway.place}"} if self.gateway else {}
+        return {"COORD_HOSTS": self.hosts} | http
+
     def pause(self, seconds: float) -> None:
         """Sleep, but raise _EndedError as soon as a signal is queued."""
         with suppress(Empty):
             raise _EndedError(self._signals.get(timeout=seconds))
+        if self.gateway:
+            self.gateway.yield_port()
+
+    def _spawn(self, environment: Mapping[str, str], *words: str) -> subprocess.Popen[bytes]:
+        own_guardian = None if _prctl else self._cleanup.enter_context(GuardianProcess())
+        return subprocess.Popen(
+            # -P: import the installed coord, not sources in the current folder.
+            [sys.executable, "-P", "-m", "coord", *words],
+            env=environment,
+            start_new_session=True,
+            preexec_fn=partial(_prepare_child, own_guardian),
+        )
+
+    def start_gateway(
+        self, log: Sequence[str], environment: Mapping[str, str], *, is_asked: bool
+    ) -> None:
+        """Start the gateway if its port is free; `start` waits for it."""
+        first = self.clients[0]
+        # The user's client settings, such as TLS, are meant for another ensemble.
+        plain = {name: text for name, text in environment.items() if not name.startswith("COORD_")}
+        spawn = partial(self._spawn, plain, "http", f"--hosts={self.hosts}", *log)
+        for place in _gateway_address(first.host, first.port):
+            if is_asked or (not is_claimed(place) and _is_free(place)):
+                self.gateway = DevGateway(place, is_asked, spawn)
+                return
+        port = first.port + HTTP_PORT_OFFSET
+        self.no_gateway = f"No HTTP: port {port} is not available. Another --port moves it."
+
+    def _awaits_gateway(self) -> bool:
+        if (gateway := self.gateway) is None:
+            return False
+        if not gateway.ended:
+            return not _accepts(gateway.place.host, gateway.place.port)
+        if gateway.is_asked:
+            _refuse(f"{gateway.ended} during the start; its log above says why. Correct that")
+        self.gateway, self.no_gateway = None, f"No HTTP: {gateway.ended}; its log above says why."
+        return False
 
     def start(self, log: Sequence[str], environment: Mapping[str, str]) -> None:
         """Start all replicas with these log options, and wait until the ensemble serves."""
@@ -254,16 +335,9 @@ class _Ensemble:
                 path.write_text(self._config(replica), encoding="utf-8")
             except OSError as error:
                 _refuse(f"cannot write {path}: {error.strerror}; name another folder with --data")
-            own_guardian = None if _prctl else self._cleanup.enter_context(GuardianProcess())
-            self.processes[replica] = subprocess.Popen(
-                # -P: import the installed coord, not sources in the current folder.
-                [sys.executable, "-P", "-m", "coord", "serve", *log, str(path)],
-                env=environment,
-                start_new_session=True,
-                preexec_fn=partial(_prepare_replica, own_guardian),
-            )
+            self.processes[replica] = self._spawn(environment, "serve", *log, str(path))
         deadline = time.monotonic() + SERVES_WITHIN_S
-        while not all(map(_serves, self.clients)):
+        while not all(map(_serves, self.clients)) or self._awaits_gateway():
             self.pause(0.05)
             for line in self._exits():  # the replica has printed its reason
                 self.stop()
@@ -285,6 +359,9 @@ class _Ensemble:
                 if line not in reported:
                     reported.add(line)
                     print(line, flush=True)
+            if self.gateway and self.gateway.ended:
+                print(self.gateway.ended, flush=True)
+                self.gateway = None
             self.pause(0.2)
 
     def _exits(self) -> Iterator[str]:
@@ -296,6 +373,8 @@ class _Ensemble:
         """Stop all replicas. Another signal kills them at once."""
         for number in _ENDING:
             signal.signal(number, lambda *_: self.signal(KILL))
+        if self.gateway:
+            self.gateway.stop()
         self.signal(signal.SIGTERM)
         deadline = time.monotonic() + ENDS_WITHIN_S
         for process in self.processes.values():
@@ -306,7 +385,9 @@ class _Ensemble:
                 process.wait()
 
     def signal(self, number: int) -> None:
-        """Send a signal to each replica that runs."""
+        """Send a signal to each process that runs."""
+        if gateway := self.gateway:
+            gateway.process.send_signal(number)
         for process in [*self.processes.values()]:
             process.send_signal(number)
 
@@ -330,7 +411,7 @@ async def _run_beside(command: tuple[str, ...], ensemble: _Ensemble) -> int:
         ensemble.pause(0)  # a signal that came before the command stops the ensemble
         with start_guardian() as own_guardian:  # kills the command if this process is killed
             try:
-                child = own_guardian.start(command, {"COORD_HOSTS": ensemble.hosts}, math.inf)
+                child = own_guardian.start(command, ensemble.variables, math.inf)
             except OSError as error:
                 return start_failure(command, error)
             with child:
@@ -347,9 +428,9 @@ async def _forward(arriving: AsyncIterator[int], child: Child) -> None:
         child.signal(number)
 
 
-def _prepare_replica(own_guardian: GuardianProcess | None) -> None:
-    """Run in a new replica's process: make it die with `coord dev`, even after SIGKILL."""
-    signal.signal(unix.SIGHUP, signal.SIG_IGN)  # until the replica installs its handler
+def _prepare_child(own_guardian: GuardianProcess | None) -> None:
+    """Run in a new process: make it die with `coord dev`, even after SIGKILL."""
+    signal.signal(unix.SIGHUP, signal.SIG_IGN)  # until the command installs its handler
     if own_guardian is not None:
         own_guardian.tell(os.getpid())
     elif _prctl is not None:  # no clean shutdown: the next `coord dev` needs the ports
@@ -366,6 +447,12 @@ def _greeting(ensemble: _Ensemble, console: str, *, is_asked: bool) -> str:
         *(f"  {line}" for line in uses(ensemble.clients)),
         "Any ZooKeeper client can use these addresses. Ctrl-C ends the ensemble.",
     ]
+    if (
+        http := f"HTTP: http://{ensemble.gateway.place}"
+        if ensemble.gateway
+        else ensemble.no_gateway
+    ):
+        lines.insert(-1, http)
     if console:
         lines.insert(1 if is_asked else 2, console)  # the pids stay in the line that scripts know
     return "\n".join(lines)

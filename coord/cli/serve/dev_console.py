@@ -45,7 +45,8 @@ def claim(place: Address, until: ExitStack) -> None:
         time.sleep(0.01)
 
 
-def _is_claimed(place: Address) -> bool:
+def is_claimed(place: Address) -> bool:
+    """Whether a `coord dev` has claimed a port."""
     try:
         with _socket(place, socket.SOCK_DGRAM) as probe:
             probe.bind((place.host, place.port))
@@ -57,7 +58,7 @@ def _is_claimed(place: Address) -> bool:
 def relay(place: Address, console: Address) -> Address:
     """Relay `place` to the console in background threads. Return the address to show."""
     with suppress(OSError):
-        if not _is_claimed(place):
+        if not is_claimed(place):
             family = socket.AF_INET6 if ":" in place.host else socket.AF_INET
             listener = socket.create_server((place.host, place.port), family=family)
             threading.Thread(target=_accept, args=(listener, place, console), daemon=True).start()
@@ -69,7 +70,7 @@ def _accept(listener: socket.socket, place: Address, console: Address) -> None:
     room = threading.Semaphore(RELAYED_MAX)
     with listener:
         listener.settimeout(POLL_S)
-        while not _is_claimed(place):
+        while not is_claimed(place):
             with suppress(OSError):  # a timeout, or a browser that has left already
                 browser = listener.accept()[0]
                 if room.acquire(blocking=False):

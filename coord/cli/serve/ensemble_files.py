@@ -35,6 +35,13 @@ INSTALL_CERTIFICATES: Final = (
     f"install -m 640 -g coord {CERTIFICATE} /etc/",
     f"install -m 644 {TRUSTED} /etc/",
 )
+HTTP_OFFSET: Final = 2000
+HTTP_UNIT: Final = "coord-http.service"
+HTTP_AUTHORITY: Final = "http-authority.pem"
+HTTP_AUTHORITY_KEY: Final = "http-authority.key"
+HTTP_CERTIFICATE: Final = "coord-http.pem"
+HTTP_SUBJECT: Final = "coord gateway"
+INSTALL_HTTP_CERTIFICATE: Final = f"install -m 640 -g coord-http {HTTP_CERTIFICATE} /etc/"
 DAYS: Final = 730
 """How long a host's certificate is valid. Apple's systems refuse more than 825 days."""
 _NO_PORT: Final = 0
@@ -113,6 +120,19 @@ def planned(hosts: Sequence[str], first_ports: dict[str, int | None]) -> list[Pl
     return replicas
 
 
+def planned_gateways(replicas: Sequence[PlannedReplica]) -> list[Address]:
+    """Give each host one gateway, at the first unused port from HTTP_OFFSET above its replica's."""
+    gateways = []
+    for folder in dict.fromkeys(each.folder for each in replicas):
+        own = [each for each in replicas if each.folder == folder]
+        taken = {place.port for each in own for place in (each.client, each.peer, each.admin)}
+        port = next(each for each in count(own[0].client.port + HTTP_OFFSET) if each not in taken)
+        if port > 65535:
+            raise ValueError(f"the gateway's port would be {port}: give a lower port as HOST:PORT")
+        gateways.append(Address(own[0].client.host, port))
+    return gateways
+
+
 def _address(text: str) -> Address:
     is_bare_ipv6 = Address(text, _NO_PORT).ip is not None and ":" in text
     place = Address.parse(f"[{text}]" if is_bare_ipv6 else text, _NO_PORT)
@@ -154,6 +174,8 @@ class EnsembleFiles:
     password: str = attrs.field(repr=False)
     authority: "Authority | None" = None
     """With an authority, the ensemble speaks TLS, and access is closed."""
+    gateways: Sequence[Address] = ()
+    http_authority: "Authority | None" = None
 
     @property
     def hosts(self) -> str:
@@ -177,6 +199,28 @@ class EnsembleFiles:
             name = f"coord-{each.id}" if self.shares_hosts else "coord"
             yield f"{each.folder}/{name}.toml", self.configuration(each), 0o600
             yield f"{each.folder}/{name}.service", self._unit(name, self._data_dir_of(each)), 0o644
+        for place in self.gateways:
+            yield f"{folder_of(place)}/{HTTP_UNIT}", self._gateway_unit(place), 0o644
+        if self.http_authority is not None:
+            yield from self._gateway_certificates(self.http_authority)
+
+    def _gateway_certificates(self, authority: "Authority") -> Iterator[tuple[str, str, int]]:
+        yield HTTP_AUTHORITY_KEY, authority.key_pem, 0o600
+        yield HTTP_AUTHORITY, authority.certificate_pem, 0o644
+        for place in self.gateways:
+            issued = authority.issue(names_of([place]), DAYS, HTTP_SUBJECT)
+            yield f"{folder_of(place)}/{HTTP_CERTIFICATE}", issued, 0o600
+
+    def _gateway_unit(self, place: Address) -> str:
+        text = resources.files("coord.cli").joinpath(HTTP_UNIT).read_text(encoding="utf-8")
+        options = f"--hosts {self.hosts} --listen {place}".replace("%", "%%")
+        if self.http_authority is not None:
+            options += f" --certificate /etc/{HTTP_CERTIFICATE}"
+            text = text.replace(
+                "ExecStart=", f"Environment=COORD_TLS_CA=/etc/{TRUSTED}\nExecStart="
+            )
+        text = text.replace(f"{PROGRAM} http", f"{PROGRAM} http {options}")
+        return text.replace(PROGRAM, _in_unit(self.program))
 
     def _certificates(self, authority: "Authority") -> Iterator[tuple[str, str, int]]:
         yield AUTHORITY_KEY, authority.key_pem, 0o600

@@ -19,12 +19,17 @@ from coord.cli.serve.ensemble_files import (
     AUTHORITY_KEY,
     DATA_DIR,
     DAYS,
+    HTTP_AUTHORITY,
+    HTTP_AUTHORITY_KEY,
+    HTTP_UNIT,
     INSTALL_CERTIFICATES,
+    INSTALL_HTTP_CERTIFICATE,
     OUTPUT,
     PROGRAM,
     SECRET,
     EnsembleFiles,
     planned,
+    planned_gateways,
     unit_path,
 )
 from coord.config import ConfigError, structure
@@ -38,6 +43,7 @@ HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 @click.command()
 @click.argument("hosts", nargs=-1, required=True, metavar="HOST[:PORT]...")
 @flag("--secure", help="Also make certificates, speak only TLS, and close access.")
+@flag("--http", help="Also give each host an HTTP gateway, at PORT + 2000.")
 @option("-o", "--output", type=FOLDER, default=OUTPUT, help="The folder to write to.")
 @option(
     "--data-dir",
@@ -81,6 +87,9 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
         structure(toml_of(files.configuration(replicas[0])))
         if options["secure"]:  # after the check, which would look for the certificates' files
             files = attrs.evolve(files, authority=authority_class().new())
+        if options["http"]:
+            own = authority_class().new() if options["secure"] else None
+            files = attrs.evolve(files, gateways=planned_gateways(replicas), http_authority=own)
         texts = [*files.texts(output)]
     except ConfigError as error:
         give_up(error.faults[0], WRONG)
@@ -161,6 +170,12 @@ def _next_steps(files: EnsembleFiles, output: Path) -> Iterator[str]:
     else:
         yield f"     {program} serve --check /etc/coord.toml"
     yield f"     systemctl enable --now --no-block {name}.service"
+    if files.gateways:
+        yield "     useradd --system coord-http"
+        if files.http_authority is not None:
+            yield f"     {INSTALL_HTTP_CERTIFICATE}"
+        yield f"     install -m 644 {HTTP_UNIT} /etc/systemd/system/"
+        yield f"     systemctl enable --now --no-block {HTTP_UNIT}"
     yield "3. The ensemble serves once every replica has started. Check it:"
     yield from _open_steps(files) if files.authority is None else _closed_steps(files, output)
     yield f"  backups  none are taken; `coord backup` needs the variables in {secret}"
@@ -170,6 +185,8 @@ def _next_steps(files: EnsembleFiles, output: Path) -> Iterator[str]:
 def _open_steps(files: EnsembleFiles) -> Iterator[str]:
     yield f"     export COORD_HOSTS={quote(files.hosts)}"
     yield "     coord status"
+    if files.gateways:
+        yield f"     curl {quote(f'http://{files.gateways[0]}/v1/health')}"
     yield '\nStill open (see "The first hour" in the manual):'
     yield (
         "  logins   anybody who reaches these ports can read and write; nothing is encrypted."
@@ -186,6 +203,12 @@ def _closed_steps(files: EnsembleFiles, output: Path) -> Iterator[str]:
     yield f"     COORD_HOSTS={files.hosts}"
     yield f"     COORD_TLS_CA={AUTHORITY}"
     yield "     COORD_AUTH=digest:shop:PASSWORD"
+    if files.gateways:
+        url = quote(f"https://{files.gateways[0]}/v1/data/shop")
+        yield f"   Over HTTP they need {output / HTTP_AUTHORITY} instead:"
+        yield f"     curl --cacert {HTTP_AUTHORITY} --user shop:PASSWORD {url}"
     yield f"\nKeep {output / AUTHORITY_KEY} off the hosts: whoever has it can act as a replica."
+    if files.gateways:
+        yield f"Whoever has {output / HTTP_AUTHORITY_KEY} can act as a gateway."
     yield f"The hosts' certificates end in {DAYS} days; `coord certificates` renews them."
     yield '\nStill to do (see "The first hour" in the manual):'

@@ -27,12 +27,12 @@ def written():
     return {str(each): each.read_bytes() for each in Path().rglob("*") if each.is_file()}
 
 
-def verified(folder, host, output=OUTPUT):
+def verified(folder, host, output=OUTPUT, file="coord.pem", trusted="authority.pem"):
     """A host's certificate, as seen by a client that is as strict as Python 3.13."""
-    client = ssl.create_default_context(cafile=output / "authority.pem")
+    client = ssl.create_default_context(cafile=output / trusted)
     client.verify_flags |= ssl.VERIFY_X509_STRICT
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    server.load_cert_chain(output / folder / "coord.pem")
+    server.load_cert_chain(output / folder / file)
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
         client.wrap_bio(back, there, server_hostname=certified_name(host)),
@@ -131,3 +131,15 @@ def test_an_unusable_argument_or_file_is_named_and_nothing_is_written(
     done = coord_here("certificates", *arguments.split())
     assert (done.returncode, written()) == (2, files)
     assert words in done.stderr
+
+
+def test_a_gateways_certificate_is_renewed_too_and_no_client_takes_it_for_a_replicas():
+    coord_here("init", "--secure", "--http", "a", "-o", "both")
+    own = Path("both"), "coord-http.pem"
+    assert days_left(verified("a", "a", *own, "http-authority.pem")) == 730
+    coord_here("certificates", "--folder=both", "new", "--also=front")
+    assert "coord-http.pem /etc/" in coord_here("certificates", "--folder=both", "--days=9").stdout
+    for names in (("a", "a"), ("new", "front")):
+        assert days_left(verified(*names, *own, "http-authority.pem")) == 9
+        with pytest.raises(ssl.SSLCertVerificationError):
+            verified(*names, *own)

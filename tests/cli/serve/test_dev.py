@@ -76,7 +76,7 @@ async def test_dev_forwards_signals_to_its_command_and_ends_with_its_status(monk
     guard = SimpleNamespace(pid=6, start=lambda *_: SignalledChild())
     monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(arriving))
     monkeypatch.setattr(dev, "start_guardian", lambda: nullcontext(guard))
-    ensemble = SimpleNamespace(hosts="a:1", pause=lambda _seconds: None)
+    ensemble = SimpleNamespace(variables={}, pause=lambda _seconds: None)
     with trio.fail_after(1):
         assert await dev._run_beside(("cat",), ensemble) == signal.SIGTERM
 

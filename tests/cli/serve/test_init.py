@@ -188,3 +188,21 @@ def test_only_certificates_need_their_library(tmp_path):
     done = run(*without, "init", "--secure", "a", folder=tmp_path)
     assert (done.returncode, "install coord[server]" in done.stderr, written()) == (2, True, {})
     assert run(*without, "init", "a", folder=tmp_path).returncode == 0
+
+
+def test_each_host_gets_one_gateway_at_an_unused_port():
+    assert coord_here("init", "--http", "a", "a:4181", "b:3000").returncode == 0
+    for host, port in (("a", 4182), ("b", 5000)):
+        unit = (OUTPUT / host / "coord-http.service").read_text()
+        assert f"coord http --hosts a:2181,a:4181,b:3000 --listen {host}:{port}\n" in unit
+    done = coord_here("init", "--http", "a:64000", "--admin-port=8181", "-o", "high")
+    assert (done.returncode, "would be 66000" in done.stderr) == (2, True)
+
+
+def test_the_gateways_user_gets_no_secret_but_its_own_key():
+    steps = coord_here("init", "--secure", "--http", "a").stdout.splitlines()
+    assert "\nUser=coord-http\n" in (OUTPUT / "a/coord-http.service").read_text()
+    readable = {line.split()[-2] for line in steps if "-g coord-http" in line or "-m 644" in line}
+    keys = {Path(name).name for name, text in written().items() if "PRIVATE KEY" in text}
+    assert readable & {*keys, "coord.toml"} == {"coord-http.pem"}
+    assert {each.stat().st_mode & 0o777 for name in keys for each in OUTPUT.rglob(name)} == {0o600}

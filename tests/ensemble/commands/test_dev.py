@@ -1,4 +1,4 @@
-"""What `coord dev` prints, and when it serves the console."""
+"""What `coord dev` prints, and when it serves the console and HTTP."""
 
 import json
 import re
@@ -7,15 +7,25 @@ import socket
 from contextlib import contextmanager
 from http.client import HTTPConnection
 
-from tests.support.commands import CONSOLE_OFFSET, coord_here, dev_port, run, run_coord, start_coord
-from tests.support.processes import PATIENCE_S
+import pytest
+
+from tests.support.commands import (
+    CONSOLE_OFFSET,
+    HTTP_OFFSET,
+    coord_here,
+    dev_port,
+    run,
+    run_coord,
+    start_coord,
+)
+from tests.support.processes import PATIENCE_S, wait_for
 from tests.support.servers import kazoo
 
 
 @contextmanager
-def dev(port, *options):
+def dev(port, *options, **variables):
     """Run one replica; give the lines up to the end of the greeting, standard error included."""
-    with start_coord("dev", "--replicas=1", f"--port={port}", *options) as process:
+    with start_coord("dev", "--replicas=1", f"--port={port}", *options, **variables) as process:
         lines: list[str] = []
         for line in process.stdout or ():
             lines.append(line.rstrip("\n"))
@@ -40,7 +50,7 @@ def ask(port, path, body=None, **headers):
 def test_the_console_edits_for_its_own_page_and_for_no_other_site():
     port = dev_port(1)
     with dev(port) as lines, kazoo(f"127.0.0.1:{port}") as zk:
-        assert len(lines) == 8, lines
+        assert len(lines) == 9, lines
         assert lines[2] == f"Console: http://127.0.0.1:{port + CONSOLE_OFFSET}/console"
         zk.create("/a", b"old")
         seen = json.loads(ask(port, "/console/znode?path=/a")[1])["revision"]
@@ -79,7 +89,7 @@ def test_the_console_gives_its_port_to_a_second_dev_and_moves():
         assert ask(port, "/console")[0] == 200
         with dev(port + CONSOLE_OFFSET), kazoo(f"127.0.0.1:{port + CONSOLE_OFFSET}") as zk:
             assert zk.exists("/")
-            moved = re.search(r"has moved to http://127.0.0.1:(\d+)/", next(lines))
+            moved = re.search(r"has moved to http://127.0.0.1:(\d+)/", next(lines) + next(lines))
             assert moved
             assert ask(int(moved[1]) - CONSOLE_OFFSET, "/console")[0] == 200
         first.terminate()
@@ -113,3 +123,63 @@ def test_the_printed_lines_work_at_other_ports_in_another_folder_and_without_a_p
         script = f"{lock} && {elect} && {setting} --once"
         done = run("/bin/sh", "-c", script, folder=tmp_path, PATH="/bin")
     assert done.stdout.splitlines() == ["I hold the lock", "I am the leader", "5"], done.stderr
+
+
+def has_gateway(port):
+    return run("curl", "-f", "--noproxy", "*", f"127.0.0.1:{port}/v1/health").returncode == 0
+
+
+def test_the_gateway_serves_once_it_is_printed_whatever_client_settings_are_set():
+    port = dev_port(1)
+    with dev(port, COORD_TLS="true") as lines:
+        assert lines[-2] == f"HTTP: http://127.0.0.1:{port + HTTP_OFFSET}"
+        assert "".join(lines).count("pid ") == 1
+        assert has_gateway(port + HTTP_OFFSET)
+    socket.create_server(("127.0.0.1", port + HTTP_OFFSET)).close()
+
+
+def test_a_busy_gateway_port_ends_dev_only_if_the_gateway_was_asked_for():
+    port = dev_port(1)
+    with socket.create_server(("127.0.0.1", port + HTTP_OFFSET)):
+        done = coord_here("dev", "--replicas=1", f"--port={port}", "--http")
+        assert (done.returncode, f"{port + HTTP_OFFSET} on" in done.stderr) == (2, True)
+        with dev(port) as lines:
+            assert lines[-2].startswith(f"No HTTP: port {port + HTTP_OFFSET}")
+    assert "choose a lower --port" in coord_here("dev", "--port=64000", "--http").stderr
+
+
+def test_a_gateway_that_cannot_start_ends_dev_only_if_it_was_asked_for(tmp_path):
+    (tmp_path / "uvicorn.py").write_text("raise ModuleNotFoundError(name='uvicorn')")
+    port = dev_port(1)
+    with dev(port, PYTHONPATH=str(tmp_path)) as lines:
+        assert lines[-2].startswith("No HTTP: the HTTP gateway ended")
+        assert "Traceback" not in "".join(lines)
+    with start_coord(
+        "dev", "--replicas=1", f"--port={port}", "--http", PYTHONPATH=str(tmp_path)
+    ) as asked:
+        assert asked.wait(PATIENCE_S) == 2
+
+
+@pytest.mark.parametrize("offset", [HTTP_OFFSET, CONSOLE_OFFSET], ids=["clients", "console"])
+def test_the_gateway_gives_its_port_to_a_second_dev_and_moves(offset):
+    port = dev_port(1, ensembles=3)
+    with start_coord("dev", "--replicas=1", f"--port={port}") as first:
+        lines = iter(first.stdout or ())
+        assert any("Ctrl-C" in line for line in lines)
+        with dev(port + offset):
+            assert ask(port + offset, "/console")[0] == 200
+            moved = next(line for line in lines if "gateway moves" in line)
+            wait_for(lambda: has_gateway(int(moved.split(":")[2])), "it serves again")
+        first.terminate()
+        assert first.wait(PATIENCE_S) == 0
+
+
+def test_a_command_gets_a_gateway_only_if_it_asks():
+    port = dev_port(1)
+    url = f"http://127.0.0.1:{port + HTTP_OFFSET}"
+    script = f'echo "$COORD_HTTP"; curl -sf --noproxy "*" -o /dev/null {url}/v1/health'
+    for options, outcome in ((["--http"], (url, 0)), ([], ("", 7))):
+        done = run_coord(
+            "dev", "--replicas=1", f"--port={port}", *options, "--", "sh", "-c", script
+        )
+        assert (done.stdout.strip(), done.returncode) == outcome, done.stderr

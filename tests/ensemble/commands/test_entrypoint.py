@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
+import yaml
 from kazoo.exceptions import NoAuthError
 from kazoo.security import make_digest_acl, make_digest_acl_credential
 
@@ -262,3 +263,22 @@ def test_the_image_is_built_with_the_history_that_names_its_commit():
     assert "\nCOPY . .\n" in IMAGE
     assert re.search(r"apt-get install .* git ", IMAGE.partition("COPY")[0])
     assert ".git" not in (DEPLOYMENT.parents[1] / ".dockerignore").read_text().split()
+
+
+def test_the_manifests_gateway_starts_and_passes_its_probes(tmp_path):
+    *_, deployment = yaml.safe_load_all((DEPLOYMENT / "kubernetes.yaml").read_text())
+    (pod,) = deployment["spec"]["template"]["spec"]["containers"]
+    container, place = Container(tmp_path), f"127.0.0.1:{reserve_ports(1)[0]}"
+    command = [*START, *pod["args"], f"--hosts={container.hosts}", f"--listen={place}"]
+
+    def passes(probe):
+        url = place + pod[probe]["httpGet"]["path"]
+        return run("curl", "-f", "--noproxy", "*", url).returncode == 0
+
+    with Background(command, env=ENVIRONMENT) as gateway:
+        wait_for(lambda: passes("livenessProbe"), "it lives without a replica")
+        assert not passes("readinessProbe")
+        with container.started():
+            wait_for(lambda: passes("readinessProbe"), "it is ready")
+            gateway.terminate()
+            assert gateway.wait() == 0

@@ -27,7 +27,9 @@ HOST = """
 mount -t tmpfs none /etc && mount -t tmpfs none /var/lib && mkdir -p /etc/systemd/system
 # The namespace has one user and no systemd, so these two stand in for the real commands.
 useradd() { echo "$2:x:0:" >> /etc/group; }
-systemctl() { $(sed -n 's#^ExecStart=/opt/coord/bin/##p' "/etc/systemd/system/$4") & }
+systemctl() {
+    env $(sed -n 's#^Environment=##p; s#^ExecStart=/opt/coord/bin/##p' "/etc/systemd/system/$4") &
+}
 """
 
 
@@ -36,13 +38,15 @@ def test_the_commands_found_a_closed_ensemble_with_a_user_and_a_history(tmp_path
     if shutil.which("ip") is None or run(*ALONE, "sh", "-c", probe).returncode:
         pytest.skip("no network of namespaces can be made")
     section = page("operating/install").partition("## The first hour\n")[2].partition("\n## ")[0]
-    at_first, on_each_host, as_super, as_program = blocks(section, "sh")
-    (tmp_path / "host.sh").write_text(HOST + on_each_host)
+    at_first, on_each_host, as_super, as_program, gateway, curl = blocks(section, "sh")
+    (tmp_path / "host.sh").write_text(HOST + on_each_host + gateway)
     (tmp_path / "coord").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m coord "$@"\n')
     (tmp_path / "coord").chmod(0o755)
     environment = {name: text for name, text in ENVIRONMENT.items() if "COORD_" not in name}
     environment |= {"PATH": f"{tmp_path}:{environment['PATH']}", "COORD_SCRATCH_DATA": "1"}
-    proof = """
+    environment |= {"no_proxy": "*"}
+    proof = f"""
+        {curl.strip()} --retry 60 --retry-delay 1 --retry-connrefused
         until coord history /shop/hello; do sleep 0.1; done
         coord put /hello world || echo "the user is refused elsewhere"
         COORD_AUTH= coord get /shop/hello || echo "a stranger is refused"
@@ -64,5 +68,5 @@ def test_the_commands_found_a_closed_ensemble_with_a_user_and_a_history(tmp_path
     assert "warning" not in done.stdout
     assert done.stdout.endswith("the user is refused elsewhere\na stranger is refused\n")
     assert (tmp_path / "first.backup").exists()
-    for line in on_each_host.splitlines():
+    for line in (on_each_host + gateway).splitlines():
         assert line in done.stdout, "`coord init` prints the same steps"

@@ -2,6 +2,8 @@
 
 import json
 import os
+import re
+import select
 import shutil
 import socket
 import ssl
@@ -14,6 +16,8 @@ from urllib.request import Request, urlopen
 import pytest
 
 from coord.config import load
+from coord.config.config import BESIDE
+from tests.ensemble.upgrade import has, unpack
 from tests.support.commands import coord_here
 from tests.support.processes import PATIENCE_S, ServerProcess, reserve_ports, wait_for
 
@@ -25,7 +29,10 @@ def serve(tmp_path, monkeypatch):
     """Write the files of three replicas, and set the super user's variables."""
     monkeypatch.chdir(tmp_path)
     hosts = [f"127.0.0.1:{port}" for port in reserve_ports(3)]
-    assert coord_here("init", "--secure", *hosts, f"--data-dir={tmp_path}/data").returncode == 0
+    assert (
+        coord_here("init", "--secure", "--http", *hosts, f"--data-dir={tmp_path}/data").returncode
+        == 0
+    )
     for number in (1, 2, 3):
         for place in (load(file_of(number)).own.peer, load(file_of(number)).admin_address):
             free = f'"127.0.0.1:{reserve_ports(1)[0]}"'
@@ -35,10 +42,12 @@ def serve(tmp_path, monkeypatch):
         monkeypatch.setenv(*line.split("=", 1))
     processes = []
 
-    def serve(*numbers):
+    def serve(*numbers, **variables):
         for number in numbers:
             command = (sys.executable, "-m", "coord", "serve", str(tmp_path / file_of(number)))
-            processes.append(ServerProcess(command, tmp_path / str(number), NO_VARIABLES))
+            processes.append(
+                ServerProcess(command, tmp_path / str(number), NO_VARIABLES | variables)
+            )
             processes[-1].start()
         return processes[-len(numbers) :]
 
@@ -151,3 +160,36 @@ def test_it_is_closed_after_a_restore_with_files_that_do_not_say_so(serve, monke
     succeeds("put", "/shop/a", "b")
     assert coord_here("put", "/a", "b").returncode == 1
     assert "replicas 1, 2 and 3: access is closed, but the links" in succeeds("status")
+
+
+def is_accepted(plain, file, *, listens):
+    """Whether the replica at the other end accepts a peer that shows this certificate."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if listens else ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.load_cert_chain(HOST / file)
+    context.maximum_version = ssl.TLSVersion.TLSv1_2  # there, both sides judge within the handshake
+    plain.settimeout(PATIENCE_S)
+    try:
+        with plain, context.wrap_socket(plain, server_side=listens):
+            return True
+    except (ssl.SSLError, ConnectionError):
+        return False
+
+
+@pytest.mark.parametrize("release", ["", "06a257f5"], ids=["today", "06a257f5"])
+def test_no_replica_takes_the_gateway_for_a_peer_whichever_side_dials(serve, release, tmp_path):
+    if release and not has(release):
+        pytest.skip(f"this clone has no history: {release} is not in it")
+    peers = [(each.peer.host, each.peer.port) for each in load(file_of(2)).replicas]
+    text = file_of(2).read_text().replace(BESIDE, f"{HOST.absolute()}/")
+    file_of(2).write_text(re.sub(r"(?m)^(access|tls_client_address) .*", "", text))
+    with socket.create_server(peers[0]) as lower, socket.create_server(peers[2]) as higher:
+        serve(2, **({"PYTHONPATH": str(unpack(release, tmp_path / "old"))} if release else {}))
+
+        def verdicts(file):
+            dialed = select.select([lower, higher], [], [], PATIENCE_S)[0][0].accept()[0]
+            yield is_accepted(dialed, file, listens=True)
+            yield is_accepted(socket.create_connection(peers[1]), file, listens=False)
+
+        wait_for(lambda: all(verdicts("coord.pem")), "a replica's certificate passes")
+        assert not any(verdicts("coord-http.pem"))
