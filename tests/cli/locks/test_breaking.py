@@ -13,7 +13,7 @@ from coord.cli.shell.table import COMMANDS
 from coord.client import LockLost
 from coord.client.recipes._locking.go_strays import SHIELD
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
+pytestmark = [pytest.mark.costly, pytest.mark.usefixtures("autojump_clock")]
 
 RECIPES = [
     *(("lock", (), layout) for layout in ("coord", "kazoo", "curator", "zk")),
