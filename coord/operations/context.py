@@ -207,6 +207,13 @@ class Context:
         else:
             held.append(Change(event, path, acl, before, after))
 
+    def commit(self, held: list[Change]) -> None:
+        """Keep the changes since the tree's `begin`, and report them."""
+        self.tree.write_deferred()
+        self.tree.commit()
+        for each in held:
+            self.report(each.event, each.path, each.acl, each.before, each.after)
+
     def report(self, event: int, path: bytes, acl: bytes, before: bytes, after: bytes) -> None:
         """Keep a change among the recent ones and in the history, and tell the audience."""
         zxid = self.tree.zxid

@@ -56,6 +56,9 @@ def write_touches(remains: Remains, opcode: int, fields: Fields) -> bool:
         return _is_shown(remains, fields[0])
     if opcode == OpCode.SET_DATA:
         return _is_shown(remains, fields[0]) or _share_a_quota(remains, fields[0])
+    if opcode == OpCode.RESERVE:
+        is_near = _is_shown(remains, fields[0]) or remains.include(_parent(fields[0]))
+        return is_near or _share_a_quota(remains, fields[0])
     if opcode not in _CREATES and opcode != OpCode.PLACE:
         return False
     path, parent = fields[0], _parent(fields[0])

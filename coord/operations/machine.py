@@ -42,10 +42,12 @@ from coord.state.genesis import (
     LONG_WRITES_LEVEL,
     PLACE_LEVEL,
     QUOTAS_LEVEL,
+    RESERVATIONS_LEVEL,
     Settings,
 )
 from coord.state.permissions import READ_ACL
 from coord.state.recent_changes import RecentChanges
+from coord.state.reservations import ReservationTable
 from coord.state.sessions import SessionRecord, SessionTable, path_in
 from coord.state.store import Store, Table
 from coord.state.tree import DataTree
@@ -73,6 +75,8 @@ _LEVELS: Final = {
     int(OpCode.INTRODUCE): ACCESS_LEVEL,
     int(OpCode.CHANGE_USER): ACCESS_LEVEL,
     int(OpCode.FORGET): FORGET_LEVEL,
+    int(OpCode.RESERVE): RESERVATIONS_LEVEL,
+    int(OpCode.CHANGE_RESERVATION): RESERVATIONS_LEVEL,
 }
 """coord's own writes, and the format level from which all members can apply each."""
 _CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
@@ -102,6 +106,7 @@ class StateMachine:
         self.watches = WatchTable() if watches is None else watches
         self._tree = tree = DataTree(store)
         self._sessions = SessionTable(tree)
+        self.reservations = ReservationTable(tree)
         self.large_ending = self._sessions.large.sessions
         """The ended sessions whose znodes are deleted in several entries."""
         self.partly_deleted = self._sessions.partial.sessions

@@ -67,10 +67,7 @@ def applying(parts: Mapping[int, tuple[Apply, int, int]]) -> Apply:
             return _failure(len(results), error.code, len(fields))
         finally:
             context.held = None
-        context.tree.write_deferred()
-        context.tree.commit()
-        for each in held:
-            context.report(each.event, each.path, each.acl, each.before, each.after)
+        context.commit(held)
         results.append(PARTS_END)
         return b"".join(results)
 

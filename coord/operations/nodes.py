@@ -23,6 +23,7 @@ from coord.state.record import (
     NodeKind,
     new_head,
 )
+from coord.state.reservations import ReservationTable
 from coord.state.ttl_and_containers import is_reapable
 from coord.wire.errors import (
     BadArguments,
@@ -36,6 +37,7 @@ from coord.wire.errors import (
     ZooKeeperError,
 )
 from coord.wire.numbers import CreateFlag, EventType, OpCode
+from coord.wire.reservations import OWNERS
 
 TTL_MAX_MS: Final = (1 << 40) - 1
 DEFERRABLE: Final = frozenset(
@@ -59,6 +61,7 @@ _CHILDREN_CHANGED: Final = int(EventType.NODE_CHILDREN_CHANGED)
 _PERSISTENT: Final = int(NodeKind.PERSISTENT)
 _EPHEMERAL: Final = int(NodeKind.EPHEMERAL)
 _TTL_KIND: Final = int(NodeKind.TTL)
+_RESERVED: Final[int] = OWNERS.start >> 56  # the first byte of their owners
 
 # Aliases: compiled code finds a Final of its own module without a lookup.
 _QUOTA_PATH: Final = QUOTA_PATH
@@ -137,7 +140,18 @@ def _create(
         head = new_head(kind, ttl_ms, acl)
     else:
         head = new_head(kind, ttl_ms, OPEN_ACL) if ttl_ms else _OPEN_HEADS[kind]
-    return _place(context, needs, path, cut, (head, acl, data), is_sequential=is_sequential)
+    owner = context.session_id if kind == _EPHEMERAL else 0
+    return _place(context, needs, path, cut, (head, acl, data, owner), is_sequential=is_sequential)
+
+
+def create_owned(
+    context: Context, needs: int, paths: list[bytes], data: bytes, acl: bytes, owner: int
+) -> None:
+    """Create the ephemeral znodes of a reservation."""
+    acl = acl if acl == OPEN_ACL else _fixed(context, acl)
+    new = new_head(_EPHEMERAL, 0, acl), acl, data, owner
+    for path in paths:
+        _place(context, needs, path, last_slash(path), new, is_sequential=False)
 
 
 def _place(
@@ -145,16 +159,16 @@ def _place(
     needs: int,
     path: bytes,
     cut: int,
-    new: tuple[bytes, bytes, bytes],
+    new: tuple[bytes, bytes, bytes, int],
     *,
     is_sequential: bool,
 ) -> tuple[bytes, bytes]:
     """Check the parent and the name, and create the znode.
 
-    `cut` is the position of the path's last `/`. `new` is (head, ACL, data).
+    `cut` is the position of the path's last `/`. `new` is (head, ACL, data, owner).
     """
     tree = context.tree
-    head, acl, data = new
+    head, acl, data, owner = new
     above = path[:cut]
     parent_path = above or ROOT
     parent = tree.parent(parent_path)
@@ -174,7 +188,6 @@ def _place(
         raise NoChildrenForEphemerals
     if tree.quotas:
         quotas.check(context, path, 1, len(data) - 4)
-    owner = context.session_id if head[0] == _EPHEMERAL else 0
     record = tree.create(path, (parent_path, parent), head, data, owner)
     if path.startswith(_QUOTA_PATH):
         quotas.created(context, path)
@@ -227,6 +240,8 @@ def delete(context: Context, needs: int, fields: Fields) -> bytes:
     if znode.children_of(record):
         raise NotEmpty
     _remove(context, path, record, (parent_path, parent))
+    if record[len(record) - STAT_SIZE + znode.OWNER] == _RESERVED:
+        ReservationTable(tree).break_up(znode.owner_of(record))
     return b""
 
 

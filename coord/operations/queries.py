@@ -25,12 +25,13 @@ from coord.operations.slices import (
 )
 from coord.state import record as znode
 from coord.state.access_rows import Whereabouts
-from coord.state.genesis import ACCESS_LEVEL
+from coord.state.genesis import ACCESS_LEVEL, RESERVATIONS_LEVEL
 from coord.state.paths import ROOT
 from coord.state.record import ACL_LENGTH_AT, OPEN_ACL_PREFIXED, OPEN_BODY_AT, STAT_SIZE
 from coord.state.sessions import path_in
 from coord.state.store import Listing, Store
 from coord.state.watches import WatchKind
+from coord.wire import reservations
 from coord.wire.errors import BadArguments, MarshallingError, NoNode
 from coord.wire.numbers import ABILITIES, ABILITIES_PATH, ACCESS, NEWER_ABILITIES, OpCode
 from coord.wire.requests import (
@@ -114,6 +115,8 @@ def _abilities(view: ReadView) -> bytes:
     words = [*ABILITIES]
     if view.settings.format_level >= ACCESS_LEVEL:
         words += [*NEWER_ABILITIES, ACCESS + view.access_table.mode]
+    if view.settings.format_level >= RESERVATIONS_LEVEL:
+        words.append(reservations.ABILITY)
     text = " ".join(words).encode()
     return len(text).to_bytes(4, "big") + text + bytes(STAT_SIZE)
 

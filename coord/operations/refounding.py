@@ -8,13 +8,14 @@ Clients, and the systems that they talked to, may have seen later changes than t
    connect, and fencing tokens never fall.
 3. The record of each replica's last applied write, which filters duplicates, is cleared. No replica
    resends a write of the old ensemble.
+4. Reservations block their queues for their time, but neither renew nor guard.
 """
 
 from typing import Final
 
 from coord import jute
 from coord.consensus.configuration import Configuration
-from coord.operations import quotas
+from coord.operations import quotas, reservations
 from coord.operations.context import Context
 from coord.operations.ensemble import configuration_text
 from coord.operations.sessions import end, sweep
@@ -43,6 +44,7 @@ def refound(store: Store, configuration: Configuration, time_ms: int) -> int:
     while sessions.ending:
         tree.zxid += 1
         sweep(context, 0, [min(sessions.ending)])
+    reservations.carry_over(context)
     for key, _value in list(store.rows(Table.ORIGINS)):
         tree.delete_row(Table.ORIGINS, key)
     tree.zxid += 1

@@ -72,6 +72,7 @@ class Internal(IntEnum):
     COUNTED = -105
     LOG_IN = -106
     BAR = -107
+    ELAPSE = -108
 
 
 @frozen
@@ -141,6 +142,14 @@ class CountedRequest:
     began_zxid: Long
     nodes: Long
     size: Long
+
+
+@frozen
+class ElapseRequest:
+    """Advance the clock of reservations by the time since the last ELAPSE up to `seen_zxid`."""
+
+    seen_zxid: Long
+    elapsed_ms: Long
 
 
 def attach(context: Context, _needs: int, fields: Fields) -> bytes:

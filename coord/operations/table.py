@@ -18,6 +18,7 @@ from coord.operations import (
     queries,
     quotas,
     recent_changes,
+    reservations,
     sessions,
     users,
     watching,
@@ -88,6 +89,8 @@ WRITES: Final = (
     Write(OpCode.INTRODUCE, Grant.NONE, NOTHING, sessions.introduce),
     Write(OpCode.CHANGE_USER, Grant.SUPER, NOTHING, users.change_user),
     Write(OpCode.FORGET, Grant.WRITE, ADMIN, forgetting.forget),
+    Write(OpCode.RESERVE, Grant.WRITE, CREATE, reservations.reserve, takes_room=True),
+    Write(OpCode.CHANGE_RESERVATION, Grant.WRITE, NOTHING, reservations.change),
     _internal(Internal.ATTACH, sessions.attach, sessions.AttachRequest),
     _internal(Internal.EXPIRE, sessions.expire, sessions.ExpireRequest),
     _internal(Internal.REAP, nodes.reap, sessions.ReapRequest),
@@ -96,6 +99,7 @@ WRITES: Final = (
     _internal(Internal.COUNTED, quotas.counted, sessions.CountedRequest),
     _internal(Internal.LOG_IN, sessions.log_in, sessions.SessionRequest),
     _internal(Internal.BAR, sessions.bar, sessions.SessionRequest),
+    _internal(Internal.ELAPSE, reservations.elapse, sessions.ElapseRequest),
 )
 READS: Final = (
     Read(OpCode.GET_DATA, Grant.READ, READ, queries.get_data),
@@ -124,6 +128,7 @@ READS: Final = (
     Read(OpCode.ENTRIES, Grant.SUPER, READ | ADMIN, ensemble.entries),
     Read(OpCode.WHEREABOUTS, Grant.READ, READ, queries.whereabouts),
     Read(OpCode.USERS, Grant.SUPER, NOTHING, users.list_users),
+    Read(OpCode.GET_RESERVATION, Grant.READ, READ, reservations.get),
 )
 
 

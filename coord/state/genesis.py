@@ -23,8 +23,8 @@ from coord.state.record import (
 from coord.state.store import PATH_KEY, Table
 from coord.state.tree import DataTree
 
-FORMAT_LEVEL: Final = 11
-"""The newest format level, the version of the rules for applying entries. There are 1 and 7 to 11.
+FORMAT_LEVEL: Final = 12
+"""The newest format level, the version of the rules for applying entries. There are 1 and 7 to 12.
 
 Replicas compare their states, so the whole ensemble changes its rules at one entry of the log. The
 leader appends that entry when all members know the new level: see
@@ -78,6 +78,9 @@ ACCESS_LEVEL: Final = 11
 """There are users and grants, and sessions record their whereabouts and logins."""
 FORGET_LEVEL: Final = 11
 """Past values can be forgotten: see `coord.state.forget_marks`."""
+
+RESERVATIONS_LEVEL: Final = 12
+"""There are reservations: see `coord.operations.reservations`."""
 
 OPEN: Final = "open"
 WARN: Final = "warn"

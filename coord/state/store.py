@@ -34,6 +34,8 @@ class Table(IntEnum):
     UNCOUNTED = 7  # path of a quota still to be counted (hashed when long) -> its zxid, path
     ACCESS = 8  # a user's name -> its passwords; hash of grantee and path -> a grant
     FORGOTTEN = 9  # zxid -> a mark of `coord history forget`
+    RESERVATIONS = 10  # owner -> a reservation
+    TIMERS = 11  # kind + zxid or due time + owner of a reservation -> nothing
 
 
 PATH_KEY: Final = b"path_key"

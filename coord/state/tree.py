@@ -438,7 +438,7 @@ class DataTree:
     def _list(self, path: bytes, record: bytes) -> None:
         """Index an ephemeral znode in EPHEMERALS, a childless container or TTL node in REAPABLE."""
         if record[KIND_AT] == _EPHEMERAL:
-            self._add_row(Table.EPHEMERALS, self._listed_key(znode.owner_of(record), path), path)
+            self.add_row(Table.EPHEMERALS, self._listed_key(znode.owner_of(record), path), path)
             self.ephemeral_count += 1
         elif not znode.children_of(record) and not self.is_kept(record):
             self.put_row(Table.REAPABLE, self._listed_key(due_of(record), path), path)
@@ -455,7 +455,7 @@ class DataTree:
             return rows.listed_key(number, path)
         return rows.hashed_key(number, path)
 
-    def _add_row(self, table: Table, key: bytes, value: bytes) -> None:
+    def add_row(self, table: Table, key: bytes, value: bytes) -> None:
         """Create a row that cannot exist yet. That saves a search of the tree's file."""
         term = rows.term_of(table, key, value)
         if self._undo is not None:

@@ -51,6 +51,9 @@ class OpCode(enum.IntEnum):
     CHANGE_USER = 1008
     USERS = 1009
     FORGET = 1010
+    RESERVE = 1011
+    CHANGE_RESERVATION = 1012
+    GET_RESERVATION = 1013
 
 
 ABILITIES_PATH = "/zookeeper/abilities/"

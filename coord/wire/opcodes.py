@@ -5,6 +5,12 @@ from typing import Any
 from coord.wire import requests as r
 from coord.wire.multi import MultiReply, MultiRequest
 from coord.wire.numbers import OpCode
+from coord.wire.reservations import (
+    ChangeReservationRequest,
+    GetReservationRequest,
+    ReservationReply,
+    ReserveRequest,
+)
 
 __all__ = ["EXCHANGES", "INTERNAL", "OpCode"]
 
@@ -51,6 +57,9 @@ EXCHANGES: dict[OpCode, tuple[type[Any], type[Any] | None]] = {
     OpCode.CHANGE_USER: (r.ChangeUserRequest, r.ChangeUserReply),
     OpCode.USERS: (r.UsersRequest, r.UsersReply),
     OpCode.FORGET: (r.ForgetRequest, r.ForgetReply),
+    OpCode.RESERVE: (ReserveRequest, ReservationReply),
+    OpCode.CHANGE_RESERVATION: (ChangeReservationRequest, ReservationReply),
+    OpCode.GET_RESERVATION: (GetReservationRequest, ReservationReply),
 }
 """Op code -> (request, reply). The reply is None if it has no body."""
 

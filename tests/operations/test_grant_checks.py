@@ -8,6 +8,7 @@ from coord.operations.grant_checks import Grant
 from coord.state.permissions import SUPER
 from coord.state.tree import recompute_digest
 from coord.wire import requests as r
+from coord.wire import reservations
 from coord.wire.errors import NoAuth, ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
@@ -149,6 +150,9 @@ ON_THE_SECRET = {
     OpCode.WHEREABOUTS: r.WhereaboutsRequest(SECRET),
     OpCode.USERS: r.UsersRequest(),
     OpCode.FORGET: r.ForgetRequest(SECRET, False),
+    OpCode.RESERVE: reservations.ReserveRequest(SECRET, b"", OPEN, b"key", 1000, 1000),
+    OpCode.CHANGE_RESERVATION: reservations.ChangeReservationRequest(SECRET, b"key", 0, 1),
+    OpCode.GET_RESERVATION: reservations.GetReservationRequest(SECRET, 0),
 }
 OF_THE_OWN_SESSION = {
     OpCode.AUTH, OpCode.SASL, OpCode.WHO_AM_I, OpCode.PING, OpCode.SYNC, OpCode.CLOSE_SESSION,
