@@ -59,6 +59,7 @@ from coord.client.recipes.keeping import Kept
 from coord.client.recipes.lease import Lease
 from coord.client.recipes.locks import Held, ReadHeld
 from coord.client.recipes.membership import Member
+from coord.client.recipes.reservation import Reservation, Ticket
 from coord.client.recipes.values import Counter, Value
 from coord.client.recipes.work_queue import Claim, Entry, WorkQueue
 from coord.client.releases import Release
@@ -189,6 +190,7 @@ __all__ = [
     "ReconfigInProgress",
     "Release",
     "RequestTimeout",
+    "Reservation",
     "Resynced",
     "Round",
     "RuntimeInconsistency",
@@ -207,6 +209,7 @@ __all__ = [
     "SystemFault",
     "Term",
     "ThrottledOp",
+    "Ticket",
     "TimedOut",
     "Timing",
     "Tls",

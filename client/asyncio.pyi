@@ -97,6 +97,7 @@ from coord.client import ReconfigDisabled as ReconfigDisabled
 from coord.client import ReconfigInProgress as ReconfigInProgress
 from coord.client import Release as Release
 from coord.client import RequestTimeout as RequestTimeout
+from coord.client import Reservation as Reservation
 from coord.client import Resynced as Resynced
 from coord.client import Round as Round
 from coord.client import RuntimeInconsistency as RuntimeInconsistency
@@ -116,6 +117,7 @@ from coord.client import SystemFault as SystemFault
 from coord.client import TOML as TOML
 from coord.client import Term as Term
 from coord.client import ThrottledOp as ThrottledOp
+from coord.client import Ticket as Ticket
 from coord.client import TimedOut as TimedOut
 from coord.client import Timing as Timing
 from coord.client import Tls as Tls

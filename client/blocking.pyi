@@ -102,6 +102,7 @@ from coord.client import StrategyName as StrategyName
 from coord.client import SystemFault as SystemFault
 from coord.client import TOML as TOML
 from coord.client import ThrottledOp as ThrottledOp
+from coord.client import Ticket as Ticket
 from coord.client import TimedOut as TimedOut
 from coord.client import Timing as Timing
 from coord.client import Tls as Tls
@@ -865,6 +866,28 @@ class Client(Operations):
         path: the lease's own znode; other data in it are replaced.
         data: what others see of the holder."""
 
+    def reserve(self, path: str, seconds: float, data: bytes=b'', *, timeout: float | None=None) -> Ticket:
+        """Take the lock at `path` for `seconds`, from 1 to a week, even if this process ends.
+
+            ticket = zk.reserve("/exports/7", 600, timeout=0)
+
+        Pass `ticket.id` to `reservation`, or let the time run out. See `lock` for `data` (at most
+        16 KiB), `timeout` and TimedOut. Raises Unimplemented with ZooKeeper or an older coord."""
+
+    def reservation(self, path: str, ticket: str, *, timeout: float | None=0, takeover: float=...) -> AbstractContextManager[Reservation]:
+        """Renew the reservation at `path` while a block runs, and release it at the end.
+
+            ticket = zk.reserve("/exports/7", 600)
+            with zk.reservation("/exports/7", ticket.id) as held:
+                work(held.token)
+
+        ticket: the `id` of a `Ticket`.
+        timeout: how long to wait while another block is inside the ticket, before TimedOut.
+        takeover: after so many seconds without a renewal the block gives up, and another may enter.
+            That one has the same token, but the guards of this one fail.
+
+        Raises LockLost if the reservation has ended, also before the block begins."""
+
     def keep(self, path: str, data: bytes=b'', seconds: float=...) -> AbstractContextManager[Kept]:
         """Keep a znode with `data` at `path` during a block, and at most `seconds` after a crash.
 
@@ -1262,7 +1285,7 @@ class Kept:
         Waits while there is no connection. Later renewals write these data even if the call is
         cancelled. Raises LockLost when the block has ended."""
 
-class Lease(BaseHold):
+class Lease(RenewedHold):
     """A lease, while its block runs.
 
     with zk.lease("/leases/report", 60) as lease:
@@ -1590,6 +1613,32 @@ class ReadHeld(Held):
         Waits until the other readers have left: see `Client.lock` for `timeout` and `wait`.
         Raises WouldDeadlock when a writer or another upgrade is waiting already, and LockLost when
         the block has ended."""
+
+class RenewedHold(BaseHold):
+    """A hold that the client renews three times in each period."""
+
+
+class Reservation(RenewedHold):
+    """A reservation, while a block works inside it.
+
+    ticket = zk.reserve("/exports/7", 600)
+    with zk.reservation("/exports/7", ticket.id) as held:
+        print(held.token, held.seconds_left())"""
+
+    seconds: float
+    """How long the reservation lasts after each renewal."""
+
+    @property
+    def client(self) -> Operations:
+        """The client's operations, whose writes are guarded as those of `Held.client`.
+
+        held.client.set("/state", b"running")"""
+
+    def transaction(self) -> Transaction:
+        """Begin a guarded transaction, as `Held.transaction` does.
+
+        with held.transaction() as both:
+            both.set_data("/state", b"done")"""
 
 class Round(Held):
     """A round of a double barrier, while the block of one of its members runs.

@@ -26,7 +26,7 @@ from coord.client._network.server_choice import ServerList, open_any
 from coord.client._process.exit_and_fork import PROCESS
 from coord.client._requests.calls import Calls
 from coord.client._requests.session_loop import SessionLoop
-from coord.client._requests.waiting import seconds_to_wait, waiting_for, with_wait_limit
+from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for, with_wait_limit
 from coord.client._runtime.spawning import spawn, supervised, without
 from coord.client.cache import Cache, open_cache
 from coord.client.changes import ChangeStream
@@ -53,6 +53,7 @@ from coord.client.recipes._locking.leftovers import Janitor
 from coord.client.recipes._locking.local_waiters import Lines
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.queue_view import Queues
+from coord.client.recipes._locking.reserving import Reservations, ms_of
 from coord.client.recipes.barriers import Barrier, DoubleBarrier, Round, entered
 from coord.client.recipes.description import LockDescription, describe
 from coord.client.recipes.discovery import (
@@ -68,6 +69,7 @@ from coord.client.recipes.keeping import KEPT_SECONDS, Kept, keeping
 from coord.client.recipes.lease import Lease, LeaseContender, leased
 from coord.client.recipes.locks import Held, ReadHeld, hold, hold_all
 from coord.client.recipes.membership import CHECK_SECONDS, HealthCheck, Member, Members, membership
+from coord.client.recipes.reservation import TAKEOVER_SECONDS, Reservation, Reserver, Ticket
 from coord.client.recipes.semaphore import Semaphore
 from coord.client.recipes.values import Counter, Value
 from coord.client.recipes.work_queue import ATTEMPTS, BUCKET_ENTRIES, Claims, WorkQueue
@@ -120,6 +122,7 @@ class Client(Operations):
         self._janitor = janitor
         self._lines = Lines()
         self._queues = Queues(calls, nursery, janitor)
+        self._reservations = Reservations(calls)
         self._members: set[str] = set()
 
     @property
@@ -759,6 +762,51 @@ class Client(Operations):
         leasing = LeaseContender(*self._shared(None), door, seconds)
         return with_wait_limit(wait, partial(leased, leasing, path), timeout)
 
+    async def reserve(
+        self, path: str, seconds: float, data: bytes = b"", *, timeout: float | None = None
+    ) -> Ticket:
+        """Take the lock at `path` for `seconds`, from 1 to a week, even if this process ends.
+
+            ticket = await zk.reserve("/exports/7", 600, timeout=0)
+
+        Pass `ticket.id` to `reservation`, or let the time run out. See `lock` for `data` (at most
+        16 KiB), `timeout` and TimedOut. Raises Unimplemented with ZooKeeper or an older coord.
+        """
+        refuse_odd_data(data)
+        refuse_no_number("seconds", seconds)
+        reserver, limit = self._reserver(path), seconds_to_wait(timeout)
+        with time_limit(limit):
+            return await reserver.reserve(seconds, bytes(data or b""), wait=limit > 0)
+
+    def reservation(
+        self,
+        path: str,
+        ticket: str,
+        *,
+        timeout: float | None = 0,
+        takeover: float = TAKEOVER_SECONDS,
+    ) -> AbstractAsyncContextManager[Reservation]:
+        """Renew the reservation at `path` while a block runs, and release it at the end.
+
+            ticket = await zk.reserve("/exports/7", 600)
+            async with zk.reservation("/exports/7", ticket.id) as held:
+                await work(held.token)
+
+        ticket: the `id` of a `Ticket`.
+        timeout: how long to wait while another block is inside the ticket, before TimedOut.
+        takeover: after so many seconds without a renewal the block gives up, and another may enter.
+            That one has the same token, but the guards of this one fail.
+
+        Raises LockLost if the reservation has ended, also before the block begins.
+        """
+        if not isinstance(ticket, str):
+            raise ValueError(  # noqa: TRY004
+                f"ticket must be the text zk.reserve(…).id, not of the type {type(ticket).__name__}"
+            )
+        refuse_no_number("takeover", takeover)
+        enter = partial(self._reserver(path).entered, ticket, ms_of(takeover, "takeover"))
+        return with_wait_limit(wait=True, make=enter, timeout=timeout)
+
     def keep(
         self, path: str, data: bytes = b"", seconds: float = KEPT_SECONDS
     ) -> AbstractAsyncContextManager[Kept]:
@@ -780,6 +828,12 @@ class Client(Operations):
             raise ValueError(f"seconds must be finite and above 0, not {seconds}")
         full = self._below_root(path)
         return keeping(self._calls, self._janitor, self._nursery, full, data, seconds)
+
+    def _reserver(self, path: str) -> Reserver:
+        return Reserver(*self._shared(None), self._reservations, self._below_root(path))
+
+    def _take_back(self, ticket: Ticket) -> None:
+        self._reserver(ticket.path).cancel(ticket)
 
     def _queue(self, path: str, layout: Layout, data: bytes, prove: Prove | None) -> LockQueue:
         refuse_odd_data(data)

@@ -31,7 +31,7 @@ import trio
 from mypy_extensions import mypyc_attr
 from outcome import Error, Outcome, Value, capture
 
-from coord.client import Answer, Held, Lease
+from coord.client import Answer, Client
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import run_inside
@@ -40,6 +40,7 @@ from coord.client._flavours.mailbox import Mailbox
 from coord.client._flavours.thread_start import start_thread
 from coord.client._process.exit_and_fork import FORGETTERS, PROCESS, notice_fork
 from coord.client.errors import FORKED, ClientClosed, ForeignUse, LockLost
+from coord.client.recipes._locking.holding import BaseHold
 from coord.client.session import UNCONFIRMED
 from coord.client.watches import Iteration
 from coord.host.clock import boottime
@@ -55,7 +56,7 @@ HOME: Final[ContextVar[Tell]] = ContextVar("HOME")
 """Sends a `Visit` to the caller for which the current Trio task works."""
 
 
-_HOLDS: Final = (Held, Lease)
+_HOLDS: Final = BaseHold
 
 LOOK_SECONDS = 5.0
 """The interval of the check whether a body's loop was closed."""
@@ -173,7 +174,7 @@ class TrioThread:
         self.soon(lambda: answer.put(capture(function)))
         return answer.get().unwrap()
 
-    def ask_hold(self, hold: Held | Lease, function: Callable[[], Result]) -> Result:
+    def ask_hold(self, hold: BaseHold, function: Callable[[], Result]) -> Result:
         """Like `ask`, for a function that only compares a hold's deadline with its clock."""
         if hold._calls.loop.clock is boottime and not self.is_foreign:  # noqa: SLF001
             return function()  # any thread can read that clock
@@ -192,12 +193,12 @@ def is_body_error(outcome: Outcome[Any], error: BaseException | None) -> bool:
 
 
 def take_back(thread: TrioThread, function: Any, outcome: Outcome[Any]) -> None:
-    """If a watch yielded a change after its caller gave up, have it yield that change again."""
-    if function.func is Iteration.__anext__ and isinstance(outcome, Value):
+    """Undo a result that came after its caller gave up: a watch's change, or a ticket."""
+    if function.func in (Iteration.__anext__, Client.reserve) and isinstance(outcome, Value):
         thread.soon(function.args[0]._take_back, outcome.value)
 
 
-def holds_in(value: Any) -> list[Held | Lease]:
+def holds_in(value: Any) -> list[BaseHold]:
     """Return the holds in the value of a block."""
     if isinstance(value, tuple):
         return [each for each in value if isinstance(each, _HOLDS)]
@@ -263,7 +264,7 @@ class Body:
         self.is_over = False
         self.runs_in = 0
         """The id of the thread that runs the body or its loop."""
-        self.holds: list[Held | Lease] = []
+        self.holds: list[BaseHold] = []
         self.errands: set[Errand] = set()
         """The body's running calls, which are cancelled when it has to end."""
         self._end: Outcome[Any] | None = None

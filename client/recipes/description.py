@@ -19,10 +19,12 @@ from coord.client.recipes._locking.layouts import (
 )
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.order import holder_count
+from coord.client.recipes._locking.reserving import read_reservation
 from coord.client.znodes import Stat
 from coord.frozen import frozen
 from coord.host.clock import time_of_day
 from coord.wire.errors import NoAuth, NoNode, NotReadOnly, QuotaExceeded
+from coord.wire.reservations import OWNERS, SIGN
 
 
 @frozen
@@ -41,11 +43,13 @@ class Contending:
     data: bytes
     """The data that it passed to identify itself."""
     session_id: int
-    """The session that owns its znode; 0 for the holder of a lease."""
+    """The session that owns its znode; 0 for a lease or a reservation."""
     token: int
     """The fencing token that it has, or will have; 0 while it waits for a permit or a lease."""
     since: datetime.datetime
     """When it joined the queue, by the clock of the ensemble's leader."""
+    seconds_left: float | None = None
+    """About how long a reservation lasts without a renewal; None for all others."""
 
     def age_seconds(self, now: datetime.datetime | None = None) -> float:
         """Return how long ago it joined, assuming that `now` agrees with the leader's clock.
@@ -100,10 +104,17 @@ def _without_tokens(waiting: list[Contending]) -> list[Contending]:
 
 async def _read(calls: Calls, parent: str, queue: Iterable[Contender]) -> list[Contending]:
     return [
-        _contending(each.name, each.kind, *znode)
+        await _timed(calls, parent, _contending(each.name, each.kind, *znode))
         for each in queue
         if (znode := await calls.find(f"{parent}/{each.name}"))
     ]
+
+
+async def _timed(calls: Calls, parent: str, one: Contending) -> Contending:
+    if not (one.name.startswith(SIGN) and one.session_id in OWNERS):
+        return one
+    left_ms = (await read_reservation(calls, parent, one.session_id)).left_ms
+    return attrs.evolve(one, session_id=0, seconds_left=left_ms / 1000)
 
 
 async def _lock(queue: LockQueue, names: list[str]) -> _Sides:

@@ -40,35 +40,31 @@ import trio
 
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls, once_permitted, until_answered
-from coord.client._requests.steps import Run, Steps, TaskStep
+from coord.client._requests.steps import Run, Steps
 from coord.client._requests.watch_set import WatchSet
-from coord.client._runtime.proofs import DRIFT, MARGIN
-from coord.client._runtime.spawning import spawn
-from coord.client.errors import CLOSED, ClientClosed, LockLost, MultiFailed, ReplyLost, WouldBlock
+from coord.client.errors import LockLost, MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.acquiring import in_line
-from coord.client.recipes._locking.holding import Acquirer, BaseHold
+from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.lock_queue import LockQueue
+from coord.client.recipes._locking.renewing import RenewedHold
 from coord.client.recipes._writes import multi
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import define, record
-from coord.wire.errors import BadVersion, NodeExists, NoNode, ZooKeeperError
+from coord.wire.errors import BadVersion, NodeExists, NoNode
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import WatcherType
 
 PAUSE_SECONDS_MAX = 60.0
 """A waiter checks at least this often: kazoo's lease ends by wall time, which can jump."""
 
-LOOK_SECONDS = 1.0
-"""The holder reads its clock this often, because the machine may have been suspended."""
-
 
 class LeaseTerm(Place):
     """The znodes of a term. They are persistent, so the client must delete them."""
 
     sent_at = 0.0
-    """When the last answered renewal was sent, by the client's clock."""
+    """When the write that began it was sent, by the client's clock."""
     ahead = 0.0
     """By how many seconds the servers' clock was ahead of the client's at the last renewal."""
 
@@ -93,7 +89,7 @@ class LeaseTerm(Place):
 
 
 @define(eq=False)
-class Lease(BaseHold):
+class Lease(RenewedHold):
     """A lease, while its block runs.
 
     async with zk.lease("/leases/report", 60) as lease:
@@ -103,12 +99,12 @@ class Lease(BaseHold):
     print(lease.lost)
     """
 
+    _kind = "lease"
+
     seconds: float
     """How long each renewal lasts."""
     _place: LeaseTerm = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
     _source: "LeaseContender" = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
-    _renewing: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
-    _stopped: trio.Event = attrs.field(factory=trio.Event, init=False, repr=False)
 
     @property
     def scope(self) -> trio.CancelScope:
@@ -118,66 +114,6 @@ class Lease(BaseHold):
             lease.scope.cancel()
         """
         return self._scope
-
-    def _deadline(self) -> float:
-        return self._place.sent_at + self.seconds * (1 - DRIFT - MARGIN)
-
-    def _overdue(self) -> str:
-        return (
-            super()._overdue()
-            if self._calls.loop.is_forked
-            else "the lease's last renewal is too old, so the lease may have expired"
-        )
-
-    def _start_watching(self) -> None:
-        spawn(self._source.nursery, self._renew)
-        spawn(self._source.nursery, self._watch_deadline)
-        self._calls.loop.leases.add(self)
-
-    def _stop_watching(self) -> TaskStep | None:
-        if self not in self._calls.loop.leases:  # the tasks could not be started
-            return None
-        self._calls.loop.leases.remove(self)
-        self._renewing.cancel()
-        return self._await_renewals
-
-    async def _await_renewals(self) -> None:
-        with trio.CancelScope(shield=True):
-            await self._stopped.wait()  # no renewal may be sent after the release
-
-    async def _renew(self) -> None:
-        try:
-            with self._renewing:
-                while self._reason is None:
-                    await self._renew_when_due()
-        except NoNode:
-            self._lose("another client has deleted or taken over the lease")
-        except (ClientClosed, ZooKeeperError) as error:
-            self._lose(f"the lease cannot be renewed: {error!r}")
-        except Exception as error:
-            self._lose(f"the lease cannot be renewed: {error!r}")
-            raise
-        finally:
-            if not self._renewing.cancel_called:
-                self._lose(CLOSED)
-            self._stopped.set()
-
-    async def _watch_deadline(self) -> None:
-        while self.lost is None:
-            left = self._seconds_proved()
-            if left <= 0:
-                self._lose("no server confirmed the lease's renewals in time")
-            await trio.sleep(min(left, LOOK_SECONDS))
-
-    async def _renew_when_due(self) -> None:
-        clock = self._calls.loop.clock
-        due_in = self._place.sent_at + self.seconds / 3 - clock()
-        if due_in > 0:
-            await trio.sleep(min(due_in, LOOK_SECONDS))
-            return
-        sent_at = clock()
-        if await once_permitted(self._write):
-            self._place.sent_at = sent_at
 
     async def _write(self) -> bool:
         """Renew the term once; return False if the renewal is not confirmed."""
@@ -345,7 +281,15 @@ async def leased(source: LeaseContender, path: str, *, wait: bool) -> AsyncItera
     """Take a lease, and hold it while the body runs."""
     with source.calls.waiting_for("the lease", source.parent):
         place = await source.acquire(wait=wait)
-    lease = Lease(path, place.token, source.seconds, source=source, place=place)
+    lease = Lease(
+        path,
+        place.token,
+        source.seconds,
+        source=source,
+        place=place,
+        sent_at=place.sent_at,
+        lasts=source.seconds,
+    )
     if lease.seconds_left() <= 0:  # another client may have it by now
         await source.release(place)
         raise LockLost(

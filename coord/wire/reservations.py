@@ -5,12 +5,17 @@ A reservation is a contender in the queue of a lock that lasts a time instead of
 """
 
 import enum
-from hashlib import blake2b
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from coord.frozen import frozen
 from coord.jute import Buffer, Bytes, Int, Long, Name, Vector
+from coord.lazy import LazyModule
 from coord.wire.records import Acl
+
+if TYPE_CHECKING:
+    import hashlib
+else:
+    hashlib = LazyModule("hashlib")
 
 ABILITY: Final = "reservations"
 TIME_MS_MAX: Final = 7 * 86_400_000
@@ -28,7 +33,7 @@ ENDINGS: Final = ("-", "__lock__", "-latch-", "-lock-", "-__WRIT__")
 
 def seal_of(path: bytes, key: bytes) -> bytes:
     """Return what the servers store of a key."""
-    return blake2b(path + b"\0" + key, digest_size=24).digest()
+    return hashlib.blake2b(path + b"\0" + key, digest_size=24).digest()
 
 
 def owner_of(seal: bytes) -> int:

@@ -273,10 +273,7 @@ class Acquisition:
                 " uses it"
             )
         if others and purpose:
-            if await rivals.semaphore_at(calls, path, others, place.session):
-                raise rivals.refusal(calls, path, "a semaphore", purpose)
-            if purpose != "a lease" and await rivals.has_lease(calls, path, others, place):
-                raise rivals.refusal(calls, path, "a lease", purpose)
+            await rivals.refuse(calls, place, others, purpose)
 
 
 class _Wait:

@@ -28,7 +28,8 @@ from coord.wire.requests import Create2Reply, CreateReply, ErrorReply, ExistsReq
 class PinnedCalls(Calls):
     """The requests of a client within one hold."""
 
-    session: Session = attrs.field(kw_only=True)
+    session: Session | None = attrs.field(kw_only=True)
+    """None for a hold that outlives sessions."""
     guard: Guard = attrs.field(kw_only=True)
     lost: Callable[[str], LockLost] = attrs.field(kw_only=True)
     """Makes the error for a hold that has ended, from the reason."""
@@ -98,7 +99,7 @@ class PinnedCalls(Calls):
     async def _pin(
         self, send: Callable[..., Any], opcode: OpCode, request: object, decode: Decode | None
     ) -> Any:
-        if self.guard.is_over() and self.session.ended is None:
+        if self.guard.is_over() and (self.session is None or self.session.ended is None):
             raise self.lost(BLOCK_ENDED)
         return await send(opcode, request, self.session, decode)
 

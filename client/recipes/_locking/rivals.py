@@ -14,9 +14,10 @@ from coord.client.recipes._locking import kazoo_lease
 from coord.client.recipes._locking.layouts import BARE_KAZOO, SWEEPS, LayoutName
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.session import Session
+from coord.wire.reservations import SIGN
 
 _PERMITS: dict[LayoutName, tuple[str, str]] = {
-    "coord": ("permits", rf"(?!{SWEEPS})[0-9a-f]{{32}}-[0-9a-f]{{16}}-\d{{10,}}"),
+    "coord": ("permits", rf"(?!{SWEEPS}|{SIGN})[0-9a-f]{{32}}-[0-9a-f]{{16}}-\d{{10,}}"),
     "curator": ("leases", r"_c_[0-9a-f-]{36}-lease-\d{10,}"),
 }
 """The child under which a library keeps its permits, and their names. A lock may be there too."""
@@ -30,6 +31,14 @@ def refusal(calls: Calls, path: str, rival: str, wanted: str) -> ValueError:
         f"{calls.user_path(path)} is in use as {rival}, so it cannot also be {wanted}: the two"
         " would not exclude each other. Give each its own path"
     )
+
+
+async def refuse(calls: Calls, own: Place, names: Collection[str], wanted: str) -> None:
+    """Raise ValueError if these siblings of a contender show a holder of another kind."""
+    if await semaphore_at(calls, own.parent, names, own.session):
+        raise refusal(calls, own.parent, "a semaphore", wanted)
+    if wanted != "a lease" and await has_lease(calls, own.parent, names, own):
+        raise refusal(calls, own.parent, "a lease", wanted)
 
 
 async def semaphore_at(

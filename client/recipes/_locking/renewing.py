@@ -1,0 +1,100 @@
+"""Holds that last a time instead of a session: their renewals, and their deadline."""
+
+from typing import ClassVar, Final
+
+import attrs
+import trio
+
+from coord.client._requests.calls import once_permitted
+from coord.client._requests.steps import TaskStep
+from coord.client._runtime.proofs import DRIFT, MARGIN
+from coord.client._runtime.spawning import spawn
+from coord.client.errors import CLOSED, ClientClosed
+from coord.client.recipes._locking.holding import BaseHold
+from coord.frozen import define
+from coord.wire.errors import NoNode, ZooKeeperError
+
+LOOK_SECONDS: Final = 1.0
+"""The holder reads its clock this often, because the machine may have been suspended."""
+
+
+@define(eq=False)
+class RenewedHold(BaseHold):
+    """A hold that the client renews three times in each period."""
+
+    _kind: ClassVar[str]
+
+    _sent_at: float = attrs.field(kw_only=True, repr=False)
+    """When the last answered renewal was sent, by the client's clock."""
+    _lasts: float = attrs.field(kw_only=True, repr=False)
+    """The period, in seconds."""
+    _renewing: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
+    _stopped: trio.Event = attrs.field(factory=trio.Event, init=False, repr=False)
+
+    async def _write(self) -> bool:
+        """Renew once; return False if that is not confirmed. Raise NoNode if the hold is gone."""
+        raise NotImplementedError
+
+    async def _rest(self, seconds: float) -> None:
+        """Wait between two renewals, for at most this long."""
+        await trio.sleep(seconds)
+
+    def _deadline(self) -> float:
+        return self._sent_at + self._lasts * (1 - DRIFT - MARGIN)
+
+    def _overdue(self) -> str:
+        return (
+            super()._overdue()
+            if self._calls.loop.is_forked
+            else f"the {self._kind}'s last renewal is too old, so it may have expired"
+        )
+
+    def _start_watching(self) -> None:
+        spawn(self._source.nursery, self._renew)
+        spawn(self._source.nursery, self._watch_deadline)
+        self._calls.loop.leases.add(self)
+
+    def _stop_watching(self) -> TaskStep | None:
+        if self not in self._calls.loop.leases:  # the tasks could not be started
+            return None
+        self._calls.loop.leases.remove(self)
+        self._renewing.cancel()
+        return self._await_renewals
+
+    async def _await_renewals(self) -> None:
+        with trio.CancelScope(shield=True):
+            await self._stopped.wait()  # no renewal may be sent after the release
+
+    async def _renew(self) -> None:
+        try:
+            with self._renewing:
+                while self._reason is None:
+                    await self._renew_when_due()
+        except NoNode:
+            self._lose(f"another client has deleted or taken over the {self._kind}")
+        except (ClientClosed, ZooKeeperError) as error:
+            self._lose(f"the {self._kind} cannot be renewed: {error!r}")
+        except Exception as error:
+            self._lose(f"the {self._kind} cannot be renewed: {error!r}")
+            raise
+        finally:
+            if not self._renewing.cancel_called:
+                self._lose(CLOSED)
+            self._stopped.set()
+
+    async def _watch_deadline(self) -> None:
+        while self.lost is None:
+            left = self._seconds_proved()
+            if left <= 0:
+                self._lose(f"no server confirmed the {self._kind}'s renewals in time")
+            await trio.sleep(min(left, LOOK_SECONDS))
+
+    async def _renew_when_due(self) -> None:
+        clock = self._calls.loop.clock
+        due_in = self._sent_at + self._lasts / 3 - clock()
+        if due_in > 0:
+            await self._rest(min(due_in, LOOK_SECONDS))
+            return
+        sent_at = clock()
+        if await once_permitted(self._write):
+            self._sent_at = sent_at

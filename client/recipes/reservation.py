@@ -1,0 +1,223 @@
+"""Reservations as a program sees them: a ticket, and the block that works inside it.
+
+`_locking.reserving` gets the hold. A block tells the servers a random number with each renewal, by
+which they keep other blocks out until that renewal is `takeover` seconds old.
+"""
+
+import math
+import os
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from typing import Final
+
+import attrs
+import trio
+
+from coord.client._diagnosis.scopes import scope
+from coord.client._requests.calls import Calls
+from coord.client._requests.watch_registry import Waiter
+from coord.client.errors import LockLost, WouldBlock
+from coord.client.operations import Operations
+from coord.client.recipes._locking.holding import Acquirer
+from coord.client.recipes._locking.leftovers import Place
+from coord.client.recipes._locking.pinned_client import PinnedCalls
+from coord.client.recipes._locking.renewing import RenewedHold
+from coord.client.recipes._locking.reserving import ReservationKey, Reservations, occupied
+from coord.client.session import Session
+from coord.client.transactions import Guard, Standing, Transaction
+from coord.client.znodes import new_marker
+from coord.frozen import define, frozen, record
+from coord.wire.errors import NoAuth, NoNode
+from coord.wire.numbers import OpCode, WatcherType
+from coord.wire.requests import CheckRequest
+from coord.wire.reservations import Act, Stage
+
+TAKEOVER_SECONDS: Final = 30.0
+RETRY_SECONDS: Final = 1.0
+"""A block that waits for another asks this often: no event tells that the other has died."""
+
+
+@frozen
+class Ticket:
+    """A reservation that `Client.reserve` has made.
+
+    ticket = await zk.reserve("/exports/7", 600)
+    print(ticket.path, ticket.token, len(ticket.id))
+    """
+
+    path: str
+    """The lock."""
+    id: str = attrs.field(repr=False)
+    """A random secret, which `Client.reservation` takes in any process."""
+    token: int
+    """The fencing token."""
+    _znode: str = attrs.field(repr=False)
+
+    def guard(self) -> Guard:
+        """Return a guard: it makes a transaction fail with NoNode once the reservation has ended.
+
+        ticket = await zk.reserve("/exports/7", 600)
+        async with zk.transaction() as both:
+            both.add(ticket.guard())
+            both.set_data("/state", b"queued")
+        """
+        return Guard(self._znode)
+
+
+class ReservedPlace(Place):
+    """A reservation that this client has to release."""
+
+    stays_until = -math.inf
+    """Until this time of the client's clock, it blocks the queue even after its release."""
+    watch: Waiter | None = None
+
+    def __init__(self, session: Session, key: ReservationKey, block: int = 0) -> None:
+        Place.__init__(self, session, key.path, "", is_owned=False)
+        self.key, self.block = key, block
+
+    def finish(self) -> None:
+        """Record that it is gone, or that the janitor has given up."""
+        Place.finish(self)
+        if self.watch is not None:
+            self.key.calls.watches.leave(self.watch)
+
+    async def take_away(self, calls: Calls) -> None:
+        """Release it; raise NoNode if it had ended, or another block has taken over."""
+        left_ms = math.ceil(1000 * max(0, self.stays_until - calls.loop.clock()))
+        stage = await self.key.change(Act.RELEASE, left_ms, self.block)
+        if stage == Stage.REFUSED or (stage == Stage.OVER and self.key.attempts == 1):
+            raise NoNode(self.path)
+
+
+@record
+class Reserver(Acquirer):
+    """Makes or enters a reservation at one path."""
+
+    reservations: Reservations
+    parent: str
+
+    async def reserve(self, seconds: float, data: bytes, *, wait: bool) -> Ticket:
+        """Return a ticket. A failed or cancelled call leaves nothing behind."""
+        path, take = self.calls.user_path(self.parent), self.reservations.take
+        while True:  # a waiter that was cut off, or displaced by `resign_to`, joins again
+            secret = new_marker()
+            with self.calls.waiting_for("its turn to reserve", self.parent):
+                key = await self.reservations.key(self.parent, secret)
+                place = ReservedPlace(await self.calls.loop.attached(), key)
+                try:
+                    got = await take(self.parent, secret, seconds, data, wait=wait and math.inf)
+                except BaseException:
+                    await self.janitor.remove(place)
+                    raise
+            if got is not None:
+                return Ticket(path, secret, got.token, got.znode)
+            if not wait:
+                raise WouldBlock(
+                    f"{path} is held by another client: try later, or pass a longer timeout"
+                )
+
+    def cancel(self, ticket: Ticket) -> None:
+        """Release a ticket in the background."""
+        if (session := self.calls.loop.session) is not None:
+            key = ReservationKey(self.calls, self.parent, ticket.id)
+            self.janitor.remove_soon(ReservedPlace(session, key))
+
+    @scope
+    async def entered(
+        self, secret: str, takeover_ms: int, time_ms: int = 0, *, wait: bool
+    ) -> AsyncIterator["Reservation"]:
+        """Hold a ticket while the body runs. time_ms: that of each renewal; 0: as reserved."""
+        path, block = self.calls.user_path(self.parent), 1 + int.from_bytes(os.urandom(7))
+        with self.calls.waiting_for("the reservation of", self.parent):
+            key = await self.reservations.key(self.parent, secret)
+            place = ReservedPlace(await self.calls.loop.attached(), key, block)
+            while await key.change(Act.RENEW, time_ms, block, takeover_ms) == Stage.REFUSED:
+                if not wait:
+                    raise occupied(key)
+                await trio.sleep(RETRY_SECONDS)
+        if (got := key.granted) is None:
+            raise LockLost(
+                path,
+                key.token,
+                "no reservation has this id: its time ran out, a block has released it, or the id"
+                " is of another path",
+            )
+        place.path, place.token = got.znode, got.token
+        held = Reservation(
+            path,
+            got.token,
+            got.seconds,
+            source=self,
+            place=place,
+            sent_at=got.sent_at,
+            lasts=min(got.seconds, takeover_ms / 1000),
+            version=key.reply.version,
+        )
+        if held.seconds_left() <= 0:
+            raise LockLost(path, got.token, "the servers answered too late: try again")
+        async with held._block():
+            yield held
+
+
+@define(eq=False)
+class Reservation(RenewedHold):
+    """A reservation, while a block works inside it.
+
+    ticket = await zk.reserve("/exports/7", 600)
+    async with zk.reservation("/exports/7", ticket.id) as held:
+        print(held.token, held.seconds_left())
+    """
+
+    _kind = "reservation"
+
+    seconds: float
+    """How long the reservation lasts after each renewal."""
+    _place: ReservedPlace = attrs.field(kw_only=True, repr=False)  # type: ignore[mutable-override]
+    _version: int = attrs.field(kw_only=True, repr=False)
+
+    @property
+    def client(self) -> Operations:
+        """The client's operations, whose writes are guarded as those of `Held.client`.
+
+        await held.client.set("/state", b"running")
+        """
+        loop, watches = self._calls.loop, self._calls.watches
+        return Operations(
+            PinnedCalls(loop, watches, session=None, guard=self._guard(), lost=self._error)
+        )
+
+    def transaction(self) -> Transaction:
+        """Begin a guarded transaction, as `Held.transaction` does.
+
+        async with held.transaction() as both:
+            both.set_data("/state", b"done")
+        """
+        return self.client.transaction()
+
+    def _guard(self) -> Guard:
+        check = Standing(OpCode.CHECK, CheckRequest(self._place.path, self._version))
+        return Guard(self._place.path, check, lambda: self._is_released)
+
+    def _released(self, *, was_missing: bool) -> None:
+        if was_missing:
+            self._lose("the reservation had already ended at the release")
+
+    async def _write(self) -> bool:
+        place, time_ms, block_ms = self._place, self.seconds * 1000, self._lasts * 1000
+        stage = await place.key.change(Act.RENEW, round(time_ms), place.block, round(block_ms))
+        if stage != Stage.HELD or place.key.reply.version != self._version:
+            raise NoNode(place.path)
+        return True
+
+    async def _rest(self, seconds: float) -> None:
+        """Watch the znode meanwhile, to hear of `coord unlock` before the next renewal."""
+        place = self._place
+        place.watch = watch = place.watch or self._calls.watches.wait_for(
+            place.path, WatcherType.DATA
+        )
+        with trio.move_on_after(seconds):
+            await watch.wait()
+        if watch.is_raised:
+            watch.lower_flag()
+            with suppress(NoAuth):
+                await self._calls.get(place.path, watch=True)

@@ -1,0 +1,270 @@
+"""Reservations, from the client down to three replicas in memory."""
+
+import pickle
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+
+from coord import client
+from coord.client import testing
+from coord.wire.numbers import OpCode
+
+LATE = 1.5
+
+
+@pytest.fixture
+async def servers(autojump_clock):
+    async with testing.ensemble() as made:
+        yield made
+
+
+async def connected(servers):
+    async with servers.connect() as zk:
+        yield zk
+
+
+zk = pytest.fixture(connected, name="zk")
+other = pytest.fixture(connected, name="other")
+
+
+async def seconds_until_free(zk, path="/x"):
+    began = trio.current_time()
+    async with zk.lock(path):
+        return trio.current_time() - began
+
+
+async def guarded_write(zk, guard):
+    async with zk.transaction() as both:
+        both.add(guard)
+        both.create("/written-", sequence=True)
+
+
+async def waiters(zk, count):
+    while len(found := (await zk.describe_lock("/x")).waiting) != count:  # noqa: ASYNC110
+        await trio.sleep(0.05)
+    return found
+
+
+@pytest.mark.parametrize("seconds", [1, 7.5, 120])
+async def test_it_outlasts_its_client_and_ends_when_its_time_is_over(servers, other, seconds):
+    async with servers.connect() as zk:
+        began = trio.current_time()
+        ticket = await zk.reserve("/a/b/x", seconds)
+    async with other.lock("/a/b/x") as held:
+        assert seconds <= trio.current_time() - began < seconds + LATE
+        assert held.token > ticket.token
+    assert await other.get_children("/a/b/x") == []
+
+
+async def test_ten_changes_of_leader_make_it_neither_early_nor_much_later(servers, zk):
+    began = trio.current_time()
+    await zk.reserve("/x", 60)
+    for _ in range(10):
+        await trio.sleep(2.9)
+        await servers.restart(await servers.elected())
+    await seconds_until_free(zk)
+    assert 60 <= trio.current_time() - began < 63
+
+
+async def test_a_restart_of_all_replicas_keeps_the_time_that_has_elapsed(servers, zk):
+    await zk.reserve("/x", 60)
+    await trio.sleep(40)
+    for each in servers.replicas:
+        servers.stop(each)
+    await trio.sleep(100)
+    for each in servers.replicas:
+        servers.start(each)
+    await servers.elected()
+    assert 18 < await seconds_until_free(zk) < 23
+
+
+async def test_the_log_rests_without_reservations(zk):
+    await zk.reserve("/x", 1)
+    await trio.sleep(3)
+    before = (await zk.set("/", b"")).mzxid
+    await trio.sleep(10)
+    assert (await zk.set("/", b"")).mzxid == before + 1
+
+
+async def test_locks_leaders_and_reservations_share_one_queue(zk, other, nursery):
+    tokens = []
+
+    async def reserve():
+        tokens.append((await other.reserve("/x", 2)).token)
+
+    async def lead():
+        async with other.lead("/x") as term:
+            tokens.append(term.token)
+
+    async with zk.lock("/x"):
+        for count, join in enumerate((reserve, reserve, lead, reserve), 1):
+            nursery.start_soon(join)
+            queue = await waiters(zk, count)
+        await trio.sleep(30)
+        assert not tokens
+    assert 6 <= await seconds_until_free(zk) < 6 + 3 * LATE
+    assert tokens == [each.token for each in queue] == sorted(tokens)
+
+
+@pytest.mark.parametrize("timeout", [0, 3])
+async def test_a_call_that_times_out_leaves_nothing(zk, other, timeout):
+    async with zk.lock("/x"):
+        before = await zk.get_children("/x")
+        with pytest.raises(TimeoutError, match="/x"):
+            await other.reserve("/x", 600, timeout=timeout)
+        assert await other.get_children("/x") == before
+
+
+async def test_a_try_succeeds_beside_children_that_are_no_contenders(zk):
+    await zk.ensure_path("/x/block-0000000007")
+    await zk.reserve("/x", 20, timeout=0)
+    assert await seconds_until_free(zk) > 19
+
+
+async def test_a_waiter_that_vanishes_blocks_for_seconds(servers, zk, other, nursery):
+    async with zk.lock("/x"):
+        nursery.start_soon(other.reserve, "/x", 86400)
+        await waiters(zk, 1)
+        servers.partition(other)
+    assert await seconds_until_free(zk) < 5 + LATE
+    servers.heal()
+    await trio.sleep(15)  # it joins again
+    assert (await zk.describe_lock("/x")).holders[0].seconds_left > 86000
+
+
+async def test_a_lost_reply_makes_no_second_reservation_and_no_false_loss(servers, zk):
+    dropped = servers.drop_next_reply(zk, OpCode.RESERVE)
+    ticket = await zk.reserve("/x", 600, timeout=0)
+    assert dropped.is_set()
+    servers.drop_next_reply(zk, OpCode.CHANGE_RESERVATION)
+    async with zk.reservation("/x", ticket.id):
+        dropped = servers.drop_next_reply(zk, OpCode.CHANGE_RESERVATION)
+    await dropped.wait()
+    assert await zk.get_children("/x") == []
+
+
+async def test_a_block_renews_through_an_expired_session_and_releases(servers, zk, other):
+    ticket = pickle.loads(pickle.dumps(await zk.reserve("/x", 6)))
+    async with other.reservation("/x", ticket.id) as held:
+        await servers.expire(other)
+        await trio.sleep(30)
+        assert held.token == ticket.token
+        await held.client.create("/done")
+        await guarded_write(zk, ticket.guard())
+    assert await seconds_until_free(zk) < 0.1
+    with pytest.raises(client.NoNode):
+        await guarded_write(zk, ticket.guard())
+
+
+async def test_a_ticket_that_has_ended_is_not_revived(zk):
+    ticket = await zk.reserve("/x", 1)
+    await trio.sleep(1 + LATE)
+    with pytest.raises(client.LockLost, match="its time ran out"):
+        async with zk.reservation("/x", ticket.id):
+            pytest.fail("entered")
+    assert not (await zk.describe_lock("/x")).holders
+
+
+async def test_only_one_block_is_inside_a_ticket(zk, other):
+    ticket = await zk.reserve("/x", 600)
+    async with zk.reservation("/x", ticket.id) as held:
+        for second, timeout in ((zk, 0), (other, 0), (other, 70)):
+            with pytest.raises(TimeoutError):
+                async with second.reservation("/x", ticket.id, timeout=timeout):
+                    pytest.fail("entered")
+        await guarded_write(zk, held.guard())
+
+
+@pytest.mark.parametrize("seconds", [4, 600], ids=["the next holder", "the next block"])
+async def test_a_block_that_is_cut_off_gives_up_before(servers, zk, other, nursery, seconds):
+    ticket = await zk.reserve("/x", seconds)
+
+    async def work(task_status):
+        with pytest.raises(client.LockLost):
+            async with zk.reservation("/x", ticket.id) as held:
+                task_status.started(held)
+                await trio.sleep_forever()
+
+    first = await nursery.start(work)
+    guard = pickle.loads(pickle.dumps(first.guard()))  # only the servers can refuse this one
+    servers.partition(zk)
+    block = other.lock("/x") if seconds == 4 else other.reservation("/x", ticket.id, timeout=35)
+    async with block as second:
+        assert first.lost
+        with pytest.raises(client.NoNode):
+            await guarded_write(other, guard)
+        servers.heal()
+        await trio.sleep(20)  # the first one's release arrives, and must not count
+        await guarded_write(other, second.guard())
+
+
+@pytest.mark.parametrize("which", range(5))
+async def test_deleting_any_of_its_znodes_ends_it_and_tells_the_block(zk, other, which):
+    await zk.ensure_path("/x")
+    ticket, began = await zk.reserve("/x", 600), trio.current_time()
+    with pytest.raises(client.LockLost):
+        async with zk.reservation("/x", ticket.id):
+            await zk.delete(f"/x/{sorted(await zk.get_children('/x'))[which]}")
+            await trio.sleep_forever()
+    await trio.sleep(0.5)
+    assert trio.current_time() - began < LATE
+    assert await other.get_children("/x") == []
+
+
+async def test_others_see_the_data_and_the_time_left_but_not_the_id(zk, other):
+    ticket = await zk.reserve("/x", 60, b"web-1")
+    await trio.sleep(20)
+    [holder] = (await other.describe_lock("/x")).holders
+    assert (holder.data, holder.token, holder.session_id) == (b"web-1", ticket.token, 0)
+    assert 40 <= holder.seconds_left < 42
+    assert ticket.id not in f"{ticket} {holder} {await other.get_children('/x')}"
+
+
+@pytest.mark.parametrize("rival", ["semaphore", "lease"])
+async def test_the_path_of_another_recipe_is_refused(zk, other, rival):
+    async with getattr(zk, rival)("/x", 30):
+        before = await zk.get_children("/x")
+        with pytest.raises(ValueError, match=f"in use as a {rival}"):
+            await other.reserve("/x", 5)
+        assert await other.get_children("/x") == before
+
+
+async def test_a_semaphore_and_a_lease_stay_out_of_a_reserved_path(zk):
+    await zk.reserve("/x", 60)
+    async with AsyncExitStack() as stack:
+        with pytest.raises(ValueError, match="in use as"):
+            await stack.enter_async_context(zk.semaphore("/x", 2))
+        with pytest.raises(TimeoutError):
+            await stack.enter_async_context(zk.lease("/x", 2, timeout=1))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (("/x", 0.5), "from 1 s to a week"),
+        (("/x", 604801), "from 1 s to a week"),
+        (("/x", float("nan")), "nan"),
+        (("/x", "5"), "seconds"),
+        (("/x", 5, bytes(16385)), "16384 bytes"),
+        (("/" + "x" * 4096, 5), "4096 bytes"),
+        (("/", 5), "root"),
+    ],
+)
+async def test_arguments_beyond_a_limit_are_refused(zk, arguments, message):
+    with pytest.raises(ValueError, match=message):
+        await zk.reserve(*arguments)
+
+
+async def test_asking_again_at_another_client_keeps_the_place(zk, other):
+    async with zk.lock("/x"):
+        assert not await zk._reservations.take("/x", "first", 60, b"", wait=1)
+        [first] = await waiters(zk, 1)
+        for _ in range(10):
+            assert not await zk._reservations.take("/x", "second", 60, b"", wait=1)
+            assert not await other._reservations.take("/x", "first", 60, b"", wait=0)
+    assert (await other._reservations.take("/x", "first", 60, b"", wait=1)).token == first.token
+    assert await zk._reservations.leave("/x", "first") == first.token
+    assert not await zk._reservations.release("/x", "first", 0)
+    assert await zk._reservations.release("/x", "first", first.token)
+    assert not await zk._reservations.renew("/x", "first", first.token, 60)
