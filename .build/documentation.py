@@ -107,7 +107,7 @@ def names() -> Iterator[Named]:
 
 def _members(name: str, cls: type) -> Iterator[Named]:
     shown = dir(cls)
-    has_private_base = cls in (client.Client, client.Held, client.Lease)
+    has_private_base = cls in (client.Client, client.Held, client.Lease, client.Reservation)
     own = cls.__mro__[:-1] if has_private_base else [cls]
     for member, value in ((m, v) for each in own for m, v in vars(each).items()):
         if member[0] == "_" or member not in shown or getattr(value, "__doc__", None) is None:

@@ -45,8 +45,8 @@ Unless an entry says otherwise, `layout`, `timeout`, `wait`, `prove` and a holde
 TASKS = {
     "Connecting": """connect Client ClientConfig Auth Tls WhenAway Prove OpenStream Clock""",
     "Locks": """.lock Held LayoutName Guard .write_lock .read_lock ReadHeld .lock_all .semaphore
-        .set_limit .lease Lease .fence StoredFence Fence .describe_lock LockDescription
-        Contending""",
+        .set_limit .reserve Ticket .reservation Reservation .lease Lease .fence StoredFence Fence
+        .describe_lock LockDescription Contending""",
     "Elections": """.lead Term .run_leader Backoff .observe Leader""",
     "Settings": """.config ConfigWatch Release BadConfig .typed Typed Found JSON TOML YAML
         Codec strict_converter""",
@@ -90,7 +90,7 @@ EXAMPLES = """connect ClientConfig.from_url Held.guard Term.resign_to Backoff Re
 
 NO_EXAMPLES = """exists get_children get_all_children_number get_ephemerals sync ensure_path delete
     batch watch_children watch_tree add_watch check_watches add_auth who_am_i get_acls get_config
-    session export_session state pending set_limit fence value"""
+    session export_session state pending set_limit fence value reserve"""
 """The members of `Client` whose example only repeats the signature, or another example."""
 
 
@@ -224,7 +224,8 @@ class _Default:
 
 def attributes(cls: type) -> Iterator[str]:
     """Yield what a class says of its attributes, and from which other one it has more."""
-    inner = [base for base in cls.__bases__ if base.__name__ == "BaseHold"]  # has `token`
+    inner = [base for base in cls.__mro__ if base.__name__ == "BaseHold"]  # has `token`
+    inner = [] if client.Held in cls.__mro__[1:] else inner
     trees = [find(each.__module__, each.__name__).node for each in (*inner, cls)]
     members = [node for tree in trees for node in tree.body]
     inits = [each.body for each in members if getattr(each, "name", "") == "__init__"]

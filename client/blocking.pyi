@@ -1623,7 +1623,8 @@ class Reservation(RenewedHold):
 
     ticket = zk.reserve("/exports/7", 600)
     with zk.reservation("/exports/7", ticket.id) as held:
-        print(held.token, held.seconds_left())"""
+        print(held.token, held.seconds_left())
+    print(held.lost)"""
 
     seconds: float
     """How long the reservation lasts after each renewal."""

@@ -166,6 +166,7 @@ class Reservation(RenewedHold):
     ticket = await zk.reserve("/exports/7", 600)
     async with zk.reservation("/exports/7", ticket.id) as held:
         print(held.token, held.seconds_left())
+    print(held.lost)
     """
 
     _kind = "reservation"
@@ -193,6 +194,10 @@ class Reservation(RenewedHold):
             both.set_data("/state", b"done")
         """
         return self.client.transaction()
+
+    def _stay(self, seconds: float) -> None:
+        """Block the queue this long from now on, even if the block ends sooner."""
+        self._place.stays_until = self._calls.loop.clock() + seconds
 
     def _guard(self) -> Guard:
         check = Standing(OpCode.CHECK, CheckRequest(self._place.path, self._version))

@@ -8,7 +8,7 @@ No signal ends a process of another user, as behind `sudo`. The hold is kept whi
 
 import os
 import signal
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from typing import TYPE_CHECKING, Final, Literal
 
 import attrs
@@ -20,13 +20,26 @@ from coord.cli.child.running import Child, Running, is_ending
 from coord.cli.child.start_failures import start_failure
 from coord.cli.connecting import say_if_guessed
 from coord.cli.output import NOT_YET, UNAVAILABLE, warn
-from coord.client import Client, ClientConfig, Held, LayoutName, LockLost, ZooKeeperError
+from coord.client import (
+    Client,
+    ClientConfig,
+    Held,
+    LayoutName,
+    LockLost,
+    Reservation,
+    ZooKeeperError,
+)
 from coord.frozen import define
+from coord.wire.reservations import TIME_MS_MAX
 
 if TYPE_CHECKING:
     from coord.cli.child.session_closing import Farewell
     from coord.cli.locks.holders import Party
 
+Hold = Held | Reservation
+
+START_S: Final = 1.0
+"""--at-least reserves this much more, because the command starts a little later."""
 GRACE_SHARE: Final = 0.1
 """The time between SIGTERM and the deadline, as a share of the session timeout."""
 TELL_SHARE: Final = 0.05
@@ -66,6 +79,8 @@ class Holding(Running):
     """How many seconds to wait for PATH; None: for ever, unless `wait` is false."""
     skip: bool = False
     """Whether to try once, and to count a refusal as a success."""
+    at_least: float | None = None
+    """For how many seconds from the command's start PATH stays taken."""
     _ended: str | None = None
     _deadline: float = 0.0
     _told: set[int] = attrs.field(factory=set, init=False)
@@ -85,7 +100,7 @@ class Holding(Running):
         return super()._take(number)
 
     async def _work(self, zk: Client) -> None:
-        take, timeout_s = zk.lock if self.what == "lock" else zk.lead, zk.session.timeout
+        timeout_s = zk.session.timeout
         limit_s = self.timeout if self.wait and not self.skip else 0
         await say_if_guessed()
         waiting = trio.CancelScope()
@@ -95,8 +110,7 @@ class Holding(Running):
             with start_guardian(timeout_s * GRACE_SHARE) as own_guardian:
                 self._own.add(own_guardian.pid)
                 own_guardian.entrust(_farewell(zk))
-                hold = take(self.path, os.fsencode(self.data), layout=self.layout, timeout=limit_s)
-                async with hold as held:
+                async with await self._hold(zk, limit_s) as held:
                     waiting.cancel()
                     own_guardian.entrust(_farewell(zk))  # the first session may have expired
                     await self._run(zk, held, own_guardian)
@@ -115,6 +129,18 @@ class Holding(Running):
         self._own.clear()
         if self._ended is not None:
             self._give_up(f"{self.path} was lost: {self._ended}. {self._fate()}", UNAVAILABLE)
+
+    async def _hold(self, zk: Client, limit_s: float | None) -> AbstractAsyncContextManager[Hold]:
+        data = os.fsencode(self.data)
+        if self.at_least is None:
+            take = zk.lock if self.what == "lock" else zk.lead
+            return take(self.path, data, layout=self.layout, timeout=limit_s)
+        seconds = min(self.at_least + START_S, TIME_MS_MAX / 1000)
+        ticket = await zk.reserve(self.path, seconds, data, timeout=limit_s)
+        # Short renewals: after that time, a dead host blocks no longer than with a lock.
+        renewal_ms = round(zk.session.timeout * 1000)
+        reserver = zk._reserver(self.path)  # noqa: SLF001
+        return reserver.entered(ticket.id, renewal_ms, renewal_ms, wait=False)
 
     def _fate(self) -> str:
         """Say what has become of the command after a loss."""
@@ -165,7 +191,7 @@ class Holding(Running):
                 return holder
         return None
 
-    def _variables(self, held: Held) -> dict[str, str]:
+    def _variables(self, held: Hold) -> dict[str, str]:
         prefix = "COORD_LOCK" if self.what == "lock" else "COORD_TERM"
         return self._environment() | {
             f"{prefix}_PATH": self.path,
@@ -173,11 +199,11 @@ class Holding(Running):
             f"{prefix}_ZNODE": self._znode(held),
         }
 
-    def _znode(self, held: Held) -> str:
+    def _znode(self, held: Hold) -> str:
         """Return the hold's znode below the chroot, as a client with the same hosts sees it."""
         return f"{self.path.rstrip('/')}/{held.guard().path.rpartition('/')[2]}"
 
-    async def _run(self, zk: Client, held: Held, own_guardian: GuardianProcess) -> None:
+    async def _run(self, zk: Client, held: Hold, own_guardian: GuardianProcess) -> None:
         """Run the command, and leave none of its processes behind, except daemons."""
         timeout_s = zk.session.timeout
         self._deadline = guardian.clock() + held.seconds_left()
@@ -190,6 +216,8 @@ class Holding(Running):
             if self._ended is None:
                 self._status = start_failure(self.command, error)
             return
+        if isinstance(held, Reservation):
+            held._stay(self.at_least or 0)  # noqa: SLF001
         with child:
             try:
                 async with trio.open_nursery() as nursery:
@@ -212,7 +240,7 @@ class Holding(Running):
                 self._ended = own_guardian.finish()
 
     async def _prolong(
-        self, held: Held, child: Child, own_guardian: GuardianProcess, interval_s: float
+        self, held: Hold, child: Child, own_guardian: GuardianProcess, interval_s: float
     ) -> None:
         told = True
         while told:
@@ -249,7 +277,7 @@ class Holding(Running):
         await child.wait()
         return ""
 
-    async def _keep(self, zk: Client, held: Held, child: Child) -> None:
+    async def _keep(self, zk: Client, held: Hold, child: Child) -> None:
         """Stay in the hold's block while processes survive, unless the znode is gone.
 
         A hold that counts as lost still keeps others out if its session was resumed in time.

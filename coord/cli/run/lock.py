@@ -65,6 +65,11 @@ def _hold(what: Literal["lock", "lead"], options: dict[str, Any]) -> None:
     if options["timeout"] and (options["skip"] or not options["wait"]):
         once = "--skip" if options["skip"] else "--no-wait"
         raise click.UsageError(f"{once} and --timeout exclude each other: give only one of them")
+    if (at_least := options.get("at_least")) is not None:
+        if not 1 <= at_least <= seconds_of("7d"):
+            raise click.UsageError(f"--at-least must be from 1s to 7d, not {at_least:g}s")
+        if options["layout"] != "coord":
+            raise click.UsageError("--at-least works only in the default layout: omit --layout")
     with lasting_imports():
         from coord.cli.run.hold import Holding
 
@@ -72,12 +77,16 @@ def _hold(what: Literal["lock", "lead"], options: dict[str, Any]) -> None:
 
 
 @click.command(cls=WithChild)
+@duration_option(
+    "--at-least",
+    help="Keep PATH taken this long after COMMAND's start, even if it ends or this host dies.",
+)
 @_options
 def lock(**options: Any) -> None:
     """Run COMMAND while holding the lock PATH.
 
     \b
-      coord lock /locks/backup --skip -- ./backup.sh
+      coord lock /locks/backup --skip --at-least 5m -- ./backup.sh
 
     COMMAND's environment has COORD_LOCK_TOKEN (the fencing token), COORD_LOCK_PATH,
     COORD_LOCK_ZNODE (the znode that a transaction should check) and COORD_HOSTS. COMMAND runs in
