@@ -1,12 +1,15 @@
 """Programs of each release and today's exclude each other, on one path, at the same time."""
 
 import sys
+import time
 
 import pytest
 import trio
 
+from coord.client import Unimplemented
 from tests.client.flavours.obedient import obedient
 from tests.ensemble.upgrade import RELEASES, has, unpack
+from tests.support.servers import CoordEnsemble
 
 PROGRAM = """
 import client, trio
@@ -60,4 +63,29 @@ def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, tm
                 with queue.claim() as claim:
                     assert claim.data == b"1"
         assert (queue.size(), queue.dead()) == (0, [])
+        release("")
+
+
+@pytest.mark.parametrize("revision", RELEASES)
+def test_each_release_waits_for_a_reservation_and_keeps_one_out(
+    real_server, hosts, zk, tmp_path, revision
+):
+    if not isinstance(real_server, CoordEnsemble):
+        with pytest.raises(Unimplemented, match="keep no reservations"):
+            zk.reserve("/x", 1)
+        return
+    if not has(revision):
+        pytest.skip(f"this clone has no history: {revision} is not in it")
+    with obedient([sys.executable, "-c", PROGRAM], unpack(revision, tmp_path)) as release:
+        release(hosts)
+        for theirs in ("lock", "read_lock", "lead"):
+            with zk.reservation("/x", zk.reserve("/x", 600, b"me").id):
+                assert release(f'zk.{theirs}("/x", wait=False)') == "taken by [b'me']"
+        began = time.monotonic()
+        zk.reserve("/x", 1)
+        assert release('zk.lock("/x")') == "held"
+        assert time.monotonic() >= began + 1
+        with pytest.raises(TimeoutError):
+            zk.reserve("/x", 1, timeout=0)
+        assert release("") == "released"
         release("")

@@ -6,14 +6,16 @@ One loss here; `python -m tests.ensemble.held` times all kinds, as often as one 
 import os
 import signal
 import sys
+import time
 
 import pytest
 import trio
 
 from coord.cli.run.hold import Holding
-from coord.client import connect
+from coord.client import blocking, connect
 from tests.client.waiting import without_twins
 from tests.ensemble.held import lose, verify
+from tests.support.commands import run_coord
 from tests.support.servers import CoordEnsemble
 
 pytestmark = pytest.mark.short
@@ -22,11 +24,11 @@ SESSION_S = 15.0
 """Every margin is a share of it: the guardian has 0.3 s to be scheduled."""
 
 
-def holding(hosts, path, *command, elect=False, wait=False):
+def holding(hosts, path, *command, elect=False, wait=False, **more):
     """What `coord lock` or `coord elect` makes of these arguments."""
     options = {"data": "me", "layout": "coord", "wait": wait, "session_timeout": None}
     what = "lead" if elect else "lock"
-    return Holding(hosts=hosts, path=path, command=command, what=what, **options)
+    return Holding(hosts=hosts, path=path, command=command, what=what, **options | more)
 
 
 def status_of(hosts, path, script, **options):
@@ -61,6 +63,24 @@ def test_the_command_finds_its_token_and_the_znode_to_check(coord, base, tmp_pat
     assert environment[f"{prefix}_PATH"] == f"{base}/held"
     assert environment[f"{prefix}_ZNODE"].startswith(f"{base}/held/")
     assert environment["COORD_HOSTS"] == coord.hosts
+
+
+@pytest.mark.parametrize("ending", ["exit 0", "exit 3", "kill -KILL $PPID"])
+def test_at_least_keeps_a_late_host_from_repeating_the_job(coord, base, ending):
+    typed = ["lock", "--hosts", coord.hosts, f"{base}/job", "--skip", "--at-least", "5m", "--"]
+    began = time.monotonic()
+    first, late = [run_coord(*typed, "sh", "-c", f"echo ran; {ending}") for _ in range(2)]
+    assert (first.stdout, late.stdout, late.stderr, late.returncode) == ("ran\n", "", "", 0)
+    with blocking.connect(coord.hosts) as zk:
+        [holder] = zk.describe_lock(f"{base}/job").holders
+    assert began + 300 - time.monotonic() <= holder.seconds_left <= 301
+
+
+def test_a_job_that_outlasts_at_least_holds_until_it_ends(coord, base):
+    path = f"{base}/job"
+    again = f"sleep 3; {sys.executable} -m coord lock --no-wait {path} -- true"
+    assert status_of(coord.hosts, path, again, at_least=1) == 75
+    assert status_of(coord.hosts, path, "true") == 0
 
 
 async def test_no_wait_reports_that_the_lock_is_held(coord, base, capfd):
