@@ -98,6 +98,8 @@ class Gateway:
                 _log.exception("%s %r has failed: report this bug", request.method, scope["path"])
                 response = Problem("bug", "the gateway has failed: report its log").response
             caller.await_caller()
+            if response.body and request.method != "HEAD":
+                caller.expect_body()
             await _send(response, caller, send)
             caller.await_caller(is_idle=True)
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from email.utils import formatdate
 from time import monotonic
-from typing import Final, cast
+from typing import Any, Final, cast
 
 from starlette.types import ASGIApp
 from uvicorn import Config
@@ -35,12 +35,31 @@ _TCP: Final = {
 _HEAD_TOO_LARGE: Final = b"HTTP/1.1 431 Headers Over 32 KiB\r\nconnection: close\r\n\r\n"
 
 
+class _Joining:
+    """A transport that can send a head together with its body: one packet instead of two."""
+
+    def __init__(self, transport: asyncio.Transport) -> None:
+        self._transport = transport
+        self._head = b""
+        self.keeps_next = False
+
+    def write(self, data: bytes) -> None:
+        if self.keeps_next:
+            self.keeps_next, self._head = False, data
+        else:
+            head, self._head = self._head, b""
+            self._transport.write(head + data)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._transport, name)
+
+
 class Connection(asyncio.BufferedProtocol):
     """Stands between a socket and uvicorn's protocol. A request finds it in its state."""
 
     def __init__(self, server: "Server") -> None:
         self._server = server
-        self._transport: asyncio.Transport | None = None
+        self._transport: _Joining | None = None
         self._http: asyncio.Protocol | None = None
         self._is_idle = False
         self._unread_bytes = 0
@@ -71,6 +90,11 @@ class Connection(asyncio.BufferedProtocol):
         """Let the caller send more (rule 3)."""
         self._unread_bytes = 0
 
+    def expect_body(self) -> None:
+        """Keep the next head until its body is written."""
+        assert self._transport is not None
+        self._transport.keeps_next = True
+
     def discard_input(self) -> None:
         """Ignore all that the caller still sends."""
         self._is_deaf = True
@@ -90,7 +114,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Begin, after the TLS handshake if there is one."""
-        self._transport = cast("asyncio.Transport", transport)
+        self._transport = _Joining(cast("asyncio.Transport", transport))
         self._transport.set_write_buffer_limits(SMALL_BYTES)
 
     def get_buffer(self, _size: int) -> memoryview:
@@ -114,7 +138,7 @@ class Connection(asyncio.BufferedProtocol):
             # Java's client offers an upgrade to HTTP/2. httptools would drop that request's body.
             kind = H11Protocol if b"\nupgrade:" in data.lower() else HttpToolsProtocol
             self._http = kind(self._server.config, self._server.state, {"connection": self})
-            self._http.connection_made(self._transport)
+            self._http.connection_made(cast("asyncio.Transport", self._transport))
         self._http.data_received(data)
         if len(getattr(self._http, "pipeline", ())) > PIPELINED_MAX:
             self.abort()

@@ -17,7 +17,7 @@ import attrs
 from coord.client import ClientConfig
 from coord.client.asyncio import connect
 from coord.gateway.application import Gateway
-from coord.gateway.limits import SMALL_BYTES, Limits
+from coord.gateway.limits import Limits
 from coord.gateway.logins import Logins
 from coord.host import unix
 from coord.host.descriptors import take_descriptors
@@ -76,7 +76,7 @@ async def serve(
         except NotImplementedError:  # Windows
             signal.signal(number, lambda *_: loop.call_soon_threadsafe(stop.set))
     # By default each TLS connection has a buffer of 256 KiB.
-    setattr(asyncio.sslproto.SSLProtocol, "max_size", SMALL_BYTES)  # noqa: B010
+    setattr(asyncio.sslproto.SSLProtocol, "max_size", 4096)  # noqa: B010
     gc.set_threshold(50_000)  # else each burst of requests scans all that wait
     address = Address(*listener.getsockname()[:2])
     if tls is None and not (address.ip and address.ip.is_loopback):

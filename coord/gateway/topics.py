@@ -71,13 +71,18 @@ class Topic:
         """Those that take any view which they do not know."""
         self._due = asyncio.Event()
         self._watch: asyncio.Task[None] | None = None
+        self._linger: asyncio.TimerHandle | None = None
         self._tag = ""
+        """That of the latest view; "" if a change may have gone unread."""
         self._kept_bytes = 0
         self._users = 0
 
     async def view(self, call: Call | None) -> View:
         """Return a fresh view. A call waits up to its `wait` for one that it does not know."""
         self._users += 1
+        if self._linger is not None:
+            self._linger.cancel()
+            self._linger = None
         try:
             if call is None or not call.wait:
                 return await self._fresh()
@@ -89,6 +94,10 @@ class Topic:
             return await self._other(call, until)
         finally:
             self._users -= 1
+            if not self._users and self._watch:
+                self._linger = self._loop.call_later(LINGER_S, self._due.set)
+            elif not self._users:
+                self._due.set()
 
     def _ask(self, future: asyncio.Future[View | Exception]) -> None:
         self._asking.append(future)
@@ -116,14 +125,16 @@ class Topic:
             await self._login.run(self._source.watch, changed)
         except Exception as error:  # noqa: BLE001  (the requests raise it)
             self._watch = None
+            self._due.set()
             self._publish(error, [])
 
     async def serve(self, forget: Callable[[], object]) -> None:
         """Read whenever that is due, until nobody asks any more."""
         try:
-            while await self._is_needed():
+            while self._users or (self._watch and self._tag):
+                await self._due.wait()
                 self._due.clear()
-                if self._asking or self._waiting:
+                if self._users:
                     asking, self._asking = self._asking, []
                     self._publish(await self._read(), asking)
                     del asking  # its futures keep the body
@@ -138,15 +149,6 @@ class Topic:
                 await asyncio.wait([watch])
             if self._source.is_recursive:
                 await self._login.run(self._source.close)
-
-    async def _is_needed(self) -> bool:
-        lingers = bool(self._watch and self._tag)
-        while self._users or lingers:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(LINGER_S):
-                    return await self._due.wait()
-            lingers = False
-        return False
 
     async def _read(self) -> View | Exception:
         try:
