@@ -14,6 +14,7 @@ from coord.client.errors import MultiFailed
 from coord.client.releases import is_report, release_of
 from coord.client.transactions import commit
 from coord.client.znodes import is_mark, parent_of, stat_of
+from coord.gateway.locks import before_write, guard_of
 from coord.gateway.logins import Login
 from coord.gateway.parameters import MISSING, Call
 from coord.gateway.problems import Problem, respond, shown
@@ -146,7 +147,7 @@ async def _write(zk: Client, call: Call, data: bytes | None) -> Stat | None:
     """Put, or without data delete. After a conflict, judge the conditions again."""
     is_conditional = call.if_match is not None or call.if_none_match is not None
     if not (is_conditional or call.lock or call.holder or call.token):
-        call.may_have_written = True
+        await before_write(zk, call)
         if data is not None:
             return await zk.put(call.path, data)
         with suppress(NoNode):
@@ -155,7 +156,7 @@ async def _write(zk: Client, call: Call, data: bytes | None) -> Stat | None:
         raise missing(call.path)
     while True:
         call.may_have_written = False
-        checks = []
+        checks = [*(await guard_of(zk, call))]
         stat = await zk.exists(call.path, sync=True)
         if not call.expects(tag := tag_of(stat)) or call.knows(tag):
             raise changed(tag)

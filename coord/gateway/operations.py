@@ -8,7 +8,7 @@ from starlette.responses import Response
 
 from coord import __version__
 from coord.client import Client
-from coord.gateway import data
+from coord.gateway import data, locks
 from coord.gateway.logins import Login
 from coord.gateway.parameters import QUERY, Call
 from coord.gateway.problems import BYTES, JSON, PROBLEM, STATUS_OF, respond
@@ -36,13 +36,27 @@ async def _health(_call: Call, login: Login, _topics: Topics) -> Response:
 
 
 ANYWHERE: Final = (400, 401, 403, 404, 413, 429, 501, 503)
-_GUARD: Final = ()
+_GUARD: Final = ("lock", "holder", "token")
 _TAKE: Final = ("holder", "ttl", "wait", "token")
 ROUTES: Final = {
     "/v1/data/{path}": {
         "GET": Operation("getData", data.get, (200, 304, 412), ("children", "tree", "wait")),
         "PUT": Operation("putData", data.put, (201, 204, 409, 410, 412, 507), _GUARD),
         "DELETE": Operation("deleteData", data.delete, (204, 409, 410, 412), _GUARD),
+    },
+    "/v1/locks/{path}": {
+        "GET": Operation("getLock", locks.get, (200, 304, 412), ("wait",)),
+        "PUT": Operation(
+            "putLock", locks.put, (200, 409, 410, 507), _TAKE, ("holder",), is_conditional=False
+        ),
+        "DELETE": Operation(
+            "deleteLock",
+            locks.delete,
+            (204, 409, 410),
+            _GUARD[1:],
+            ("holder",),
+            is_conditional=False,
+        ),
     },
     "/v1/health": {"GET": Operation("getHealth", _health, (200,), is_conditional=False)},
 }

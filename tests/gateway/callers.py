@@ -38,6 +38,7 @@ class Caller(ExitStack):
 
     def raw(self, data=b""):
         sock = self.enter_context(socket.create_connection(("127.0.0.1", self.port), PATIENCE_S))
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self.tls:
             sock = self.enter_context(self.tls.wrap_socket(sock, server_hostname="127.0.0.1"))
         sock.sendall(data)

@@ -1,0 +1,118 @@
+"""/v1/locks: reservations, and who holds or waits. No hold depends on a connection."""
+
+import json
+from hashlib import blake2b
+from typing import ClassVar, Final
+
+from starlette.responses import Response
+
+from coord.client import Client, Contending, EventType
+from coord.client.recipes._locking.reserving import Granted
+from coord.gateway.logins import Login
+from coord.gateway.parameters import Call
+from coord.gateway.problems import Problem, respond, shown
+from coord.gateway.topics import Source, Topics, View
+from coord.wire.multi import MultiOperation
+from coord.wire.reservations import DATA_BYTES_MAX
+
+CLOCK_RATE: Final = 0.99
+"""The caller's clock may be this much slower than the gateway's."""
+
+
+class Contenders(Source):
+    """The holder of a lock and its waiters."""
+
+    ignores: ClassVar[EventType | None] = EventType.NODE_DATA_CHANGED
+
+    async def read(self, zk: Client) -> View:
+        """Describe the lock. The tag leaves out the time left, so renewals wake nobody."""
+        lock = await zk.describe_lock(self.path)
+        names = [
+            [(each.name, each.token) for each in side] for side in (lock.holders, lock.waiting)
+        ]
+        tag = f'W/"{blake2b(repr(names).encode(), digest_size=12).hexdigest()}"'
+        holders, waiters = [*map(_told, lock.holders)], [*map(_told, lock.waiting)]
+        told = {"holder": holders[0] if holders else None, "waiters": waiters}
+        sharing = {"other_holders": holders[1:]} if holders[1:] else {}
+        return View(tag, respond(200, {**told, **sharing}, {"etag": tag}))
+
+
+def _told(each: Contending) -> dict[str, object]:
+    left = {} if each.seconds_left is None else {"left_ms": int(each.seconds_left * 1000)}
+    return {"token": each.token, **shown(each.data), **left}
+
+
+def _lost(path: str, token: int) -> Problem:
+    return Problem(
+        "lost",
+        f"this holder does not hold {path} with token {token} any more: stop the work that needs"
+        " the lock. To take it again, use a new id and no token",
+    )
+
+
+async def before_write(zk: Client, call: Call) -> None:
+    """Wait for a connection. A request that fails before it has one has changed nothing."""
+    await zk._calls.loop.room()
+    call.may_have_written = True
+
+
+async def guard_of(zk: Client, call: Call) -> tuple[MultiOperation, ...]:
+    """Return the checks for the hold that a write names, if any. Raises Problem if it is lost."""
+    if not any(named := (call.lock, call.holder, call.token)):
+        return ()
+    if not all(named):
+        raise ValueError("to name a hold, give all three parameters: lock, holder and token")
+    guard = await zk._reservations.guard(zk._below_root(call.lock), call.holder, call.token)
+    if guard is None:
+        raise _lost(call.lock, call.token)
+    return guard.checks
+
+
+async def get(call: Call, login: Login, topics: Topics) -> Response:
+    """Show who holds a lock and who waits, or wait until that changes."""
+    return await topics.get(login, Contenders, call)
+
+
+async def put(call: Call, login: Login, topics: Topics) -> Response:
+    """Take a lock, or with `token` renew it. Others see the body of a take."""
+    if len(call.body) > DATA_BYTES_MAX:
+        raise Problem("too-large", f"a lock's body may have {DATA_BYTES_MAX} bytes: shorten it")
+    if (granted := await login.run(_hold, call)) is not None:
+        valid = (granted.sent_at - call.arrived) * CLOCK_RATE + granted.deadline - granted.sent_at
+        return respond(200, {"token": granted.token, "valid_ms": max(0, int(valid * 1000))})
+    if call.token:
+        raise _lost(call.path, call.token)
+    view = await topics.of(login, Contenders, call.path).view(None)
+    raise Problem(
+        "held",
+        f"{call.path} was not free: repeat this request with `wait`. Doing so at once keeps your"
+        " place in the queue",
+        holder=json.loads(bytes(view.response.body)).get("holder"),
+    )
+
+
+async def _hold(zk: Client, call: Call) -> Granted | None:
+    path = zk._below_root(call.path)
+    await before_write(zk, call)
+    if call.token:
+        return await zk._reservations.renew(path, call.holder, call.token, call.ttl)
+    if call.ttl is None:
+        raise ValueError("add the parameter ttl to the URL, such as ttl=30s: how long to hold")
+    return await zk._reservations.take(path, call.holder, call.ttl, call.body, wait=call.wait)
+
+
+async def delete(call: Call, login: Login, _topics: Topics) -> Response:
+    """Leave a lock's queue, or with `token` release the hold."""
+    await login.run(_give_up, call)
+    return respond(204)
+
+
+async def _give_up(zk: Client, call: Call) -> None:
+    path = zk._below_root(call.path)
+    await before_write(zk, call)
+    if call.token:
+        if not await zk._reservations.release(path, call.holder, call.token):
+            raise _lost(call.path, call.token)
+    elif token := await zk._reservations.leave(path, call.holder):
+        text = f"this holder holds {call.path}: to release it, repeat with &token={token}"
+        raise Problem("conflict", text, token=token)

@@ -1,0 +1,118 @@
+"""/v1/locks, and writes that name a hold."""
+
+import logging
+
+import pytest
+
+from coord.client import TimedOut
+from coord.gateway import data
+from coord.host.clock import boottime
+from tests.gateway.callers import Answer
+from tests.support.processes import wait_for
+
+
+def take(http, holder, ttl="1h", body=b""):
+    """Return the query that names the hold."""
+    token = http(f"PUT locks/l?holder={holder}&ttl={ttl}", body).json["token"]
+    return f"holder={holder}&token={token}"
+
+
+def queued(http, count):
+    wait_for(lambda: len(http("GET locks/l").json["waiters"]) == count, "the queue")
+
+
+def test_a_hold_is_taken_renewed_and_released_at_any_gateway(start, zk):
+    first, second = start(), start()
+    hold = take(first, "a", body=b"host 7")
+    first.stop()
+    assert take(second, "a", body=b"host 7") == hold
+    refused = second("PUT locks/l?holder=b&ttl=1h")
+    assert (refused.problem, refused.json["holder"]["data"]) == ((409, "held"), "host 7")
+    with pytest.raises(TimedOut), zk.lock("/l", timeout=0):
+        pass
+    assert 1_800_000 < second(f"PUT locks/l?{hold}").json["valid_ms"] < 3_600_000
+    assert second("DELETE locks/l?holder=a").problem == (409, "conflict")
+    assert second(f"DELETE locks/l?{hold.replace('=a', '=b')}").problem == (410, "lost")
+    assert second(f"DELETE locks/l?{hold}").status == 204
+    assert second(f"PUT locks/l?{hold}&ttl=1h").problem == (410, "lost")
+    assert second("GET locks/l").json == {"holder": None, "waiters": []}
+
+
+def test_valid_ms_counts_from_the_request_also_after_a_wait(http):
+    ended = take(http, "a", ttl="3s")
+    sent = boottime()
+    valid = http("PUT locks/l?holder=b&ttl=1s&wait=5m").json["valid_ms"] / 1000
+    waited = boottime() - sent
+    assert min(waited / 4, 1.1) < valid < waited + 1
+    assert http(f"PUT locks/l?{ended}").problem == (410, "lost")
+
+
+def test_asking_again_keeps_the_place(http, zk):
+    with zk.lock("/l"):
+        assert http("PUT locks/l?holder=a&ttl=1h&wait=10ms").status == 409
+        [place] = http("GET locks/l").json["waiters"]
+        again = http.begin("PUT locks/l?holder=a&ttl=1h&wait=5m")
+    assert Answer(again).json["token"] == place["token"]
+
+
+@pytest.mark.parametrize("how", ["disconnects", "deletes"])
+def test_a_waiter_that_leaves_is_not_granted(http, start, zk, how):
+    with zk.lock("/l"):
+        waiting = http.begin("PUT locks/l?holder=a&ttl=1h&wait=5m")
+        queued(http, 1)
+        if how == "deletes":
+            assert start()("DELETE locks/l?holder=a").status == 204
+            assert Answer(waiting).problem == (409, "held")
+        waiting.close()
+        wait_for(lambda: not http.gateway._requests._used, "the end of the request")
+    assert http("PUT locks/l?holder=b&ttl=1h&wait=5m").status == 200
+
+
+def test_an_election_is_followed_and_renewals_wake_nobody(http):
+    following = http.begin("GET locks/l?wait=5m", if_none_match=http("GET locks/l").tag)
+    http.until_waiting(1)
+    hold = take(http, "a", body=b"10.0.0.1")
+    led = Answer(following)
+    assert led.json["holder"]["data"] == "10.0.0.1"
+    following = http.begin("GET locks/l?wait=5m", if_none_match=led.tag)
+    http(f"PUT locks/l?{hold}&ttl=2h")
+    assert http("GET locks/l", if_none_match=led.tag).status == 304
+    http(f"DELETE locks/l?{hold}")
+    assert Answer(following).json["holder"] is None
+
+
+def test_a_write_that_names_a_hold_needs_it(start, servers):
+    http = start(f"{servers.hosts}/team")
+    hold = take(http, "a")
+    assert [http(f"PUT data/a/b?lock=/l&{hold}").status for _ in "12"] == [201, 204]
+    assert http(f"PUT data/a/b?{hold}").problem == (400, "bad-request")
+    http(f"DELETE locks/l?{hold}")
+    take(http, "a")
+    assert http(f"DELETE data/a/b?lock=l&{hold}").problem == (410, "lost")
+
+
+def test_a_hold_that_ends_just_before_the_write_makes_not_even_parents(http, zk, monkeypatch):
+    hold, commit = take(http, "a"), data.commit
+
+    async def late(*arguments):
+        await zk._target._reservations.release("/l", "a", int(hold.rpartition("=")[2]))
+        return await commit(*arguments)
+
+    monkeypatch.setattr(data, "commit", late)
+    assert http(f"PUT data/a/b?lock=/l&{hold}").problem == (410, "lost")
+    assert http("GET data/a").status == 404
+
+
+def test_an_id_is_in_no_log_and_no_answer(http, caplog):
+    caplog.set_level(logging.DEBUG)
+    take(http, "SECRET")
+    lines = ["GET locks/l", "GET data/l?tree", "PUT locks/l?holder=b&ttl=1h"]
+    assert "SECRET" not in str([http(each).body for each in lines]) + caplog.text
+
+
+def test_an_incomplete_request_takes_nothing(http):
+    for query in ("ttl=1h", "holder=&ttl=1h", "holder=a", "holder=a&ttl=8d", "holder=a&token="):
+        assert http(f"PUT locks/l?{query}").problem == (400, "bad-request")
+    assert http("PUT locks/?holder=a&ttl=1h").problem == (400, "bad-request")
+    assert http("PUT locks/l?holder=a&ttl=1h", bytes(16385)).problem == (413, "too-large")
+    assert http("GET locks/l").json["holder"] is None
