@@ -80,15 +80,18 @@ _Sides = tuple[list[Contending], list[Contending]]
 """The holders and the waiters."""
 
 
-async def describe(queue: LockQueue, path: str) -> LockDescription:
-    """Return the holders and waiters at a path, without those that leave while it is read."""
+async def describe(queue: LockQueue, path: str, most: int | None = None) -> LockDescription:
+    """Return the holders and waiters at a path, without those that leave while it is read.
+
+    most: how many waiters of a lock to read; None: all.
+    """
     calls, root = queue.calls, queue.parent
     await queue.calls.sync()
     names = await calls.names(root)
     if library := await rivals.semaphore_at(calls, root, names, None):
         holders, waiting = await _semaphore(calls, root, SEMAPHORES[library])
     else:
-        holders, waiting = await _lock(queue, names)
+        holders, waiting = await _lock(queue, names, most)
         if terms := await _terms(calls, root, names):
             holders, waiting = terms, _without_tokens(holders + waiting)
     return LockDescription(path, tuple(holders), tuple(waiting))
@@ -117,8 +120,10 @@ async def _timed(calls: Calls, parent: str, one: Contending) -> Contending:
     return attrs.evolve(one, session_id=0, seconds_left=left_ms / 1000)
 
 
-async def _lock(queue: LockQueue, names: list[str]) -> _Sides:
+async def _lock(queue: LockQueue, names: list[str], most: int | None) -> _Sides:
     calls, contenders = queue.calls, await queue.contenders_among(names)
+    if most is not None:
+        contenders = contenders[: holder_count(contenders) + most]
     found = {each.name: each for each in await _read(calls, queue.parent, contenders)}
     shield = None
     if go_strays.SHIELD in names:

@@ -1,12 +1,23 @@
 """/v1/data: a znode's bytes, its children or its subtree; and writes with conditions."""
 
+from collections.abc import Callable
 from contextlib import suppress
 from hashlib import blake2b
 from typing import ClassVar, Final
 
 from starlette.responses import Response
 
-from coord.client import BadVersion, Client, EventType, NoAuth, NodeExists, NoNode, Stat, Tree
+from coord.client import (
+    BadArguments,
+    BadVersion,
+    Client,
+    NoAuth,
+    NodeExists,
+    NoNode,
+    Stat,
+    Tree,
+    Unimplemented,
+)
 from coord.client._mirror.feed import Feed
 from coord.client._mirror.mirror import Sight, ZnodeRead, is_sequential
 from coord.client._requests.calls import Calls
@@ -21,7 +32,7 @@ from coord.gateway.problems import Problem, respond, shown
 from coord.gateway.topics import Source, Topics, View, changed, missing
 from coord.wire.connection import Reply
 from coord.wire.multi import MultiOperation
-from coord.wire.numbers import CreateFlag, OpCode
+from coord.wire.numbers import AS_WRITTEN, CreateFlag, OpCode, WatcherType
 from coord.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetDataRequest
 
 ZNODE_BYTES: Final = 1000
@@ -47,8 +58,6 @@ def _view_of(content: object) -> View:
 class Value(Source):
     """The bytes of a znode."""
 
-    ignores: ClassVar[EventType | None] = EventType.NODE_CHILDREN_CHANGED
-
     async def read(self, zk: Client) -> View:
         """Read them."""
         data, stat = await zk.get(self.path, sync=True)
@@ -58,7 +67,7 @@ class Value(Source):
 class Children(Source):
     """The names of a znode's children."""
 
-    ignores: ClassVar[EventType | None] = EventType.NODE_DATA_CHANGED
+    watches: ClassVar[WatcherType] = WatcherType.CHILDREN
 
     async def read(self, zk: Client) -> View:
         """Count them, then list them."""
@@ -80,7 +89,7 @@ class _MeteredFeed(Feed):
 class Subtree(Source):
     """A subtree at one moment. It keeps a copy, so a later read costs only the changes."""
 
-    is_recursive: ClassVar = True
+    keeps_copy: ClassVar = True
     _feed: _MeteredFeed | None = None
 
     async def read(self, zk: Client) -> View:
@@ -96,6 +105,12 @@ class Subtree(Source):
         except Problem:
             await self.close(zk)
             raise
+
+    async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
+        """Share the copy's recursive watch."""
+        async with zk.events(self.path, recursive=True) as events:
+            async for _event in events:
+                changed()
 
     def _rendered(self, tree: Tree, unreadable: list[str]) -> View:
         if not tree:
@@ -164,12 +179,16 @@ async def _write(zk: Client, call: Call, data: bytes | None) -> Stat | None:
             raise missing(call.path)
         full = zk._full(call.path)
         if stat is not None and is_conditional:
-            checks.append(MultiOperation(OpCode.CHECK, CheckRequest(full, stat.version)))
+            # A version would also fit a znode that was deleted and created again meanwhile.
+            written = CheckRequest(f"{full}{AS_WRITTEN}{stat.mzxid}", -1)
+            checks.append(MultiOperation(OpCode.CHECK, written))
         writes = await _writes(zk._calls, full, data, exists=stat is not None)
         call.may_have_written = True
         try:
             replies = await commit(zk._calls, *checks, *writes)
         except MultiFailed as failed:
+            if isinstance(failed.error, BadArguments) and failed.place < len(checks):
+                raise Unimplemented from None
             failed.raise_unless(NoNode, NodeExists, BadVersion)
         else:
             return None if data is None else stat_of(replies[-1].stat)

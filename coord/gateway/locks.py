@@ -6,8 +6,10 @@ from typing import ClassVar, Final
 
 from starlette.responses import Response
 
-from coord.client import Client, Contending, EventType
+from coord.client import Client, Contending, WatcherType
+from coord.client.recipes._locking.layouts import SEEN
 from coord.client.recipes._locking.reserving import Granted
+from coord.client.recipes.description import describe
 from coord.gateway.logins import Login
 from coord.gateway.parameters import Call
 from coord.gateway.problems import Problem, respond, shown
@@ -22,11 +24,13 @@ CLOCK_RATE: Final = 0.99
 class Contenders(Source):
     """The holder of a lock and its waiters."""
 
-    ignores: ClassVar[EventType | None] = EventType.NODE_DATA_CHANGED
+    watches: ClassVar[WatcherType] = WatcherType.CHILDREN
+    waiters_max: ClassVar = 100
 
     async def read(self, zk: Client) -> View:
         """Describe the lock. The tag leaves out the time left, so renewals wake nobody."""
-        lock = await zk.describe_lock(self.path)
+        queue = zk._queue(self.path, SEEN["coord"], b"", None)
+        lock = await describe(queue, self.path, self.waiters_max)
         names = [
             [(each.name, each.token) for each in side] for side in (lock.holders, lock.waiting)
         ]
@@ -35,6 +39,12 @@ class Contenders(Source):
         told = {"holder": holders[0] if holders else None, "waiters": waiters}
         sharing = {"other_holders": holders[1:]} if holders[1:] else {}
         return View(tag, respond(200, {**told, **sharing}, {"etag": tag}))
+
+
+class Holder(Contenders):
+    """Only the holder. A waiter must hear of its refusal soon, to keep its place."""
+
+    waiters_max: ClassVar = 0
 
 
 def _told(each: Contending) -> dict[str, object]:
@@ -82,7 +92,7 @@ async def put(call: Call, login: Login, topics: Topics) -> Response:
         return respond(200, {"token": granted.token, "valid_ms": max(0, int(valid * 1000))})
     if call.token:
         raise _lost(call.path, call.token)
-    view = await topics.of(login, Contenders, call.path).view(None)
+    view = await topics.of(login, Holder, call.path).view(None)
     raise Problem(
         "held",
         f"{call.path} was not free: repeat this request with `wait`. Doing so at once keeps your"

@@ -15,7 +15,7 @@ from typing import ClassVar, Final, NamedTuple
 
 from starlette.responses import Response
 
-from coord.client import Client, Event, EventType, NoNode
+from coord.client import Client, NoNode, WatcherType
 from coord.gateway.limits import Limits, Shares
 from coord.gateway.logins import Login
 from coord.gateway.parameters import MISSING, Call
@@ -35,8 +35,8 @@ class View(NamedTuple):
 class Source:
     """Reads one form of a path. Its methods run in the Trio thread."""
 
-    is_recursive: ClassVar = False
-    ignores: ClassVar[EventType | None] = None
+    watches: ClassVar[WatcherType] = WatcherType.DATA
+    keeps_copy: ClassVar = False
     kept_bytes = 0
     """The memory that it keeps between reads."""
 
@@ -50,13 +50,22 @@ class Source:
 
     async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
         """Call `changed` once the watch is set, and whenever the view may have changed."""
-        async with zk.events(self.path, recursive=self.is_recursive) as events:
-            async for event in events:
-                if not (isinstance(event, Event) and event.kind == self.ignores):
-                    changed()
+        # One-time watches: a client cannot have a persistent one beside that of a subtree.
+        calls, path = zk._calls, zk._full(self.path)
+        waiter = calls.watches.wait_for(path, self.watches)
+        try:
+            while True:
+                await waiter.wait()
+                waiter.lower_flag()
+                if await calls.exists(path, watch=True) and self.watches == WatcherType.CHILDREN:
+                    with suppress(NoNode):  # then the first watch has fired
+                        await calls.children(path, watch=True)
+                changed()
+        finally:
+            calls.watches.leave(waiter)
 
     async def close(self, zk: Client) -> None:
-        """Free what it keeps. Only a recursive source keeps anything."""
+        """Free its copy."""
 
 
 class Topic:
@@ -147,7 +156,7 @@ class Topic:
             if (watch := self._watch) is not None:
                 watch.cancel()
                 await asyncio.wait([watch])
-            if self._source.is_recursive:
+            if self._source.keeps_copy:
                 await self._login.run(self._source.close)
 
     async def _read(self) -> View | Exception:

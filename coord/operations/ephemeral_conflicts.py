@@ -17,7 +17,7 @@ from coord.state.paths import ROOT
 from coord.state.undeleted_ephemerals import Remains
 from coord.state.watches import WatchKind
 from coord.wire.errors import MarshallingError
-from coord.wire.numbers import CreateFlag, OpCode
+from coord.wire.numbers import AS_WRITTEN, CreateFlag, OpCode
 from coord.wire.requests import ChangesRequest, GetAllChildrenNumberRequest
 
 WATCHES_MAX: Final = 100_000
@@ -51,7 +51,7 @@ def write_touches(remains: Remains, opcode: int, fields: Fields) -> bool:
     if opcode == OpCode.MULTI:
         return any(write_touches(remains, part, its) for part, its in fields)
     if opcode == OpCode.CHECK:
-        return remains.include(fields[0])
+        return remains.include(fields[0].partition(AS_WRITTEN.encode())[0])
     if opcode in (OpCode.DELETE, OpCode.SET_ACL):
         return _is_shown(remains, fields[0])
     if opcode == OpCode.SET_DATA:

@@ -13,7 +13,13 @@ from coord.operations import quotas
 from coord.operations.context import Context
 from coord.operations.request_fields import Fields
 from coord.state import record as znode
-from coord.state.genesis import LEADERS_TIME_LEVEL, QUOTA_PATH, SASL_ACLS_LEVEL, SPECIAL_PATHS
+from coord.state.genesis import (
+    CHECKED_MZXID_LEVEL,
+    LEADERS_TIME_LEVEL,
+    QUOTA_PATH,
+    SASL_ACLS_LEVEL,
+    SPECIAL_PATHS,
+)
 from coord.state.paths import ROOT, is_name, is_path, last_slash, parent_of
 from coord.state.permissions import fixed_acl, identities_of
 from coord.state.record import (
@@ -36,7 +42,7 @@ from coord.wire.errors import (
     Unimplemented,
     ZooKeeperError,
 )
-from coord.wire.numbers import CreateFlag, EventType, OpCode
+from coord.wire.numbers import AS_WRITTEN, CreateFlag, EventType, OpCode
 from coord.wire.reservations import OWNERS
 
 TTL_MAX_MS: Final = (1 << 40) - 1
@@ -323,9 +329,20 @@ def check(context: Context, needs: int, fields: Fields) -> bytes:
     path, version = fields
     record = context.tree.node(path)
     if record is None:
-        raise _missing(path)
+        return _check_written(context, needs, path, version)
     context.require(needs, znode.acl_of(record))
     _demand_version(version, znode.version_of(record))
+    return b""
+
+
+def _check_written(context: Context, needs: int, named: bytes, version: int) -> bytes:
+    """Check a path with AS_WRITTEN. Older levels refuse it, because no znode can have it."""
+    path, mark, mzxid = named.partition(AS_WRITTEN.encode())
+    if not (path and mark) or context.settings.format_level < CHECKED_MZXID_LEVEL:
+        raise _missing(named)
+    check(context, needs, [path, version])
+    if str(znode.mzxid_of(context.tree.node(path) or b"")).encode() != mzxid:
+        raise BadVersion
     return b""
 
 

@@ -81,6 +81,8 @@ FORGET_LEVEL: Final = 11
 
 RESERVATIONS_LEVEL: Final = 12
 """There are reservations: see `coord.operations.reservations`."""
+CHECKED_MZXID_LEVEL: Final = 12
+"""A check may demand an mzxid: see `coord.wire.numbers.AS_WRITTEN`."""
 
 OPEN: Final = "open"
 WARN: Final = "warn"

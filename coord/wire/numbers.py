@@ -63,6 +63,8 @@ ABILITIES = ("changes", "history")
 NEWER_ABILITIES = ("whereabouts", "forget", "users")
 """It names these too once all members know them, and then ACCESS with its mode: "access=open"."""
 ACCESS = "access="
+AS_WRITTEN = "//mzxid="
+"""A check of PATH + this + a decimal number also demands that mzxid, since format level 12."""
 
 
 class UserAction(enum.IntEnum):

@@ -3,6 +3,7 @@
 import pytest
 
 from coord.client.releases import digest_of
+from coord.gateway import data
 from coord.wire.numbers import OpCode
 
 
@@ -39,6 +40,27 @@ def test_a_znode_that_is_created_again_has_another_tag(http):
     http("DELETE data/a")
     assert http("PUT data/a", b"1").tag != tag
     assert http("PUT data/a", b"2", if_match=tag).status == 412
+
+
+@pytest.mark.parametrize("method", ["PUT", "DELETE"])
+def test_if_match_refuses_a_znode_that_is_created_again_meanwhile(http, zk, monkeypatch, method):
+    tag, commit = http("PUT data/a", b"1").tag, data.commit
+
+    async def late(*arguments):
+        await zk._target.delete("/a")
+        await zk._target.create("/a", b"new")  # with the same version
+        return await commit(*arguments)
+
+    monkeypatch.setattr(data, "commit", late)
+    assert http(f"{method} data/a", b"2", if_match=tag).problem == (412, "changed")
+    assert http("GET data/a").body == b"new"
+
+
+def test_if_match_is_refused_below_its_format_level(http, monkeypatch):
+    tag = http("PUT data/", b"1", if_match="*").tag
+    monkeypatch.setattr("coord.operations.nodes.CHECKED_MZXID_LEVEL", 99)
+    assert http("PUT data/", b"2", if_match=tag).problem == (501, "old-servers")
+    assert http("GET data/").body == b"1"
 
 
 def test_children_and_a_tree(http, zk):

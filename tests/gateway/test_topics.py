@@ -30,14 +30,30 @@ def test_a_waiter_sees_a_znode_come_change_and_go(http, zk, form):
 
 def test_waiters_share_one_watch_and_one_read(http, servers, zk):
     tag = http("PUT data/a", b"1").tag
+    looks = servers.requests[OpCode.EXISTS]
     waiting = [http.begin("GET data/a?wait=5m", if_none_match=tag) for _ in range(50)]
     http.until_waiting(50)
-    wait_for(lambda: servers.requests[OpCode.ADD_WATCH], "the watch")
-    http("GET data/a")
+    wait_for(lambda: servers.requests[OpCode.EXISTS] > looks, "the watch")
+    for _ in range(2):  # behind the watch's reply, and behind the read that follows it
+        http("GET data/a")
     reads = servers.requests[OpCode.GET_DATA]
     zk.set("/a", b"2")
     assert {Answer(each).body for each in waiting} == {b"2"}
-    assert (servers.requests[OpCode.GET_DATA], servers.requests[OpCode.ADD_WATCH]) == (reads + 1, 1)
+    assert servers.requests[OpCode.GET_DATA] == reads + 1
+    assert servers.requests[OpCode.EXISTS] == looks + 2  # each sets the watch
+
+
+def test_all_forms_of_one_path_are_watched_side_by_side(http, servers, zk):
+    zk.create("/a")
+    lines = [f"GET data/a?{form}wait=5m" for form in FORMS]
+    value, children, tree = (http.begin(each, if_none_match=http(each).tag) for each in lines)
+    http.until_waiting(3)
+    zk.create("/a/b")
+    assert Answer(children).status == Answer(tree).status == 200
+    wait_for(lambda: len(http.gateway._topics._open) == 1, "the end of two topics")
+    wait_for(lambda: servers.requests[OpCode.REMOVE_WATCHES], "the end of their watches")
+    zk.set("/a", b"1")
+    assert Answer(value).body == b"1"
 
 
 def test_a_caller_that_leaves_frees_its_watch_and_memory(http, servers):

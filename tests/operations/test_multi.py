@@ -25,6 +25,10 @@ NOTHING = [
     ("setting data needs WRITE", "create /a x :29; multi create /b + set /a y", "0 | -102"),
     ("creating needs CREATE", "create /a x :27; multi create /b + create /a/x", "0 | -102"),
     ("checking needs READ", "create /w x :2; multi check /w 0", "-102"),
+    ("an mzxid fits its write", "create /a; multi check /a//mzxid=2 + check /no", "0 | -101"),
+    ("and no later one", "create /a; delete /a; create /a; multi check /a//mzxid=2", "-103"),
+    ("nor a missing znode", "multi check /a//mzxid=2", "-101"),
+    ("checking an mzxid needs READ", "create /w x :2; multi check /w//mzxid=9", "-102"),
     ("a bad flag fails its part", "multi create /a + create:9 /b", "0 | -8"),
 ]
 

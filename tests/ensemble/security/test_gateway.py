@@ -3,10 +3,13 @@
 import re
 import sys
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 from kazoo.security import make_acl
 
+from coord.host import unix
+from coord.host.descriptors import take_descriptors
 from tests.ensemble.security.teams import SUPER, closed_ensemble, operate
 from tests.gateway.callers import Answer, Caller
 from tests.support.certificates import Authority
@@ -60,6 +63,9 @@ def test_a_caller_gets_no_right_from_the_gateway(tmp_path, hosts):
         assert http("GET health").status == 200
         assert http("GET data/shop").problem == (401, "login")
         assert http("PUT data/shop/a/b", login=shop, if_none_match="*").status == 201
+        assert http("PUT data/shop", login=shop, if_match="*").status == 204
+        assert http("PUT locks/shop/l?holder=a&ttl=1s", login=shop).status == 200
+        assert http("PUT locks/bank/l?holder=a&ttl=1s", login=shop).status == 403
         assert http("GET data/shop/local", login=shop).problem == (403, "forbidden")
         assert "coord user grant shop" in http("GET data/bank", login=shop).json["detail"]
         assert http("PUT data/shop/a", login="shop:wrong").problem == (401, "login")
@@ -117,3 +123,19 @@ def test_schemathesis_finds_no_mismatch_with_the_description(tmp_path, hosts):
         )
         assert done.returncode == 0, done.stdout + done.stderr
         assert re.search(r"\d{3} passed", done.stdout), done.stdout
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
+def test_5000_waiting_requests_fit_in_300_mb(tmp_path, hosts, request):
+    login = team(hosts, "many")
+    if (files := unix.getrlimit(unix.RLIMIT_NOFILE))[1] < 15_000:
+        pytest.skip(f"a process may open only {files[1]} files")
+    request.addfinalizer(lambda: unix.setrlimit(unix.RLIMIT_NOFILE, files))
+    take_descriptors()
+    with gateway(tmp_path, hosts) as http:
+        headers = {"login": login, "if_none_match": '"missing"'}
+        waiting = [http.begin("GET data/many/a?wait=10m", **headers) for _ in range(5000)]
+        assert http("PUT data/many/a", b"1", login=login).status == 201
+        assert {Answer(each).body for each in waiting} == {b"1"}
+        status = Path(f"/proc/{http.process.pid}/status").read_text()
+        assert int(re.search(r"VmHWM:\s*(\d+)", status)[1]) * 1024 < 300e6
