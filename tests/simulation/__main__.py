@@ -1,8 +1,8 @@
 """Run seeds: `python -m tests.simulation --seeds A:B` runs A to B - 1, one line for each run.
 
-A seed has two runs. `protocol` is long: up to eight replicas on a model of the disk, changes of
+A seed has three runs. `protocol` is long: up to eight replicas on a model of the disk, changes of
 members, and clients that check every reply. `library` is short: real storage on simulated devices,
-under the real client library and its recipes.
+under the real client library and its recipes. `reservations` is like it, and longer.
 """
 
 import argparse
@@ -15,6 +15,7 @@ from collections import Counter
 from tests.simulation.crashing import FATES
 from tests.simulation.library import LibraryRun
 from tests.simulation.network import NAMES
+from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
 
 TRACE_LINES = 60
@@ -62,7 +63,7 @@ LIBRARY_OTHERS = (
     "log shown up to damage", "log writes ahead", "tree distrusted",
     "access: a holder is changed",
 )  # fmt: skip
-PARTS = {"protocol": Run, "library": LibraryRun}
+PARTS = {"protocol": Run, "library": LibraryRun, "reservations": ReservingRun}
 EXPECTED = {
     "protocol": (
         *(f"fault {name}" for name in FAULTS),
@@ -76,6 +77,11 @@ EXPECTED = {
         *(f"fault {name}" for name in LIBRARY_FAULTS),
         *LIBRARY_OTHERS,
         *(f"premise {number}" for number in (40, 41, *range(50, 60), 70, 71)),
+    ),
+    "reservations": (
+        *("fault clock jump", "fault pause", "snapshot installed", "windows: by_votes"),
+        *("a second block is refused", "a second block takes over"),
+        *(f"premise {number}" for number in (*range(50, 55), 59, *range(80, 86))),
     ),
 }
 """What a long series of each part must have met."""
@@ -106,7 +112,7 @@ def failure_lines(failed: Run, error: Exception) -> list[str]:
 def parsed_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
     parser.add_argument("--seeds", default="0:20", help="A:B runs the seeds A to B - 1")
-    parser.add_argument("--only", choices=PARTS, help="only this one of each seed's two runs")
+    parser.add_argument("--only", choices=PARTS, help="only this one of each seed's runs")
     parser.add_argument(
         "--fast", action="store_true", help="only those where voters may commit without the leader"
     )

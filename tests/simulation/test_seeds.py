@@ -4,6 +4,7 @@ import pytest
 
 from tests.simulation.device import needs_device
 from tests.simulation.library import PROGRAMS, LibraryRun
+from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
 from tests.support.commands import run_python
 
@@ -50,6 +51,14 @@ def test_each_program_keeps_its_rules_while_real_storage_loses_power(seed):
     run.to_the_end()
     assert run.world.counts["fault power cut"]
     assert run.world.counts["premise 59"] == run.plan.clients
+
+
+@needs_device
+@pytest.mark.parametrize("seed", [1, 3])
+def test_reservations_keep_their_time_while_clocks_jump(seed):
+    run = ReservingRun.of(seed)
+    run.to_the_end()
+    assert run.world.counts["fault clock jump"] > 0 < run.world.counts["premise 81"]
 
 
 @needs_device

@@ -14,10 +14,20 @@ from coord.operations.slices import BUDGET
 from coord.quorums import parse
 from coord.replica.clients.origin import OvertakenError
 from tests.simulation import crashing, programs
-from tests.simulation.bank import access, changes, client, disks, quorums, replicas, storage
+from tests.simulation.bank import (
+    access,
+    changes,
+    client,
+    disks,
+    quorums,
+    replicas,
+    reservations,
+    storage,
+)
 from tests.simulation.invariants import Violation
 from tests.simulation.library import PROGRAMS, LibraryRun
 from tests.simulation.plan import SMALL, TINY, Plan, draw_plan
+from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
 
 Bug = Callable[[pytest.MonkeyPatch], None]
@@ -33,6 +43,9 @@ def _bugs_of(module: ModuleType) -> tuple[Bug, ...]:
 BANK = sum(map(_bugs_of, (quorums, changes, disks, replicas, access, storage, client)), ())
 OF_LIBRARY_RUNS = (*_bugs_of(storage), *_bugs_of(client), access.a_removal_passes_a_lock_on_at_once)
 OF_ACCESS = _bugs_of(access)
+OF_RESERVATIONS = _bugs_of(reservations)
+BANK += OF_RESERVATIONS
+OF_LIBRARY_RUNS += OF_RESERVATIONS
 
 OF_SWEEPS = (
     replicas.the_end_of_a_session_is_seen_in_slices,
@@ -140,15 +153,21 @@ class Catch:
     """CPU time that it took."""
 
 
+def _run_of(bug: Bug) -> type[Run]:
+    if bug in OF_RESERVATIONS:
+        return ReservingRun
+    return LibraryRun if bug in OF_LIBRARY_RUNS else Run
+
+
 def _plan_of(seed: int, bug: Bug) -> Plan:
-    """A bug of access gets the seed's own plan.
+    """A bug of access or of reservations gets the seed's own plan.
 
     For the others there are no users, hosts wake every tick, and only the bugs of sweeps need work
     to be sliced.
     """
     is_library = bug in OF_LIBRARY_RUNS
-    if bug in OF_ACCESS:
-        return (LibraryRun if is_library else Run).draw_plan(seed)
+    if bug in OF_ACCESS + OF_RESERVATIONS:
+        return _run_of(bug).draw_plan(seed)
     plan = LibraryRun.draw_plan(seed) if is_library else draw_plan(seed, may_be_fast=False)
     plan = attrs.evolve(plan, faults=attrs.evolve(plan.faults, access=0))
     if is_library:
@@ -167,7 +186,7 @@ def hunt(bug: Bug, seeds: range, seconds_max: float) -> Catch | None:
             if bug in NEEDS and not NEEDS[bug](plan):
                 continue
             try:
-                (LibraryRun if plan.has_files else Run)(plan).to_the_end()
+                _run_of(bug)(plan).to_the_end()
             except FOUND as error:
                 return Catch(seed, f"{type(error).__name__}: {error}", time.process_time() - begun)
             if time.process_time() - begun > seconds_max:

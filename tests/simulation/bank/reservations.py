@@ -1,0 +1,69 @@
+"""Bugs of reservations."""
+
+from collections.abc import Callable
+
+import pytest
+
+from coord.client.recipes._locking.reserving import Reservations
+from coord.client.recipes.reservation import Reservation
+from coord.operations import reservations
+from coord.operations.sessions import Internal
+from coord.operations.table import APPLIES
+from coord.state.record import OPEN_ACL
+from coord.state.reservations import ReservationTable
+from coord.wire.numbers import OpCode
+from coord.wire.reservations import Act
+
+
+def _applied_by(patch: pytest.MonkeyPatch, opcode: int, apply: Callable[..., bytes]) -> None:
+    patch.setitem(APPLIES, opcode, (apply, *APPLIES[opcode][1:]))
+
+
+def a_renewal_revives(patch: pytest.MonkeyPatch) -> None:
+    """It takes a free lock anew, although others may have held it in between."""
+
+    def change(context, needs, fields) -> bytes:
+        reply, (path, key, _token, act, *_) = reservations.change(context, needs, fields), fields
+        if act == Act.RENEW and reply == reservations._OVER:
+            return reservations.reserve(context, needs, [path, bytes(4), OPEN_ACL, key, 1000, 0])
+        return reply
+
+    _applied_by(patch, OpCode.CHANGE_RESERVATION, change)
+
+
+def reservations_go_by_the_time_of_day(patch: pytest.MonkeyPatch) -> None:
+    def elapse(context, needs, fields) -> bytes:
+        elapsed_ms = max(0, context.tree.time_ms - ReservationTable(context.tree).now_ms())
+        return reservations.elapse(context, needs, [fields[0], elapsed_ms])
+
+    _applied_by(patch, Internal.ELAPSE, elapse)
+
+
+def a_time_starts_at_the_last_reading_of_the_clock(patch: pytest.MonkeyPatch) -> None:
+    kept = ReservationTable.start
+    patch.setattr(ReservationTable, "start", lambda it, row, _ms: kept(it, row, it.now_ms()))
+
+
+def a_grant_keeps_the_time_of_the_waiter(patch: pytest.MonkeyPatch) -> None:
+    kept = ReservationTable.advance
+    patch.setattr(ReservationTable, "advance", lambda it, row, to, _ms: kept(it, row, to, 5000))
+
+
+def a_twin_outlasts_its_reservation(patch: pytest.MonkeyPatch) -> None:
+    kept = reservations._records
+    patch.setattr(reservations, "_records", lambda *of: dict(list(kept(*of).items())[:-1]))
+
+
+def a_ticket_admits_two_blocks(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(reservations, "_keeps_out", lambda *_: False)
+
+
+def a_waiter_asks_for_the_hold_at_once(patch: pytest.MonkeyPatch) -> None:
+    async def blocker(*_) -> str:
+        return ""
+
+    patch.setattr(Reservations, "_blocker", blocker)
+
+
+def a_block_keeps_no_margin(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Reservation, "_deadline", lambda it: it._sent_at + it._lasts)

@@ -1,0 +1,243 @@
+"""Reservations and `zk.lock` on one path, while the replicas' clocks jump and the replicas pause.
+
+The rules of `programs` hold, above all 50: one holder, and 51: tokens rise. Two blocks of one
+ticket count as two holders, but share their token. Besides:
+
+80. A reservation is granted only at the head of the queue, and no other body begins while it holds.
+81. Unless it is released, it lasts each time that it was given, by the true time.
+82. It ends at most `LATE` later, plus the time in which no leader could work.
+83. No renewal succeeds after its end.
+84. One write creates all its znodes, and one deletes them all.
+85. A block never counts on more time than its reservation was given.
+"""
+
+import random
+from collections import Counter
+from contextlib import asynccontextmanager, suppress
+
+import attrs
+import trio
+
+from coord import client, jute
+from coord.consensus.log import EntryKind, LogEntry
+from coord.operations import batch
+from coord.operations.context import Audience
+from coord.operations.machine import StateMachine
+from coord.state.dict_store import DictStore
+from coord.wire.numbers import EventType, OpCode
+from coord.wire.opcodes import EXCHANGES
+from coord.wire.reservations import ENDINGS, SIGN, Act, ReservationReply, ReserveRequest, Stage
+from tests.simulation.clock import DRIFT_PPM_MAX, MS
+from tests.simulation.flavours import SECOND
+from tests.simulation.invariants import SLACK_US, require
+from tests.simulation.library import LibraryRun, LibraryWorld, draw_library_plan
+from tests.simulation.plan import Plan, draw_quorums, sometimes, with_fast
+from tests.simulation.programs import Locking
+
+LOCK = "/lock"
+LATE = SECOND
+"""Each new leader may add as much again: a restart forgets the time that is not logged yet."""
+LOOK = 20 * MS
+
+
+@attrs.define
+class Promised:
+    """The true times between which a reservation must end, in microseconds."""
+
+    stage: int
+    earliest: int = 0
+    latest: int = 0
+
+
+class Witness(Audience):
+    """Follows the log. It judges by requests, replies and events, never by the servers' rows."""
+
+    def __init__(self, world: LibraryWorld) -> None:
+        self._world = world
+        self._machine = StateMachine(DictStore())
+        self.living: dict[int, Promised] = {}
+        """By token."""
+        self._queue: dict[bytes, int] = {}
+        """The czxid of each child of the lock."""
+        self._requests: dict[tuple[int, int, int], object] = {}
+        self._events: Counter[tuple[int, int]] = Counter()
+        """Of the present write, by type and token."""
+        self._leaders = 0
+        world.timeline.after(LOOK, self._look)
+
+    def _require(self, condition: bool, rule: str) -> None:
+        require(condition, rule)
+        self._world.counts[f"premise {rule[:2]}"] += 1
+
+    def apply(self, entry: LogEntry) -> None:
+        if entry.kind == EntryKind.CONFIGURATION:
+            self._machine.configure(entry.payload, 0)
+        elif entry.kind == EntryKind.OPERATIONS:
+            for bundle in batch.bundles_of(entry.payload):
+                end = bundle.at
+                for n in range(bundle.first, bundle.first + bundle.size):
+                    *_, opcode, at, end = batch.operation_at(entry.payload, end)
+                    if opcode in (OpCode.RESERVE, OpCode.CHANGE_RESERVATION):
+                        request, _ = jute.decode(EXCHANGES[opcode][0], entry.payload, at)
+                        self._requests[bundle.replica, bundle.start, n] = request
+            self._machine.apply(entry.payload, self)
+
+    def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
+        if path.startswith(f"{LOCK}/".encode()) and event != EventType.NODE_DATA_CHANGED:
+            token = self._queue.setdefault(path, zxid)
+            if event == EventType.NODE_DELETED:
+                del self._queue[path]
+            if path.startswith(f"{LOCK}/{SIGN}".encode()):
+                self._events[event, token] += 1
+
+    def write_applied(self, replica, start, n, zxid, error, body) -> None:
+        request = self._requests.pop((replica, start, n), None)
+        if request is not None and not error:
+            self._answered(request, jute.decode_all(ReservationReply, body))
+        events, self._events = self._events, Counter()
+        for (event, token), count in events.items():
+            self._require(count == len(ENDINGS), f"84: a write has {count} znodes of {token}")
+            if event == EventType.NODE_DELETED and (promised := self.living.pop(token, None)):
+                early = promised.earliest - self._world.timeline.now
+                self._require(early <= 0, f"81: {token} has ended {early // MS} ms early")
+
+    def _answered(self, request, reply: ReservationReply) -> None:
+        token, is_held = reply.token, reply.stage == Stage.HELD
+        if reply.stage == Stage.REFUSED:
+            self._world.counts["a second block is refused"] += hasattr(request, "block")
+        elif isinstance(request, ReserveRequest):
+            self._promise(token, reply.stage, request.time_ms if is_held else request.wait_ms)
+        elif token not in self.living:
+            self._require(reply.stage == Stage.OVER, f"83: a request has revived {token}")
+        elif request.act == Act.RELEASE or (request.act == Act.LEAVE and not is_held):
+            del self.living[token]
+        elif request.act != Act.LEAVE:
+            self._promise(token, reply.stage, request.time_ms or reply.time_ms)
+
+    def _promise(self, token: int, stage: int, time_ms: int) -> None:
+        promised, now = self.living.get(token), self._world.timeline.now
+        if promised is None or promised.stage != stage:
+            promised = self.living[token] = Promised(stage)
+        if stage == Stage.HELD:
+            first = min(self._queue.values())
+            self._require(first == token, f"80: {token} holds behind {first}")
+        drift = time_ms * DRIFT_PPM_MAX // 1000 + SLACK_US
+        promised.earliest = max(promised.earliest, now + time_ms * MS - drift)
+        promised.latest = max(promised.latest, now + time_ms * MS + LATE)
+
+    def _look(self) -> None:
+        world, leaders = self._world, self._world.counts["role established"]
+        excused = LOOK * self._is_troubled() + LATE * (leaders - self._leaders)
+        self._leaders = leaders
+        for token, promised in self.living.items():
+            promised.latest += excused
+            self._require(world.timeline.now <= promised.latest, f"82: {token} ends too late")
+        world.timeline.after(LOOK, self._look)
+
+    def _is_troubled(self) -> bool:
+        world = self._world
+        if world.leader is None or world.network.cut:
+            return True
+        delays = [max(each.paused_until, each.slow_until) for each in world.hosts.values()]
+        is_delayed = max([*delays, *world.network.held_until.values()]) > world.timeline.now
+        return is_delayed or not world.system.is_replication_quorum(set(world.living))
+
+
+class Reserving(Locking):
+    """A client locks, or reserves, or gets the latest ticket delivered, often not as the first."""
+
+    def __init__(self, rng: random.Random, counts: Counter[str], witness: Witness) -> None:
+        super().__init__(rng, counts)
+        self._witness = witness
+        self._ticket: client.Ticket | None = None
+
+    async def step(self, user, zk: client.Client) -> None:
+        with suppress(TimeoutError):
+            if self.rng.random() < 0.15:
+                await self._reserve(zk)
+            else:
+                await super().step(user, zk)
+
+    async def _reserve(self, zk: client.Client) -> None:
+        seconds, timeout = self.rng.choice((1, 1, 3, 4)), self.rng.choice((0, 0.3, None, None))
+        self._ticket = await zk.reserve(LOCK, seconds, timeout=timeout)
+
+    @asynccontextmanager
+    async def take(self, zk: client.Client):
+        if (draw := self.rng.random()) < 0.25:
+            block = super().take(zk)
+        else:
+            if draw < 0.6 or self._ticket is None:
+                await self._reserve(zk)
+            how = {"timeout": self.rng.choice((0, 0.1, 4)), "takeover": self.duration(zk)}
+            block = zk.reservation(LOCK, self._ticket.id, **how)
+        async with block as held:
+            holders = {t for t, each in self._witness.living.items() if each.stage == Stage.HELD}
+            self.require(holders <= {held.token}, f"80: {held.token} begins beside {holders}")
+            if held.token == self._token and holders:
+                self._counts["a second block takes over"] += 1
+                self._token -= 1
+            yield held
+
+    def _check_proof(self, user, held, duration: float) -> None:
+        super()._check_proof(user, held, duration)
+        if hasattr(held, "seconds") and (left := held.seconds_left()):
+            promised = self._witness.living.get(held.token, Promised(Stage.OVER))
+            more = user.line.world.timeline.now + left * SECOND - promised.earliest
+            self.require(more <= 0, f"85: {held.token} counts on {more // MS} ms too much")
+
+    async def _write(self, zk: client.Client, held) -> None:
+        """A former block may have the same token, so only the order of events tells it apart."""
+        earlier = list(self._late)
+        if await self._is_written(zk, held):
+            for former in earlier:
+                is_refused = not await self._is_written(zk, former)
+                self.require(is_refused, f"52: {former.token} has written after {held.token}")
+
+    async def audit(self, zk: client.Client) -> None:
+        await super().audit(zk)
+        while self._witness.living:  # noqa: ASYNC110 - rule 82 limits this
+            await trio.sleep(0.1)
+
+
+class ReservingWorld(LibraryWorld):
+    def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
+        super().__init__(plan, is_traced=is_traced)
+        self.witness = Witness(self)
+
+    def applied_first(self, entry: LogEntry) -> None:
+        super().applied_first(entry)
+        self.witness.apply(entry)
+
+
+class ReservingRun(LibraryRun):
+    world_class = ReservingWorld
+
+    def __init__(self, plan: Plan, *, is_traced: bool = False) -> None:
+        super().__init__(plan, is_traced=is_traced)
+        self.program = Reserving(self.program.rng, self.world.counts, self.world.witness)
+
+    @staticmethod
+    def draw_plan(seed: int) -> Plan:
+        """The seed's run of the library, with more faults, for longer than a reservation lasts."""
+        plan, rng = draw_library_plan(seed), random.Random(f"reservations {seed}")
+        faults = attrs.evolve(
+            plan.faults,
+            access=0,
+            cut_in_flush=plan.faults.cut_in_flush / 4,
+            wall_jump=500,
+            pause=sometimes(rng, 0.7, 1000, 2000),
+            resign=sometimes(rng, 0.4, 1500),
+            clog=sometimes(rng, 0.3, 1500),
+            unlink=sometimes(rng, 0.3, 1500),
+            duplicates=rng.choice((0.0, 0.05)),
+        )
+        other = with_fast(rng, draw_quorums(rng, plan.replicas), plan.replicas)
+        return attrs.evolve(
+            plan,
+            faults=faults,
+            faulty_ms=6000,
+            clients=3,
+            quorums=rng.choice((plan.quorums, plan.quorums, other)),
+            has_local_sessions=rng.random() < 0.3,
+        )
