@@ -22,7 +22,13 @@ from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.pinned_client import PinnedCalls
 from coord.client.recipes._locking.renewing import RenewedHold
-from coord.client.recipes._locking.reserving import ReservationKey, Reservations, occupied
+from coord.client.recipes._locking.reserving import (
+    ReservationKey,
+    Reservations,
+    ms_of,
+    occupied,
+    refuse_long_data,
+)
 from coord.client.session import Session
 from coord.client.transactions import Guard, Standing, Transaction
 from coord.client.znodes import new_marker
@@ -65,8 +71,9 @@ class Ticket:
 
 
 class ReservedPlace(Place):
-    """A reservation that this client has to release."""
+    """A reservation that this client has to release, or out of which its block has to step."""
 
+    act = Act.RELEASE
     stays_until = -math.inf
     """Until this time of the client's clock, it blocks the queue even after its release."""
     watch: Waiter | None = None
@@ -84,7 +91,7 @@ class ReservedPlace(Place):
     async def take_away(self, calls: Calls) -> None:
         """Release it; raise NoNode if it had ended, or another block has taken over."""
         left_ms = math.ceil(1000 * max(0, self.stays_until - calls.loop.clock()))
-        stage = await self.key.change(Act.RELEASE, left_ms, self.block)
+        stage = await self.key.change(self.act, left_ms, self.block)
         if stage == Stage.REFUSED or (stage == Stage.OVER and self.key.attempts == 1):
             raise NoNode(self.path)
 
@@ -99,6 +106,8 @@ class Reserver(Acquirer):
     async def reserve(self, seconds: float, data: bytes, *, wait: bool) -> Ticket:
         """Return a ticket. A failed or cancelled call leaves nothing behind."""
         path, take = self.calls.user_path(self.parent), self.reservations.take
+        ms_of(seconds)
+        refuse_long_data(data)
         while True:  # a waiter that was cut off, or displaced by `resign_to`, joins again
             secret = new_marker()
             with self.calls.waiting_for("its turn to reserve", self.parent):
@@ -124,17 +133,32 @@ class Reserver(Acquirer):
 
     @scope
     async def entered(
-        self, secret: str, takeover_ms: int, time_ms: int = 0, *, wait: bool
+        self, secret: str, takeover_ms: int, *, wait: bool
     ) -> AsyncIterator["Reservation"]:
-        """Hold a ticket while the body runs. time_ms: that of each renewal; 0: as reserved."""
-        path, block = self.calls.user_path(self.parent), 1 + int.from_bytes(os.urandom(7))
+        """Hold a ticket while the body runs. Without a body, it stays for the next block."""
+        block = 1 + int.from_bytes(os.urandom(7))
         with self.calls.waiting_for("the reservation of", self.parent):
             key = await self.reservations.key(self.parent, secret)
             place = ReservedPlace(await self.calls.loop.attached(), key, block)
-            while await key.change(Act.RENEW, time_ms, block, takeover_ms) == Stage.REFUSED:
-                if not wait:
-                    raise occupied(key)
-                await trio.sleep(RETRY_SECONDS)
+            try:
+                held = await self._enter(place, takeover_ms, wait=wait)
+                while held.seconds_left() <= 0:  # the reply came too late to prove anything
+                    held = await self._enter(place, takeover_ms, wait=wait)
+            except (WouldBlock, LockLost):
+                raise
+            except BaseException:
+                place.act = Act.LEAVE
+                await self.janitor.remove(place)
+                raise
+        async with held._block():
+            yield held
+
+    async def _enter(self, place: ReservedPlace, takeover_ms: int, *, wait: bool) -> "Reservation":
+        key, path = place.key, self.calls.user_path(self.parent)
+        while await key.change(Act.RENEW, 0, place.block, takeover_ms) == Stage.REFUSED:
+            if not wait:
+                raise occupied(key)
+            await trio.sleep(RETRY_SECONDS)
         if (got := key.granted) is None:
             raise LockLost(
                 path,
@@ -142,8 +166,11 @@ class Reserver(Acquirer):
                 "no reservation has this id: its time ran out, a block has released it, or the id"
                 " is of another path",
             )
+        if self.calls.loop.is_ending:
+            raise self.calls.loop.closed()  # no task would be left to cancel the body
+        await trio.lowlevel.checkpoint_if_cancelled()
         place.path, place.token = got.znode, got.token
-        held = Reservation(
+        return Reservation(
             path,
             got.token,
             got.seconds,
@@ -153,10 +180,6 @@ class Reserver(Acquirer):
             lasts=min(got.seconds, takeover_ms / 1000),
             version=key.reply.version,
         )
-        if held.seconds_left() <= 0:
-            raise LockLost(path, got.token, "the servers answered too late: try again")
-        async with held._block():
-            yield held
 
 
 @define(eq=False)
@@ -196,7 +219,11 @@ class Reservation(RenewedHold):
         return self.client.transaction()
 
     def _stay(self, seconds: float) -> None:
-        """Block the queue this long from now on, even if the block ends sooner."""
+        """Block the queue this long from now on, even if the block ends sooner.
+
+        Later renewals are short: after that time, a dead host blocks no longer than with a lock.
+        """
+        self.seconds = self._lasts
         self._place.stays_until = self._calls.loop.clock() + seconds
 
     def _guard(self) -> Guard:

@@ -44,6 +44,7 @@ from coord.wire.reservations import (
 
 STARTED_AT_ONCE: Final = 500
 ENDED_AT_ONCE: Final = 100
+BYTES_AT_ONCE: Final = 4 << 20
 """These bound the work of one ELAPSE, and are part of the format level's rules."""
 
 _OVER: Final = jute.encode(ReservationReply(Stage.OVER))
@@ -114,6 +115,9 @@ def change(context: Context, _needs: int, fields: Fields) -> bytes:
     if (block or act == Act.RELEASE) and _keeps_out(table, row, block):
         return _REFUSED
     is_held = row.stage == Stage.HELD
+    if act == Act.LEAVE and block:
+        row.block = 0
+        table.update(row)
     if act == Act.RELEASE or (act == Act.LEAVE and not is_held):
         return _release(context, table, row, time_ms)
     if is_held and act in (Act.GRANT, Act.RENEW):
@@ -160,11 +164,15 @@ def _release(context: Context, table: ReservationTable, row: ReservationRow, tim
     return reply
 
 
-def _remove(context: Context, table: ReservationTable, row: ReservationRow) -> None:
+def _remove(context: Context, table: ReservationTable, row: ReservationRow) -> int:
+    """Delete a reservation; return the size of its znodes and their parent."""
     table.delete(row)
-    for path in _records(context.tree, row):
+    size = len(context.tree.node(row.path) or b"")
+    for path, record in _records(context.tree, row).items():
         nodes.remove(context, path)
+        size += len(path) + len(record)
     context.tree.write_deferred()
+    return size
 
 
 def _records(tree: DataTree, row: ReservationRow) -> dict[bytes, bytes]:
@@ -186,11 +194,14 @@ def elapse(context: Context, _needs: int, fields: Fields) -> bytes:
     for zxid, row in starting:
         table.start(row, now_ms)
         clock.least_pending = zxid
-    ending = table.timers(DUE, clock.least_due, now_ms, ENDED_AT_ONCE)
-    for due_ms, row in ending:
-        _remove(context, table, row)
-        clock.least_due = due_ms
+    ending, size = table.timers(DUE, clock.least_due, now_ms, ENDED_AT_ONCE), 0
     clock.is_behind = len(starting) == STARTED_AT_ONCE or len(ending) == ENDED_AT_ONCE
+    for due_ms, row in ending:
+        if size >= BYTES_AT_ONCE:
+            clock.is_behind = True
+            break
+        size += _remove(context, table, row)
+        clock.least_due = due_ms
     if not clock.is_behind:
         clock.least_pending, clock.least_due = seen_zxid, now_ms
     table.put_clock(clock)

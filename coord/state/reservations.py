@@ -112,6 +112,11 @@ class ReservationTable:
         row.pending_ms, row.pending_zxid = max(row.pending_ms, time_ms), self._tree.zxid
         self._put(row)
 
+    def update(self, row: ReservationRow) -> None:
+        """Store a change that leaves the reservation's time as it is."""
+        self.delete(row)
+        self._put(row)
+
     def extend(self, row: ReservationRow, time_ms: int) -> None:
         """Let a reservation last at least `time_ms` from now on."""
         self.delete(row)

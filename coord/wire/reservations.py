@@ -68,7 +68,7 @@ class Act(enum.IntEnum):
     RENEW = 3
     """Hold on for `time_ms`; 0: for the time last asked. With `block`, also enter or stay."""
     LEAVE = 4
-    """End a waiter. A holder stays."""
+    """End a waiter. A holder stays; with `block`, that block steps out of it."""
     RELEASE = 5
     """End a waiter or a holder. Its znodes block the queue for `time_ms` more."""
 

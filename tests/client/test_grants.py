@@ -262,3 +262,15 @@ async def test_a_server_that_cannot_shed_gets_no_request(servers, monkeypatch):
     monkeypatch.setattr("coord.operations.acls.ANONYMOUS", "unknown to older releases")
     with pytest.raises(AuthFailed, match="upgrade all replicas"):
         await entered(servers.connect(auth=["anonymous:"]))
+
+
+async def test_a_reservation_needs_only_its_grant_and_outlasts_its_loss(servers, root):
+    async with servers.connect(auth=SHOP) as zk:
+        with pytest.raises(NoAuth, match="grant"):
+            await zk.reserve("/teams/pay/job", 60)
+        ticket = await zk.reserve("/teams/shop/a/job", 60)
+        with pytest.raises(LockLost, match="cannot be renewed"):
+            async with zk.reservation(ticket.path, ticket.id):
+                await change(root, UserAction.REVOKE, write="/teams/shop")
+                await trio.sleep_forever()
+    assert (await root.describe_lock(ticket.path)).holders[0].seconds_left > 40

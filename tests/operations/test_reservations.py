@@ -1,21 +1,34 @@
 """The rules of reservations, write by write."""
 
+import random
+from contextlib import suppress
+
 import attrs
 import pytest
 
+from coord import jute
 from coord.client import OPEN_ACL
 from coord.consensus.configuration import Configuration
 from coord.operations.machine import StateMachine
 from coord.operations.refounding import refound
-from coord.operations.reservations import ENDED_AT_ONCE, STARTED_AT_ONCE
+from coord.operations.reservations import BYTES_AT_ONCE, ENDED_AT_ONCE, STARTED_AT_ONCE
 from coord.operations.sessions import ElapseRequest, Internal
 from coord.state.store import Table
 from coord.state.tree import recompute_digest
-from coord.wire.errors import NoAuth, QuotaExceeded, Unimplemented
+from coord.wire.errors import NoAuth, QuotaExceeded, Unimplemented, ZooKeeperError
+from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
 from coord.wire.records import Acl, Id
-from coord.wire.requests import CreateRequest
-from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest, Stage
+from coord.wire.requests import CreateRequest, DeleteRequest, SetDataRequest
+from coord.wire.reservations import (
+    Act,
+    ChangeReservationRequest,
+    GetReservationRequest,
+    ReserveRequest,
+    Stage,
+    owner_of,
+    seal_of,
+)
 from tests.operations.server import SETTINGS, TIME_MS, LoneReplica, configuration
 
 
@@ -130,6 +143,19 @@ def test_many_that_are_due_end_in_bounded_steps(server):
         assert server.machine.ephemeral_count == max(0, left - 5 * ENDED_AT_ONCE)
 
 
+def test_a_step_ends_fewer_if_a_client_has_made_their_znodes_large(server):
+    for key in (b"a", b"b", b"c"):
+        server.reserve(key=key)
+    for name in server.names:
+        request = SetDataRequest(f"/x/{name.decode()}", bytes(BYTES_AT_ONCE // 5), -1)
+        server.client.ask(OpCode.SET_DATA, request)
+    server.elapse(0)
+    for left in (10, 5, 0):
+        server.elapse(5000)
+        assert len(server.names) == left
+        assert server.machine.reservations.clock().is_behind == bool(left)
+
+
 def test_a_quota_or_an_acl_refuses_all_its_znodes(server):
     server.create("/x")
     server.create("/zookeeper/quota/x")
@@ -162,3 +188,54 @@ def test_after_a_restore_it_blocks_for_its_whole_time_but_neither_renews_nor_gua
 def test_they_wait_for_their_format_level():
     with pytest.raises(Unimplemented):
         Reserving(attrs.evolve(SETTINGS, format_level=11)).reserve()
+
+
+ODD_PATHS = (
+    "/x/y", "", "/", "x", "//x", "/x/", "/x/..", "/x\0", "/" + "ü" * 2047, "/zookeeper/config",
+    "/zookeeper/quota/x", "/zookeeper/quota/x/zookeeper_limits",
+    "/zookeeper/quota/x/zookeeper_stats",
+)  # fmt: skip
+
+
+def odd_request(pick, names):
+    child = f"/x/{pick([*names, b'y']).decode()}"
+    path, key = pick(("/x", "/x", "/x", child, pick(ODD_PATHS))), pick((b"", b"a", b"b"))
+    one, other = (pick((0, 1, 900, 5000, 5000, 604_800_000, pick((-1, 2**31 - 1)))) for _ in "12")
+    token, block = (pick((0, 0, 0, 1, -(2**63), 2**63 - 1)) for _ in "12")
+    data = pick((None, b"", b"countHardLimit=12", bytes(16384)))
+    acl = pick((*[OPEN_ACL] * 6, None, (), (Acl(31, Id("auth", "")),)))
+    deletes = [MultiOperation(OpCode.DELETE, DeleteRequest(each, -1)) for each in (child, path)]
+    change = ChangeReservationRequest(path, key, token, pick(range(7)), one, block, other)
+    read = GetReservationRequest(path, token or owner_of(seal_of(path.encode(), key)))
+    return pick(
+        (
+            *[(OpCode.RESERVE, ReserveRequest(path, data, acl, key, one, other))] * 4,
+            *[(OpCode.CHANGE_RESERVATION, change)] * 8,
+            (OpCode.GET_RESERVATION, read),
+            (OpCode.MULTI, MultiRequest(tuple(deletes))),
+            (OpCode.DELETE, DeleteRequest(path, -1)),
+            (OpCode.CREATE, CreateRequest(path, data, acl, 0)),
+            (OpCode.SET_DATA, SetDataRequest(path, data, -1)),
+        )
+    )
+
+
+def test_no_odd_or_damaged_request_breaks_the_state_or_makes_one_last_for_ever(server):
+    store, names = server.machine.store, []
+    for _ in range(5000):
+        names = sorted(server.names) or names
+        opcode, request = odd_request(random.choice, names)
+        body = bytearray(jute.encode(request))
+        if random.random() < 0.1:
+            at = random.randrange(len(body))
+            body[at : at + random.choice((1, 1, 99))] = random.randbytes(1)
+        with suppress(ZooKeeperError):
+            if opcode != OpCode.CREATE or body == jute.encode(request):  # no session's ephemerals
+                server.client.ask_bytes(opcode, bytes(body))
+        if random.random() < 0.05:
+            server.elapse(random.choice((0, 1000, 10**9)))
+    assert names
+    for _ in range(2):
+        server.elapse(10**9)
+    assert not [*store.rows(Table.RESERVATIONS), *store.rows(Table.TIMERS)]
+    assert (server.machine.ephemeral_count, recompute_digest(store)) == (0, server.machine.digest)

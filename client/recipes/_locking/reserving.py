@@ -75,6 +75,15 @@ def ms_of(seconds: float, name: str = "the time of a reservation") -> int:
     return round(seconds * 1000)
 
 
+def refuse_long_data(data: bytes) -> None:
+    """Raise ValueError unless the servers take this data."""
+    if len(data) > DATA_BYTES_MAX:
+        raise ValueError(
+            f"the data of a reservation may have {DATA_BYTES_MAX} bytes, not {len(data)}: keep the"
+            " rest in a znode of its own"
+        )
+
+
 class ReservationKey:
     """Sends the requests about one reservation, and keeps the latest reply."""
 
@@ -170,11 +179,7 @@ class Reservations:
         does not wait leaves no new waiter behind.
         """
         time_ms, until = ms_of(seconds), trio.current_time() + wait
-        if len(data) > DATA_BYTES_MAX:
-            raise ValueError(
-                f"the data of a reservation may have {DATA_BYTES_MAX} bytes, not {len(data)}: keep"
-                " the rest in a znode of its own"
-            )
+        refuse_long_data(data)
         key, wait_ms = await self.key(path, secret), self._wait_ms()
         is_try = await key.reserve(data, time_ms, wait_ms if wait > 0 else 0) == Stage.REFUSED
         if is_try:

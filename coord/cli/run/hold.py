@@ -8,7 +8,8 @@ No signal ends a process of another user, as behind `sudo`. The hold is kept whi
 
 import os
 import signal
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import TYPE_CHECKING, Final, Literal
 
 import attrs
@@ -110,7 +111,7 @@ class Holding(Running):
             with start_guardian(timeout_s * GRACE_SHARE) as own_guardian:
                 self._own.add(own_guardian.pid)
                 own_guardian.entrust(_farewell(zk))
-                async with await self._hold(zk, limit_s) as held:
+                async with self._hold(zk, limit_s) as held:
                     waiting.cancel()
                     own_guardian.entrust(_farewell(zk))  # the first session may have expired
                     await self._run(zk, held, own_guardian)
@@ -130,17 +131,27 @@ class Holding(Running):
         if self._ended is not None:
             self._give_up(f"{self.path} was lost: {self._ended}. {self._fate()}", UNAVAILABLE)
 
-    async def _hold(self, zk: Client, limit_s: float | None) -> AbstractAsyncContextManager[Hold]:
-        data = os.fsencode(self.data)
-        if self.at_least is None:
-            take = zk.lock if self.what == "lock" else zk.lead
-            return take(self.path, data, layout=self.layout, timeout=limit_s)
-        seconds = min(self.at_least + START_S, TIME_MS_MAX / 1000)
-        ticket = await zk.reserve(self.path, seconds, data, timeout=limit_s)
-        # Short renewals: after that time, a dead host blocks no longer than with a lock.
-        renewal_ms = round(zk.session.timeout * 1000)
-        reserver = zk._reserver(self.path)  # noqa: SLF001
-        return reserver.entered(ticket.id, renewal_ms, renewal_ms, wait=False)
+    def _hold(self, zk: Client, limit_s: float | None) -> AbstractAsyncContextManager[Hold]:
+        if self.at_least is not None:
+            return self._reserved(zk, self.at_least + START_S, limit_s)
+        take = zk.lock if self.what == "lock" else zk.lead
+        return take(self.path, os.fsencode(self.data), layout=self.layout, timeout=limit_s)
+
+    @asynccontextmanager
+    async def _reserved(
+        self, zk: Client, seconds: float, limit_s: float | None
+    ) -> AsyncIterator[Hold]:
+        renewal_s = max(1, zk.session.timeout)
+        seconds = min(max(seconds, renewal_s), TIME_MS_MAX / 1000)
+        ticket = await zk.reserve(self.path, seconds, os.fsencode(self.data), timeout=limit_s)
+        block = zk.reservation(self.path, ticket.id, timeout=limit_s, takeover=renewal_s)
+        held = None
+        try:
+            async with block as held:
+                yield held
+        finally:
+            if held is None:  # other hosts must not skip a job that has never started
+                zk._take_back(ticket)
 
     def _fate(self) -> str:
         """Say what has become of the command after a loss."""

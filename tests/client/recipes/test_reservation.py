@@ -1,14 +1,19 @@
 """Reservations, from the client down to three replicas in memory."""
 
+import itertools
 import pickle
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import pytest
 import trio
 
 from coord import client
+from coord.cli.run.hold import Holding
 from coord.client import testing
 from coord.wire.numbers import OpCode
+from tests.client.cancelling import cancelled_at
+from tests.client.flavours.through import interrupting, through, way
+from tests.client.recipes.test_unreadable import PRIVATE
 
 LATE = 1.5
 
@@ -268,3 +273,165 @@ async def test_asking_again_at_another_client_keeps_the_place(zk, other):
     assert not await zk._reservations.release("/x", "first", 0)
     assert await zk._reservations.release("/x", "first", first.token)
     assert not await zk._reservations.renew("/x", "first", first.token, 60)
+
+
+@pytest.mark.parametrize("mishap", ["none", "a lost reply", "another is first"])
+async def test_a_call_that_is_cancelled_at_any_checkpoint_leaves_nothing(servers, zk, mishap):
+    tickets = []
+
+    @asynccontextmanager
+    async def reserving():
+        tickets.append(await zk.reserve("/x", 600))
+        yield
+
+    await zk.ensure_path("/x")
+    for number in itertools.count(1):
+        if mishap == "a lost reply":
+            servers.drop_next_reply(zk, OpCode.RESERVE)
+        elif mishap == "another is first":
+            await zk.reserve("/x", 1)
+        await cancelled_at(number, reserving())
+        if tickets:
+            break
+        assert await seconds_until_free(zk) < 1 + LATE
+    assert number > 1
+
+
+@pytest.mark.parametrize("flavour", ["threads", "asyncio"])
+async def test_a_call_that_is_interrupted_leaves_nothing(zk, beside_threads, flavour):
+    async with way(flavour) as taken:
+        for number in itertools.count(1):
+            with suppress(taken.interruption), interrupting(taken, number):
+                await through(taken, zk).reserve("/x", 600)
+                break
+            assert await seconds_until_free(zk) < 300
+    assert number > 1
+
+
+@pytest.mark.parametrize("timeout", [0, None])
+async def test_a_block_that_is_cancelled_before_its_body_leaves_the_ticket_to_the_next(zk, timeout):
+    bodies = []
+
+    @asynccontextmanager
+    async def working(ticket):
+        async with zk.reservation("/x", ticket.id, timeout=timeout) as held:
+            bodies.append(held)
+            yield
+
+    for number in itertools.count(1):
+        ticket = await zk.reserve("/x", 600, timeout=0)
+        await cancelled_at(number, working(ticket))
+        if bodies:
+            break
+        async with zk.reservation("/x", ticket.id) as held:
+            await guarded_write(zk, held.guard())
+    assert number > 1
+    assert await seconds_until_free(zk) < 0.1
+
+
+async def test_a_late_answer_does_not_count_as_the_end_of_a_ticket(servers, nursery):
+    async def resume():
+        await trio.sleep(1.1)
+        servers.resume(replica)
+
+    replica = servers.leader % 3 + 1
+    async with servers.connect(replica) as zk:
+        ticket = await zk.reserve("/x", 600)
+        servers.pause(replica)
+        nursery.start_soon(resume)
+        async with zk.reservation("/x", ticket.id, takeover=1) as held:
+            held.check()
+
+
+async def test_a_wrong_argument_is_refused_without_a_server(servers, zk):
+    servers.partition(zk)
+    for arguments in ((0,), (5, bytes(20_000))):
+        with pytest.raises(ValueError, match="of a reservation"):
+            await zk.reserve("/x", *arguments, timeout=5)
+
+
+async def test_a_ticket_passes_between_chroots(servers, other):
+    await other.create("/app")
+    async with servers.connect(chroot="/app") as zk:
+        ticket = await zk.reserve("/a/x", 600)
+        await guarded_write(zk, ticket.guard())
+        async with other.reservation("/app/a/x", ticket.id):
+            with pytest.raises(TimeoutError, match=" /a/x"):
+                async with zk.reservation(ticket.path, ticket.id):
+                    pytest.fail("entered")
+
+
+@pytest.mark.parametrize("layout", ["coord", "kazoo", "curator"])
+@pytest.mark.parametrize("recipe", ["lock", "read_lock", "write_lock", "lead"])
+async def test_it_and_each_kind_of_lock_wait_for_each_other(zk, other, recipe, layout):
+    began = trio.current_time()
+    await zk.reserve("/x", 2)
+    async with getattr(other, recipe)("/x", layout=layout):
+        assert trio.current_time() - began >= 2
+        for timeout in (0, 3):
+            with pytest.raises(TimeoutError):
+                await zk.reserve("/x", 2, timeout=timeout)
+
+
+async def test_a_leader_can_resign_to_a_waiter_behind_a_reservation(zk, other, nursery):
+    order = []
+
+    async def reserve():
+        order.append(await other.reserve("/x", 2))
+
+    async def lead():
+        async with other.lead("/x", b"heir"):
+            order.append("heir")
+            await trio.sleep(10)
+            assert order == ["heir"]
+
+    async with zk.lead("/x") as term:
+        for count, join in enumerate((reserve, lead), 1):
+            nursery.start_soon(join)
+            await waiters(zk, count)
+        await term.resign_to(b"heir")
+    await trio.sleep(12)
+    assert len(order) == 2
+
+
+@pytest.mark.parametrize("refusal", ["NoAuth", "NoChildrenForEphemerals", "QuotaExceeded"])
+async def test_a_refusal_names_the_path_and_leaves_nothing(zk, caplog, refusal):
+    acl = PRIVATE if refusal == "NoAuth" else client.OPEN_ACL
+    await zk.create("/x", acl=acl, ephemeral=refusal == "NoChildrenForEphemerals")
+    await zk.put("/zookeeper/quota/x/zookeeper_limits", b"countHardLimit=4")
+    await zk.put("/zookeeper/quota/x/zookeeper_stats", b"")
+    znodes = await zk.get_all_children_number("/")
+    for path in ("/x", "/x/y"):
+        with pytest.raises(getattr(client, refusal), match=path):
+            await zk.reserve(path, 600)
+    assert (await zk.get_all_children_number("/"), caplog.messages) == (znodes, [])
+
+
+async def test_a_worker_needs_the_id_but_no_permission_on_the_znodes(servers, other):
+    await other.create("/x")
+    async with servers.connect(default_acl=PRIVATE) as zk:
+        ticket = await zk.reserve("/x", 6)
+    with pytest.raises(client.NoAuth):
+        await other.reserve("/x", 6)
+    async with other.reservation("/x", ticket.id):
+        await trio.sleep(20)
+    assert await other.get_children("/x") == []
+
+
+async def test_a_block_outlasts_throttled_requests(servers, zk):
+    ticket = await zk.reserve("/x", 6)
+    async with zk.reservation("/x", ticket.id) as held:
+        for _ in range(4):
+            await servers.refuse_next(client.ThrottledOp.code, zk).wait()
+        await trio.sleep(10)
+        held.check()
+
+
+async def test_at_least_keeps_nothing_taken_for_a_job_that_never_starts(zk):
+    options = {"data": "", "layout": "coord", "wait": False, "session_timeout": None}
+    holding = Holding(hosts="", path="/x", command=("true",), what="lock", at_least=300, **options)
+    number = 1
+    while await cancelled_at(number, holding._hold(zk, 0)):
+        assert await seconds_until_free(zk) < 0.1
+        number += 1
+    assert number > 5
