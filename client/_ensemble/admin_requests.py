@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import takewhile
 from typing import Any, Final
@@ -21,6 +21,7 @@ from coord.client._requests.abilities import (
 )
 from coord.client.errors import Away
 from coord.client.operations import Operations
+from coord.client.znodes import parent_of
 from coord.wire.errors import BadArguments, Unimplemented
 from coord.wire.numbers import OpCode
 from coord.wire.requests import (
@@ -39,6 +40,7 @@ from coord.wire.requests import (
     WhereaboutsReply,
     WhereaboutsRequest,
 )
+from coord.wire.reservations import ABILITY, OWNERS, SIGN, GetReservationRequest, ReservationReply
 
 
 async def alter(zk: Operations, wanted: ReconfigRequest, *, is_trial: bool = False) -> AlterReply:
@@ -67,24 +69,42 @@ async def log_entries(zk: Operations, after: int, rehearsed_s: int = 0) -> Entri
 
 async def whereabouts(zk: Operations, paths: Sequence[str]) -> dict[str, WhereaboutsReply]:
     """Return where the owners of ephemeral znodes run, as far as the server knows and tells."""
+    requests = {path: WhereaboutsRequest(zk._full(path)) for path in paths}  # noqa: SLF001
+    return await _ask_if_able(zk, WHEREABOUTS, OpCode.WHEREABOUTS, requests)
+
+
+def is_reserved(path: str, owner: int) -> bool:
+    """Whether a znode is a reservation's. In ZooKeeper, a session may have such an id."""
+    return owner in OWNERS and path.rpartition("/")[2].startswith(SIGN)
+
+
+async def reservations(zk: Operations, owners: Mapping[str, int]) -> dict[str, ReservationReply]:
+    """Return the reservations of these znodes with these owners, as far as the server tells."""
+    requests = {
+        path: GetReservationRequest(zk._full(parent_of(path)), owner)  # noqa: SLF001
+        for path, owner in owners.items()
+    }
+    return await _ask_if_able(zk, ABILITY, OpCode.GET_RESERVATION, requests)
+
+
+async def _ask_if_able(
+    zk: Operations, ability: str, opcode: OpCode, requests: Mapping[str, object]
+) -> dict[str, Any]:
     loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
-    found: dict[str, WhereaboutsReply] = {}
-    left, able = [*paths], None
+    found: dict[str, Any] = {}
+    left, able = [*requests], None
     while left:
         connection = await loop.room()
         if connection is not able:  # another server may drop a client that sends this op code
             connection.post(asked := Pending(OpCode.GET_DATA, ASK_ABILITIES))
             await asked.settled()
-            if asked.error == 0 and WHEREABOUTS in abilities_in(asked.reply):
+            if asked.error == 0 and ability in abilities_in(asked.reply):
                 able = connection
             elif not (asked.is_lost or asked.is_unsent):
                 break
             continue
         some, left = left[: connection.room], left[connection.room :]
-        sent = {
-            path: Pending(OpCode.WHEREABOUTS, WhereaboutsRequest(zk._full(path)))  # noqa: SLF001
-            for path in some
-        }
+        sent = {path: Pending(opcode, requests[path]) for path in some}
         for each in sent.values():
             connection.post(each)
         for path, each in sent.items():

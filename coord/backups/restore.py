@@ -44,6 +44,7 @@ from coord.state.genesis import ACCESS_MODES, FORMAT_LEVEL, OPEN, Settings
 from coord.state.passwords import Algorithms, lockout
 from coord.state.permissions import hash_sizes
 from coord.state.record import acl_of
+from coord.state.sessions import reserved_owners
 from coord.storage.errors import DataFolderError, StorageFailed
 from coord.storage.flushes import flush_file
 from coord.storage.folder import IDENTITY, Disks, lost_disks
@@ -52,6 +53,11 @@ from coord.storage.storage import Storage
 from coord.storage.tree import TreeStore
 from coord.storage.tree_file import record_in
 
+OF_RESERVATIONS: Final = (
+    "reservations in this state block their locks until their time is over, but cannot be renewed."
+    " Later ones are forgotten, so their locks are free: if you use reservations, stop their"
+    " holders before you start the replica"
+)
 KEPT: Final = "before-rescue"
 """The name of the subfolder that a rescue keeps; the old ensemble's number follows."""
 
@@ -173,6 +179,8 @@ class Rescue:
             state = AppliedState(storage.tree)
             state.apply_log(storage.log, storage.log.last_index)
             machine = state.machine
+            owners = reserved_owners(machine.store)
+            reserved = sum(len([*machine.session_table.ephemerals_left(each)]) for each in owners)
             self.survivor = Survivor(
                 configuration=Configuration.decode(state.configuration),
                 replica=storage.folder.replica_id,
@@ -182,7 +190,7 @@ class Rescue:
                 zxid=machine.zxid,
                 time_ms=machine.time_ms,
                 sessions=machine.session_count,
-                ephemerals=machine.ephemeral_count,
+                ephemerals=machine.ephemeral_count - reserved,
                 damaged_index=storage.damaged_index,
             )
         except BaseException:

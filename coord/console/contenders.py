@@ -24,6 +24,7 @@ from coord.operations.queries import next_slice
 from coord.state import record as znode
 from coord.state.paths import child_of
 from coord.state.store import Store
+from coord.wire.reservations import SIGN
 
 _OURS: Final = rb"[0-9a-f]{32}-[0-9a-f]{16}"
 _OUR_NAME: Final = re.compile(rb"(%b)(-|-read-|-upgrade-)(\d{10,19})" % _OURS)
@@ -40,7 +41,11 @@ _LIBRARIES: Final = {
 """What precedes the tag in each library's names."""
 _READS: Final = frozenset({b"-read-", b"__rlock__", b"__READ__"})
 _UPGRADES: Final = frozenset({b"-upgrade-", b"-up__lock__", b"up-__WRIT__"})
-_SHARED: Final = re.compile(rb"(__WRIT__|__READ__|__rlock__|up__lock__|-read-|-upgrade-)\d+$")
+_UNRESERVED: Final = rb"^(?!%b).*" % SIGN.encode()
+"""A reservation has the twins of all recipes, so they do not tell which one is in use."""
+_SHARED: Final = re.compile(
+    _UNRESERVED + rb"(__WRIT__|__READ__|__rlock__|up__lock__|-read-|-upgrade-)\d+$"
+)
 _TWIN: Final = re.compile(rb"%b.*(lock__|lock-|latch-|__WRIT__|__READ__)\d{10,19}" % _OURS)
 _OF_SEMAPHORES: Final = tuple(each.encode() for both in ENDINGS.values() for each in both if each)
 CURATORS_DOOR: Final = ENDINGS["curator"][0].encode()
@@ -51,7 +56,7 @@ HEAD_NAMES: Final = 2000
 
 is_kazoos_permit: Final = _LIBRARIES["kazoo"].fullmatch
 is_twin: Final = _TWIN.fullmatch
-is_latch: Final = re.compile(rb"latch-\d+$").search
+is_latch: Final = re.compile(_UNRESERVED + rb"latch-\d+$").search
 
 
 class QueuedZnode(NamedTuple):

@@ -81,10 +81,10 @@ const where = (each, told) => [
 ];
 
 const cells = (each = {}, told) => [
-  each.age_ms && [age(...each.age_ms), each.left_ms > 0 && el("p", { class: "note" }, `${duration(Math.max(1000, each.left_ms))} left`)],
+  each.age_ms && [age(...each.age_ms), each.left_ms > 0 && el("p", { class: "note" }, `${precise(Math.max(1000, each.left_ms))} left`)],
   each.age_ms ? code(each.says) : el("span", { class: "note" }, "not readable"),
   each.token && el("span", { class: each.holds ? "path" : "path note", title: each.holds ? "The fencing token" : "The fencing token that it will have" }, each.token),
-  each.session ? where(each, told) : null,
+  each.session ? where(each, told) : each.reserved && el("span", { class: "badge note", title: "It lasts a time, and has no session" }, "reservation"),
   code(each.session),
   each.library || null,
 ];
@@ -104,6 +104,12 @@ function drawn(queue, told) {
     queue.contenders.some((each) => each.failed) && el("p", { class: "note" }, "“Failed”: the Lock of a Go client has returned an error, and left its znode."),
     queue.is_complete && rest > 0 && el("p", { class: "note" }, `and ${count(rest)} more`),
   ];
+}
+
+// In two units from an hour on: “1 h” would hide up to half of the time.
+function precise(ms) {
+  const [unit, next] = ms >= 86400e3 ? [86400e3, 3600e3] : [3600e3, 60e3];
+  return ms > unit && ms % unit >= next ? `${duration(ms)} ${duration(ms % unit)}` : duration(ms);
 }
 
 // A replica that did not see a hold begin knows only bounds. `duration` rounds down, so the upper bound is raised.

@@ -10,9 +10,9 @@ from coord.console.lock_counts import KINDS, Census, QueueReader
 from coord.console.scans import LONG_PATH_BYTES, NAMES_AT_ONCE
 from coord.console.sessions import Whereabouts, whereabouts
 from coord.console.tree import VisibleTree, text_of
+from coord.operations.machine import StateMachine
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
-from coord.state.sessions import SessionTable
 
 QUEUES_MAX: Final = 50
 CONTENDERS_MAX: Final = 20
@@ -30,10 +30,10 @@ class LockView:
         tree: VisibleTree,
         reader: QueueReader,
         clients: Mapping[int, Whereabouts],
-        sessions: SessionTable,
+        machine: StateMachine,
     ) -> None:
         self._tree, self._reader, self._clients = tree, reader, clients
-        self._sessions = sessions
+        self._sessions, self._reservations = machine.session_table, machine.reservations
 
     def queues(self, census: Census, text: str, kind: str) -> Steps:
         """Sum up all queues, and describe the first that have this kind and this text in a path."""
@@ -111,6 +111,13 @@ class LockView:
             return {}
         return {"address": known.address, "host": known.host, "pid": str(known.pid or "")}
 
+    def _reserved(self, owner: int, *, holds: bool) -> dict[str, Any]:
+        """Return the fields that differ for a reservation."""
+        if (row := self._reservations.get(owner)) is None:
+            return {}
+        left_ms = max(row.pending_ms, row.due_ms - self._reservations.now_ms()) if holds else None
+        return {"reserved": True, "session": "", "left_ms": left_ms}
+
     def _znode(
         self, queue: RecipeQueue, each: QueuedZnode, hold: QueueHolder | None
     ) -> dict[str, Any]:
@@ -135,16 +142,21 @@ class LockView:
         term = running_term(self._tree.store, queue.path, now_ms) if is_term else None
         # A client in the door of a semaphore or a lease gets its token with another znode, later.
         has_token = each.name != KAZOOS if hold else queue.what not in ("semaphore", "lease")
-        return {
-            **named,
-            **whereabouts(self._clients, stat.ephemeral_owner),
-            **self._recorded(stat.ephemeral_owner),
-            "session": in_hex(stat.ephemeral_owner) if stat.ephemeral_owner else "",
-            "token": str(stat.czxid) if has_token else None,  # JavaScript's numbers are too short
-            "since": stat.ctime,
-            "age_ms": [least_ms, most_ms],
-            "left_ms": term and term.left_ms,
-            "says": text_of(
-                term.says[:DATA_BYTES_MAX] if term else znode.data_of(record, DATA_BYTES_MAX)
-            ),
-        }
+        return (
+            {
+                **named,
+                **whereabouts(self._clients, stat.ephemeral_owner),
+                **self._recorded(stat.ephemeral_owner),
+                "session": in_hex(stat.ephemeral_owner) if stat.ephemeral_owner else "",
+                "token": str(stat.czxid)
+                if has_token
+                else None,  # JavaScript's numbers are too short
+                "since": stat.ctime,
+                "age_ms": [least_ms, most_ms],
+                "left_ms": term and term.left_ms,
+                "says": text_of(
+                    term.says[:DATA_BYTES_MAX] if term else znode.data_of(record, DATA_BYTES_MAX)
+                ),
+            }
+            | self._reserved(stat.ephemeral_owner, holds=hold is not None)
+        )

@@ -187,8 +187,7 @@ class Console:
     def _locks(self, query: Query, authorization: bytes) -> Steps:
         status, tree = self._status(), self.tree(authorization)
         counted = yield from self._while_loaded(self._census.result(census(status, self._reader())))
-        table = self._replica.machine.session_table
-        view = LockView(tree, self._reader(), self._clients(status), table)
+        view = LockView(tree, self._reader(), self._clients(status), self._replica.machine)
         steps = view.queues(counted, query.get("text", ""), query.get("kind", ""))
         found = yield from self._while_loaded(steps)
         return found | {"unlisted": self._others.unlisted}

@@ -21,14 +21,18 @@ T = TypeVar("T")
 
 
 def scan(
-    status: Status, visit: Callable[[int, Sequence[bytes]], None], sessions_max: int = SCANNED_MAX
+    status: Status,
+    visit: Callable[[int, Sequence[bytes]], None],
+    sessions_max: int = SCANNED_MAX,
+    *,
+    of_reservations: bool = True,
 ) -> Generator[None, None, bool]:
-    """Give `visit` each session's ephemeral paths, some at a time. Return False if cut off.
+    """Give `visit` each owner's ephemeral paths, some at a time. Return False if cut off.
 
     These are the paths of all teams, so check a visitor's grants before you show one.
     """
     left, work, sessions = SCANNED_MAX, 0, set[int]()
-    with closing(status.replica.machine.ephemerals()) as listing:
+    with closing(status.replica.machine.ephemerals(of_reservations=of_reservations)) as listing:
         for session, paths in listing:
             sessions.add(session)
             for start in range(0, len(paths) or 1, NAMES_AT_ONCE):

@@ -79,7 +79,10 @@ def possessions(
         others.add([p for p in paths if p not in places and not is_twin(p.rpartition(b"/")[2])])
 
     is_complete = yield from scan(
-        status, visit, SCANNED_MAX if viewer.is_confined else SESSIONS_MAX
+        status,
+        visit,
+        SCANNED_MAX if viewer.is_confined else SESSIONS_MAX,
+        of_reservations=False,
     )
     states = yield from _states(
         reader, {p for _, queued, _ in owned.values() for p in queued.paths}

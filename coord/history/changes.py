@@ -24,6 +24,7 @@ class Action(StrEnum):
     SESSION_EXPIRED = "deleted: its session expired"
     SESSION_ENDED = "deleted: its session had ended"
     TTL_OVER = "deleted: its time to live was over"
+    """Also of a reservation: the commands of earlier releases refuse an action that is new."""
     EMPTIED = "deleted: the container was empty"
     FOUND = "found in a backup"
     MISSING = "missing in a backup"

@@ -8,6 +8,7 @@ A replica limits the work of one entry by a *budget*. It finishes larger jobs in
 deletes more ephemeral znodes of an ended session, and COUNTED completes the usage of a quota.
 Skipped writes would have used some budget, so a pass that skips runs without one. If a SWEEP or
 COUNTED concerns the scope, the budget did matter, and the log is replayed again without skipping.
+The same holds for a reservation in the scope: all reservations share the work of one ELAPSE.
 """
 
 from typing import Final
@@ -24,6 +25,7 @@ from coord.operations.table import APPLIES
 from coord.state.genesis import QUOTA_PATH
 from coord.state.paths import ROOT, parent_of
 from coord.state.record import OPEN_ACL, NodeKind, data_of, next_version
+from coord.state.sessions import reserved_owners
 from coord.state.store import Store
 from coord.wire.numbers import EventType, OpCode
 
@@ -82,6 +84,8 @@ class ChangeRecorder:
         self._machine = machine = StateMachine(store, budget=UNBOUNDED if self._skips else BUDGET)
         self._origins = [machine.origin(replica) for replica in range(256)]
         self._ended = set(machine.ending)  # the sessions whose end may concern the scope
+        rows = map(machine.reservations.get, reserved_owners(store))
+        self._reserved = {row.path for row in rows if row}  # until the first ELAPSE
         self._identities = b""  # of the write that is being noted
         if machine.partly_deleted:
             scope.take_all()  # any write may delete the rest
@@ -140,6 +144,11 @@ class ChangeRecorder:
             if scope.skips(payload[at + 4 : at + 4 + length]):
                 return True
         fields = APPLIES[opcode][2].fields(payload, at)
+        if opcode in (OpCode.RESERVE, OpCode.CHANGE_RESERVATION):
+            return self._skips_locks({fields[0]})
+        if opcode == Internal.ELAPSE:
+            reserved, self._reserved = self._reserved, set()
+            return self._skips_locks(reserved)
         if opcode in _ON_ONE_PATH:
             scope.cover([(opcode, fields)])
         elif opcode == OpCode.MULTI:
@@ -154,6 +163,13 @@ class ChangeRecorder:
             or (opcode == Internal.COUNTED and not scope.skips(fields[0] + b"/"))
         ):
             scope.take_all()
+        return False
+
+    def _skips_locks(self, paths: set[bytes]) -> bool:
+        """Whether the reservations at these paths can be skipped; if not, nothing can."""
+        if all(self._scope.skips(path) and self._scope.skips(path + b"/") for path in paths):
+            return True
+        self._scope.take_all()
         return False
 
     def _apply(self, operations: list[bytes], *, goes_on: bool) -> WriteOutcome:
@@ -178,7 +194,9 @@ class ChangeRecorder:
         if opcode in (Internal.EXPIRE, Internal.SWEEP):
             session = fields[0]
         self._identities = identities
-        author = None if opcode == Internal.REAP else Author.of(session, identities)
+        author = (
+            None if opcode in (Internal.REAP, Internal.ELAPSE) else Author.of(session, identities)
+        )
         if opcode == OpCode.MULTI:
             self._note_multi(events, fields, author)
             return
@@ -192,6 +210,8 @@ class ChangeRecorder:
     def _action_of(self, opcode: int, heard: Action, before: ZnodeVersion | None) -> Action:
         if before is None:
             return Action.CREATED
+        if opcode == Internal.ELAPSE:
+            return Action.TTL_OVER
         if opcode == Internal.REAP:
             return Action.TTL_OVER if before.kind == NodeKind.TTL else Action.EMPTIED
         return _SESSION_ENDS.get(opcode, heard)

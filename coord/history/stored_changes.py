@@ -80,12 +80,14 @@ class StoredChange(NamedTuple):
             return Action.CREATED
         if self.after:
             return Action.ACL_SET if self.opcode == OpCode.SET_ACL else Action.SET
+        if self.opcode == Internal.ELAPSE:
+            return Action.TTL_OVER
         if self.opcode == Internal.REAP:
             return Action.TTL_OVER if self.before[KIND_AT] == NodeKind.TTL else Action.EMPTIED
         return _SESSION_ENDS.get(self.opcode, Action.DELETED)
 
     def _author(self) -> Author | None:
-        if self.opcode in (0, Internal.REAP):
+        if self.opcode in (0, Internal.REAP, Internal.ELAPSE):
             return None
         if self.opcode in (Internal.EXPIRE, Internal.SWEEP):
             return Author(znode.owner_of(self.before))

@@ -23,6 +23,7 @@ import attrs
 import trio
 
 from coord.client import Client, NodeExists, NoNode, State, ZooKeeperError
+from coord.client._ensemble.admin_requests import is_reserved
 from coord.client._requests.parallel import for_each, results_of
 from coord.migration.copy import Copy
 from coord.migration.relay import ClientRelay, NobodyAnswers
@@ -195,6 +196,11 @@ class Switch:
     async def _move_sessions(self) -> None:
         owners, known = self._copy.owners(), self._relay.sessions
         for owner, path in owners.items():
+            if is_reserved(path, owner):
+                raise NotYet(
+                    f"{path.rpartition('/')[0]} has a reservation, which cannot move: wait until it"
+                    " is over, or end it with `coord unlock`. Then try again"
+                )
             if owner not in known:
                 raise Bypassed(
                     f"the session 0x{owner:x} owns {path}, and is not connected through the relay."

@@ -17,6 +17,7 @@ Rules
 """
 
 from collections.abc import Generator, Iterator, KeysView
+from itertools import chain
 from struct import Struct
 from typing import Final
 
@@ -48,7 +49,7 @@ from coord.state.genesis import (
 from coord.state.permissions import READ_ACL
 from coord.state.recent_changes import RecentChanges
 from coord.state.reservations import ReservationTable
-from coord.state.sessions import SessionRecord, SessionTable, path_in
+from coord.state.sessions import SessionRecord, SessionTable, path_in, reserved_owners
 from coord.state.store import Store, Table
 from coord.state.tree import DataTree
 from coord.state.undeleted_ephemerals import Remains
@@ -381,13 +382,16 @@ class StateMachine:
         """Return a session's attachment and timeout; None if it is over or unknown."""
         return self._sessions.get(session_id)
 
-    def ephemerals(self) -> Generator[tuple[int, list[bytes]], None, None]:
-        """Yield each session with the paths of its ephemeral znodes, for administrators.
+    def ephemerals(
+        self, *, of_reservations: bool = True
+    ) -> Generator[tuple[int, list[bytes]], None, None]:
+        """Yield each session, and then each reservation, with the paths of its ephemeral znodes.
 
         Each session comes at least once, a large one in several slices. Entries may be applied
         between steps. The caller must close the generator.
         """
-        for session_id in sorted(self._sessions.living()):
+        reserved = reserved_owners(self.store) if of_reservations else ()
+        for session_id in chain(sorted(self._sessions.living()), reserved):
             listing = self._sessions.ephemeral_listing(session_id)
             try:
                 yield session_id, [path_in(row) for row in next_slice(listing)]

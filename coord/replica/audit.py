@@ -1,7 +1,7 @@
 """The entries of the audit log: which client of this replica changed what.
 
 A successful multi has an entry for each change, a failed one has a single entry. No entry contains
-data or the hash of a password.
+data, a reservation's key or the hash of a password.
 """
 
 from collections.abc import Callable, Iterator
@@ -16,6 +16,7 @@ from coord.wire.multi import MultiReply, MultiRequest
 from coord.wire.numbers import UserAction
 from coord.wire.opcodes import EXCHANGES, OpCode
 from coord.wire.requests import AlterRequest, ChangeUserRequest, ErrorReply
+from coord.wire.reservations import Act, ChangeReservationRequest, ReservationReply, Stage
 
 Entry = dict[str, Any]
 Audit = Callable[[Entry], None]
@@ -35,6 +36,8 @@ OPERATIONS: Final = {
     OpCode.CLOSE_SESSION: "closeSession",
     OpCode.CHANGE_USER: "changeUser",
     OpCode.FORGET: "forget",
+    OpCode.RESERVE: "reserve",
+    OpCode.CHANGE_RESERVATION: "changeReservation",
 }
 """ZooKeeper's names, where it has one. Other requests change nothing."""
 PATH_CHARACTERS_MAX: Final = 1000
@@ -93,6 +96,10 @@ def _told(request: Any, reply: Any) -> Entry:
         return {key: text[:PATH_CHARACTERS_MAX] for key, text in texts.items() if text}
     path = getattr(reply, "path", None) or getattr(request, "path", None)
     told: Entry = {} if path is None else {"path": path[:PATH_CHARACTERS_MAX]}
+    if isinstance(request, ChangeReservationRequest):
+        told["action"] = next((each.name.lower() for each in Act if each == request.act), "")
+    if isinstance(reply, ReservationReply):
+        told |= {"stage": Stage(reply.stage).name.lower(), "token": reply.token}
     acl = getattr(request, "acl", None)
     if acl:
         told["acl"] = [f"{each.id.scheme}:{user_name(each.id)}:{each.perms}" for each in acl[:20]]

@@ -10,6 +10,7 @@ knows, if its client tries to resume it at another.
 
 import hmac
 from collections.abc import Iterator
+from itertools import islice
 from struct import Struct
 from typing import Any, Final
 
@@ -19,7 +20,7 @@ from coord import jute
 from coord.frozen import frozen
 from coord.state import rows
 from coord.state.access_rows import Whereabouts
-from coord.state.store import Listing, Table
+from coord.state.store import Listing, Store, Table
 from coord.state.tree import DataTree
 from coord.state.undeleted_ephemerals import Remains
 from coord.wire.errors import SessionExpired
@@ -28,6 +29,7 @@ from coord.wire.records import Id
 PASSWORD_SIZE: Final = 16
 LOCAL_IDS: Final = range(1 << 61, 1 << 62)
 """The ids of sessions that began as local ones: see `coord.replica.clients.local_sessions`."""
+OWNERS_AT_ONCE: Final = 500
 BARRED: Final = (1 << 31) - 1
 """The attachment of a barred session."""
 
@@ -45,6 +47,15 @@ class SessionRecord:
 def password_of(password_key: bytes, session_id: int) -> bytes:
     """Return the password that resumes a session."""
     return hmac.digest(password_key, rows.number_key(session_id), "sha256")[:PASSWORD_SIZE]
+
+
+def reserved_owners(store: Store) -> Iterator[int]:
+    """Yield the owners in EPHEMERALS that are reservations. The store may change in between."""
+    least = b""
+    while some := list(islice(store.rows(Table.RESERVATIONS, b"", least), OWNERS_AT_ONCE)):
+        for key, _value in some:
+            yield rows.number_in(key)
+        least = some[-1][0] + b"\0"
 
 
 def path_in(row: bytes) -> bytes:

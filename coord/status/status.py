@@ -88,7 +88,7 @@ class Status:
                 yield session, known.timeout_ms
 
     def ephemerals(self) -> Listing:
-        """List the ephemeral znodes of each session."""
+        """List the ephemeral znodes of each session and reservation."""
         with closing(self.replica.machine.ephemerals()) as listing:
             for session, paths in listing:
                 yield session, self._shown(paths)

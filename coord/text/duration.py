@@ -1,5 +1,6 @@
-"""Parses durations as people write them: "10s", "250ms", "1h30m", "30d", or a bare number."""
+"""Durations as people write them: "10s", "250ms", "1h30m", "30d", or a bare number."""
 
+import math
 import re
 from typing import Final
 
@@ -17,3 +18,12 @@ def seconds_of(text: str, unit: str = "s") -> float:
     if not parts or _PART.sub("", written):
         raise ValueError(f'{text[:40]!r} is not a duration: write "10s", "250ms", "2h" or "30d"')
     return sum(float(number) * SECONDS_OF[of] for number, of in parts)
+
+
+def duration_text(seconds: float) -> str:
+    """Write a duration as "1h30m5s", rounded up to a second."""
+    left, text = math.ceil(seconds), ""
+    for unit in "dhms":
+        count, left = divmod(left, int(SECONDS_OF[unit]))
+        text += f"{count}{unit}" if count else ""
+    return text or "0s"

@@ -1,4 +1,4 @@
-"""Says what an export loses of users and grants, which ZooKeeper does not have."""
+"""Says what an export loses of users, grants and reservations, which ZooKeeper does not have."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -12,6 +12,7 @@ from coord.state.passwords import PROVEN
 from coord.state.paths import ROOT
 from coord.state.permissions import AclList, user_name
 from coord.state.record import KIND_AT, OPEN_ACL, NodeKind
+from coord.state.sessions import reserved_owners
 from coord.state.tree import DataTree
 from coord.storage.mapped_memory import unmapping
 from coord.storage.tree import TreeStore
@@ -20,8 +21,13 @@ _UNMAP_EVERY: Final = 1000
 
 
 def left_behind(store: TreeStore) -> Iterator[str]:
-    """Yield a sentence for each loss; none if the ensemble has never had users or grants."""
+    """Yield a sentence for each loss."""
     tree = DataTree(store)
+    if count := sum(1 for _ in reserved_owners(store)):
+        yield (
+            f"ZooKeeper cannot hold reservations, so they are left out ({count} in all). Their"
+            " locks are free there: stop their holders before you let clients in"
+        )
     access = AccessTable(tree, settings_of(tree).access)
     if access.passwords or access.grants:
         yield (

@@ -274,3 +274,12 @@ async def test_a_reservation_needs_only_its_grant_and_outlasts_its_loss(servers,
                 await change(root, UserAction.REVOKE, write="/teams/shop")
                 await trio.sleep_forever()
     assert (await root.describe_lock(ticket.path)).holders[0].seconds_left > 40
+
+
+async def test_a_removed_users_reservation_lasts_its_time_and_no_longer(servers, root):
+    async with servers.connect(auth=SHOP) as zk:
+        began = trio.current_time()
+        await zk.reserve("/teams/shop/l", 60)
+    await change(root, UserAction.REMOVE)
+    async with root.lock("/teams/shop/l"):
+        assert 60 <= trio.current_time() - began < 65

@@ -9,9 +9,11 @@ from coord.operations.machine import StateMachine
 from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest, IntroduceRequest, SetAclRequest
+from coord.wire.reservations import ReserveRequest
 from tests.console.queues import HEX, READER, UUID, WRITER, QueueStage
 from tests.console.steps import ended
 from tests.console.visitors import BOBS
+from tests.replica.served import OPEN
 
 
 @pytest.fixture
@@ -158,3 +160,16 @@ def test_a_holder_has_the_host_and_the_process_that_its_client_has_named(stage):
     stage.join()
     [holder] = stage.queue()["contenders"]
     assert (holder["host"], holder["pid"]) == ("<b>web", "7")
+
+
+def test_reservations_are_a_plain_lock_with_a_time_and_no_sessions(stage, monkeypatch):
+    monkeypatch.setattr("coord.state.sessions.OWNERS_AT_ONCE", 2)
+    for key in (b"a", b"b", b"c"):
+        stage.client.send(OpCode.RESERVE, ReserveRequest("/q", key, OPEN, key, 60_000, 30_000))
+    stage.wait(10)
+    told = stage.visitor.told("locks")
+    assert (told["holders"], told["waiting"], told["kinds"]["lock"]) == (1, 2, 1)
+    holder, waiter, _ = stage.queue()["contenders"]
+    assert (stage.queue()["what"], holder["session"], waiter["left_ms"]) == ("lock", "", None)
+    assert 50_000 <= holder["left_ms"] <= 52_000
+    assert len(stage.visitor.told("sessions")["sessions"]) == 1

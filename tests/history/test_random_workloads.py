@@ -1,6 +1,7 @@
 """Skipping writes changes nothing: the history is what the replica itself went through."""
 
 import random
+from contextlib import suppress
 
 import pytest
 
@@ -8,11 +9,13 @@ from coord import jute
 from coord.history import recorder
 from coord.history.changes import ZnodeVersion
 from coord.operations.machine import StateMachine
-from coord.operations.sessions import Internal, SweepRequest
+from coord.operations.sessions import ElapseRequest, Internal, SweepRequest
 from coord.operations.slices import BUDGET, Budget, descend
+from coord.wire.errors import ZooKeeperError
 from coord.wire.numbers import OpCode
 from coord.wire.records import StatRecord
 from coord.wire.requests import PlaceRequest
+from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
 from tests.history.folders import FollowedNight
 from tests.operations.shell import OPEN
 
@@ -109,6 +112,36 @@ def test_the_history_is_what_the_replica_went_through(tmp_path, monkeypatch, see
     live_through(night, chance, chance.choice([30, 80, 200]))
     while logged.ending:
         night.replica.server.internal(Internal.SWEEP, SweepRequest(next(iter(logged.ending))))
+    night.add_log()
+    require_same(night, witness)
+    night.close()
+
+
+def reserve_at_random(night, chance, paths):
+    server, client = night.replica.server, night.replica.connection(4)
+    path, key, time_ms = chance.choice(paths), chance.choice([b"a", b"b"]), chance.randrange(3)
+    with suppress(ZooKeeperError):
+        if chance.random() < 0.6:
+            client.ask(OpCode.RESERVE, ReserveRequest(path, b"", OPEN, key, 3, time_ms))
+        else:
+            change = ChangeReservationRequest(path, key, 0, chance.choice([*Act]), time_ms)
+            client.ask(OpCode.CHANGE_RESERVATION, change)
+    server.internal(Internal.ELAPSE, ElapseRequest(server.machine.zxid, chance.randrange(2)))
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_so_it_is_with_reservations_from_before_and_after_the_backup(tmp_path, monkeypatch, seed):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    chance, night = random.Random(seed), FollowedNight(tmp_path, "create /a; create /b")
+    for _ in range(5):
+        reserve_at_random(night, chance, PATHS)
+    night.add_log()
+    night.back_up()
+    night.writer.keep(1)
+    witness, paths = VersionWitness(night.replica.server.machine), chance.sample(PATHS, 2)
+    for _ in range(20):
+        reserve_at_random(night, chance, paths)
+        live_through(night, chance, seed % 3)
     night.add_log()
     require_same(night, witness)
     night.close()

@@ -14,6 +14,7 @@ from coord.wire import requests as r
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.records import Acl, Id
+from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
 from tests.replica.served import OPEN, Served
 
 BOB = Id("digest", "bob:hash")
@@ -109,3 +110,16 @@ def test_an_entry_holds_1000_characters_of_a_path_and_20_entries_of_an_acl(serve
     client.send(OpCode.CREATE, r.CreateRequest("/" + "x" * 1000, b"", acl, 0))
     served.commit()
     assert [(len(entry["path"]), len(entry["acl"])) for entry in entries] == [(1000, 20)]
+
+
+def test_a_reservation_through_a_gateway_is_logged_without_its_key(served, client, entries):
+    client.send(OpCode.AUTH, r.AuthRequest(0, "anonymous", b""), xid=-4)
+    for key in (b"secret", b"another"):
+        client.send(OpCode.RESERVE, ReserveRequest("/l", b"secret", OPEN, key, 1000, 0))
+    client.send(
+        OpCode.CHANGE_RESERVATION, ChangeReservationRequest("/l", b"secret", 0, Act.RELEASE)
+    )
+    served.commit()
+    told = [(each.get("action", each["operation"]), each["stage"]) for each in entries]
+    assert told == [("reserve", "held"), ("reserve", "refused"), ("release", "held")]
+    assert (entries[0]["users"], "secret" in str(entries)) == ([], False)

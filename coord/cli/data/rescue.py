@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from coord.backups.restore import Rescue, Survivor
+from coord.backups.restore import OF_RESERVATIONS, Rescue, Survivor
 from coord.cli.connecting import NOT_KNOWN, said_by, tls_of_environment
 from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, flag
@@ -44,6 +44,7 @@ def rescue(folder: Path, *, yes: bool) -> None:
         for reason in _objections(survivor):
             give_up(reason, REFUSED)
         print(*_consequences(survivor), sep="\n")
+        print(f"Warning: {OF_RESERVATIONS}")
         if not yes:
             click.confirm("Create a new ensemble from this replica's data?", abort=True)
         kept = found.carry_out()

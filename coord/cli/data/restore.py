@@ -7,7 +7,7 @@ import click
 
 from coord.backups.backup_file import BackupSummary
 from coord.backups.replay import LossError, Replay, WantedState, restore_moment
-from coord.backups.restore import NewEnsemble, settings_in
+from coord.backups.restore import OF_RESERVATIONS, NewEnsemble, settings_in
 from coord.backups.restore import restore as restore_into
 from coord.cli.connecting import NOT_KNOWN, said_by, tls_of_environment, tls_of_file
 from coord.cli.data.backup_file import described, source
@@ -136,6 +136,7 @@ def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
         settings = settings_in(found.data_dir)
     _warn_of_access(found, settings)
     print(f"restored into {found.data_dir}: {described(summary)}; access is {settings.access}")
+    print(f"Warning: {OF_RESERVATIONS}")  # always, so not to stderr, which scripts expect empty
     others = [str(member.id) for member in found.members if member.id != found.id]
     print(f"start replica {found.id} now: coord serve {config}")
     if others:

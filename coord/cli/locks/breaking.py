@@ -87,9 +87,10 @@ async def advice_for_rm(zk: Client, path: str) -> str:
         return ""
     lock, command = locks[0], f"coord unlock {shlex.quote(locks[0].path)}"
     where = "it" if lock.path == path else lock.path
+    timed = "".join(f" ({each.where})" for each in lock.holders if each.reservation)
     return visible(
-        f"NotEmpty: {path}: {where} is in use as {_a(lock.kind)}, so nothing was deleted. To take"
-        f" it from a holder that is stuck, run `{command}`"
+        f"NotEmpty: {path}: {where} is in use as {_a(lock.kind)}{timed}, so nothing was deleted. To"
+        f" take it from a holder that is stuck, run `{command}`"
     )
 
 

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from coord.cli.output import shown_time
 from coord.client import Answer, Batch, Client, NoAuth, NoNode, Znode
-from coord.client._ensemble.admin_requests import whereabouts
+from coord.client._ensemble.admin_requests import is_reserved, reservations, whereabouts
 from coord.client.recipes._locking import go_strays, kazoo_lease
 from coord.client.recipes._locking.layouts import (
     Contender,
@@ -24,12 +24,15 @@ from coord.client.recipes._locking.order import holder_count
 from coord.client.recipes._locking.rivals import TERM
 from coord.console.semaphores import ENDINGS, PERMITS, SemaphorePlace, guesses, limit_in
 from coord.text.difference import visible
+from coord.text.duration import duration_text
 from coord.wire.requests import WhereaboutsReply
+from coord.wire.reservations import SIGN, ReservationReply, Stage
 
 AT_ONCE: Final = 500
 SHOWN_MAX: Final = 60
 """A line shows this many characters of a contender's data."""
-_LATCH: Final = re.compile(r"latch-\d{10,}$")
+_LATCH: Final = re.compile(rf"^(?!{SIGN}).*latch-\d{{10,}}$")
+"""A reservation has such a twin also in a plain lock."""
 
 
 class Party(NamedTuple):
@@ -45,6 +48,19 @@ class Party(NamedTuple):
     until_ms: int | None = None
     """When a lease ends, unless it is renewed."""
     whereabouts: WhereaboutsReply | None = None
+    reservation: ReservationReply | None = None
+
+    @property
+    def session(self) -> int:
+        """0 if it has none, or that is unknown."""
+        owner = self.znode.stat.ephemeral_owner if self.znode else 0
+        return 0 if is_reserved(self.path, owner) else owner % 2**64
+
+    @property
+    def left_ms(self) -> int | None:
+        """How long a reservation that does not wait any more keeps others out."""
+        told = self.reservation
+        return None if told is None or told.stage == Stage.WAITING else told.left_ms
 
     @property
     def token(self) -> int | None:
@@ -57,12 +73,16 @@ class Party(NamedTuple):
         if self.znode is None:
             return "a client whose znode you may not read"
         text = _shown(self.znode.data.decode(errors="surrogateescape"))
-        owner = self.znode.stat.ephemeral_owner % 2**64
+        owner = self.session
         return text or (f"session {owner:#x}" if owner else "a client without a name")
 
     @property
     def where(self) -> str:
-        """Its host, process and address, as far as they are known."""
+        """Its host, process and address, as far as they are known; or what it has reserved."""
+        if self.left_ms is not None:
+            return f"reservation, {duration_text(self.left_ms / 1000)} left"
+        if self.reservation is not None:
+            return "reservation"
         if (known := self.whereabouts) is None:
             return ""
         pid, address = known.pid and f"pid {known.pid}", known.address and f"from {known.address}"
@@ -131,6 +151,7 @@ class Survey:
         self._znodes: dict[str, Znode] = {}
         self._whereabouts: dict[int, WhereaboutsReply] = {}
         """By session."""
+        self._reservations: dict[str, ReservationReply] = {}
         self.forbidden: dict[str, NoAuth] = {}
         """The znodes that this client may not read."""
 
@@ -180,9 +201,12 @@ class Survey:
         return next(iter(self._lock(path, queue).holders), None)
 
     async def _read(self, paths: list[str]) -> None:
-        """Read znodes, and where their owners run."""
+        """Read znodes, where their owners run, and how long reservations last."""
         await self._fetch(Batch.get, paths, self._znodes)
-        asked = {owner: path for path in paths if (owner := self._owner(path))}
+        owners = {path: owner for path in paths if (owner := self._owner(path))}
+        reserved = {path: owner for path, owner in owners.items() if is_reserved(path, owner)}
+        self._reservations |= await reservations(self._zk, reserved)
+        asked = {owner: path for path, owner in owners.items() if path not in reserved}
         for path, known in (await whereabouts(self._zk, [*asked.values()])).items():
             self._whereabouts[self._owner(path)] = known
 
@@ -232,7 +256,10 @@ class Survey:
         there = (path for path in paths if path in self._znodes or path in self.forbidden)
         return [
             Party(
-                path, self._znodes.get(path), whereabouts=self._whereabouts.get(self._owner(path))
+                path,
+                self._znodes.get(path),
+                whereabouts=self._whereabouts.get(self._owner(path)),
+                reservation=self._reservations.get(path),
             )
             for path in there
         ]

@@ -165,10 +165,12 @@ def _party_record(party: Party) -> dict[str, Any]:
     record: dict[str, Any] = {"znode": party.path, "reads": party.reads, "token": party.token}
     if party.znode is not None:
         data, stat = party.znode
-        session = f"{stat.ephemeral_owner % 2**64:#x}" if stat.ephemeral_owner else None
+        session = f"{party.session:#x}" if party.session else None
         record |= {**data_record(data), "session": session, "since_ms": stat.ctime_ms}
     if party.whereabouts is not None:
         record |= {key: value for key, value in attrs.asdict(party.whereabouts).items() if value}
+    if party.reservation is not None:
+        record["left_ms"] = party.left_ms
     if party.until_ms is not None:
         record |= {"until_ms": party.until_ms, "expired": _has_expired(party)}
     return record

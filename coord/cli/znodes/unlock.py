@@ -28,7 +28,7 @@ def unlock(*, hosts: str, path: str, token: int | None, yes: bool) -> None:
     """Take the lock at PATH away from its holder. Waiters keep their places.
 
     The holder may still be working, so end its process first. This also serves for elections,
-    semaphores and leases, and for the locks of kazoo, Curator and go-zookeeper.
+    semaphores, leases and reservations, and for the locks of kazoo, Curator and go-zookeeper.
 
     Exit status: 0 unlocked; 1 nothing was deleted; 2 wrong usage, or several holders and no
     --token; 69 no server answers.

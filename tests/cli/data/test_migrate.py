@@ -142,6 +142,8 @@ async def test_the_switch_comes_on_request_after_the_first_copy_and_once(moving)
         assert said.count("not switched: ") == 1
         assert "owns /lock, and is not connected through the relay" in said
         await source.delete("/lock")
+        await source.reserve("/job", 15)
+        assert "/job has a reservation, which cannot move" in await moving.after(10, SIGUSR1)
         hashed = Id("digest", digest_id(b"ann:secret", "SHA3-256"))
         await source.create("/late", acl=[Acl(Permission.ALL, hashed)])
         assert "switched" not in await moving.after(10)

@@ -57,7 +57,8 @@ def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_
     replica.flush()
     replica.storage.close()
     done = run(restore, "-", kept.config, typed=run(backup, "-", "--data", old).stdout_bytes)
-    restored, start = done.output.splitlines()
+    restored, warning, start = done.output.splitlines()
+    assert "Later ones are forgotten" in warning
     assert restored.startswith(f"restored into {kept.data}: zxid 0x")
     assert start == f"start replica 1 now: coord serve {kept.config}"
     with closing(Storage.open(kept.data, 1)) as storage:

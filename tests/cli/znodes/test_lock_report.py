@@ -84,3 +84,20 @@ async def test_a_holder_without_data_is_shown_with_its_host_as_plain_text(
     assert (holder["host"], holder["pid"]) == ("web\x1b[2J\n1", os.getpid())
     assert row.endswith(f"1, pid {os.getpid()}, from {holder['address']})")
     assert row.isprintable()
+
+
+async def test_a_reservation_shows_its_time_and_no_session(servers, autojump_clock, capfd):
+    async with servers.connect() as zk, trio.open_nursery() as nursery:
+        ticket = await zk.reserve("/job", 3690, b"first")
+        nursery.start_soon(zk.reserve, "/job", 60, b"second")
+        await trio.sleep(15)
+        await report("/", as_json=False).show(zk)
+        _, holder, waiter = capfd.readouterr().out.splitlines()
+        await report("/", as_json=True).show(zk)
+        nursery.cancel_scope.cancel()
+    assert holder.split()[:4] == ["/job", "lock", "holds", str(ticket.token)]
+    assert "first (reservation, 1h1m1" in holder
+    assert waiter.endswith("second (reservation)")
+    [lock] = json.loads(capfd.readouterr().out)
+    assert (lock["holders"][0]["session"], lock["waiting"][0]["left_ms"]) == (None, None)
+    assert lock["holders"][0]["left_ms"] == pytest.approx(3_676_000, abs=1000)

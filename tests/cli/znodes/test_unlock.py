@@ -66,3 +66,14 @@ def test_a_path_without_a_holder_is_refused(kit):
 def test_rm_names_unlock_and_not_recursive(kit):
     status, [line] = kit.run(rm, ["/x"])
     assert (status, "`coord unlock /x`" in line, "--recursive" in line) == (1, True, False)
+
+
+def test_rm_and_unlock_name_a_reservations_time_and_unlock_takes_all_its_znodes(kit):
+    async def prepare(zk):
+        await zk._reservations.take("/x", "the same id in each preparation", 630, b"", wait=0)
+        await queue("/x/b__lock__")(zk)
+
+    kit.preparations = [prepare]
+    assert "in use as a lock (reservation, 10m" in kit.run(rm, ["/x"])[1][0]
+    status, lines = kit.run(unlock, ["/x", "--yes"])
+    assert (status, kit.found, "reservation, 10m" in lines[0]) == (0, "b", True)

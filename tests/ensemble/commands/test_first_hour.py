@@ -65,6 +65,7 @@ def test_the_commands_found_a_closed_ensemble_with_a_user_and_a_history(tmp_path
     assert done.stdout.count("/etc/coord.toml is valid") == 3
     assert "super user: there is one" in done.stdout
     assert "access: closed" in done.stdout
+    assert '"valid_ms"' in done.stdout, done.stdout
     assert "warning" not in done.stdout
     assert done.stdout.endswith("the user is refused elsewhere\na stranger is refused\n")
     assert (tmp_path / "first.backup").exists()

@@ -576,3 +576,15 @@ def test_a_dead_leader_no_quorum_and_a_silent_replica_are_shown_as_such(watchful
         ensemble.start()
     wait_for(lambda: "is connected" in newest_of_first(), f"replica {first} is back")
     wait_for(lambda: not tab.texts("#old"), "the page is fresh again")
+
+
+def test_a_reservation_shows_its_time_left(ensemble, tab):
+    with blocking.connect(ensemble.hosts) as own:
+        own.reserve("/reserved/export", 5400, b"worker-7")
+        try:
+            tab.open(ensemble.console(1, "locks"))
+            row = tab.shows("tr", "worker-7")
+            assert re.search(r"export lock.*1 h \d+ min left.*reservation", row)
+            tab.check_layout("reservation")
+        finally:
+            own.delete("/reserved", recursive=True)

@@ -187,6 +187,22 @@ def test_a_shed_certificate_does_not_satisfy_require_auth(served, sheds):
     assert errors(served, client) == [-124 if sheds else 0]
 
 
+@with_and_without
+def test_restored_watches_tell_nothing_that_only_a_shed_identity_may_read(served, sheds):
+    served.machine.configure(configuration(SETTINGS, (1,)), 0)
+    writer, watcher = gateway(served, sheds=False), gateway(served, sheds=sheds)
+    for path in ("/missed", "/later"):
+        writer.send(OpCode.CREATE, r.CreateRequest(path, b"", (Acl(31, GATEWAY),), 0))
+    served.commit()
+    seen = served.machine.zxid
+    writer.set("/missed", b"")
+    served.commit()
+    watcher.send(OpCode.SET_WATCHES, r.SetWatchesRequest(seen, ("/missed", "/later"), (), ()))
+    writer.set("/later", b"")
+    served.commit()
+    assert watcher.xids().count(-1) == (0 if sheds else 2)
+
+
 def test_shedding_is_refused_after_a_login_or_a_watch(served):
     user, watcher = logging_in(served, b"right"), served.attached()
     watcher.exists("/", watch=True)
