@@ -19,6 +19,7 @@ import attrs
 import trio
 
 from coord import client, jute
+from coord.client.recipes._locking.layouts import sort_names
 from coord.consensus.log import EntryKind, LogEntry
 from coord.operations import batch
 from coord.operations.context import Audience
@@ -57,7 +58,7 @@ class Witness(Audience):
         self._machine = StateMachine(DictStore())
         self.living: dict[int, Promised] = {}
         """By token."""
-        self._queue: dict[bytes, int] = {}
+        self._queue: dict[str, int] = {}
         """The czxid of each child of the lock."""
         self._requests: dict[tuple[int, int, int], object] = {}
         self._events: Counter[tuple[int, int]] = Counter()
@@ -84,10 +85,11 @@ class Witness(Audience):
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:
         if path.startswith(f"{LOCK}/".encode()) and event != EventType.NODE_DATA_CHANGED:
-            token = self._queue.setdefault(path, zxid)
+            name = path.decode().rpartition("/")[2]
+            token = self._queue.setdefault(name, zxid)
             if event == EventType.NODE_DELETED:
-                del self._queue[path]
-            if path.startswith(f"{LOCK}/{SIGN}".encode()):
+                del self._queue[name]
+            if name.startswith(SIGN):
                 self._events[event, token] += 1
 
     def write_applied(self, replica, start, n, zxid, error, body) -> None:
@@ -119,7 +121,8 @@ class Witness(Audience):
         if promised is None or promised.stage != stage:
             promised = self.living[token] = Promised(stage)
         if stage == Stage.HELD:
-            first = min(self._queue.values())
+            contenders = sort_names(self._queue)[0]  # the twins of a lock may go a moment later
+            first = min(self._queue[each.name] for each in contenders)
             self._require(first == token, f"80: {token} holds behind {first}")
         drift = time_ms * DRIFT_PPM_MAX // 1000 + SLACK_US
         promised.earliest = max(promised.earliest, now + time_ms * MS - drift)
