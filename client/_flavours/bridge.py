@@ -31,7 +31,7 @@ import trio
 from mypy_extensions import mypyc_attr
 from outcome import Error, Outcome, Value, capture
 
-from coord.client import Answer, Client
+from coord.client import Answer, Client, Reservation
 from coord.client._diagnosis import standstill
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import run_inside
@@ -566,7 +566,11 @@ class Block:
 
     async def _run_body(self, value: object) -> None:
         self._begin_body(value)
-        await self._body.run()
+        try:
+            await self._body.run()
+        finally:
+            if isinstance(value, Reservation) and not self._body.runs_in:
+                value._pass_on()  # noqa: SLF001
 
     def _begin_body(self, value: object) -> None:
         if not self._is_entered:

@@ -226,6 +226,10 @@ class Reservation(RenewedHold):
         self.seconds = self._lasts
         self._place.stays_until = self._calls.loop.clock() + seconds
 
+    def _pass_on(self) -> None:
+        """Leave the ticket to the next block: the body in another thread has never begun."""
+        self._place.act = Act.LEAVE
+
     def _guard(self) -> Guard:
         check = Standing(OpCode.CHECK, CheckRequest(self._place.path, self._version))
         return Guard(self._place.path, check, lambda: self._is_released)

@@ -11,6 +11,7 @@ from coord.replica.messages import Report, decode, encode
 from coord.wire import requests as r
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
+from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import OPEN, Served, ServedClient, limited
 
@@ -108,6 +109,8 @@ def client() -> ServedClient:
         (OpCode.SET_ACL, r.SetAclRequest("/a", OPEN, -1), QUOTA_EXCEEDED),
         (OpCode.MULTI, multi((OpCode.CHECK, CHECK), (OpCode.SET_DATA, SET)), QUOTA_EXCEEDED),
         (OpCode.MULTI, multi((OpCode.DELETE, DELETE), (OpCode.CREATE, CREATE)), QUOTA_EXCEEDED),
+        (OpCode.RESERVE, ReserveRequest("/a", b"", OPEN, b"key", 1000, 0), QUOTA_EXCEEDED),
+        (OpCode.CHANGE_RESERVATION, ChangeReservationRequest("/a", b"key", 0, Act.RENEW), 0),
         (OpCode.DELETE, DELETE, 0),
         (OpCode.MULTI, multi((OpCode.CHECK, CHECK), (OpCode.DELETE, DELETE)), 0),
         (OpCode.CLOSE_SESSION, None, 0),

@@ -163,10 +163,12 @@ class Reservations:
         if not self._are_known:
             abilities = await self._calls.find(ABILITIES_PATH)
             if abilities is None or ABILITY not in abilities.data.decode().split():
-                raise Unimplemented(
+                refusal = Unimplemented()
+                refusal.reason = (
                     "these servers keep no reservations: upgrade every replica to coord 0.5 or"
                     " later, or take a lock or a lease"
                 )
+                raise refusal
             self._are_known = True
         return ReservationKey(self._calls, path, secret, token)
 

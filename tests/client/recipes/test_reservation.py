@@ -10,9 +10,10 @@ import trio
 from coord import client
 from coord.cli.run.hold import Holding
 from coord.client import testing
+from coord.client._flavours.bridge import HOME
 from coord.wire.numbers import OpCode
 from tests.client.cancelling import cancelled_at
-from tests.client.flavours.through import interrupting, through, way
+from tests.client.flavours.through import InterruptAt, Through, interrupting, through, way
 from tests.client.recipes.test_unreadable import PRIVATE
 
 LATE = 1.5
@@ -327,6 +328,25 @@ async def test_a_block_that_is_cancelled_before_its_body_leaves_the_ticket_to_th
             await guarded_write(zk, held.guard())
     assert number > 1
     assert await seconds_until_free(zk) < 0.1
+
+
+@pytest.mark.parametrize("flavour", ["threads", "asyncio"])
+async def test_so_does_one_that_is_interrupted_while_its_hold_is_handed_over(
+    zk, beside_threads, flavour
+):
+    @asynccontextmanager
+    async def interrupted():
+        async with zk.reservation("/x", ticket.id, takeover=86400) as held:
+            InterruptAt(taken, 1)._count(HOME.get())
+            yield held
+
+    ticket = await zk.reserve("/x", 86400)
+    async with way(flavour) as taken:
+        with pytest.raises(taken.interruption):
+            async with Through(taken.flavour._block(taken.thread, interrupted), taken):
+                pytest.fail("entered")
+    async with zk.reservation("/x", ticket.id) as held:
+        assert held.token == ticket.token
 
 
 async def test_a_late_answer_does_not_count_as_the_end_of_a_ticket(servers, nursery):
