@@ -207,7 +207,8 @@ def _method_among(methods: Collection[str], request: Request) -> str:
 
 def _parsed(request: Request, body: bytes, arrived: float) -> tuple[Operation, Call]:
     scope = request.scope
-    route = next((each for each in ROUTES if _PATTERNS[each].match(scope["path"])), None)
+    named = scope["path"] + "/" * (scope["path"] == "/v1/data")
+    route = next((each for each in ROUTES if _PATTERNS[each].match(named)), None)
     try:
         path = path_in(scope["raw_path"])
         if route is None:

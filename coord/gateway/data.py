@@ -49,9 +49,13 @@ def tag_of(stat: Stat | None) -> str:
     return MISSING if stat is None else f'"{stat.mzxid:x}-{stat.mtime_ms:x}"'
 
 
+def _digest(body: bytes | memoryview) -> str:
+    return f'"{blake2b(body, digest_size=12).hexdigest()}"'
+
+
 def _view_of(content: object) -> View:
     response = respond(200, content)
-    tag = response.headers["etag"] = f'"{blake2b(response.body, digest_size=12).hexdigest()}"'
+    tag = response.headers["etag"] = _digest(response.body)
     return View(tag, response)
 
 
@@ -61,7 +65,9 @@ class Value(Source):
     async def read(self, zk: Client) -> View:
         """Read them."""
         data, stat = await zk.get(self.path, sync=True)
-        return View(tag := tag_of(stat), respond(200, data, {"etag": tag}))
+        is_own = zk._full(self.path).startswith("/zookeeper/")  # these change without their Stat
+        tag = _digest(data) if is_own else tag_of(stat)
+        return View(tag, respond(200, data, {"etag": tag}))
 
 
 class Children(Source):

@@ -6,8 +6,8 @@
    the servers have never served goes first. If none is idle, an address with over half gives way.
 3. Logins that wait for the servers' verdict are limited by address and name. A login that was
    served before is exempt, so wrong passwords cannot keep it out.
-4. While a login has requests, its client syncs twice a second. If that takes too long, its requests
-   fail, and new ones are refused until a sync succeeds.
+4. While a login has requests, its client syncs twice a second. If that takes too long and no write
+   commits, its requests fail, and new ones are refused until a sync succeeds.
 """
 
 import asyncio
@@ -32,10 +32,13 @@ Connect = Callable[[ClientConfig], AbstractAsyncContextManager[Any]]
 """Opens a client for asyncio, without waiting for a session."""
 
 PULSE_S: Final = 0.5
+SILENT_LOOKS: Final = 10
 UNJUDGED_OF_A_NAME: Final = 4
 SERVED_KEPT: Final = 10_000
 READS_AT_ONCE: Final = 16
 """Of one login. This bounds the memory of replies whose size is not known yet."""
+COPIES_AT_ONCE: Final = 4
+"""The same for subtrees. They may be slow, and must not hold up other reads."""
 NO_QUORUM: Final = "the gateway reaches no replica with a quorum (see `coord status`)"
 
 _log = logging.getLogger("coord.http")
@@ -58,6 +61,7 @@ class Login:
         self.judged = asyncio.Event()
         self.requests: set[asyncio.Timeout] = set()
         self.reading = asyncio.Semaphore(READS_AT_ONCE)
+        self.copying = asyncio.Semaphore(COPIES_AT_ONCE)
         self.used_at = monotonic()
         self.trouble = ""
         """Why requests fail at present."""
@@ -167,12 +171,21 @@ class Logins:
         self._drop(login, error.reason or str(error))
 
     async def _reach_quorum(self, login: Login) -> None:
-        timer = asyncio.get_running_loop().call_later(self._limits.quorum_s, login.fail, NO_QUORUM)
+        timer = asyncio.create_task(self._fail_in_silence(login))
         try:
             await login.run(_sync)
         finally:
             timer.cancel()
         login.trouble = ""
+
+    async def _fail_in_silence(self, login: Login) -> None:
+        """Count looks, not seconds: a stall of this process says nothing about the servers."""
+        loop, silent = login.zk._target._calls.loop, 0
+        while silent < SILENT_LOOKS:
+            zxid = loop.zxid
+            await asyncio.sleep(self._limits.quorum_s / SILENT_LOOKS)
+            silent = silent + 1 if loop.zxid == zxid else 0
+        login.fail(NO_QUORUM)
 
 
 async def _sync(zk: Client) -> None:

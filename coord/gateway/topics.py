@@ -160,8 +160,9 @@ class Topic:
                 await self._login.run(self._source.close)
 
     async def _read(self) -> View | Exception:
+        turn = self._login.copying if self._source.keeps_copy else self._login.reading
         try:
-            async with asyncio.timeout(self._source.limits.work_s), self._login.reading:
+            async with asyncio.timeout(self._source.limits.work_s), turn:
                 view = await self._login.run(self._source.read)
             self._memory.take(self._login, self._source.kept_bytes - self._kept_bytes)
         except NoNode:

@@ -5,6 +5,7 @@ import pytest
 from coord.client.releases import digest_of
 from coord.gateway import data
 from coord.wire.numbers import OpCode
+from tests.support.processes import wait_for
 
 
 def test_bytes_are_put_read_and_deleted(http, zk):
@@ -63,6 +64,17 @@ def test_if_match_is_refused_below_its_format_level(http, monkeypatch):
     assert http("GET data/").body == b"1"
 
 
+def test_the_tag_of_a_quotas_count_follows_its_data(http, zk):
+    zk.create("/a")
+    zk.put("/zookeeper/quota/a/zookeeper_limits", b"count=9,bytes=-1")
+    zk.put("/zookeeper/quota/a/zookeeper_stats", b"count=0,bytes=0")
+    line = "GET data/zookeeper/quota/a/zookeeper_stats"
+    before = http(line)
+    zk.create("/a/b")
+    wait_for(lambda: http(line).body != before.body, "another count")
+    assert http(line).tag != before.tag
+
+
 def test_children_and_a_tree(http, zk):
     files = {"/": b"", "/b": b"\xff", "/a": "ä".encode()}
     zk.put_many({f"/app{path}".rstrip("/"): value for path, value in files.items()})
@@ -71,7 +83,7 @@ def test_children_and_a_tree(http, zk):
     assert tree["release"] == digest_of(files)
     assert tree["znodes"]["/a"] == {"data": "ä", "etag": http("GET data/app/a").tag}
     assert tree["znodes"]["/b"]["base64"] == "/w=="
-    assert [*http("GET data/?tree").json["znodes"]] == ["/", "/app", "/app/a", "/app/b"]
+    assert [*http("GET data?tree").json["znodes"]] == ["/", "/app", "/app/a", "/app/b"]
 
 
 def test_a_tree_names_what_the_caller_may_not_read(http, servers, zk):
