@@ -14,8 +14,8 @@ from coord.client._runtime.proofs import Proofs
 from coord.client.changes import ChangeReader
 from coord.client.recipes._locking import acquiring
 from coord.client.recipes._locking.presence import Presence
+from coord.client.recipes._locking.renewing import RenewedHold
 from coord.client.recipes._writes import exactly_once
-from coord.client.recipes.lease import LeaseTerm
 from coord.replica.clients import admission
 from coord.replica.clients.requests import Clients
 from coord.state.recent_changes import RecentChanges
@@ -24,11 +24,9 @@ from coord.wire.requests import ALL_OF_ZXID
 
 
 def a_lease_counts_from_the_reply(patch: pytest.MonkeyPatch) -> None:
-    now = property(
-        lambda term: vars(term).get("sent_at", 0.0),
-        lambda term, _sent_at: vars(term).update(sent_at=trio.current_time()),
-    )
-    patch.setattr(LeaseTerm, "sent_at", now)
+    kept = RenewedHold._sent_at
+    now = property(kept.__get__, lambda lease, _at: kept.__set__(lease, trio.current_time()))
+    patch.setattr(client.Lease, "_sent_at", now, raising=False)
 
 
 def a_session_is_proved_from_the_reply(patch: pytest.MonkeyPatch) -> None:
