@@ -1,0 +1,57 @@
+"""A Debian guest with a real kernel and systemd: power cuts, and the manual's first hour."""
+
+import re
+import shutil
+from argparse import Namespace
+from pathlib import Path
+
+from tests.machines import power_cuts
+from tests.machines.qemu import ADDRESS, BOOT_S, Guest
+from tests.machines.steps import HERE, collect_wheels, emptied, run
+from tests.support.pages import DEPLOYMENT, blocks, page
+
+
+def manual() -> dict[str, str]:
+    """The manual's commands by file name, with the guest in place of its three hosts."""
+    text = re.sub(r"[ ,]10\.0\.0\.[23](:\d+)?", "", page("operating/install"))
+    before, _, after = text.replace("10.0.0.1", ADDRESS).partition("## The first hour\n")
+    commands = blocks(before, "sh")[-1:] + blocks(after.partition("\n## ")[0], "sh")
+    names = ("install", "init", "host", "super", "team", "gateway", "curl")
+    return dict(zip(names, commands, strict=True))
+
+
+def make_disks(root: Path, work: Path, wheel: Path | None) -> None:
+    """Install coord by chroot, which is many times faster than in an emulated guest."""
+    home = root / "root"
+    collect_wheels(home / "wheels", wheel, "--python-version=3.11")
+    shutil.copy(HERE / "guest.sh", home)
+    shutil.copytree(DEPLOYMENT, emptied(home / "manual"), dirs_exist_ok=True)
+    for name, commands in manual().items():
+        (home / "manual" / name).write_text(commands)
+    emptied(root / "opt")
+    emptied(root / "usr/local/bin")
+    offline = {"PATH": "/usr/sbin:/usr/bin", "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": "wheels"}
+    run("chroot", root, "sh", "-ec", "cd /root; . manual/install >/dev/null", env=offline)
+    run("mkfs.ext4", "-q", "-d", root, work / "root.img", "8G")
+    run("mkfs.ext4", "-q", work / "late.img", "4G")
+
+
+def check(base: Path, work: Path, options: Namespace) -> str:
+    make_disks(base / "root", work, options.wheel)
+    guest = Guest(base, work, options.replicas, kvm=not options.no_kvm)
+    cuts = power_cuts.check(guest, options.cuts)
+    late = (
+        "-drive",
+        "if=none,id=late,format=raw,file=late.img",
+        "-device",
+        "virtio-blk,drive=late",
+    )
+    with guest.powered(*late) as qemu:
+        for step in ("first_hour", "gateway", "backups", "move_to_late_disk"):
+            guest.step(step)
+        guest.ssh("systemctl reboot")
+        qemu.wait(BOOT_S)  # an emulated reset may hang, so a new QEMU boots the same disks
+    with guest.powered(*late):
+        guest.step("after_reboot")
+        met = ", ".join(guest.ask(". ./guest.sh; versions").splitlines())
+    return f"{met}; first hour, HTTP unit, reboot, late disk; {cuts}"

@@ -1,0 +1,38 @@
+"""Builds the Containerfile with buildah on a local base, and runs image.sh with the result."""
+
+import os
+import re
+import shutil
+from argparse import Namespace
+from pathlib import Path
+
+from tests.machines.steps import run, run_alone
+from tests.support.pages import DEPLOYMENT, ROOT
+
+BASE = """
+FROM scratch
+ADD root.tar authorities.pem /
+ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin PIP_CERT=/authorities.pem COORD_PURE={pure}
+"""
+AUTHORITIES = os.environ.get("PIP_CERT", "/etc/ssl/certs/ca-certificates.crt")
+"""pip in the build trusts what this host trusts."""
+
+
+def check(base: Path, work: Path, options: Namespace) -> str:
+    (work / "storage.conf").write_text(
+        f'[storage]\ndriver = "vfs"\ngraphroot = "{base}/store"\nrunroot = "{base}/state"\n'
+    )
+    os.environ["CONTAINERS_STORAGE_CONF"] = str(work / "storage.conf")
+    os.environ["BUILDAH_ISOLATION"] = "chroot"
+    build = ("buildah", "build", "--pull-never", "--layers", "--format=docker")
+    file = DEPLOYMENT / "Containerfile"
+    (name,) = {*re.findall(r"(?m)^FROM (\S+)", file.read_text())}
+    (work / "Containerfile").write_text(BASE.format(pure=os.environ.get("COORD_PURE", "")))
+    (work / "root.tar").hardlink_to(base / "root.tar")
+    shutil.copy2(AUTHORITIES, work / "authorities.pem")
+    try:
+        run(*build, "--tag", name, work)
+        run(*build, "--tag", "coord", "--file", file, ROOT)
+        return run_alone("image.sh", work)
+    finally:
+        run("buildah", "rm", "--all")

@@ -1,0 +1,40 @@
+"""Runs the programs and scripts of which the three checks consist."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.support.pages import ROOT
+
+HERE = Path(__file__).parent
+STEP_S = 3600
+PIP = (sys.executable, "-m", "pip", "--quiet")
+PRELUDE = (HERE / "prelude.sh").read_text()
+
+
+def run(*words: str | Path, **options) -> None:
+    subprocess.run(
+        [*map(str, words)], stdin=subprocess.DEVNULL, check=True, timeout=STEP_S, **options
+    )
+
+
+def run_alone(script: str, work: Path) -> str:
+    """Run a script without a network; all its processes end with it. Return its file `met`."""
+    (work / script).write_text(PRELUDE + (HERE / script).read_text())
+    run("unshare", "--net", "--pid", "--kill-child", "--mount-proc", "bash", script, cwd=work)
+    return ", ".join((work / "met").read_text().splitlines())
+
+
+def emptied(folder: Path) -> Path:
+    if folder.exists():
+        shutil.rmtree(folder)
+    folder.mkdir(parents=True)
+    return folder
+
+
+def collect_wheels(folder: Path, wheel: Path | None, *target: str) -> None:
+    """Fill a folder with coord's wheel, and with those that it needs on pip's `target`."""
+    run(*PIP, "wheel", "--no-deps", "--wheel-dir", emptied(folder), wheel or ROOT)
+    (own,) = folder.iterdir()
+    run(*PIP, "download", "--only-binary=:all:", "--dest", folder, f"{own}[server]", *target)
