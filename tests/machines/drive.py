@@ -37,7 +37,7 @@ class Drive:
             link.sendall(GREETING)
             while True:
                 kind, tag, start, size = REQUEST.unpack(requests.read(REQUEST.size))
-                assert start % PAGE == size % PAGE == 0
+                assert start % PAGE == 0, "the guest was told to use whole pages"
                 pages = range(start, start + size, PAGE)
                 if kind == WRITE:
                     for page in pages:
@@ -47,7 +47,7 @@ class Drive:
                     self.flush()
                 if not self.stopped.is_set():
                     data = b"".join(map(self.read, pages)) if kind == READ else b""
-                    link.sendall(REPLY + tag.to_bytes(8) + data)
+                    link.sendall(REPLY + tag.to_bytes(8) + data[:size])
         self.lose_power()
 
     def read(self, page: int) -> bytes:

@@ -59,6 +59,12 @@ coord unlock --yes /job
 wait $holder
 says '^$' ss -Hltn 'sport = 9000'
 
+# The gateway, which ends with this script
+coord http &
+eventually curl -f --noproxy '*' 127.0.0.1:4181/v1/health
+says valid_ms curl -fsS --noproxy '*' -X PUT "127.0.0.1:4181/v1/locks/job?holder=$(mcookie)&ttl=1h"
+echo http >>passed
+
 # Quorums
 printf 'registers.R0 = "A A"\nquorums.R0 = "0*1"\n' >registers.toml
 coord quorum explain registers.toml
