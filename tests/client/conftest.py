@@ -48,10 +48,11 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Part of the protocol of pytest: which real servers there are."""
     if "real_server" in metafunc.fixturenames:
         kinds = (MEMORY, *KINDS) if "fake" in metafunc.fixturenames else KINDS
-        asked = metafunc.config.getoption("--servers")
-        metafunc.parametrize(
-            "real_server", kinds if asked is None else [asked], indirect=True, scope="session"
-        )
+        if asked := metafunc.config.getoption("--servers"):
+            kinds = (asked,)
+        if metafunc.definition.get_closest_marker("coord_only"):
+            kinds = tuple(kind for kind in kinds if kind != "zookeeper")
+        metafunc.parametrize("real_server", kinds, indirect=True, scope="session")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

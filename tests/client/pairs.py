@@ -1,6 +1,14 @@
 """Our recipes that exclude somebody, for the tests that run each pair of recipes on one path."""
 
+import threading
+from concurrent.futures import ThreadPoolExecutor, wait
+
 import trio
+
+from tests.support.processes import PATIENCE_S, wait_for
+
+WAITS_S = 0.3
+"""A contender that has not entered so long after it joined the queue counts as waiting."""
 
 OURS = {
     "lock": lambda zk, path, **how: zk.lock(path, **how),
@@ -19,3 +27,26 @@ def is_kept_out(hold):
             return False
     except (trio.WouldBlock, ValueError):
         return True
+
+
+def take_turns_with_reservations(zk, path, hold):
+    """Queue `hold(body)` of another library between two reservations; each must wait its turn."""
+    entered, may_leave = threading.Event(), threading.Event()
+
+    def queued(*call, **options):
+        before = len(zk.get_children(path))
+        future = threads.submit(*call, **options)
+        wait_for(lambda: len(zk.get_children(path)) > before, "one more contender")
+        return future
+
+    with ThreadPoolExecutor() as threads:
+        with zk.reservation(path, zk.reserve(path, 600).id):
+            theirs = queued(hold, lambda: (entered.set(), may_leave.wait(PATIENCE_S)))
+            ours = queued(zk.reserve, path, 600, timeout=PATIENCE_S)
+            assert not entered.wait(WAITS_S)
+        assert entered.wait(PATIENCE_S)
+        assert not wait([ours], WAITS_S).done
+        may_leave.set()
+        theirs.result()
+        with zk.reservation(path, ours.result().id):
+            pass

@@ -1,10 +1,13 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.util.ArrayDeque;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
+import org.apache.curator.framework.recipes.leader.LeaderSelector;
+import org.apache.curator.framework.recipes.leader.LeaderSelectorListenerAdapter;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.locks.InterProcessReadWriteLock;
 import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreV2;
@@ -29,6 +32,11 @@ public class Contender {
                 var hold = take(curator, words[1], words[2]);
                 if (hold != null) holds.add(hold);
                 System.out.println(hold != null);
+            }
+            if (line.startsWith("enter ")) {
+                var words = line.split(" ");
+                holds.add(enter(curator, words[1], words[2]));
+                System.out.println("entered");
             }
             switch (line) {
                 case "give back" -> {
@@ -71,9 +79,37 @@ public class Contender {
             latch.close();
             return null;
         }
-        var shared = new InterProcessReadWriteLock(curator, path);
-        InterProcessMutex lock = recipe.equals("mutex") ? new InterProcessMutex(curator, path)
-            : recipe.equals("reader") ? shared.readLock() : shared.writeLock();
+        var lock = lock(curator, recipe, path);
         return lock.acquire(0, TimeUnit.SECONDS) ? lock::release : null;
+    }
+
+    /** Waits for a recipe's turn; returns what releases it. */
+    static AutoCloseable enter(CuratorFramework curator, String recipe, String path) throws Exception {
+        if (recipe.equals("latch")) {
+            var latch = new LeaderLatch(curator, path, "theirs");
+            latch.start();
+            latch.await();
+            return latch;
+        }
+        if (recipe.equals("selector")) {
+            CountDownLatch leads = new CountDownLatch(1), ends = new CountDownLatch(1);
+            new LeaderSelector(curator, path, new LeaderSelectorListenerAdapter() {
+                public void takeLeadership(CuratorFramework unused) throws Exception {
+                    leads.countDown();
+                    ends.await();
+                }
+            }).start();
+            leads.await();
+            return ends::countDown;
+        }
+        var lock = lock(curator, recipe, path);
+        lock.acquire();
+        return lock::release;
+    }
+
+    static InterProcessMutex lock(CuratorFramework curator, String recipe, String path) {
+        var shared = new InterProcessReadWriteLock(curator, path);
+        return recipe.equals("mutex") ? new InterProcessMutex(curator, path)
+            : recipe.equals("reader") ? shared.readLock() : shared.writeLock();
     }
 }

@@ -10,7 +10,7 @@ import pytest
 
 from tests.client.flavours.obedient import obedient
 from tests.client.flavours.test_beside_kazoo import is_taken
-from tests.client.pairs import OURS, is_kept_out
+from tests.client.pairs import OURS, is_kept_out, take_turns_with_reservations
 from tests.client.waiting import until_contended
 
 pytestmark = pytest.mark.costly
@@ -21,11 +21,15 @@ CLASSPATH = ":".join(str(JAVA / f"{name}.jar") for name in JARS)
 JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 
 
+def require_curator():
+    if shutil.which("javac") is None or not (JAVA / "curator-recipes.jar").exists():
+        pytest.skip("no Curator to contend with: javac or libcurator-recipes-java is missing")
+
+
 @pytest.fixture(scope="session")
 def contender(tmp_path_factory):
     """Where Contender.java is compiled to."""
-    if shutil.which("javac") is None or not (JAVA / "curator-recipes.jar").exists():
-        pytest.skip("no Curator to contend with: javac or libcurator-recipes-java is missing")
+    require_curator()
     folder = str(tmp_path_factory.mktemp("curator"))
     source = Path(__file__).with_name("Contender.java")
     subprocess.run(["javac", "-cp", CLASSPATH, "-d", folder, str(source)], check=True)
@@ -123,3 +127,14 @@ def test_a_waiter_of_another_recipe_of_curators_keeps_its_place_ahead(zk, curato
         assert not behind.done()
         assert curator("unwrite" if theirs == "write" else "release") == "released"
         assert behind.result()
+
+
+@pytest.mark.parametrize("recipe", ["mutex", "reader", "writer", "latch", "selector"])
+@pytest.mark.coord_only
+def test_each_of_curators_recipes_waits_for_a_reservation_and_the_reverse(zk, curator, recipe):
+    def hold(body):
+        assert curator(f"enter {recipe} /x") == "entered"
+        body()
+        assert curator("give back") == "given back"
+
+    take_turns_with_reservations(zk, "/x", hold)

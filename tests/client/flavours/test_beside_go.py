@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from coord import client
 from coord.client.recipes._locking.go_strays import SHIELD
 from tests.client.flavours.obedient import obedient
 from tests.client.flavours.test_beside_kazoo import is_taken
@@ -64,3 +65,13 @@ def test_a_go_lock_takes_turns_with_ours_in_the_layout_zk(zk, go):
     assert is_taken(zk.lock("/x", layout="zk", wait=False))
     assert go("unlock") == DONE
     assert not is_taken(zk.lock("/x", layout="zk", wait=False))
+
+
+@pytest.mark.coord_only
+def test_a_go_lock_fails_beside_a_reservation_which_waits_for_a_go_holder(zk, go):
+    assert go("lock") == DONE
+    with pytest.raises(client.TimedOut):
+        zk.reserve("/x", 600, timeout=0)
+    assert go("unlock") == DONE
+    with zk.reservation("/x", zk.reserve("/x", 600).id):
+        assert "strconv.Atoi" in go("lock")

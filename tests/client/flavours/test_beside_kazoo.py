@@ -13,7 +13,7 @@ from kazoo.recipe.lock import Lock, ReadLock, Semaphore, WriteLock
 
 from coord import client
 from tests.client.conftest import SESSION_SECONDS
-from tests.client.pairs import OURS, is_kept_out
+from tests.client.pairs import OURS, is_kept_out, take_turns_with_reservations
 from tests.client.waiting import until_contended
 from tests.support.servers import kazoo as connected_kazoo
 
@@ -200,3 +200,15 @@ def test_each_of_our_recipes_excludes_each_of_kazoos_on_one_path(zk, kazoo):
         *product(["read_lock"], ["Lock", "NonBlockingLease"]),  # as beside kazoo's own ReadLock
     }
     assert theirs_entered == {("read_lock", "ReadLock"), *cannot_be_had}
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("recipe", [Lock, ReadLock, WriteLock, Election])
+@pytest.mark.coord_only
+def test_each_of_kazoos_recipes_waits_for_a_reservation_and_the_reverse(zk, kazoo, recipe):
+    def hold(body):
+        with theirs:
+            body()
+
+    theirs = recipe(kazoo, "/x")
+    take_turns_with_reservations(zk, "/x", theirs.run if recipe is Election else hold)

@@ -1,0 +1,41 @@
+"""Holders of five kinds and one lock, while processes fail and the servers' clocks jump.
+
+`python -m tests.ensemble.mixed_exclusion` tries each mishap on each kind.
+"""
+
+import pytest
+
+from tests.client.flavours.test_beside_curator import require_curator
+from tests.ensemble.benchmarks.test_slower_machine import needs_compiler
+from tests.ensemble.exclusion import Overlap
+from tests.ensemble.mixed_exclusion import KINDS, clock_error_s, mixed_contest
+from tests.support.commands import coord_after
+
+pytestmark = needs_compiler
+
+BROKEN_GATEWAYS = {
+    "promises too much time": "reserving.MARGIN = -9",
+    "jumps the queue": "async def nobody(*_): return ''\nreserving.Reservations._blocker = nobody",
+}
+
+
+def test_holders_of_all_kinds_exclude_each_other(tmp_path):
+    require_curator()
+    with mixed_contest(tmp_path, 3) as contest:
+        contest.befall("pause", "the holder", "http")
+        contest.befall("kill", "the holder", "reserve")
+        contest.befall("kill", "a gateway", "http")
+        contest.befall("pause", "a gateway", "kazoo")
+        contest.befall("kill", "the leader", "http")
+        contest.befall("pause", "the leader", "curator")
+        assert set(contest.verify()) == set(KINDS)
+        assert clock_error_s(contest.ensemble) > 3600
+
+
+@pytest.mark.parametrize("fault", BROKEN_GATEWAYS)
+def test_a_broken_gateway_is_found(tmp_path, fault):
+    setup = f"from coord.client.recipes._locking import reserving\n{BROKEN_GATEWAYS[fault]}"
+    with mixed_contest(tmp_path, 2, kinds=("http", "lock"), coord=coord_after(setup)) as contest:
+        contest.befall("pause", "the holder", "http" if "time" in fault else "lock")
+        with pytest.raises(Overlap):
+            contest.verify()

@@ -1,0 +1,138 @@
+"""One client that takes one lock again and again, and writes down until when each hold is certain.
+
+    python -m tests.ensemble.mixed_holders KIND HOSTS TIMEOUT GATEWAY_PORT...
+
+A holder that is promised a time claims all of it, and takes the rest back before it releases. So
+the claim of a killed or paused holder stands. kazoo promises no time: its holder claims up to its
+last write that found its znode. A file named KIND asks for a hold that outlasts TIMEOUT.
+"""
+
+import argparse
+import itertools
+import time
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from http.client import HTTPException
+from pathlib import Path
+from time import monotonic as now
+
+from kazoo.client import KazooClient
+from kazoo.exceptions import KazooException
+
+from coord import client
+from tests.ensemble.holders import PATH, write_down
+from tests.gateway.callers import Answer, Caller
+from tests.support.servers import kazoo
+
+STEP_S = 0.02
+
+
+def work(given: argparse.Namespace, token: int, certain_until: Callable[[], float]) -> None:
+    """Run a body that ends early if the hold is no longer certain."""
+    start = asked = now()
+    until, end = start + STEP_S, 0.0
+    while (end := max(end, certain_until())) >= asked:
+        write_down("claim", [given.kind, token, start, end])
+        with suppress(FileNotFoundError):
+            Path(given.kind).unlink()
+            until = now() + 1.5 * given.timeout
+        if asked >= until:
+            write_down("claim", [given.kind, token, start, min(end, now())])
+            return
+        time.sleep(STEP_S)
+        asked = now()
+
+
+def by_library(given: argparse.Namespace) -> None:
+    def certain_until() -> float:
+        asked, left = now(), held.seconds_left()
+        return asked + left if left > 0 else 0.0
+
+    with client.blocking.connect(given.hosts, session_timeout=given.timeout, wait=False) as zk:
+        while True:
+            with suppress(client.LockLost, client.ZooKeeperError):
+                if given.kind == "reserve":
+                    block = zk.reservation(PATH, zk.reserve(PATH, given.timeout).id)
+                else:
+                    block = zk.lock(PATH)
+                with block as held:
+                    work(given, held.token, certain_until)
+
+
+def by_kazoo(given: argparse.Namespace) -> None:
+    def certain_until(zk: KazooClient, znode: str) -> float:
+        sent, write = now(), zk.transaction()
+        write.check(znode, -1)
+        write.set_data(PATH, b"")
+        return sent if write.commit()[0] is True else 0.0
+
+    while True:
+        with suppress(KazooException), kazoo(given.hosts, timeout=given.timeout) as zk:
+            while True:
+                lock = zk.Lock(PATH, extra_lock_patterns=["-lock-"])  # Curator's
+                if not lock.acquire():
+                    break
+                znode = f"{PATH}/{lock.node}"
+                work(given, zk.get(znode)[1].czxid, partial(certain_until, zk, znode))
+                lock.release()
+
+
+class HttpHold:
+    """One hold. Each request goes to the next gateway."""
+
+    def __init__(self, ports: Iterator[int], ttl_s: float) -> None:
+        self.ports, self.ttl_s = ports, ttl_s
+        self.target = f"locks{PATH}?holder={uuid.uuid4()}"
+        self.token, self.deadline = 0, 0.0
+
+    def ask(self, method: str, query: str, seconds: float) -> None:
+        sent = now()
+        with suppress(OSError, HTTPException), Caller(next(self.ports)) as http:
+            connection = http.begin(f"{method} {self.target}&{query}")
+            connection.settimeout(seconds)
+            answer = Answer(connection)
+            assert answer.status in (200, 204, 409, 410, 503), answer
+            if answer.status == 200:
+                assert self.token in (0, int(answer.json["token"])), "a renewal has taken anew"
+                self.token = int(answer.json["token"])
+                self.deadline = sent + answer.json["valid_ms"] / 1000
+
+    def take(self) -> None:
+        while not self.token:
+            time.sleep(STEP_S)
+            self.ask("PUT", f"ttl={self.ttl_s:g}s&wait=1s", 2)
+
+    def certain_until(self) -> float:
+        """It also renews after its deadline, which must not revive a hold that has ended."""
+        if self.deadline - now() < 0.7 * self.ttl_s:
+            self.ask("PUT", f"token={self.token}", self.ttl_s / 4)
+        return self.deadline
+
+
+def by_http(given: argparse.Namespace) -> None:
+    ports = itertools.cycle(given.ports)
+    while True:
+        hold = HttpHold(ports, given.timeout)
+        hold.take()
+        work(given, hold.token, hold.certain_until)
+        for _ in given.ports:
+            hold.ask("DELETE", f"token={hold.token}", given.timeout / 4)
+
+
+WAYS = {"http": by_http, "lock": by_library, "reserve": by_library, "kazoo": by_kazoo}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("kind", choices=WAYS)
+    parser.add_argument("hosts")
+    parser.add_argument("timeout", type=float)
+    parser.add_argument("ports", type=int, nargs="+")
+    given = parser.parse_args()
+    WAYS[given.kind](given)
+
+
+if __name__ == "__main__":
+    main()
