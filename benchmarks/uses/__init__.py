@@ -2,6 +2,7 @@
 
     python -m benchmarks uses
     python -m benchmarks uses --rows one two --peers zookeeper --seconds 1
+    python -m benchmarks uses --rows http
 
 coord, ZooKeeper and etcd have three servers each. One PostgreSQL and one Redis, which replicate
 nothing, are there for orientation. A peer that is not installed is skipped. The rounds of a rate
@@ -26,7 +27,7 @@ from benchmarks import ensemble, etcd
 from benchmarks.machine import NotCompiled
 from benchmarks.uses import rates, servers
 from benchmarks.uses.crew import Failed
-from benchmarks.uses.libraries import LIBRARIES, Coord, Kazoo, PeerLibrary
+from benchmarks.uses.libraries import Coord, Kazoo, PeerLibrary
 from benchmarks.uses.rows import GROUPS, PLAIN, RATE, ROWS, UseRow, verdict
 from benchmarks.uses.stage import Figure, UseStage
 from tests.support.servers import ProcessEnsemble, zookeeper_missing
@@ -50,22 +51,24 @@ def why_skipped(library: type[PeerLibrary], options: argparse.Namespace) -> str 
         importlib.import_module(library.module)
     except ImportError:
         return f"its client {library.module} is missing: pip install -e '.[dev,benchmarks]'"
-    return None if library is Coord else MISSING[library.server]()
+    return None if library.server == "coord" else MISSING[library.server]()
 
 
 def start_servers(stack: ExitStack, options: argparse.Namespace) -> Standing:
     """Start the servers that the chosen rows need."""
     folder = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=options.data)))
     rows = [ROWS[name] for name in options.rows]
-    needed = {library.server for row in rows for library in row.libraries}
+    needed = {library.label: library for row in rows for library in row.libraries}
     connections = 100 + 2 * options.scale * max(options.samples, *(row.count for row in rows))
     standing: dict[str, ProcessEnsemble] = {}
-    for library in LIBRARIES:
+    for library in needed.values():
         kind = library.server
-        if kind not in needed or kind not in ("coord", *options.peers):
+        if kind not in ("coord", *options.peers):
             continue
         if reason := why_skipped(library, options):
             print(f"{library.label} is skipped: {reason}", flush=True)
+        elif kind in standing:
+            continue
         elif kind in ("postgres", "redis"):
             single = servers.PostgresServer if kind == "postgres" else servers.RedisServer
             standing[kind] = stack.enter_context(single(folder / kind, connections))
@@ -91,7 +94,8 @@ def measure(
     """Return the figure of plain calls and of each library, or why there is none."""
     bare = {PLAIN: row.plain, **row.bounds}
     ways = {label: (way, Coord) for label, way in bare.items() if way is not None}
-    ways |= {each.label: (row.measure, each) for each in row.libraries if each.server in standing}  # type: ignore[misc]
+    served = [each for each in row.libraries if each.server in standing]
+    ways |= {each.label: (row.measure, each) for each in served if not why_skipped(each, options)}  # type: ignore[misc]
     rounds: dict[str, list[Figure]] = {label: [] for label in ways}
     failures: dict[str, str] = {}
     for _ in range(options.rounds if row.unit == RATE else 1):

@@ -7,7 +7,7 @@ from functools import partial
 
 import attrs
 
-from benchmarks.uses import rates, releases, trips, waits
+from benchmarks.uses import over_http, rates, releases, trips, waits
 from benchmarks.uses.libraries import (
     LIBRARIES,
     Coord,
@@ -17,6 +17,7 @@ from benchmarks.uses.libraries import (
     KazooWithTimeout,
     PeerLibrary,
 )
+from benchmarks.uses.over_http import CoordHttp, EtcdHttp
 from benchmarks.uses.stage import Measure
 
 PLAIN = "plain calls"
@@ -65,6 +66,10 @@ def _release(files: int, readers: int) -> UseRow:
     """It has no goal in time. It fails if a reader misses a release, or holds a mixed one."""
     title = f"a release of {files} files reaches the last of {{}} readers"
     return UseRow(title, releases.of_files(files), MS, math.inf, None, readers, libraries=(Coord,))
+
+
+def _over_http(title: str, measure: Measure, unit: str, count: int = 1) -> UseRow:
+    return UseRow(title, measure, unit, 0.5, EtcdHttp.label, count, libraries=(CoordHttp, EtcdHttp))
 
 
 ROWS = {
@@ -120,11 +125,24 @@ ROWS = {
     ),
     "hundred": _trips("{} tasks take and release a lock each", trips.many_locks, 6, count=100),
     "read": _trips("a read that sees every earlier write", trips.fresh_read, 1),
+    "http-lock": _over_http("one HTTP client takes and releases", over_http.locks, RATE),
+    "http-wait": _over_http(
+        "a change reaches the last of {} waiting requests", over_http.last_waiter, MS, 1000
+    ),
+    "http-size": UseRow(
+        f"a gateway's memory with {over_http.WAITING:,} waiting requests",
+        over_http.memory,
+        "MB",
+        300,
+        beside=None,
+        libraries=(CoordHttp,),
+    ),
 }
 
 GROUPS = {
     "rates": [name for name, row in ROWS.items() if row.unit == RATE],
     "trips": [name for name, row in ROWS.items() if row.unit == TRIPS],
+    "http": [name for name, row in ROWS.items() if CoordHttp in row.libraries],
 }
 """Words for several rows."""
 

@@ -71,6 +71,20 @@ def test_tasks_and_round_trips_need_no_peer(tmp_path):
     assert "wanted: at most 1" in rows["pass"]["verdict"]
 
 
+def test_the_gateway_is_measured_beside_etcds_http_api(tmp_path):
+    if reason := uses.MISSING["etcd"]():
+        pytest.skip(reason)
+    change = """
+uses.over_http.WAITING = 20
+uses.ROWS["http-wait"] = attrs.evolve(uses.ROWS["http-wait"], count=5)
+"""
+    rows, _ = run(tmp_path, "--rows", "http", change=change)
+    assert [row["failures"] for row in rows.values()] == [{}] * 3
+    for name in ("http-lock", "http-wait"):
+        assert "times as fast as etcd over HTTP; wanted: 0.50" in rows[name]["verdict"]
+    assert 10 < rows["http-size"]["figures"]["coord over HTTP"]["value"] < 300
+
+
 def test_a_lock_that_excludes_nobody_fails_its_row(tmp_path):
     change = "uses.Coord.lock = lambda self, name: contextlib.nullcontext"
     rows, printed = run(tmp_path, "--rows", "two", "--peers", change=change)

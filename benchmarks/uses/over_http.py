@@ -1,0 +1,239 @@
+"""coord's gateway beside etcd's JSON API, both through `http.client` on open connections.
+
+Each replica has a gateway, as each member of etcd has one built in. etcd gets its cheapest ways:
+one lease serves all locks, and a watch stays open between changes.
+"""
+
+import json
+import re
+import socket
+import time
+import uuid
+from abc import abstractmethod
+from base64 import b64encode
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPConnection, HTTPException, HTTPResponse
+from pathlib import Path
+from time import monotonic as now
+from typing import Any, Final
+
+from benchmarks.uses.crew import Failed
+from benchmarks.uses.libraries import LASTING_S, Address, Block, Heard, PeerLibrary
+from benchmarks.uses.stage import Figure, UseStage
+from benchmarks.uses.waits import REST_S, figure_of
+from tests.support.gateways import GatewayProcess
+from tests.support.processes import PATIENCE_S, ServerProcess, wait_for
+
+WAITING: Final = 5000
+"""The requests of `memory`. --scale does not multiply them, for a login may have only 6,000."""
+BURST: Final = 500
+WARM_UP_LOCKS: Final = 50
+
+
+class HttpClient(PeerLibrary):
+    """One connection."""
+
+    module = "http.client"
+    handle: HTTPConnection
+
+    def connect(self, module: Any) -> Any:
+        connection = module.HTTPConnection(self.host, self.port, timeout=PATIENCE_S)
+        return self.stack.enter_context(closing(connection))
+
+    def response(self) -> HTTPResponse:
+        response = self.handle.getresponse()
+        if response.status not in range(200, 300):
+            raise Failed(f"{response.status}: {response.read().decode()}")
+        return response
+
+    def call(self, method: str, target: str, body: bytes | None = None) -> bytes:
+        self.handle.request(method, target, body)
+        return self.response().read()
+
+    def watch(self, _name: str, _heard: Heard) -> None:
+        raise Failed("an HTTP client has no thread to watch in: use `wait` and `read`")
+
+    def await_bytes(self, expected: bytes) -> None:
+        """Return when these bytes have arrived, and leave them unread."""
+        until = now() + PATIENCE_S
+        while expected not in (arrived := self.handle.sock.recv(4096, socket.MSG_PEEK)):
+            if not arrived or now() > until:
+                raise Failed(f"a waiting request got {arrived!r}")
+            time.sleep(0.0001)
+
+    @staticmethod
+    def encoded(value: bytes) -> bytes:
+        """Return a value as it stands in an answer."""
+        return value
+
+    @abstractmethod
+    def wait(self, name: str) -> None:
+        """Ask for the next value. At the first call there is none yet."""
+
+    @abstractmethod
+    def read(self) -> bytes:
+        """Return that value, encoded."""
+
+
+class CoordHttp(HttpClient):
+    server, label = "coord", "coord over HTTP"
+    tag = '"missing"'
+
+    def lock(self, name: str) -> Block:
+        @contextmanager
+        def block() -> Iterator[None]:
+            hold = f"/v1/locks{name}?holder={uuid.uuid4()}"
+            token = json.loads(self.call("PUT", f"{hold}&ttl=30s&wait=60s"))["token"]
+            yield
+            self.call("DELETE", f"{hold}&token={token}")
+
+        return block
+
+    def put(self, name: str, value: bytes) -> None:
+        self.call("PUT", f"/v1/data{name}", value)
+
+    def wait(self, name: str) -> None:
+        self.handle.request("GET", f"/v1/data{name}?wait=600s", None, {"If-None-Match": self.tag})
+
+    def read(self) -> bytes:
+        response = self.response()
+        self.tag = response.headers["etag"]
+        return response.read()
+
+
+class EtcdHttp(HttpClient):
+    server, label = "etcd", "etcd over HTTP"
+    stream: HTTPResponse | None = None
+
+    @staticmethod
+    def encoded(value: bytes) -> bytes:
+        return b64encode(value)
+
+    def post(self, target: str, **fields: object) -> Any:
+        return json.loads(self.call("POST", f"/v3/{target}", _json(fields)))
+
+    def lock(self, name: str) -> Block:
+        lease = self.post("lease/grant", TTL=LASTING_S)["ID"]
+
+        @contextmanager
+        def block() -> Iterator[None]:
+            key = self.post("lock/lock", name=name.encode(), lease=lease)["key"]
+            yield
+            self.post("lock/unlock", key=key)
+
+        return block
+
+    def put(self, name: str, value: bytes) -> None:
+        self.post("kv/put", key=name.encode(), value=value)
+
+    def wait(self, name: str) -> None:
+        if self.stream is None:
+            watch = {"create_request": {"key": name.encode()}}
+            self.handle.request("POST", "/v3/watch", _json(watch))
+            self.stream = self.response()
+            self.stream.readline()  # the watch is created
+
+    def read(self) -> bytes:
+        assert self.stream is not None
+        [event] = json.loads(self.stream.readline())["result"]["events"]
+        return str(event["kv"]["value"]).encode()
+
+
+def _json(fields: object) -> bytes:
+    return json.dumps(fields, default=lambda data: b64encode(data).decode()).encode()
+
+
+@contextmanager
+def _connected(
+    stage: UseStage, addresses: Sequence[Address]
+) -> Iterator[tuple[list[HttpClient], list[ServerProcess]]]:
+    """Yield a client for each of the servers' addresses, and the gateways in between."""
+    kind = CoordHttp if stage.servers.kind == "coord" else EtcdHttp
+    with ExitStack() as stack:
+        gateways = {
+            (host, port): stack.enter_context(
+                GatewayProcess(stage.servers.folder, f"{host}:{port}")
+            )
+            for host, port in set(addresses)
+            if kind is CoordHttp
+        }
+        places = [(at[0], gateways[at].port) if gateways else at for at in addresses]
+        try:
+            yield [stack.enter_context(kind(at)) for at in places], [*gateways.values()]
+        except (OSError, HTTPException) as error:
+            raise Failed(repr(error)) from error
+
+
+def _cpu_s(processes: Sequence[ServerProcess]) -> float:
+    return sum(each.cpu_seconds() for each in processes)
+
+
+def _rest(gateways: Sequence[ServerProcess]) -> None:
+    """Return when the gateways are idle: nothing else tells that a request has begun to wait."""
+
+    def are_idle() -> bool:
+        before = _cpu_s(gateways)
+        time.sleep(REST_S)
+        return _cpu_s(gateways) - before < REST_S / 30
+
+    wait_for(are_idle, "the gateways are idle")
+
+
+def locks(stage: UseStage, _count: int) -> Figure:
+    """How often a second one client takes and releases a lock."""
+    with _connected(stage, stage.addresses(1)) as ([client], gateways):
+        block, count = client.lock(stage.name), 0
+        for _ in range(WARM_UP_LOCKS):
+            with block():
+                pass
+        began, servers_s, gateway_s = now(), stage.servers.cpu_seconds(), _cpu_s(gateways)
+        while (seconds := now() - began) < stage.seconds or not count:
+            with block():
+                count += 1
+        used_s = {"µs of the servers": stage.servers.cpu_seconds() - servers_s}
+        if gateways:
+            used_s["µs of the gateway"] = _cpu_s(gateways) - gateway_s
+    return Figure(count / seconds, {who: 1e6 * each / count for who, each in used_s.items()})
+
+
+def last_waiter(stage: UseStage, count: int) -> Figure:
+    """From the write until the last socket has the value. Parsing would time only the client."""
+    waits = []
+    with _connected(stage, stage.addresses(1 + count)) as ([writer, *waiters], gateways):
+        for number in range(1 + stage.samples):
+            value = b"%0100d" % number
+            expected = writer.encoded(value)
+            for each in waiters:
+                each.wait(stage.name)
+            _rest(gateways)
+            began = now()
+            writer.put(stage.name, value)
+            for each in waiters:
+                each.await_bytes(expected)
+            waits.append(now() - began)
+            if any(each.read() != expected for each in waiters):
+                raise Failed("a waiting request got another value")
+    return figure_of(waits[1:])
+
+
+def memory(stage: UseStage, _count: int) -> Figure:
+    """The peak of one gateway whose requests each wait for a znode of their own, and get it."""
+    with _connected(stage, stage.addresses(1) * (1 + WAITING)) as ([writer, *waiters], [gateway]):
+        writer.put(stage.name, b"")
+        idle_mb = _peak_mb(gateway)
+        for number, each in enumerate(waiters):
+            each.wait(f"{stage.name}/{number}")
+            if number % BURST == 0:  # else a slow machine answers the last ones with 503
+                writer.call("GET", f"/v1/data{stage.name}")
+        _rest([gateway])
+        for number, each in enumerate(waiters):
+            writer.put(f"{stage.name}/{number}", b"%d" % number)
+            if each.read() != b"%d" % number:
+                raise Failed("a waiting request got another value")
+        return Figure(_peak_mb(gateway), {"MB without them": idle_mb})
+
+
+def _peak_mb(process: ServerProcess) -> float:
+    [kib] = re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())
+    return int(kib) * 1024 / 1e6
