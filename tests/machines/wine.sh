@@ -18,7 +18,7 @@ windows pip --isolated --quiet install --no-compile --no-index --find-links whee
 # Wine 8 lacks the call by which Trio looks for network filters.
 sed -i 's/\(which=WSAIoctls\).SIO_BSP_HANDLE_SELECT/\1.SIO_BASE_HANDLE/' \
     "$WINEPREFIX/drive_c/venv/Lib/site-packages/trio/_core/_io_windows.py"
-{ coord --version; windows python --version; wine --version | cut -d ' ' -f 1; } >met
+{ coord --version; wine --version | cut -d ' ' -f 1; } >met
 
 linux dev --data data --super-password secret >dev.log &
 eventually grep 'Serving on' dev.log
