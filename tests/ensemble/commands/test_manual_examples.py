@@ -3,6 +3,7 @@
 import re
 import runpy
 import shlex
+import shutil
 import socket
 import subprocess
 import sys
@@ -78,15 +79,17 @@ def test_the_readmes_example_runs_with_dev_which_returns_its_status_and_leaves_n
             assert client.connect_ex(address) != 0
 
 
-def test_the_readmes_four_commands_run_as_typed(hosts):
-    lock, elect, put, watch = [
-        shlex.split(line, comments=True)[1:]
-        for line in blocks(PAGES["README.md"], "sh")[1].splitlines()
-    ]
-    typed = (lock, elect, put, [*watch, "--once"])
-    done = [run_coord(name, "--hosts", hosts, *words) for name, *words in typed]
-    assert [each.returncode for each in done] == [0, 0, 0, 0], done
-    assert [each.stdout.strip() for each in done] == ["my job", "my server", "", "5"]
+def test_the_readmes_commands_run_as_typed(monkeypatch):
+    if not (shutil.which("curl") and shutil.which("openssl")):
+        pytest.skip("curl or openssl is not installed")
+    port = dev_port()
+    script = blocks(PAGES["README.md"], "sh")[1].replace(":4181", f":{port + 2000}")
+    script = f'coord() {{ {shlex.quote(sys.executable)} -m coord "$@"; }}\n{script}'
+    script = script.replace("coord watch", "coord watch --once")
+    monkeypatch.setenv("no_proxy", "*")
+    done = run_coord("dev", "--port", str(port), "--http", "--", "sh", "-ec", script)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.search(r'my job\nmy server\n\{.*"valid_ms".*\}\n5\n', done.stdout), done.stdout
 
 
 def test_each_name_in_the_table_for_kazoos_users_exists():
