@@ -24,7 +24,7 @@ PATH_BYTES_MAX: Final = 4096
 """Data and path are stored once for each of `ENDINGS`."""
 
 OWNERS: Final = range(0x40 << 56, 0x41 << 56)
-"""The ephemeralOwner of a reservation's znodes is one of these. No session has such an id."""
+"""The ephemeralOwner of a reservation is one of these. No session that writes has such an id."""
 SIGN: Final = "c002d003"
 """Begins the names of its znodes."""
 ENDINGS: Final = ("-", "__lock__", "-latch-", "-lock-", "-__WRIT__")

@@ -76,7 +76,7 @@ _quoted = partial(json.dumps, ensure_ascii=False)  # TOML quotes a string as JSO
 @flag("--ttl", help="Permit znodes with a time to live.")
 @flag("--console", help="Serve the web console at each replica, also with COMMAND or --host.")
 @flag("--http", help="Serve HTTP at --port + 2000, also with COMMAND or --host.")
-@option("--super-password", help="Create a super user with this password, for `coord backup`.")
+@option("--super-password", help="Create a super user with this password, as `coord user` needs.")
 @flag("-v", "--verbose", help="Show the replicas' log, not only their warnings.")
 @log_options
 @command_argument()

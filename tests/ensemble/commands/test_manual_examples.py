@@ -79,17 +79,28 @@ def test_the_readmes_example_runs_with_dev_which_returns_its_status_and_leaves_n
             assert client.connect_ex(address) != 0
 
 
-def test_the_readmes_commands_run_as_typed(monkeypatch):
+def typed_beside_dev(script, *options):
+    """Return what a page's commands print."""
     if not (shutil.which("curl") and shutil.which("openssl")):
         pytest.skip("curl or openssl is not installed")
-    port = dev_port()
-    script = blocks(PAGES["README.md"], "sh")[1].replace(":4181", f":{port + 2000}")
-    script = f'coord() {{ {shlex.quote(sys.executable)} -m coord "$@"; }}\n{script}'
-    script = script.replace("coord watch", "coord watch --once")
-    monkeypatch.setenv("no_proxy", "*")
-    done = run_coord("dev", "--port", str(port), "--http", "--", "sh", "-ec", script)
+    port, python = dev_port(), shlex.quote(sys.executable)
+    script = script.replace(":4181", f":{port + 2000}")
+    script = f'export no_proxy=127.0.0.1; coord() {{ {python} -m coord "$@"; }}\n{script}'
+    done = run_coord("dev", "--port", str(port), "--http", *options, "--", "sh", "-ec", script)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert re.search(r'my job\nmy server\n\{.*"valid_ms".*\}\n5\n', done.stdout), done.stdout
+    return done.stdout
+
+
+def test_the_readmes_commands_run_as_typed():
+    script = blocks(PAGES["README.md"], "sh")[1].replace("coord watch", "coord watch --once")
+    assert re.search(r'my job\nmy server\n\{.*"valid_ms".*\}\n5\n', typed_beside_dev(script))
+
+
+def test_two_teams_are_set_up_as_typed():
+    script = blocks(page("operating/access"), "sh")[0]
+    *_, own, foreign = typed_beside_dev(script, "--super-password", "secret").splitlines()
+    assert '"valid_ms"' in own
+    assert '"status": 403' in foreign
 
 
 def test_each_name_in_the_table_for_kazoos_users_exists():
