@@ -122,9 +122,13 @@ async def _timed(calls: Calls, parent: str, one: Contending) -> Contending:
 
 async def _lock(queue: LockQueue, names: list[str], most: int | None) -> _Sides:
     calls, contenders = queue.calls, await queue.contenders_among(names)
-    if most is not None:
-        contenders = contenders[: holder_count(contenders) + most]
-    found = {each.name: each for each in await _read(calls, queue.parent, contenders)}
+    found: dict[str, Contending] = {}
+    while True:  # contenders move up in place of those that have left since the listing
+        end = len(contenders) if most is None else holder_count(contenders) + most
+        if not (unread := contenders[len(found) : end]):
+            break
+        found |= {each.name: each for each in await _read(calls, queue.parent, unread)}
+        contenders = [each for each in contenders[:end] if each.name in found] + contenders[end:]
     shield = None
     if go_strays.SHIELD in names:
         with suppress(NoAuth):

@@ -6,7 +6,9 @@ from functools import partial
 import pytest
 import trio
 
-from coord.client import testing
+from coord.client import NoNode, testing
+from coord.client.recipes._locking.layouts import SEEN
+from coord.client.recipes.description import describe
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers, layouts
 from tests.client.waiting import is_waited_for, until_quiet
@@ -19,6 +21,17 @@ async def test_a_description_has_a_holder_that_its_server_has_yet_to_apply(fake,
     await zk.create("/x")
     fake.before(OpCode.SYNC, partial(fake.tree.put, "/x/a__lock__0000000000", b"late", STRANGER))
     assert [each.data for each in (await zk.describe_lock("/x")).holders] == [b"late"]
+
+
+@pytest.mark.parametrize(("most", "waiting"), [(None, [b"2", b"3"]), (1, [b"2"]), (0, [])])
+async def test_the_next_holds_if_the_holder_leaves_while_it_is_read(fake, zk, most, waiting):
+    await zk.create("/x")
+    for number in range(4):
+        fake.tree.put(f"/x/a__lock__{number:010}", b"%d" % number, STRANGER)
+    fake.refuse_next(OpCode.GET_DATA, NoNode.code)
+    lock = await describe(zk._queue("/x", SEEN["coord"], b"", None), "/x", most)
+    assert [each.data for each in lock.holders] == [b"1"]
+    assert [each.data for each in lock.waiting] == waiting
 
 
 async def test_a_writer_behind_a_single_reader_is_described_as_waiting(zk, other, nursery):
