@@ -162,7 +162,9 @@ class Topic:
     async def _read(self) -> View | Exception:
         turn = self._login.copying if self._source.keeps_copy else self._login.reading
         try:
-            async with asyncio.timeout(self._source.limits.work_s), turn:
+            async with turn, asyncio.timeout(self._source.limits.work_s):
+                if not self._users:  # all have given up before its turn
+                    return TimeoutError()
                 view = await self._login.run(self._source.read)
             self._memory.take(self._login, self._source.kept_bytes - self._kept_bytes)
         except NoNode:

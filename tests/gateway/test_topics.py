@@ -1,5 +1,7 @@
 """Requests that wait for a change, and fresh reads."""
 
+import asyncio
+
 import pytest
 
 from coord.wire.numbers import OpCode
@@ -93,6 +95,20 @@ def test_a_gateway_at_a_lagging_replica_does_not_go_back_in_time(start, servers,
     second.until_waiting(1)
     first("DELETE data/a")
     assert Answer(waiting).status == 404
+
+
+def test_a_read_waits_for_its_turn_as_long_as_its_caller_does(start, servers):
+    http = start(work_s=2)
+    wait_for(lambda: http("GET health").status == 200, "a session")
+    [login] = http.logins._open.values()
+    login.reading, reads = asyncio.Semaphore(0), servers.requests[OpCode.GET_DATA]
+    patient = http.begin("GET data/a?wait=5m")
+    wait_for(lambda: http.gateway._topics._open, "the first read")
+    assert http("GET data/b").problem == (503, "unavailable")
+    http.logins._tasks[login].get_loop().call_soon_threadsafe(login.reading.release)
+    assert Answer(patient).status == 404
+    wait_for(lambda: not http.gateway._topics._open, "the end of both topics")
+    assert servers.requests[OpCode.GET_DATA] == reads + 1
 
 
 def test_a_stop_answers_the_waiters(http):
