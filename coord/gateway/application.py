@@ -83,6 +83,10 @@ class Gateway:
         """Answer one request."""
         arrived, request = boottime(), Request(scope, receive)
         caller: Connection = scope["state"]["connection"]
+        if caller.is_refused:  # it has its answer, but uvicorn wants one until the connection ends
+            while (await receive())["type"] != "http.disconnect":
+                pass
+            return
         with ExitStack() as held, suppress(ClientDisconnect):
             try:
                 body = await self._body(request, caller, held)

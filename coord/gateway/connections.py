@@ -11,6 +11,7 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from email.utils import formatdate
+from http import HTTPStatus
 from time import monotonic
 from typing import Any, Final, cast
 
@@ -20,7 +21,8 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
-from coord.gateway.limits import SMALL_BYTES, Limits
+from coord.gateway.limits import FIELDS_MAX, SMALL_BYTES, Limits
+from coord.gateway.problems import Problem
 
 AHEAD_BYTES: Final = 2 * SMALL_BYTES
 PIPELINED_MAX: Final = 16
@@ -32,7 +34,14 @@ _TCP: Final = {
     "TCP_KEEPCNT": 5,
 }
 """A waiter whose host has vanished leaves its queue after 10 s."""
-_HEAD_TOO_LARGE: Final = b"HTTP/1.1 431 Headers Over 32 KiB\r\nconnection: close\r\n\r\n"
+_LARGE_HEAD: Final = Problem(
+    "large-head", f"a head may have {AHEAD_BYTES} bytes and {FIELDS_MAX} headers: send less"
+)
+_MALFORMED: Final = Problem(
+    "bad-request",
+    'this is not valid HTTP/1.1: write the method in capitals, and in the URL "%20" for a space'
+    ' and "%C3%A4" for "ä"',
+)
 
 
 class _Joining:
@@ -65,7 +74,7 @@ class Connection(asyncio.BufferedProtocol):
         self._unread_bytes = 0
         self._is_deaf = False
         self.opening: asyncio.Task[None] | None = None
-        self.is_lost = False
+        self.is_lost = self.is_refused = False
         self.on_loss: Callable[[], object] | None = None
 
     @property
@@ -131,17 +140,29 @@ class Connection(asyncio.BufferedProtocol):
             self.await_caller()
         self._unread_bytes += count
         if self._unread_bytes > AHEAD_BYTES:
-            self._transport.write(_HEAD_TOO_LARGE)
-            self._transport.close()
+            self._refuse(_LARGE_HEAD)
             return
         if self._http is None:
             # Java's client offers an upgrade to HTTP/2. httptools would drop that request's body.
             kind = H11Protocol if b"\nupgrade:" in data.lower() else HttpToolsProtocol
             self._http = kind(self._server.config, self._server.state, {"connection": self})
+            # uvicorn's own answer is plain text, and names no cause.
+            setattr(self._http, "send_400_response", lambda _: self._refuse(_MALFORMED))  # noqa: B010
             self._http.connection_made(cast("asyncio.Transport", self._transport))
         self._http.data_received(data)
         if len(getattr(self._http, "pipeline", ())) > PIPELINED_MAX:
             self.abort()
+        elif len(getattr(self._http, "headers", None) or ()) > FIELDS_MAX:
+            self._refuse(_LARGE_HEAD)
+
+    def _refuse(self, problem: Problem) -> None:
+        """Answer in place of the application, and close."""
+        assert self._transport is not None
+        self.is_refused, response = True, problem.response
+        status = f"HTTP/1.1 {response.status_code} {HTTPStatus(response.status_code).phrase}"
+        head = [status.encode(), *map(b": ".join, response.raw_headers), b"connection: close"]
+        self._transport.write(b"\r\n".join([*head, b"", response.body]))
+        self._transport.close()
 
     def connection_lost(self, _error: Exception | None) -> None:
         """Tell uvicorn, and the request that waits."""

@@ -13,6 +13,8 @@ SMALL_BYTES: Final = 16 << 10
 BODY_BYTES_MAX: Final = 1_000_000
 """With its path and a guard, it fits the servers' least limit for a request."""
 PATH_BYTES_MAX: Final = 2048
+FIELDS_MAX: Final = 100
+"""Headers of a request, and tags of a condition. Parsed, a tiny one takes 25 times its size."""
 
 
 @frozen

@@ -35,7 +35,7 @@ async def _health(_call: Call, login: Login, _topics: Topics) -> Response:
     return respond(200, {"status": "ok"})
 
 
-ANYWHERE: Final = (400, 401, 403, 404, 413, 429, 501, 503)
+ANYWHERE: Final = (400, 401, 403, 404, 413, 429, 431, 501, 503)
 _GUARD: Final = ("lock", "holder", "token")
 _TAKE: Final = ("holder", "ttl", "wait", "token")
 ROUTES: Final = {

@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 from coord.client.config import refuse_odd_path
 from coord.client.errors import fault_of_path
 from coord.frozen import define
-from coord.gateway.limits import PATH_BYTES_MAX
+from coord.gateway.limits import FIELDS_MAX, PATH_BYTES_MAX
 from coord.gateway.problems import Problem
 from coord.text.duration import seconds_of
 
@@ -58,6 +58,8 @@ def tags_in(lines: list[str]) -> list[str] | None:
     if not lines:
         return None
     found = re.findall(r'(W/)?("[^"]*"|[^\s,"]+)', ",".join(lines))
+    if len(found) > FIELDS_MAX:
+        raise Problem("large-head", f"a condition may have {FIELDS_MAX} ETags: send the latest")
     return [weak + (tag if tag[0] in '"*' else f'"{tag}"') for weak, tag in found]
 
 

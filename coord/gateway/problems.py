@@ -26,6 +26,7 @@ STATUS_OF: Final = {
     "changed": 412,
     "too-large": 413,
     "busy": 429,
+    "large-head": 431,
     "bug": 500,
     "old-servers": 501,
     "unavailable": 503,

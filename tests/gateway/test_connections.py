@@ -3,6 +3,8 @@
 import socket
 from contextlib import suppress
 
+import pytest
+
 from coord.gateway.limits import BODY_BYTES_MAX
 from tests.gateway.callers import Answer
 from tests.support.processes import wait_for
@@ -44,8 +46,22 @@ def test_a_slow_caller_is_closed_and_writes_nothing(start, zk):
 
 
 def test_an_endless_head_or_pipeline_is_cut_off(http):
-    assert Answer(http.raw((PUT + b"x: ").ljust(32769, b"x"))).status == 431
+    assert Answer(http.raw((PUT + b"x: ").ljust(32769, b"x"))).problem == (431, "large-head")
     assert is_closed(http.raw(GET * 100))
+
+
+@pytest.mark.parametrize("end", [b"", b"\r\n", b"upgrade: h2c\r\n\r\n"])
+def test_too_many_headers_are_refused_and_write_nothing(http, end):
+    assert Answer(http.raw(PUT + b"x:1\r\n" * 200 + end)).problem == (431, "large-head")
+    assert http("GET data/a").status == 404
+
+
+@pytest.mark.parametrize("header", ["", "upgrade: h2c\r\n"])
+@pytest.mark.parametrize("target", ["a?lock=/grüße", "a b"])  # curl sends a query as it is typed
+def test_a_target_without_its_escapes_gets_a_problem(http, target, header):
+    answer = Answer(http.raw(f"PUT /v1/data/{target} HTTP/1.1\r\nhost: a\r\n{header}\r\n".encode()))
+    assert answer.problem == (400, "bad-request")
+    assert "%20" in answer.json["detail"]
 
 
 def test_silent_connections_give_way_and_waiters_do_not(start):

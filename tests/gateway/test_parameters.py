@@ -40,6 +40,11 @@ def test_a_wrong_route_or_method_names_the_right_ones(http):
     assert (posted.status, posted.headers["allow"]) == (405, "GET, PUT, DELETE, HEAD")
 
 
+def test_a_condition_has_at_most_100_tags(http):
+    assert http("GET data/", if_none_match="a," * 100).status == 200
+    assert http("GET data/", if_none_match="a," * 101).problem == (431, "large-head")
+
+
 def test_an_odd_login_does_not_pass_as_none(http):
     for header in ("Bearer YTpi", "Basic !", "Basic YQ==", ""):
         assert http("GET data/", authorization=header).problem == (401, "login")
