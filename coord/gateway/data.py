@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from contextlib import suppress
 from hashlib import blake2b
+from time import monotonic
 from typing import ClassVar, Final
 
 from starlette.responses import Response
@@ -97,10 +98,14 @@ class Subtree(Source):
 
     keeps_copy: ClassVar = True
     _feed: _MeteredFeed | None = None
+    _trusted_until = 0.0
 
     async def read(self, zk: Client) -> View:
         """Count the znodes, then bring the copy up to date."""
         self._refuse_above(1 + await zk.get_all_children_number(self.path, sync=True), 0)
+        if monotonic() > self._trusted_until:
+            await self.close(zk)
+            self._trusted_until = monotonic() + self.limits.copy_s
         self._feed = feed = self._feed or _MeteredFeed(zk._calls, zk._full(self.path), _SIGHT)
         mirror, heard, feed.received_bytes = feed.mirror, feed.mirror.heard, 0
         try:

@@ -28,6 +28,8 @@ class Limits:
     """For bodies that are being received or sent, and for the subtrees that callers wait on."""
     tree_znodes: int = 10_000
     tree_bytes: int = 8 << 20
+    copy_s: float = 60.0
+    """An older copy of a subtree is read anew, because no event tells of a changed ACL."""
     idle_s: float = 120.0
     """For connections and logins. Go keeps a connection for 90 s, and should close it first."""
     transfer_s: float = 30.0

@@ -32,13 +32,19 @@ class Contenders(Source):
         queue = zk._queue(self.path, SEEN["coord"], b"", None)
         lock = await describe(queue, self.path, self.waiters_max)
         names = [
-            [(each.name, each.token) for each in side] for side in (lock.holders, lock.waiting)
+            [(each.name, each.token, each.data) for each in side]
+            for side in (lock.holders, lock.waiting)
         ]
         tag = f'W/"{blake2b(repr(names).encode(), digest_size=12).hexdigest()}"'
         holders, waiters = [*map(_told, lock.holders)], [*map(_told, lock.waiting)]
         told = {"holder": holders[0] if holders else None, "waiters": waiters}
         sharing = {"other_holders": holders[1:]} if holders[1:] else {}
         return View(tag, respond(200, {**told, **sharing}, {"etag": tag}))
+
+    async def followed_child(self, zk: Client, names: list[str], /) -> str:
+        """Return the holder's znode: a leader may update its data."""
+        queue = await zk._queue(self.path, SEEN["coord"], b"", None).contenders_among(names)
+        return queue[0].name if queue else ""
 
 
 class Holder(Contenders):

@@ -81,6 +81,18 @@ def test_an_election_is_followed_and_renewals_wake_nobody(http):
     assert Answer(following).json["holder"] is None
 
 
+def test_a_follower_sees_each_leader_update_its_data(http, zk):
+    for _ in range(2):
+        with zk.lead("/l", b"starting") as term:
+            for address in ("host:80", "host:81"):
+                tag = http("GET locks/l").tag
+                following = http.begin("GET locks/l?wait=10m", if_none_match=tag)
+                http.until_waiting(1)
+                assert http("GET locks/l", if_none_match=tag).status == 304
+                term.update(address.encode())
+                assert Answer(following).json["holder"]["data"] == address
+
+
 def test_a_write_that_names_a_hold_needs_it(start, servers):
     http = start(f"{servers.hosts}/team")
     hold = take(http, "a")

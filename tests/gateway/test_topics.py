@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from coord.client import OPEN_ACL
 from coord.wire.numbers import OpCode
 from tests.gateway.callers import Answer
 from tests.support.processes import wait_for
@@ -66,6 +67,24 @@ def test_a_caller_that_leaves_frees_its_watch_and_memory(http, servers):
     wait_for(lambda: servers.requests[OpCode.REMOVE_WATCHES], "the end of the watch")
     assert not http.gateway._topics._open
     assert not http.gateway._memory._used
+
+
+def test_a_watched_tree_comes_to_follow_changed_acls(start, servers, zk):
+    http = start(copy_s=0.2)
+    zk.create("/a")
+    with servers.connect(auth="digest:ann:a", default_acl="auth::cdrwa") as ann:
+        ann.put("/a/b", b"1")
+        private, _ = ann.get_acls("/a/b")
+        http.begin("GET data/a?tree&wait=10m", if_none_match="*")  # keeps the copy
+        http.until_waiting(1)
+        ann.set_acls("/a/b", OPEN_ACL)
+        wait_for(lambda: "/b" in http("GET data/a?tree").json["znodes"], "the right")
+        ann.set_acls("/a/b", private)
+        wait_for(lambda: "/b" not in http("GET data/a?tree").json["znodes"], "its end")
+    waiting = http.begin("GET data/a?tree&wait=10m", if_none_match=http("GET data/a?tree").tag)
+    http.until_waiting(2)
+    zk.create("/a/c")
+    assert "/c" in Answer(waiting).json["znodes"]
 
 
 def test_a_change_during_a_new_session_is_not_missed(http, servers, zk):
