@@ -19,9 +19,11 @@ from coord.wire.requests import (
     SetAclRequest,
     SetDataRequest,
 )
+from coord.wire.reservations import ChangeReservationRequest, ReserveRequest
 
 _CREATES: Final = (CreateRequest, CreateTtlRequest)
-_WRITES: Final = (*_CREATES, DeleteRequest, SetAclRequest, SetDataRequest)
+_RESERVES: Final = (ReserveRequest, ChangeReservationRequest)
+_WRITES: Final = (*_CREATES, *_RESERVES, DeleteRequest, SetAclRequest, SetDataRequest)
 _REPORTS: Final = ".coord-readers"
 RECIPES_KEPT: Final = 256
 
