@@ -26,6 +26,7 @@ _ELSEWHERE = {
     "BaseHold": "coord.client.recipes._locking.holding",
     "Iteration": "coord.client.watches",
     "Operations": "coord.client.operations",
+    "RenewedHold": "coord.client.recipes._locking.renewing",
 }
 """Classes that methods return and `coord.client` does not export."""
 

@@ -72,5 +72,5 @@ def test_a_new_replica_ignores_hangups_until_it_handles_them(monkeypatch):
     handlers, guarded = {}, []
     with monkeypatch.context() as patch:
         patch.setattr(signal, "signal", handlers.__setitem__)
-        dev._prepare_replica(SimpleNamespace(tell=guarded.append))
+        dev._prepare_child(SimpleNamespace(tell=guarded.append))
     assert (handlers, guarded) == ({signal.SIGHUP: signal.SIG_IGN}, [os.getpid()])
