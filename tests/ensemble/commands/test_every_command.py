@@ -48,7 +48,7 @@ OWN_WORDS = {
 def commands(group=main, above=""):
     context = click.Context(group)
     for name in group.list_commands(context):
-        if above or name not in NEED_UNIX:
+        if above or name not in {*NEED_UNIX, "http"}:  # a server, which never ends
             command = group.get_command(context, name)
             if isinstance(command, click.Group):
                 yield from commands(command, f"{above}{name} ")
