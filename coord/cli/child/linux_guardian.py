@@ -8,15 +8,16 @@ more lines:
     session HEX    the session of `coord lock`, as `session_closing.close_session` takes it
     spare          the command has ended by itself: `end` is only for its group
 
-On a second pipe it reports `started PID` or `failed ERRNO`, then `stopped SIGNAL` for each stop of
-the command, `ending 0` before it sends SIGTERM to all, `exited CODE`, and `empty 0` once no
-descendant is left.
+On a second pipe it reports `forked PID`, `started 0` or `failed ERRNO`, then `stopped SIGNAL` for
+each stop of the command, `ending 0` before it sends SIGTERM to all, `exited CODE`, and `empty 0`
+once no descendant is left.
 
 1. No signal of `BLOCKED` ends the guardian: a supervisor may signal every process of a service. One
    that the command sends to its parent is passed on to `coord lock`.
 2. To kill, the guardian repeats SIGKILL until the kernel says that it has no child.
 3. Only then, and only if `coord lock` has died, does the guardian close the session. Until then it
    keeps that session alive: a process of another user outlives SIGKILL.
+4. The fork itself reports `forked`, before it runs the command: the guardian may die at any moment.
 """
 
 import _thread
@@ -62,6 +63,8 @@ class Parent(Guardian):
         status = self.watch(self._take)
         if self._is_abandoned and self._session:
             self._close_session()
+        if self._is_abandoned and (names := self._out_of_reach()):
+            _warn(f"the command still runs, and no lock is kept for it: end {names} by hand")
         return status
 
     def _close_session(self) -> None:
@@ -77,8 +80,6 @@ class Parent(Guardian):
         while not close_session(*farewell, ends_within=self._kill_within):
             if self._kill_within(ATTEMPT_S):
                 return
-        if names := self._out_of_reach():
-            _warn(f"the lock was lost, and its command still runs: end {names} by hand")
 
     def _out_of_reach(self) -> str:
         return descendants.out_of_reach(descendants.below(os.getpid()))
@@ -155,7 +156,7 @@ class Parent(Guardian):
         failure, failing = os.pipe()
         try:
             if (pid := os.fork()) == 0:
-                _become(command, environment, failing)
+                _become(command, environment, self._reports, failing)
         except OSError as error:
             self._report("failed", error.errno or 0)
             return
@@ -166,7 +167,7 @@ class Parent(Guardian):
             return
         self.group = self._command = pid
         self._is_empty = False
-        self._report("started", pid)
+        self._report("started", 0)
         _thread.start_new_thread(self._pass_on_signals, ())
 
     def _follow_rotation(self) -> None:
@@ -215,11 +216,14 @@ def _warn(sentence: str) -> None:
         os.write(2, os.fsencode(f"coord: {sentence}\n"))
 
 
-def _become(command: list[bytes], environment: dict[bytes, bytes], failing: int) -> None:
+def _become(
+    command: list[bytes], environment: dict[bytes, bytes], reports: int, failing: int
+) -> None:
     """Turn a fork into the command. It keeps the descriptors that `coord lock` has inherited."""
     try:
         os.setpgid(0, 0)
         descendants.die_with_parent()
+        os.write(reports, b"forked %d\n" % os.getpid())
         for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, BLOCKED)

@@ -8,6 +8,7 @@ pager may need the terminal, so there the child gets the foreground only once it
 
 import errno
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -21,6 +22,8 @@ from coord.cli.child import descendants
 
 assert sys.platform != "win32"
 
+RESUME_MS: Final = 100
+"""A guardian that is silent this long at the start is continued: the command may already run."""
 _ENDING: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGKILL)
 
 
@@ -161,22 +164,26 @@ class GuardiansChild(GroupChild):
         """Wait until the guardian has started the child. Raises OSError.
 
         `adopts` says that the guardian's orphans come to this process, which has no other children.
-        The error is ChildProcessError if the guardian has ended.
+        The error is ChildProcessError if the guardian has ended without starting it.
         """
         self._guardian, self._reports, self._tell, self._adopts = guardian, reports, tell, adopts
         self._reported: dict[bytes, int] = {}
         self._spares = False
-        self._read()
+        os.set_blocking(reports, False)
+        (watched := select.poll()).register(reports, select.POLLIN)
+        while self._reported.keys().isdisjoint((b"started", b"failed", b"exited")):
+            if not watched.poll(RESUME_MS):
+                guardian.send_signal(signal.SIGCONT)
+            self._read()
         if (number := self._reported.get(b"failed")) is not None:
             raise OSError(number, os.strerror(number))
-        if b"started" not in self._reported:
+        if b"forked" not in self._reported:
             raise ChildProcessError(
                 errno.ECHILD,
                 "the guardian process, which supervises the command, ended before it could start"
                 " the command; try again",
             )
-        os.set_blocking(reports, False)
-        self._begin(self._reported[b"started"], may_read=True)
+        self._begin(self._reported[b"forked"], may_read=True)
 
     def _read(self) -> None:
         """Take in the guardian's reports. A pipe never cuts such short lines."""

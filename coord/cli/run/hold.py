@@ -110,10 +110,10 @@ class Holding(Running):
         try:
             with start_guardian(timeout_s * GRACE_SHARE) as own_guardian:
                 self._own.add(own_guardian.pid)
-                own_guardian.entrust(_farewell(zk))
+                self._entrust(zk, own_guardian)
                 async with self._hold(zk, limit_s) as held:
                     waiting.cancel()
-                    own_guardian.entrust(_farewell(zk))  # the first session may have expired
+                    self._entrust(zk, own_guardian)  # the first session may have expired
                     await self._run(zk, held, own_guardian)
         except trio.WouldBlock as late:
             waiting.cancel()
@@ -130,6 +130,10 @@ class Holding(Running):
         self._own.clear()
         if self._ended is not None:
             self._give_up(f"{self.path} was lost: {self._ended}. {self._fate()}", UNAVAILABLE)
+
+    def _entrust(self, zk: Client, own_guardian: GuardianProcess) -> None:
+        if self.at_least is None:  # a session neither keeps nor ends a reservation
+            own_guardian.entrust(_farewell(zk))
 
     def _hold(self, zk: Client, limit_s: float | None) -> AbstractAsyncContextManager[Hold]:
         if self.at_least is not None:

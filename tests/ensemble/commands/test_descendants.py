@@ -17,6 +17,7 @@ import pytest
 
 from coord.cli.child import descendants
 from coord.client import blocking
+from tests.ensemble.powercut import strace_missing
 from tests.ensemble.security.test_sasl import CoordWithUsers
 from tests.support.certificates import Authority
 from tests.support.commands import COORD, ENVIRONMENT, Background, dev_port, run
@@ -137,6 +138,33 @@ def test_a_command_that_obeys_the_guardian_has_not_ended_by_itself(tmp_path):
                 assert (holder.wait(PATIENCE_S), is_free(tmp_path / "held")) == (69, True)
 
 
+HASTY = """
+import fcntl, os, signal, sys, time
+fcntl.flock(held := open(sys.argv[1], "w"), fcntl.LOCK_EX)
+guardian, (sent, sending) = os.getppid(), os.pipe()
+if not os.fork():
+    os.kill(guardian, signal.Signals[sys.argv[2]])
+    os.write(sending, b".")
+    time.sleep(300)
+os.read(sent, 1)
+"""
+"""Leaves a child behind, which signals the guardian at once."""
+SLOW_FORKS = "strace", "-fD", "-o/dev/null", "-etrace=clone", "-einject=clone:delay_exit=2000000"
+"""Each child runs 2 s ahead of its parent."""
+
+
+@pytest.mark.skipif(strace_missing() is not None, reason=str(strace_missing()))
+@pytest.mark.parametrize(("name", "status"), [("KILL", 69), ("STOP", 0)])
+def test_a_command_counts_as_started_before_its_guardian_says_so(brisk, tmp_path, name, status):
+    file, path = tmp_path / "held", f"/{tmp_path.name}"
+    words = "lock", f"--hosts={brisk.hosts}", LONG, "--at-least=5m", path, "--", sys.executable
+    command = [*SLOW_FORKS, *COORD, *words, "-ISc", HASTY, str(file), f"SIG{name}"]
+    with Background(command, env=ENVIRONMENT) as holder:
+        assert (holder.wait(PATIENCE_S), is_free(file)) == (status, True)
+    with blocking.connect(brisk.hosts) as zk:
+        assert zk.describe_lock(path).holders
+
+
 WITHOUT_KILL = "setpriv", "--bounding-set=-kill", "--inh-caps=-kill"
 """Root without this capability may signal only root, as an ordinary user may only itself."""
 FOREIGN = "setpriv --reuid=65534 {} sh -c 'echo $$; read line <&3'"
@@ -174,6 +202,13 @@ def test_the_lock_is_kept_for_a_process_of_another_user(brisk, tmp_path, script,
         holder.stdin.close()
         with zk.lock(path):
             assert holder.wait(PATIENCE_S) == status
+
+
+def test_the_guardian_of_a_killed_holder_does_not_claim_to_keep_a_reservation(brisk):
+    words = "lock", f"--hosts={brisk.hosts}", "--at-least=1s", "/reserved"
+    with with_a_foreign_process(f"{FOREIGN.format('setsid')} & wait", *words) as (holder, pid):
+        holder.kill()
+        assert f"no lock is kept for it: end process {pid} (sh)" in holder.stderr.readline()
 
 
 def test_a_daemon_of_another_user_holds_nothing(brisk):
