@@ -72,7 +72,7 @@ def nothing(*_arguments: object) -> None:
 
 def is_abandoned(outcome: Outcome[Any]) -> bool:
     """Whether the outcome is that of a cancelled errand."""
-    return isinstance(getattr(outcome, "error", None), Abandoned)
+    return type(outcome) is Error and isinstance(outcome.error, Abandoned)
 
 
 def awaited_by(outcome: Outcome[Any]) -> tuple[str, ...]:

@@ -49,7 +49,7 @@ _asker: Final = threading.local()
 
 
 def _waits_as() -> Asker:
-    return ThreadAsker(threading.current_thread(), getattr(_asker, "who", None))
+    return ThreadAsker(threading.current_thread(), _asker.__dict__.get("who"))
 
 
 def _disown() -> None:

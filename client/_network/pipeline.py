@@ -442,8 +442,8 @@ class Pipeline:
                 f"the server broke the protocol: it sent a reply out of order (xid {xid}). The"
                 " client reconnects; if this repeats, check any proxy between the two"
             )
-        is_refused = error == _NO_AUTH or (
-            queue[0].opcode in _MULTIS and _REFUSED_PART in item.body
+        is_refused = error == _NO_AUTH or (  # `in` would raise and catch a TypeError each time
+            queue[0].opcode in _MULTIS and item.body.find(_REFUSED_PART) >= 0
         )
         if is_refused and self.on_abilities is not None and not self._abilities_xid:
             self.post(Pending(OpCode.GET_DATA, GetDataRequest(ABILITIES_PATH, watch=False)))
