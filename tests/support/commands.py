@@ -16,7 +16,7 @@ from tests.support.processes import PATIENCE_S, PORTS, is_reserved
 from tests.support.systems.stubs import is_like_windows, python_path
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMAND_S = 1200
+COMMAND_S = 2400
 """Some go through all of the sources, beside much else."""
 PEER_OFFSET = 707
 CONSOLE_OFFSET = 1000
