@@ -83,7 +83,7 @@ _LEVELS: Final = {
 _CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
 _SWEEP: Final = int(Internal.SWEEP)
 _TARGET: Final = PairLayout(DeleteRequest)
-"""Reads the path of a delete or a setACL: both begin with a path and a number."""
+"""Reads the path of a delete, a setACL or a write to a reservation: a number follows in each."""
 # Aliases: compiled code finds a Final of its own module without a lookup.
 _DEFERRABLE: Final = DEFERRABLE
 _ANSWERS: Final = ANSWERS
@@ -291,7 +291,7 @@ class StateMachine:
         return foresee(self._view, frame, written)
 
     def size_of_target(self, frame: bytes) -> int:
-        """Return the size of the record that a delete or a setACL names; 0 if there is none."""
+        """Return the size of the record that a write names, by `_TARGET`; 0 if there is none."""
         record = self._tree.node(_TARGET.pair(frame, BODY_AT)[0])
         return 0 if record is None else len(record)
 

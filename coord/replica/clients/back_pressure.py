@@ -54,6 +54,8 @@ OWED_BYTES_MAX: Final = 1 << 20
 """Limit on the estimated replies to one client's reads that are queued between its writes."""
 TOUCHED_BYTES_MAX: Final = 16 << 20
 """Size of the znodes that one client's pending deletes and setACLs name: 5 ms to read them."""
+RESERVATION_BYTES: Final = TOUCHED_BYTES_MAX // 128
+"""What a write to a reservation counts, besides its lock: it may create or delete five znodes."""
 STEP_MS: Final = 1000
 """A tick counts as this long at most: a stall of this process must not cut clients off."""
 READS_NOTHING: Final = (
@@ -61,6 +63,8 @@ READS_NOTHING: Final = (
 )
 DELETE: Final = int(OpCode.DELETE)
 SET_ACL: Final = int(OpCode.SET_ACL)
+RESERVE: Final = int(OpCode.RESERVE)
+"""The writes from this op code on are those of reservations."""
 
 
 class BackPressure:
@@ -107,7 +111,7 @@ class BackPressure:
         """Whether a write may queue behind unanswered requests; sets `request.reads_bytes`."""
         if self._has_many_writes:
             return False
-        connection = request.connection
+        connection, opcode = request.connection, request.opcode
         if type(connection.queue[-1]) is bytes:
             # The reads before this write must not see it. So once it is sent, they can no longer be
             # parked, and their replies will need memory.
@@ -115,11 +119,11 @@ class BackPressure:
                 if not isinstance(item, bytes):
                     break
                 request.reads_bytes += machine.foresee(item, connection.longest_write)
-        elif request.opcode not in (DELETE, SET_ACL):
+        elif opcode not in (DELETE, SET_ACL) and opcode < RESERVE:
             return True
-        if request.opcode in (DELETE, SET_ACL):
+        if opcode in (DELETE, SET_ACL) or opcode >= RESERVE:
             # These requests are short, but applying them reads the znode: 1,000 can read 1 GiB.
-            size = _target_bytes(frame, machine)
+            size = _target_bytes(frame, machine) + (RESERVATION_BYTES if opcode >= RESERVE else 0)
             request.reads_bytes += size * OWED_BYTES_MAX // TOUCHED_BYTES_MAX
         return connection.owed_bytes + request.reads_bytes <= OWED_BYTES_MAX
 

@@ -336,12 +336,13 @@ class Clients:
 
     def _disks_take(self, request: InFlightRequest, frame: bytes) -> bool:
         """Whether the disks have room for a checked write; else it is parked or refused."""
-        reserve, connection = self.disk_reserve, request.connection
-        must_wait = reserve.must_wait(len(frame), self.origin.pending_bytes)
-        is_too_long = reserve.is_too_long(len(frame), self.origin.pending_bytes)
+        reserve, size, pending_bytes = self.disk_reserve, len(frame), self.origin.pending_bytes
+        must_wait = reserve.must_wait(size, pending_bytes)
+        is_too_long = reserve.is_too_long(size, pending_bytes)
         is_tight = reserve.is_refused or must_wait or is_too_long
         if not (is_tight and takes_room(request.opcode, frame)):
             return True
+        connection = request.connection
         if reserve.is_refused:
             self.refusal_log.count += 1
         elif must_wait:

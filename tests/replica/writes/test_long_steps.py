@@ -15,6 +15,7 @@ from coord.replica.writes.long_steps import LAGGING_EVERY_MS, NOTICE_MS, LongSte
 from coord.state.record import data_of
 from coord.wire import requests as r
 from coord.wire.numbers import CreateFlag, OpCode
+from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
 from tests.replica.ensemble import ServedEnsemble
 from tests.replica.served import OPEN, Served
 
@@ -175,6 +176,26 @@ def test_a_pipeline_of_short_writes_to_large_znodes_makes_several_entries():
         served.commit()
         answered += client.take()
     assert answered == sent
+
+
+@pytest.mark.parametrize(("lock_bytes", "most"), [(0, 129), (10**6, 17)])
+def test_so_does_a_pipeline_of_reservations_or_of_their_releases(lock_bytes, most):
+    served = Served()
+    client = served.attached()
+    client.create("/a", bytes(lock_bytes))
+    served.commit()
+    client.take()
+    keys = [b"%d" % number for number in range(2 * most)]
+    reserves = [ReserveRequest("/a", b"", OPEN, key, 1000, 1000) for key in keys]
+    releases = [ChangeReservationRequest("/a", key, 0, Act.RELEASE) for key in keys]
+    steps = (OpCode.RESERVE, reserves, 5 * len(keys)), (OpCode.CHANGE_RESERVATION, releases, 0)
+    for opcode, requests, znodes in steps:
+        sent, answered = [client.send(opcode, each) for each in requests], []
+        while pending := len(served.clients.origin.pending):
+            assert pending <= most
+            served.commit()
+            answered += client.take()
+        assert (answered, served.clients.machine.ephemeral_count) == (sent, znodes)
 
 
 def test_sweeps_are_proposed_only_when_the_last_ones_are_applied():
