@@ -115,7 +115,7 @@ class LockView:
         """Return the fields that differ for a reservation."""
         if (row := self._reservations.get(owner)) is None:
             return {}
-        left_ms = max(row.pending_ms, row.due_ms - self._reservations.now_ms()) if holds else None
+        left_ms = self._reservations.left_ms(row) if holds else None
         return {"reserved": True, "session": "", "left_ms": left_ms}
 
     def _znode(

@@ -186,10 +186,12 @@ def elapse(context: Context, _needs: int, fields: Fields) -> bytes:
     seen_zxid, elapsed_ms = fields
     table = ReservationTable(context.tree)
     clock = table.clock()
-    if clock is None or seen_zxid < clock.zxid:
-        return b""  # another leader has counted that time
-    clock.zxid, clock.replica, clock.seen_zxid = context.tree.zxid, context.origin, seen_zxid
-    clock.now_ms = now_ms = clock.now_ms + elapsed_ms
+    if clock is None:
+        return b""
+    if seen_zxid >= clock.zxid:  # else another ELAPSE has counted that time: go on with its work
+        clock.zxid, clock.replica, clock.seen_zxid = context.tree.zxid, context.origin, seen_zxid
+        clock.now_ms += elapsed_ms
+    seen_zxid, now_ms = clock.seen_zxid, clock.now_ms
     starting = table.timers(PENDING, clock.least_pending, seen_zxid, STARTED_AT_ONCE)
     for zxid, row in starting:
         table.start(row, now_ms)
@@ -219,7 +221,7 @@ def get(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 def _reply(tree: DataTree, row: ReservationRow) -> bytes:
     record = tree.node(row.paths[0]) if row.block else None
     version = 0 if record is None else znode.version_of(record)
-    left_ms = max(row.pending_ms, row.due_ms and row.due_ms - ReservationTable(tree).now_ms())
+    left_ms = ReservationTable(tree).left_ms(row)
     reply = ReservationReply(row.stage, row.token, row.number, version, row.time_ms, left_ms)
     return jute.encode(reply)
 

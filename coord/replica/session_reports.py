@@ -69,7 +69,7 @@ class SessionTracker:
         self._activity = activity
         self._wall_ms = wall_ms
         self._reaper = Reaper(origin)
-        self._timekeeper = Timekeeper(origin)
+        self.timekeeper = Timekeeper(origin)
         self._leadership: Leadership | None = None
         self._led_since_ms = 0
         self._leader_ahead_ms = 0
@@ -127,8 +127,8 @@ class SessionTracker:
         if self._reaper.is_due(now_ms, has_lease=has_lease):
             wall_ms = self.leaders_time_ms(now_ms)
             self._reaper.tick(machine, wall_ms, now_ms, leads=leadership is not None)
-        if now_ms >= self._timekeeper.look_ms:
-            self._timekeeper.look(machine, now_ms, leads=leadership is not None)
+        if now_ms >= self.timekeeper.look_ms:
+            self.timekeeper.look(machine, now_ms, leads=leadership is not None)
         if leadership is None:
             self._activity.ended.clear()
             return

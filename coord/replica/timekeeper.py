@@ -24,6 +24,8 @@ class Timekeeper:
         self._origin = origin
         self.look_ms = 0
         """When `look` is due."""
+        self.has_backlog = False
+        """Whether this leader needs every tick, because an ELAPSE has left work for the next."""
         self._seen_zxid = 0
         """What was applied at the previous look. A round reads the time before its input, so only
         the time of a later round surely lies behind those writes."""
@@ -36,9 +38,12 @@ class Timekeeper:
         seen_zxid, self._seen_zxid = self._seen_zxid, machine.zxid
         clock, origin = machine.reservations.clock(), self._origin
         is_busy = self._proposed_number >= origin.first_pending
+        self.has_backlog = leads and clock is not None and clock.is_behind
         if clock is not None and (is_busy or clock.zxid > seen_zxid):
+            if self.has_backlog and not is_busy:  # too early to count time, but not to work
+                self._proposed_number = origin.submit(Internal.ELAPSE, ElapseRequest(0, 0))
             return
-        self.look_ms = now_ms + LOOK_MS
+        self.look_ms = now_ms if self.has_backlog else now_ms + LOOK_MS
         if clock is None:
             return
         if clock.zxid != self._clock_zxid:
@@ -49,12 +54,10 @@ class Timekeeper:
             request = ElapseRequest(seen_zxid, elapsed_ms)
             self._proposed_number = origin.submit(Internal.ELAPSE, request)
             self._proposed_zxid, self._proposed_ms = seen_zxid, now_ms
-            if clock.is_behind:
-                self.look_ms = now_ms
 
 
 def _is_due(table: ReservationTable, clock: ElapsedTime, seen_zxid: int, elapsed_ms: int) -> bool:
-    if table.timers(PENDING, clock.least_pending, seen_zxid, 1):
+    if clock.is_behind or table.timers(PENDING, clock.least_pending, seen_zxid, 1):
         return True
     until_ms = clock.now_ms + elapsed_ms if elapsed_ms < RECORD_MS else ALL
     return bool(table.timers(DUE, clock.least_due, until_ms, 1))

@@ -81,6 +81,10 @@ class ReservationTable:
         clock = self.clock()
         return 0 if clock is None else clock.now_ms
 
+    def left_ms(self, row: ReservationRow) -> int:
+        """Return about how long a reservation's znodes stay without a renewal."""
+        return max(row.pending_ms, row.due_ms and row.due_ms - self.now_ms())
+
     def put_clock(self, clock: ElapsedTime) -> None:
         """Store the clock."""
         self._tree.put_row(Table.META, _CLOCK_KEY, jute.encode(clock))

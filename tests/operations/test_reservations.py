@@ -143,6 +143,17 @@ def test_many_that_are_due_end_in_bounded_steps(server):
         assert server.machine.ephemeral_count == max(0, left - 5 * ENDED_AT_ONCE)
 
 
+def test_a_step_that_counts_no_time_goes_on_with_the_backlog_but_starts_no_later_write(server):
+    for number in range(ENDED_AT_ONCE + 1):
+        seen = server.reserve(0, path=f"/{number}").token
+    later = server.reserve().token
+    server.elapse(1, seen)
+    server.elapse(60_000, later)
+    assert server.machine.ephemeral_count == 5
+    server.elapse(60_000)
+    server.assert_ends_after(1000)
+
+
 def test_a_step_ends_fewer_if_a_client_has_made_their_znodes_large(server):
     for key in (b"a", b"b", b"c"):
         server.reserve(key=key)

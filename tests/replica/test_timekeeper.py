@@ -2,9 +2,13 @@
 
 import pytest
 
+from coord.client import OPEN_ACL
 from coord.replica.clients.origin import Origin
 from coord.replica.timekeeper import Timekeeper
+from coord.wire.numbers import OpCode
+from coord.wire.reservations import ReserveRequest
 from tests.operations.test_reservations import Reserving
+from tests.replica.ensemble import ServedEnsemble
 
 
 class Leader(Reserving):
@@ -51,3 +55,16 @@ def test_a_new_leader_counts_the_time_that_it_has_seen_pass_as_a_follower():
         follower.tick(now_ms, leads=False)
         assert not follower.origin.pending
     assert 510_000 <= follower.end_ms(508_000) < 510_500
+
+
+def test_a_leader_with_nothing_else_to_do_works_off_a_backlog_at_each_tick(monkeypatch):
+    monkeypatch.setattr("coord.operations.reservations.ENDED_AT_ONCE", 1)
+    ensemble = ServedEnsemble.led(3)
+    client = ensemble.client(1)
+    for number in range(100):
+        client.send(OpCode.RESERVE, ReserveRequest(f"/{number}", b"", OPEN_ACL, b"", 1000, 0))
+    ensemble.run(1000)
+    replica = ensemble[1].replica
+    assert replica.machine.ephemeral_count == 500
+    ensemble.run(1000 + 100 * replica.tick_every_ms)
+    assert replica.machine.ephemeral_count == 0
