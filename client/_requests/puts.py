@@ -12,7 +12,7 @@ from coord.client._requests.parallel import for_each
 from coord.client.errors import ReplyLost
 from coord.client.znodes import Stat, parent_of, read_stat
 from coord.frozen import define
-from coord.wire.errors import NodeExists, NoNode, ZooKeeperError
+from coord.wire.errors import NoAuth, NodeExists, NoNode, ZooKeeperError
 from coord.wire.numbers import CreateFlag, OpCode
 from coord.wire.records import Acl
 from coord.wire.requests import CreateRequest, ExistsRequest, SetDataRequest
@@ -41,7 +41,11 @@ async def put(  # noqa: PLR0913
                 return stat
             lost = None
         try:
-            if await calls.exists(path) is not None:
+            try:
+                stat = await calls.exists(path)
+            except NoAuth:  # a grant to read would not do
+                raise calls.user_path.refusal(path, SetDataRequest(path, b"", -1)) from None
+            if stat is not None:
                 return await calls.set(path, data)
             return (await calls.create(path, data, flag, acl=acls, ttl_ms=ttl_ms))[1]
         except NodeExists:

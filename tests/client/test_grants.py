@@ -106,7 +106,9 @@ WORK = {
     "barrier": lambda zk, path: entered(zk.double_barrier(path, 1)),
     "queue": lambda zk, path: zk.queue(path).put(b""),
     "counter": lambda zk, path: zk.counter(f"{path}/n").add(1),
+    "reserve": lambda zk, path: zk.reserve(f"{path}/a/b", 5),
 }
+READ_FIRST = ("lease", "member", "barrier", "queue", "counter")
 
 
 @pytest.mark.parametrize("work", WORK)
@@ -115,7 +117,7 @@ async def test_a_refusal_names_the_command_after_which_the_work_succeeds(
 ):
     commands = []
     async with servers.connect(chroot="/teams", auth=SHOP) as zk:
-        while len(commands) < 3:  # some read first, and then write
+        while len(commands) < 3:
             try:
                 await WORK[work](zk, "/pay/it's")
                 break
@@ -128,7 +130,7 @@ async def test_a_refusal_names_the_command_after_which_the_work_succeeds(
             assert path.startswith("/teams/pay/it's")
             await change(root, UserAction.GRANT, **{option.removeprefix("--"): path})
             await zk.sync()
-    assert len(commands) in (1, 2), commands
+    assert len(commands) == (2 if work in READ_FIRST else 1), commands
     assert "stays behind" not in caplog.text
 
 
