@@ -464,3 +464,16 @@ def test_the_console_agrees_on_the_go_clients_that_have_failed(shield, markers, 
     told = stage.visitor.told("locks")
     shown = told["queues"][0]["contenders"]
     assert (told["holders"], sum("failed" in each for each in shown)) == (holders, failed)
+
+
+async def test_a_reservation_that_waits_deletes_strays_and_its_shield_exposes_later_ones(
+    autojump_clock,
+):
+    async with testing.ensemble() as servers, servers.connect() as zk, servers.connect() as go:
+        await zk.reserve("/x", 5)
+        assert not await GoLock(go).lock()
+        await zk.reserve("/x", 1, timeout=10)
+        assert not await GoLock(go).lock()
+        await trio.sleep(3)
+        ticket = await zk.reserve("/x", 1, timeout=0)
+        assert [each.token for each in (await zk.describe_lock("/x")).holders] == [ticket.token]
