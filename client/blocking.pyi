@@ -12,6 +12,7 @@ lock is lost, its current and later calls of this library raise LockLost, and
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Literal, Protocol, TypeVar, overload
 
+from collections.abc import Awaitable
 from collections.abc import Callable
 from collections.abc import Iterable
 from collections.abc import Iterator
@@ -1060,8 +1061,8 @@ class Ensemble:
         config: a program's settings; its hosts are replaced by these replicas.
         options: those of `client.connect`, whose errors it raises, too."""
 
-    def open_stream(self, host: str, port: int) -> trio.abc.Stream:
-        """Replace `trio.open_tcp_stream` for a Trio client that the code under test creates.
+    def open_stream(self, host: str, port: int) -> Awaitable[trio.abc.Stream]:
+        """Replace `trio.open_tcp_stream` for a client that the code under test creates.
 
             here = {"open_stream": servers.open_stream, "clock": trio.current_time}
             with client.connect(servers.hosts, **here) as zk:

@@ -182,7 +182,7 @@ class Flavour(ABC):
     def _method(self, cls: type, function: Callable[..., Any]) -> Callable[..., Any]:
         kind = inspect.unwrap(function)
         if inspect.iscoroutinefunction(kind):
-            carry = self._call
+            carry = self._dial if function.__name__ == "open_stream" else self._call
         elif inspect.isasyncgenfunction(kind) or _opens_a_block(function):
             carry = self._open
         elif inspect.isgeneratorfunction(kind):
@@ -222,6 +222,10 @@ class Flavour(ABC):
         options = {name: back(each) for name, each in function.keywords.items()}
         given = partial(function.func, *map(back, function.args), **options)
         return self.call(remote, given)
+
+    def _dial(self, remote: Remote, function: "partial[Any]") -> Any:
+        """Call the test kit's `open_stream`, which a client awaits in the Trio thread itself."""
+        return function() if remote._thread.is_current else self._call(remote, function)
 
     def _visitor(self, thread: TrioThread, given: Any) -> Any:
         """Wrap a callback so that it runs in the caller when the Trio thread calls it."""

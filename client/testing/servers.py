@@ -55,6 +55,7 @@ class Ensemble:
             FORMAT_LEVEL, chance.randbytes(32), chance.randbytes(16), None, ttl_nodes=True
         )
         self._loop = Loop()
+        self._run = trio.lowlevel.current_trio_token()
         self.network = LoopNetwork(self._loop, chance, latency, self._count)
         self.requests: Counter[int] = Counter()
         """The number of requests received, by OpCode; CREATE_SESSION counts handshakes."""
@@ -114,7 +115,7 @@ class Ensemble:
                 del self._dialers[zk]
 
     async def open_stream(self, host: str, port: int) -> trio.abc.Stream:
-        """Replace `trio.open_tcp_stream` for a Trio client that the code under test creates.
+        """Replace `trio.open_tcp_stream` for a client that the code under test creates.
 
             here = {"open_stream": servers.open_stream, "clock": trio.current_time}
             async with client.connect(servers.hosts, **here) as zk:
@@ -123,6 +124,11 @@ class Ensemble:
         `host` and `port` name a replica, as in `hosts`. Other methods cannot name such a client.
         Give it `clock=trio.current_time`. Raises OSError if the replica is down.
         """
+        if trio.lowlevel.current_trio_token() is not self._run:
+            raise RuntimeError(
+                "this ensemble runs in another thread than the client: for a blocking or asyncio"
+                " client, start it with that flavour's entered(testing.ensemble())"
+            )
         return await self._new_dialer().open_stream(host, port)
 
     def _new_dialer(self) -> Dialer:

@@ -21,7 +21,7 @@ def servers():
 @pytest.fixture
 def zk(servers):
     """It has no instrument, so its reads need no task."""
-    reach = servers._target.open_stream
+    reach = servers.open_stream
     with blocking.connect(servers.hosts, open_stream=reach, session_timeout=40) as connected:
         yield connected
 

@@ -6,6 +6,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import trio
 
 from coord import client
 from coord.client import blocking, testing, threads
@@ -21,7 +22,7 @@ def servers():
 @pytest.fixture
 def zk(servers):
     """It has no instrument, so its reads need no task."""
-    reach = servers._target.open_stream
+    reach = servers.open_stream
     with blocking.connect(servers.hosts, open_stream=reach, session_timeout=40) as connected:
         yield connected
 
@@ -78,3 +79,24 @@ def test_threads_that_make_a_proxy_class_together_get_the_same():
     with ThreadPoolExecutor(2) as pool:
         first, second = pool.map(flavour.remote_class, [client.Barrier] * 2)
     assert first is second is flavour.remote_class(client.Barrier)
+
+
+def test_an_asyncio_client_takes_the_open_stream_of_the_test_kit_as_a_blocking_one_does():
+    async def main():
+        async with (
+            client.asyncio.entered(testing.ensemble(replicas=1)) as servers,
+            client.asyncio.connect(servers.hosts, open_stream=servers.open_stream) as zk,
+        ):
+            return await zk.get_children("/")
+
+    assert asyncio.run(main()) == ["zookeeper"]
+
+
+async def test_the_open_stream_of_an_ensemble_in_another_thread_is_refused():
+    def connect():
+        with blocking.connect(servers.hosts, open_stream=servers.open_stream):
+            pytest.fail("connected")
+
+    async with testing.ensemble(replicas=1) as servers:
+        with pytest.raises(RuntimeError, match=r"entered\(testing.ensemble"):
+            await trio.to_thread.run_sync(connect)
