@@ -123,6 +123,34 @@ def test_it_renews_its_certificates_and_gains_a_member_without_a_restart(serve, 
     assert "if it uses TLS, set COORD_TLS_CA" in coord_here("status").stdout
 
 
+def test_it_serves_after_each_step_to_another_authority(serve):
+    def trust(authorities):
+        for file in (HOST / "coord-authority.pem", HOST.parent / "authority.pem"):
+            file.write_text(authorities)
+        await_health()
+
+    replicas = serve(1, 2, 3)
+    await_health()
+    succeeds("init", "--secure", *os.environ["COORD_HOSTS"].split(","), "--output=new")
+    new = Path("new/authority.pem").read_text()
+    trust((HOST / "coord-authority.pem").read_text() + new)
+    (HOST / "stolen.pem").write_text((HOST / "coord.pem").read_text())
+    shutil.copy("new/localhost/coord.pem", HOST)
+    await_health()
+    trust(new)
+    for number, replica in enumerate(replicas, 1):
+        replica.kill()
+        serve(number)
+        await_health()
+    succeeds("put", "/a", "b")
+    peer = load(file_of(1)).own.peer
+    plain = socket.create_connection((peer.host, peer.port))
+    assert not is_accepted(plain, "stolen.pem", listens=False)
+    shutil.copy("new/authority.key", HOST.parent)
+    succeeds("certificates")
+    await_health()
+
+
 def test_the_console_reaches_the_other_replicas_and_a_client_reaches_no_peer_port(serve):
     serve(1, 2, 3)
     await_health()
