@@ -887,7 +887,8 @@ class Client(Operations):
         takeover: after so many seconds without a renewal the block gives up, and another may enter.
             That one has the same token, but the guards of this one fail.
 
-        Raises LockLost if the reservation has ended, also before the block begins."""
+        Raises LockLost if the reservation has ended, also before the block begins. A block that
+        gives up raises it too, and releases nothing."""
 
     def keep(self, path: str, data: bytes=b'', seconds: float=...) -> AbstractContextManager[Kept]:
         """Keep a znode with `data` at `path` during a block, and at most `seconds` after a crash.

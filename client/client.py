@@ -797,7 +797,8 @@ class Client(Operations):
         takeover: after so many seconds without a renewal the block gives up, and another may enter.
             That one has the same token, but the guards of this one fail.
 
-        Raises LockLost if the reservation has ended, also before the block begins.
+        Raises LockLost if the reservation has ended, also before the block begins. A block that
+        gives up raises it too, and releases nothing.
         """
         if not isinstance(ticket, str):
             raise ValueError(  # noqa: TRY004

@@ -192,7 +192,7 @@ class Reservation(RenewedHold):
     print(held.lost)
     """
 
-    _kind = "reservation"
+    _kind, _renews_when_lost = "reservation", True
 
     seconds: float
     """How long the reservation lasts after each renewal."""
@@ -227,8 +227,12 @@ class Reservation(RenewedHold):
         self._place.stays_until = self._calls.loop.clock() + seconds
 
     def _pass_on(self) -> None:
-        """Leave the ticket to the next block: the body in another thread has never begun."""
+        """Leave the ticket to the next block: this one's body has not begun, or is cut short."""
         self._place.act = Act.LEAVE
+
+    def _lose(self, reason: str) -> None:
+        self._pass_on()
+        super()._lose(reason)
 
     def _guard(self) -> Guard:
         check = Standing(OpCode.CHECK, CheckRequest(self._place.path, self._version))

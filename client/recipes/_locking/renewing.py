@@ -23,6 +23,8 @@ class RenewedHold(BaseHold):
     """A hold that the client renews three times in each period."""
 
     _kind: ClassVar[str]
+    _renews_when_lost: ClassVar[bool] = False
+    """Whether it still tries to keep others out after its deadline, until the body has ended."""
 
     _sent_at: float = attrs.field(kw_only=True, repr=False)
     """When the last answered renewal was sent, by the client's clock."""
@@ -68,7 +70,7 @@ class RenewedHold(BaseHold):
     async def _renew(self) -> None:
         try:
             with self._renewing:
-                while self._reason is None:
+                while self._reason is None or self._renews_when_lost:
                     await self._renew_when_due()
         except NoNode:
             self._lose(f"another client has deleted or taken over the {self._kind}")

@@ -205,6 +205,31 @@ async def test_a_block_that_is_cut_off_gives_up_before(servers, zk, other, nurse
         await guarded_write(other, second.guard())
 
 
+async def test_a_block_that_gave_up_leaves_the_ticket_to_the_retry(servers, zk, other):
+    ticket = await zk.reserve("/x", 9000)
+    with pytest.raises(client.LockLost):
+        async with zk.reservation("/x", ticket.id):
+            servers.partition(zk)
+            await trio.sleep_forever()
+    servers.heal()
+    await trio.sleep(20)
+    async with other.reservation("/x", ticket.id) as held:
+        assert held.token == ticket.token
+
+
+async def test_a_body_that_outlives_its_loss_keeps_others_out_if_it_can(servers, zk, other):
+    ticket = await zk.reserve("/x", 60)
+    with pytest.raises(client.LockLost):
+        async with zk.reservation("/x", ticket.id, takeover=6) as held:
+            with trio.CancelScope(shield=True):  # as a thread, or a process of another user
+                servers.partition(zk)
+                await trio.sleep(7)
+                servers.heal()
+                await trio.sleep(120)
+                left, holders = held.seconds_left(), (await other.describe_lock("/x")).holders
+    assert (left, len(holders)) == (0, 1)
+
+
 @pytest.mark.parametrize("which", range(5))
 async def test_deleting_any_of_its_znodes_ends_it_and_tells_the_block(zk, other, which):
     await zk.ensure_path("/x")
