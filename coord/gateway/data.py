@@ -150,8 +150,6 @@ class Subtree(Source):
 
 async def get(call: Call, login: Login, topics: Topics) -> Response:
     """Read a znode, or wait until it changes."""
-    if call.tree and call.children:
-        raise ValueError("the parameters children and tree exclude each other: give one")
     form = Subtree if call.tree else Children if call.children else Value
     return await topics.get(login, form, call)
 

@@ -12,7 +12,8 @@ SMALL_BYTES: Final = 16 << 10
 """A body up to this size is never refused for lack of memory."""
 BODY_BYTES_MAX: Final = 1_000_000
 """With its path and a guard, it fits the servers' least limit for a request."""
-PATH_BYTES_MAX: Final = 2048
+PATH_LENGTH_MAX: Final = 1024
+"""In characters. With a chroot, their bytes fit the limit for a reservation's path."""
 FIELDS_MAX: Final = 100
 """Headers of a request, and tags of a condition. Parsed, a tiny one takes 25 times its size."""
 

@@ -78,7 +78,7 @@ async def guard_of(zk: Client, call: Call) -> tuple[MultiOperation, ...]:
         return ()
     if not all(named):
         raise ValueError("to name a hold, give all three parameters: lock, holder and token")
-    guard = await zk._reservations.guard(zk._below_root(call.lock), call.holder, call.token)
+    guard = await zk._reservations.guard(zk._full(call.lock), call.holder, call.token)
     if guard is None:
         raise _lost(call.lock, call.token)
     return guard.checks

@@ -9,8 +9,10 @@ from starlette.responses import Response
 from coord import __version__
 from coord.client import Client
 from coord.gateway import data, locks
+from coord.gateway.limits import PATH_LENGTH_MAX
 from coord.gateway.logins import Login
 from coord.gateway.parameters import QUERY, Call
+from coord.gateway.patterns import ETAG, PATH, text_like
 from coord.gateway.problems import BYTES, JSON, PROBLEM, STATUS_OF, respond
 from coord.gateway.topics import Topics
 
@@ -112,6 +114,15 @@ _RESULTS: Final[dict[str, dict[str, Schema]]] = {
     "putLock": {JSON: _named("Hold")},
     "getHealth": {JSON: _object("status", status=_TEXT)},
 }
+_PATH: Final = text_like(PATH, maxLength=PATH_LENGTH_MAX - 1, examples=["app/rate"])
+_SAME: Final = {"path": "$request.path.path"}
+_LINKS: Final = {
+    "putData": {"getData": _SAME, "deleteData": {**_SAME, "If-Match": "$response.header.ETag"}},
+    "deleteData": {"getData": _SAME},
+    "putLock": {
+        "deleteLock": {**_SAME, "holder": "$request.query.holder", "token": "$response.body#/token"}
+    },
+}
 
 
 def description() -> Schema:
@@ -129,16 +140,29 @@ def description() -> Schema:
     }
 
 
+def _query(operation: Operation) -> list[Schema]:
+    schemas = {n: {**QUERY[n].schema, "description": QUERY[n].description} for n in operation.query}
+    required = operation.required
+
+    def group(names: tuple[str, ...], **rule: object) -> None:
+        """Only an object, whose members stand in the query, can say which ones go together."""
+        members = {name: schemas.pop(name) for name in names}
+        schemas["hold"] = {**_object("", **members), **rule, "additionalProperties": False}
+
+    if "lock" in schemas:
+        group(_GUARD, required=_GUARD)
+    if "ttl" in schemas:
+        group(("ttl", "token"), minProperties=1)
+        required += ("hold",)
+    flat = {"in": "query", "style": "form", "explode": True}
+    return [{"name": n, **flat, "required": n in required, "schema": schemas[n]} for n in schemas]
+
+
 def _described(route: str, method: str) -> Schema:
     operation = ROUTES[route][method]
-    parameters: list[Schema] = [
-        {"name": name, "in": "query", "required": name in operation.required}
-        | {"schema": QUERY[name].schema, "description": QUERY[name].description}
-        for name in operation.query
-    ]
+    parameters = _query(operation)
     if "{path}" in route:
-        path = {**_TEXT, "examples": ["app/rate"], "description": "Without its first slash."}
-        parameters.append({"name": "path", "in": "path", "required": True, "schema": path})
+        parameters.append({"name": "path", "in": "path", "required": True, "schema": _PATH})
     if operation.is_conditional:
         names = ("If-Match", "If-None-Match")
         parameters += [{"name": name, "in": "header", "schema": _TEXT} for name in names]
@@ -159,5 +183,7 @@ def _response(operation: Operation, method: str, status: int) -> Schema:
         bodies = {PROBLEM: _named("Problem")} if codes else _RESULTS[operation.name]
         told["content"] = {kind: {"schema": schema} for kind, schema in bodies.items()}
     if operation.is_conditional and (status in (404, 412) or (not codes and method != "DELETE")):
-        told["headers"] = {"ETag": {"required": status != 404, "schema": _TEXT}}
+        told["headers"] = {"ETag": {"required": status != 404, "schema": text_like(ETAG)}}
+    if status < 300 and (links := _LINKS.get(operation.name)):
+        told["links"] = {to: {"operationId": to, "parameters": links[to]} for to in links}
     return told

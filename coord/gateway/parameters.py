@@ -11,12 +11,14 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 from coord.client.config import refuse_odd_path
 from coord.client.errors import fault_of_path
 from coord.frozen import define
-from coord.gateway.limits import FIELDS_MAX, PATH_BYTES_MAX
+from coord.gateway.limits import FIELDS_MAX, PATH_LENGTH_MAX
+from coord.gateway.patterns import PATH, TTL, WAIT, text_like
 from coord.gateway.problems import Problem
 from coord.text.duration import seconds_of
 
 MISSING: Final = '"missing"'
 """The ETag of a znode that does not exist."""
+DURATION_LENGTH_MAX: Final = 40
 
 
 @define
@@ -86,8 +88,8 @@ def path_in(raw: bytes) -> str:
 
 
 def _path(text: str) -> str:
-    if not 0 < len(text.encode()) <= PATH_BYTES_MAX:
-        raise ValueError(f"a path must have 1 to {PATH_BYTES_MAX} bytes")
+    if not 0 < len(text) <= PATH_LENGTH_MAX:
+        raise ValueError(f"a path must have 1 to {PATH_LENGTH_MAX} characters")
     refuse_odd_path(path := "/" + text.removeprefix("/"))
     if fault := fault_of_path(path):
         raise ValueError(fault)
@@ -100,10 +102,10 @@ def _flag(text: str) -> bool:
     return text != "false"
 
 
-def _duration(least: str, most: str, text: str) -> float:
-    if len(text) > 40 or not seconds_of(least) <= (seconds := seconds_of(text)) <= seconds_of(most):
-        raise ValueError(f"write a duration from {least} to {most}, such as 30s")
-    return seconds
+def _duration(pattern: re.Pattern[str], bounds: str, text: str) -> float:
+    if len(text) > DURATION_LENGTH_MAX or not pattern.fullmatch(text):
+        raise ValueError(f"write a duration from {bounds}, such as 30s, 1500ms or 1m30s")
+    return seconds_of(text)
 
 
 def _holder(text: str) -> str:
@@ -128,20 +130,22 @@ class Parameter(NamedTuple):
 
 QUERY: Final = {
     "children": Parameter(_flag, {"type": "boolean"}, "List the names of the children."),
-    "tree": Parameter(_flag, {"type": "boolean"}, "Return the subtree as it was at one moment."),
+    "tree": Parameter(
+        _flag, {"type": "boolean"}, "Return the subtree of one moment. It overrides `children`."
+    ),
     "wait": Parameter(
-        partial(_duration, "0s", "10m"),
-        {"type": "string", "examples": ["100ms"]},
+        partial(_duration, re.compile(WAIT), "0s to 10m"),
+        text_like(WAIT, maxLength=DURATION_LENGTH_MAX, examples=["100ms"]),
         "How long to wait for another ETag, or for the lock: up to 10m.",
     ),
     "ttl": Parameter(
-        partial(_duration, "1s", "7d"),
-        {"type": "string", "examples": ["30s"]},
+        partial(_duration, re.compile(TTL), "1s to 7d"),
+        text_like(TTL, maxLength=DURATION_LENGTH_MAX, examples=["30s"]),
         "How long the hold lasts: 1s to 7d. Only a renewal may omit it.",
     ),
     "lock": Parameter(
         _path,
-        {"type": "string", "minLength": 1},
+        text_like(f"/|/?{PATH}", maxLength=PATH_LENGTH_MAX),
         "Write only while `holder` holds the lock at this path with `token`.",
     ),
     "holder": Parameter(
@@ -150,7 +154,9 @@ QUERY: Final = {
         "A secret, random id that the caller makes for this one hold.",
     ),
     "token": Parameter(
-        _token, {"type": "integer", "format": "int64", "minimum": 1}, "The token of the hold."
+        _token,
+        {"type": "integer", "format": "int64", "minimum": 1, "maximum": (1 << 63) - 1},
+        "The token of the hold.",
     ),
 }
 

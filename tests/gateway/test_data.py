@@ -80,6 +80,7 @@ def test_children_and_a_tree(http, zk):
     zk.put_many({f"/app{path}".rstrip("/"): value for path, value in files.items()})
     assert http("GET data/app?children").json == {"children": ["a", "b"]}
     tree = http("GET data/app?tree").json
+    assert http("GET data/app?children&tree").json == tree
     assert tree["release"] == digest_of(files)
     assert tree["znodes"]["/a"] == {"data": "ä", "etag": http("GET data/app/a").tag}
     assert tree["znodes"]["/b"]["base64"] == "/w=="

@@ -1,6 +1,49 @@
 """A request means one thing, or is refused with its cause."""
 
+import re
+from contextlib import suppress
+from itertools import product
+
 import pytest
+from hypothesis import given, strategies
+
+from coord.gateway.parameters import QUERY
+from coord.text.duration import duration_text, seconds_of
+
+DURATIONS = [("wait", 0, 600), ("ttl", 1, 7 * 86_400)]
+
+
+def is_accepted(name, text):
+    """Return the verdict of the parser, which must be that of the description."""
+    parsed = None
+    with suppress(ValueError):
+        parsed = QUERY[name].parse(text)
+    assert bool(re.fullmatch(QUERY[name].schema["pattern"], text)) == (parsed is not None), text
+    return parsed is not None
+
+
+def test_the_description_tells_exactly_which_paths_are_valid():
+    assert sum(is_accepted("lock", f"a{chr(code)}a") for code in range(0x10010)) == 57_007
+    for length in range(7):
+        for letters in product("a./", repeat=length):
+            is_accepted("lock", "".join(letters))
+
+
+@pytest.mark.parametrize(("name", "least", "most"), DURATIONS)
+def test_an_ordinary_duration_is_accepted_exactly_within_its_bounds(name, least, most):
+    edges = (10_080, 600_000, 604_800, 604_800_000)
+    for number in [*range(1100), *(edge + step for edge in edges for step in (-1, 0, 1))]:
+        ends = ("", ".0", ".5", "ms", "s", ".25s", "m", "min", ".5m", "h", ".5h", "d")
+        as_in_go = [f"{number + 1}m0s", f"{number + 1}h0m0s", f"{number + 1}m1.5s"]
+        for text in (duration_text(number), *(f"{number}{end}" for end in ends), *as_in_go):
+            assert is_accepted(name, text) == (least <= seconds_of(text) <= most), text
+
+
+@pytest.mark.parametrize(("name", "least", "most"), DURATIONS)
+@given(strategies.data())
+def test_each_described_duration_is_within_its_bounds(name, least, most, data):
+    text = data.draw(strategies.from_regex(QUERY[name].schema["pattern"], fullmatch=True))
+    assert least <= seconds_of(text) <= most
 
 
 def test_a_path_is_decoded_once(http, zk):
@@ -20,12 +63,11 @@ def test_a_path_is_decoded_once(http, zk):
         ("%E4", "not UTF-8"),
         ("100%", "%25"),
         ("a%0Ab", "control character"),
-        pytest.param("a" * 2048, "2048 bytes", id="long"),
+        pytest.param("a" * 1024, "1024 characters", id="long"),
         ("a?recurse", "takes children, tree, wait"),
         ("a?wait=1&wait=2", "repeated"),
-        ("a?wait=soon", "not a duration"),
+        ("a?wait=soon", "write a duration"),
         ("a?wait=1e999", "to 10m"),
-        ("a?tree&children", "exclude each other"),
     ],
 )
 def test_a_refusal_names_its_cause(http, target, cause):

@@ -1,6 +1,7 @@
 """`coord http` as a process, before a real replica with users."""
 
 import re
+import shutil
 import sys
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,7 +14,7 @@ from coord.host.descriptors import take_descriptors
 from tests.ensemble.security.teams import SUPER, closed_ensemble, operate
 from tests.gateway.callers import Answer, Caller
 from tests.support.certificates import Authority
-from tests.support.commands import coord_after, run, run_coord
+from tests.support.commands import ROOT, coord_after, run, run_coord
 from tests.support.processes import ServerProcess, reserve_ports, wait_for
 from tests.support.servers import kazoo
 
@@ -109,19 +110,17 @@ def test_a_start_that_fails_names_the_cause(tmp_path, hosts):
 
 def test_schemathesis_finds_no_mismatch_with_the_description(tmp_path, hosts):
     login = team(hosts, "fuzz")
-    # No schema can say which paths, durations and combinations are valid, and a lock exists always.
-    unfit = "positive_data_acceptance,use_after_free"
-    (tmp_path / "schemathesis.toml").write_text('[parameters]\nwait = "10ms"\n')
+    shutil.copy(ROOT / "tests/gateway/schemathesis.toml", tmp_path)
     with gateway(tmp_path, f"{hosts}/fuzz") as http:
         done = run(
             *(sys.executable, "-m", "schemathesis.cli", "run"),
             f"http://127.0.0.1:{http.port}/v1/openapi.json",
             *("--auth", login, "--seed", "1", "--max-examples", "30"),
-            *("--phases", "examples,coverage,fuzzing", "--suppress-health-check", "all"),
-            *("--checks", "all", "--exclude-checks", unfit, "--request-timeout", "120"),
+            *("--suppress-health-check", "all", "--request-timeout", "120"),
             folder=tmp_path,
         )
         assert done.returncode == 0, done.stdout + done.stderr
+        assert "✅ Stateful" in done.stdout
         assert re.search(r"\d{3} passed", done.stdout), done.stdout
 
 
