@@ -44,7 +44,7 @@ class Gateway:
         self._logins, self._limits, self._hosts = logins, limits, hosts
         self._requests = Shares(limits.connections * 3 // 4, "open requests of this login")
         self._memory = Shares(limits.memory_bytes, "large values are on their way")
-        self._topics = Topics(limits, self._memory)
+        self._topics = Topics(limits)
         self._readers: Counter[Response] = Counter()
         """How many callers are reading each large response. Its memory counts once."""
         self._description = respond(200, description())

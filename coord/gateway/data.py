@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from contextlib import suppress
 from hashlib import blake2b
-from time import monotonic
 from typing import ClassVar, Final
 
 from starlette.responses import Response
@@ -12,6 +11,7 @@ from coord.client import (
     BadArguments,
     BadVersion,
     Client,
+    Event,
     NoAuth,
     NodeExists,
     NoNode,
@@ -36,8 +36,6 @@ from coord.wire.multi import MultiOperation
 from coord.wire.numbers import AS_WRITTEN, CreateFlag, OpCode, WatcherType
 from coord.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetDataRequest
 
-ZNODE_BYTES: Final = 1000
-"""About what a znode of a subtree takes in memory, besides its data."""
 _SIGHT: Final = Sight(
     hides=lambda below: is_mark(below) or is_report(below),
     may_omit=lambda below, _is_alone: is_sequential(below),
@@ -94,41 +92,35 @@ class _MeteredFeed(Feed):
 
 
 class Subtree(Source):
-    """A subtree at one moment. It keeps a copy, so a later read costs only the changes."""
+    """A subtree at one moment. It keeps no copy, because no event tells of a changed ACL."""
 
-    keeps_copy: ClassVar = True
-    _feed: _MeteredFeed | None = None
-    _trusted_until = 0.0
+    is_tree: ClassVar = True
 
     async def read(self, zk: Client) -> View:
-        """Count the znodes, then bring the copy up to date."""
+        """Count the znodes, then read them."""
         self._refuse_above(1 + await zk.get_all_children_number(self.path, sync=True), 0)
-        if monotonic() > self._trusted_until:
-            await self.close(zk)
-            self._trusted_until = monotonic() + self.limits.copy_s
-        self._feed = feed = self._feed or _MeteredFeed(zk._calls, zk._full(self.path), _SIGHT)
-        mirror, heard, feed.received_bytes = feed.mirror, feed.mirror.heard, 0
+        feed = _MeteredFeed(zk._calls, zk._full(self.path), _SIGHT)
         try:
-            while not (mirror.is_visited and (mirror.is_current or mirror.included >= heard)):
+            while not feed.mirror.is_visited:
                 await feed.work()
                 self._refuse_above(0, feed.received_bytes // 2)  # it may read a znode again
-            return self._rendered(mirror.tree(), sorted(feed.unreadable))
-        except Problem:
-            await self.close(zk)
-            raise
+            return self._rendered(feed.mirror.tree(), sorted(feed.unreadable))
+        finally:
+            feed.leave()
 
     async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
-        """Share the copy's recursive watch."""
+        """Watch all znodes that the view shows."""
+        root = self.path.rstrip("/")
         async with zk.events(self.path, recursive=True) as events:
-            async for _event in events:
-                changed()
+            async for event in events:
+                if not (isinstance(event, Event) and _SIGHT.hides(event.path.removeprefix(root))):
+                    changed()
 
     def _rendered(self, tree: Tree, unreadable: list[str]) -> View:
         if not tree:
             raise NoNode(self.path)
         size = sum(len(path) + len(each.data) for path, each in tree.items())
         self._refuse_above(len(tree), size)
-        self.kept_bytes = size + ZNODE_BYTES * len(tree)
         znodes = {path: {**shown(data), "etag": tag_of(at)} for path, (data, at) in tree.items()}
         release = release_of(tree, unreadable=unreadable).digest
         return _view_of({"release": release, "znodes": znodes, "unreadable": unreadable})
@@ -140,12 +132,6 @@ class Subtree(Source):
                 f"the subtree {self.path} has over {self.limits.tree_znodes} znodes or"
                 f" {self.limits.tree_bytes} bytes: read it in parts, or use `coord config fetch`",
             )
-
-    async def close(self, _zk: Client) -> None:
-        """Drop the copy and its watch."""
-        if self._feed is not None:
-            self._feed.leave()
-            self._feed = None
 
 
 async def get(call: Call, login: Login, topics: Topics) -> Response:

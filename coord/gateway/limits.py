@@ -26,11 +26,9 @@ class Limits:
     """Three quarters of them may be at work or waiting."""
     logins: int = 256
     memory_bytes: int = 256 << 20
-    """For bodies that are being received or sent, and for the subtrees that callers wait on."""
+    """For bodies that are being received or sent."""
     tree_znodes: int = 10_000
     tree_bytes: int = 8 << 20
-    copy_s: float = 60.0
-    """An older copy of a subtree is read anew, because no event tells of a changed ACL."""
     idle_s: float = 120.0
     """For connections and logins. Go keeps a connection for 90 s, and should close it first."""
     transfer_s: float = 30.0

@@ -37,7 +37,7 @@ UNJUDGED_OF_A_NAME: Final = 4
 SERVED_KEPT: Final = 10_000
 READS_AT_ONCE: Final = 16
 """Of one login. This bounds the memory of replies whose size is not known yet."""
-COPIES_AT_ONCE: Final = 4
+TREES_AT_ONCE: Final = 4
 """The same for subtrees. They may be slow, and must not hold up other reads."""
 NO_QUORUM: Final = "the gateway reaches no replica with a quorum (see `coord status`)"
 
@@ -61,7 +61,7 @@ class Login:
         self.judged = asyncio.Event()
         self.requests: set[asyncio.Timeout] = set()
         self.reading = asyncio.Semaphore(READS_AT_ONCE)
-        self.copying = asyncio.Semaphore(COPIES_AT_ONCE)
+        self.reading_trees = asyncio.Semaphore(TREES_AT_ONCE)
         self.used_at = monotonic()
         self.trouble = ""
         """Why requests fail at present."""

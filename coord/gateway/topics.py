@@ -11,18 +11,21 @@
 import asyncio
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from math import ceil
 from typing import ClassVar, Final, NamedTuple
 
 from starlette.responses import Response
 
 from coord.client import Client, NoNode, WatcherType
-from coord.gateway.limits import Limits, Shares
+from coord.gateway.limits import Limits
 from coord.gateway.logins import Login
 from coord.gateway.parameters import MISSING, Call
 from coord.gateway.problems import Problem, respond
 
 LINGER_S: Final = 2.0
 """A watch outlives its last request by this long, since most callers ask again at once."""
+LONG_WAIT_S: Final = 5.0
+"""Such waits for a subtree end on a full second, so that they share the read for their 304."""
 
 
 class View(NamedTuple):
@@ -36,9 +39,7 @@ class Source:
     """Reads one form of a path. Its methods run in the Trio thread."""
 
     watches: ClassVar[WatcherType] = WatcherType.DATA
-    keeps_copy: ClassVar = False
-    kept_bytes = 0
-    """The memory that it keeps between reads."""
+    is_tree: ClassVar = False
 
     def __init__(self, path: str, limits: Limits) -> None:
         self.path = path
@@ -76,15 +77,12 @@ class Source:
         """Return the name of a child whose data must be watched too; "" for none."""
         return ""
 
-    async def close(self, zk: Client) -> None:
-        """Free its copy."""
-
 
 class Topic:
     """The requests for one source."""
 
-    def __init__(self, login: Login, source: Source, memory: Shares) -> None:
-        self._login, self._source, self._memory = login, source, memory
+    def __init__(self, login: Login, source: Source) -> None:
+        self._login, self._source = login, source
         self._loop = asyncio.get_running_loop()
         self._asking: list[asyncio.Future[View | Exception]] = []
         """Those that take the next view that is begun."""
@@ -95,7 +93,6 @@ class Topic:
         self._linger: asyncio.TimerHandle | None = None
         self._tag = ""
         """That of the latest view; "" if a change may have gone unread."""
-        self._kept_bytes = 0
         self._users = 0
 
     async def view(self, call: Call | None) -> View:
@@ -108,6 +105,8 @@ class Topic:
             if call is None or not call.wait:
                 return await self._fresh()
             until = self._loop.time() + call.wait
+            if self._source.is_tree and call.wait >= LONG_WAIT_S:
+                until = ceil(until)
             while not (self._tag and call.knows(self._tag)):
                 if not call.knows((view := await self._fresh()).tag):
                     return view
@@ -164,27 +163,21 @@ class Topic:
                     self._tag = ""
         finally:
             forget()
-            self._memory.take(self._login, -self._kept_bytes)
             if (watch := self._watch) is not None:
                 watch.cancel()
                 await asyncio.wait([watch])
-            if self._source.keeps_copy:
-                await self._login.run(self._source.close)
 
     async def _read(self) -> View | Exception:
-        turn = self._login.copying if self._source.keeps_copy else self._login.reading
+        turn = self._login.reading_trees if self._source.is_tree else self._login.reading
         try:
             async with turn, asyncio.timeout(self._source.limits.work_s):
                 if not self._users:  # all have given up before its turn
                     return TimeoutError()
-                view = await self._login.run(self._source.read)
-            self._memory.take(self._login, self._source.kept_bytes - self._kept_bytes)
+                return await self._login.run(self._source.read)
         except NoNode:
             return View(MISSING, missing(self._source.path).response)
         except Exception as error:  # noqa: BLE001  (the requests raise it)
             return error
-        self._kept_bytes = self._source.kept_bytes
-        return view
 
     def _publish(
         self, news: View | Exception, asking: list[asyncio.Future[View | Exception]]
@@ -205,8 +198,8 @@ def _unwrapped(news: View | Exception) -> View:
 class Topics:
     """The topics that are in use."""
 
-    def __init__(self, limits: Limits, memory: Shares) -> None:
-        self._limits, self._memory = limits, memory
+    def __init__(self, limits: Limits) -> None:
+        self._limits = limits
         self._open: dict[tuple[Login, type[Source], str], Topic] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -214,7 +207,7 @@ class Topics:
         """Return a topic, which must be used at once."""
         key = login, form, path
         if (topic := self._open.get(key)) is None:
-            topic = self._open[key] = Topic(login, form(path, self._limits), self._memory)
+            topic = self._open[key] = Topic(login, form(path, self._limits))
             self._tasks.add(task := asyncio.create_task(topic.serve(lambda: self._open.pop(key))))
             task.add_done_callback(self._tasks.discard)
         return topic

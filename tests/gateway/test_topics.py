@@ -59,32 +59,29 @@ def test_all_forms_of_one_path_are_watched_side_by_side(http, servers, zk):
     assert Answer(value).body == b"1"
 
 
-def test_a_caller_that_leaves_frees_its_watch_and_memory(http, servers):
-    waiting = http.begin("GET data/?tree&wait=5m", if_none_match="*")
-    http.until_waiting(1)
-    wait_for(lambda: http.gateway._memory._used, "the copy")
+def test_a_caller_that_leaves_frees_its_watch(http, servers):
+    waiting = http.begin("GET data/?wait=5m", if_none_match="*")
+    wait_for(lambda: servers.requests[OpCode.GET_DATA] > 1, "the read that follows the watch")
     waiting.close()
     wait_for(lambda: servers.requests[OpCode.REMOVE_WATCHES], "the end of the watch")
     assert not http.gateway._topics._open
-    assert not http.gateway._memory._used
 
 
-def test_a_watched_tree_comes_to_follow_changed_acls(start, servers, zk):
-    http = start(copy_s=0.2)
+def test_a_watched_tree_obeys_a_changed_acl_at_once(http, servers, zk):
     zk.create("/a")
     with servers.connect(auth="digest:ann:a", default_acl="auth::cdrwa") as ann:
         ann.put("/a/b", b"1")
         private, _ = ann.get_acls("/a/b")
-        http.begin("GET data/a?tree&wait=10m", if_none_match="*")  # keeps the copy
+        http.begin("GET data/a?tree&wait=10m", if_none_match="*")
         http.until_waiting(1)
         ann.set_acls("/a/b", OPEN_ACL)
-        wait_for(lambda: "/b" in http("GET data/a?tree").json["znodes"], "the right")
+        assert "/b" in http("GET data/a?tree").json["znodes"]
         ann.set_acls("/a/b", private)
-        wait_for(lambda: "/b" not in http("GET data/a?tree").json["znodes"], "its end")
+        assert "/b" not in http("GET data/a?tree").json["znodes"]
     waiting = http.begin("GET data/a?tree&wait=10m", if_none_match=http("GET data/a?tree").tag)
     http.until_waiting(2)
     zk.create("/a/c")
-    assert "/c" in Answer(waiting).json["znodes"]
+    assert [*Answer(waiting).json["znodes"]] == ["/", "/c"]
 
 
 def test_a_change_during_a_new_session_is_not_missed(http, servers, zk):
