@@ -8,6 +8,12 @@ from http.client import HTTPConnection, HTTPResponse
 
 from tests.support.processes import PATIENCE_S
 
+PATIENT = """
+import functools, coord.gateway.process as process
+process.Limits = functools.partial(process.Limits, quorum_s=60, work_s=60)
+"""
+"""For `coord_after`: a gateway that takes no stall of a busy machine for a lost quorum."""
+
 
 class Answer:
     def __init__(self, sock, method="GET"):

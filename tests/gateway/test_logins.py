@@ -68,16 +68,16 @@ def test_one_login_gets_only_its_share_of_the_waits(start):
 
 
 @pytest.mark.parametrize(("fault", "repair"), [("stop", "start"), ("pause", "resume")])
-def test_without_a_quorum_even_a_waiter_gets_503(http, servers, fault, repair):
+def test_without_a_quorum_even_a_waiter_gets_503(start, servers, fault, repair):
+    http = start(quorum_s=20)
     waiting = http.begin("GET data/?wait=5m", if_none_match="*")
     http.until_waiting(1)
-    patient = http.logins._limits
-    http.logins._limits = attrs.evolve(patient, quorum_s=0.2)
-    http("GET health")  # behind any sync that began with the patient limit
     for replica in (1, 2):
         getattr(servers, fault)(replica)
+    patient = http.logins._limits
+    http.logins._limits = attrs.evolve(patient, quorum_s=0.5)
     assert Answer(waiting).problem == (503, "unavailable")
-    assert http("PUT data/a").problem == http("GET health").problem == (503, "unavailable")
+    assert http("GET health").problem == http("PUT data/a").problem == (503, "unavailable")
     assert http("PUT data/a", login="new:p").problem == (503, "unavailable")
     http.logins._limits = patient
     getattr(servers, repair)(1)

@@ -5,9 +5,10 @@ import asyncio
 import pytest
 
 from coord.client import OPEN_ACL
+from coord.gateway.limits import Limits
 from coord.wire.numbers import OpCode
 from tests.gateway.callers import Answer
-from tests.support.processes import wait_for
+from tests.support.processes import PATIENCE_S, wait_for
 
 FORMS = ["", "children&", "tree&"]
 
@@ -114,13 +115,15 @@ def test_a_gateway_at_a_lagging_replica_does_not_go_back_in_time(start, servers,
 
 
 def test_a_read_waits_for_its_turn_as_long_as_its_caller_does(start, servers):
-    http = start(work_s=2)
+    http = start(work_s=0.5)
     wait_for(lambda: http("GET health").status == 200, "a session")
     [login] = http.logins._open.values()
     login.reading, reads = asyncio.Semaphore(0), servers.requests[OpCode.GET_DATA]
     patient = http.begin("GET data/a?wait=5m")
     wait_for(lambda: http.gateway._topics._open, "the first read")
     assert http("GET data/b").problem == (503, "unavailable")
+    for topic in [*http.gateway._topics._open.values()]:
+        topic._source.limits = Limits(work_s=PATIENCE_S)  # the read itself may be slow
     http.logins._tasks[login].get_loop().call_soon_threadsafe(login.reading.release)
     assert Answer(patient).status == 404
     wait_for(lambda: not http.gateway._topics._open, "the end of both topics")

@@ -11,7 +11,9 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from coord import client
-from tests.support.gateways import GatewayProcess
+from tests.gateway.callers import PATIENT
+from tests.support.commands import coord_after
+from tests.support.gateways import COORD, GatewayProcess
 from tests.support.pages import blocks, page
 from tests.support.processes import PATIENCE_S, ServerProcess, stretched, wait_for
 from tests.support.servers import CoordEnsemble
@@ -53,8 +55,9 @@ def zk(servers):
 
 
 @pytest.fixture
-def gateway(servers):
-    with GatewayProcess(servers.folder, servers.hosts) as process:
+def gateway(servers, request):
+    coord = getattr(request, "param", coord_after(PATIENT))
+    with GatewayProcess(servers.folder, servers.hosts, coord) as process:
         yield process
 
 
@@ -146,6 +149,7 @@ def test_a_program_stops_at_the_renewal_of_a_broken_lock_and_stands_again(shop, 
     assert program.output.count(f"leading {token}") - steps < stretched(TTL_S / 2)
 
 
+@pytest.mark.parametrize("gateway", [COORD], ids=["impatient"], indirect=True)
 def test_a_program_retries_after_503_and_renews_past_its_ttl(shop, start, servers, gateway):
     servers.kill(1)
     program = start(shop)

@@ -36,6 +36,11 @@ def test_holders_of_all_kinds_exclude_each_other(tmp_path):
 def test_a_broken_gateway_is_found(tmp_path, fault):
     setup = f"from coord.client.recipes._locking import reserving\n{BROKEN_GATEWAYS[fault]}"
     with mixed_contest(tmp_path, 2, kinds=("http", "lock"), coord=coord_after(setup)) as contest:
-        contest.befall("pause", "the holder", "http" if "time" in fault else "lock")
+
+        def provoke():
+            for _ in range(5):  # on a busy machine, the pause can miss the hold
+                contest.befall("pause", "the holder", "http" if "time" in fault else "lock")
+                contest.verify()
+
         with pytest.raises(Overlap):
-            contest.verify()
+            provoke()
