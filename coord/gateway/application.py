@@ -30,7 +30,7 @@ DESCRIPTION: Final = "/v1/openapi.json"
 PIECE_BYTES: Final = 32 << 10
 """A response is written in such pieces, since a transport copies what it cannot send."""
 LAST_S: Final = 1.0
-"""The time for a caller to read a last response, and for requests to end at a stop."""
+"""The time for requests to end at a stop."""
 _PATTERNS: Final = {route: compile_path(route.replace("}", ":path}"))[0] for route in ROUTES}
 
 _log = logging.getLogger("coord.http")
@@ -53,14 +53,14 @@ class Gateway:
     @asynccontextmanager
     async def serving(
         self, listener: socket.socket, tls: Callable[[], ssl.SSLContext] | None = None
-    ) -> AsyncIterator[None]:
+    ) -> AsyncIterator[Server]:
         """Serve while a block runs. At its end, requests that wait get a 503."""
         server = Server(self, self._limits, tls)
         tasks = [
             asyncio.create_task(each) for each in (server.keep_time(), server.accept(listener))
         ]
         try:
-            yield
+            yield server
         finally:
             self._is_stopping = True
             for task in tasks:
@@ -81,31 +81,37 @@ class Gateway:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
-        arrived, request = boottime(), Request(scope, receive)
         caller: Connection = scope["state"]["connection"]
-        if caller.is_refused:  # it has its answer, but uvicorn wants one until the connection ends
-            while (await receive())["type"] != "http.disconnect":
-                pass
+        caller.server.running += 1
+        try:
+            await self._serve(Request(scope, receive), caller, send)
+        except Problem as problem:
+            caller.refuse(problem)
+        else:
             return
+        finally:
+            caller.server.running -= 1
+        while (await receive())["type"] != "http.disconnect":  # else uvicorn wants an answer
+            pass
+
+    async def _serve(self, request: Request, caller: Connection, send: Send) -> None:
+        """Raises Problem only for a body that it has not read to its end."""
+        arrived, path = boottime(), request.scope["path"]
         with ExitStack() as held, suppress(ClientDisconnect):
-            try:
-                body = await self._body(request, caller, held)
-            except Problem as problem:
-                await _refuse_body(problem.response, caller, send)
-                return
+            body = await self._body(request, caller, held)
             caller.await_gateway()
             try:
                 response = await self._answer(request, body, arrived, held)
             except Problem as problem:
                 response = problem.response
             except Exception:  # noqa: BLE001  (other callers go on)
-                _log.exception("%s %r has failed: report this bug", request.method, scope["path"])
+                _log.exception("%s %r has failed: report this bug", request.method, path)
                 response = Problem("bug", "the gateway has failed: report its log").response
             caller.await_caller()
             if response.body and request.method != "HEAD":
                 caller.expect_body()
             await _send(response, caller, send)
-            caller.await_caller(is_idle=True)
+            caller.note_answered()
 
     async def _body(self, request: Request, caller: Connection, held: ExitStack) -> bytes:
         """Read the body as it is, whatever its type: `curl -d` calls everything a form."""
@@ -113,12 +119,9 @@ class Gateway:
         declared = int(headers.get("content-length", 0))
         if not declared and "transfer-encoding" not in headers:
             return b""
-        if "upgrade" in headers and not caller.reads_upgrades:
-            raise Problem("bad-request", "the gateway speaks HTTP/1.1: omit the header Upgrade")
         caller.await_caller()
         if declared <= BODY_BYTES_MAX:
             async for piece in request.stream():
-                caller.note_read()
                 if len(body) <= SMALL_BYTES < len(body) + len(piece):
                     size = declared or BODY_BYTES_MAX
                     held.enter_context(self._memory.taken(_address(request), size))
@@ -163,6 +166,8 @@ class Gateway:
         """Run an operation until its time is up, its login fails, or a waiter's caller leaves."""
         if login.trouble or (call.wait and caller.is_lost):
             raise TimeoutError
+        if call.wait and call.holder:
+            caller.note_contender()
         async with asyncio.timeout(call.wait + self._limits.work_s) as limit:
             login.requests.add(limit)
             caller.on_loss = (lambda: interrupt(limit)) if call.wait else None
@@ -227,21 +232,12 @@ def _parsed(request: Request, body: bytes, arrived: float) -> tuple[Operation, C
     return operation, Call(path, body, arrived, match, none_match, **query)
 
 
-async def _send(response: Response, caller: Connection, send: Send, *, ends: bool = True) -> None:
-    head = {"status": response.status_code, "headers": response.raw_headers}
-    await send({"type": "http.response.start", **head})
+async def _send(response: Response, caller: Connection, send: Send) -> None:
+    headers = [(b"date", caller.server.date), *response.raw_headers]
+    await send({"type": "http.response.start", "status": response.status_code, "headers": headers})
     body, at = response.body, 0
     while len(body) - at > PIECE_BYTES and not caller.is_lost:
         piece = body[at : (at := at + PIECE_BYTES)]
         await send({"type": "http.response.body", "body": piece, "more_body": True})
         await asyncio.sleep(0)  # other callers get a turn, and a loss gets noticed
-    await send({"type": "http.response.body", "body": body[at:], "more_body": not ends})
-
-
-async def _refuse_body(response: Response, caller: Connection, send: Send) -> None:
-    """Answer at once, but close later: a reset would keep the caller from reading the answer."""
-    caller.discard_input()
-    response.headers["connection"] = "close"
-    await _send(response, caller, send, ends=False)
-    await asyncio.sleep(LAST_S)
-    await send({"type": "http.response.body"})
+    await send({"type": "http.response.body", "body": body[at:]})

@@ -2,7 +2,6 @@
 
 1. Whenever it is the caller's turn to send or to read, its connection has a deadline.
 2. When all places are taken, the connection that has waited longest for its caller is closed.
-3. A caller may send only so much more than the application has read.
 """
 
 import asyncio
@@ -13,175 +12,136 @@ from contextlib import suppress
 from email.utils import formatdate
 from http import HTTPStatus
 from time import monotonic
-from typing import Any, Final, cast
+from typing import Final, cast
 
 from starlette.types import ASGIApp
 from uvicorn import Config
-from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
-from coord.gateway.limits import FIELDS_MAX, SMALL_BYTES, Limits
+from coord.gateway.heads import Heads
+from coord.gateway.limits import SMALL_BYTES, Limits
 from coord.gateway.problems import Problem
+from coord.gateway.transports import Encrypting, Joining
 
-AHEAD_BYTES: Final = 2 * SMALL_BYTES
-PIPELINED_MAX: Final = 16
-_TCP: Final = {
-    "TCP_NODELAY": 1,
-    "TCP_KEEPIDLE": 5,
-    "TCP_KEEPALIVE": 5,  # the same on macOS
-    "TCP_KEEPINTVL": 1,
-    "TCP_KEEPCNT": 5,
-}
-"""A waiter whose host has vanished leaves its queue after 10 s."""
-_LARGE_HEAD: Final = Problem(
-    "large-head", f"a head may have {AHEAD_BYTES} bytes and {FIELDS_MAX} headers: send less"
-)
-_MALFORMED: Final = Problem(
-    "bad-request",
-    'this is not valid HTTP/1.1: write the method in capitals, and in the URL "%20" for a space'
-    ' and "%C3%A4" for "ä"',
-)
+SILENCE_S: Final = (5, 5)
+"""After so many silent seconds TCP probes a caller's host, once a second for so many more."""
+CONTENDER_SILENCE_S: Final = (1, 3)
+"""The same in a lock's queue: a host that has vanished unnoticed is granted its whole time."""
 
 
-class _Joining:
-    """A transport that can send a head together with its body: one packet instead of two."""
-
-    def __init__(self, transport: asyncio.Transport) -> None:
-        self._transport = transport
-        self._head = b""
-        self.keeps_next = False
-
-    def write(self, data: bytes) -> None:
-        if self.keeps_next:
-            self.keeps_next, self._head = False, data
-        else:
-            head, self._head = self._head, b""
-            self._transport.write(head + data)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._transport, name)
+def _probe(sock: socket.socket, idle_s: int, probes: int) -> None:
+    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # macOS
+    with suppress(OSError, AttributeError):
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for name, value in ((idle, idle_s), ("TCP_KEEPINTVL", 1), ("TCP_KEEPCNT", probes)):
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 class Connection(asyncio.BufferedProtocol):
     """Stands between a socket and uvicorn's protocol. A request finds it in its state."""
 
-    def __init__(self, server: "Server") -> None:
-        self._server = server
-        self._transport: _Joining | None = None
-        self._http: asyncio.Protocol | None = None
-        self._is_idle = False
-        self._unread_bytes = 0
-        self._is_deaf = False
-        self.opening: asyncio.Task[None] | None = None
-        self.is_lost = self.is_refused = False
+    def __init__(self, server: "Server", sock: socket.socket) -> None:
+        self.server, self._socket = server, sock
+        self._transport: Joining
+        self._heads = Heads()
+        self._http = HttpToolsProtocol(server.config, server.state, {"connection": self})
+        self._is_idle = self._is_deaf = self._is_contender = False
+        self.is_lost = False
         self.on_loss: Callable[[], object] | None = None
-
-    @property
-    def reads_upgrades(self) -> bool:
-        """Whether it can read the body of a request with the header Upgrade."""
-        return isinstance(self._http, H11Protocol)
 
     def await_caller(self, *, is_idle: bool = False) -> None:
         """Begin the caller's turn (rule 1)."""
         self.await_gateway()
-        self._is_idle, limits = is_idle, self._server.limits
+        self._is_idle, limits = is_idle, self.server.limits
         if not self.is_lost:
             seconds = limits.idle_s if is_idle else limits.transfer_s
-            self._server.deadlines[self] = monotonic() + seconds
+            self.server.deadlines[self] = monotonic() + seconds
 
     def await_gateway(self) -> None:
         """End the caller's turn."""
-        self._server.deadlines.pop(self, None)
-        self._is_idle, self._unread_bytes = False, 0
+        self.server.deadlines.pop(self, None)
+        self._is_idle = False
 
-    def note_read(self) -> None:
-        """Let the caller send more (rule 3)."""
-        self._unread_bytes = 0
+    def note_answered(self) -> None:
+        """End a request."""
+        del self._heads.unanswered[0]
+        self.await_caller(is_idle=not self._heads.unanswered)
+
+    def note_contender(self) -> None:
+        """From now on, notice sooner if the caller's host vanishes."""
+        if not self._is_contender:
+            self._is_contender = True
+            _probe(self._socket, *CONTENDER_SILENCE_S)
 
     def expect_body(self) -> None:
         """Keep the next head until its body is written."""
-        assert self._transport is not None
         self._transport.keeps_next = True
-
-    def discard_input(self) -> None:
-        """Ignore all that the caller still sends."""
-        self._is_deaf = True
 
     def abort(self) -> None:
         """Close at once."""
         self._forget()
-        if self._transport is not None:
-            self._transport.abort()
-        elif self.opening is not None:
-            self.opening.cancel()
+        self._transport.abort()
 
     def _forget(self) -> None:
-        self.is_lost = True
-        self._server.deadlines.pop(self, None)
-        self._server.connections.discard(self)
+        self.is_lost = self._is_deaf = True
+        self.server.deadlines.pop(self, None)
+        self.server.connections.discard(self)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin, after the TLS handshake if there is one."""
-        self._transport = _Joining(cast("asyncio.Transport", transport))
-        self._transport.set_write_buffer_limits(SMALL_BYTES)
+        """Begin."""
+        plain, tls = cast("asyncio.Transport", transport), self.server.tls
+        plain.set_write_buffer_limits(SMALL_BYTES)
+        self._transport = Joining(plain) if tls is None else Encrypting(plain, tls())
+        self._http.connection_made(cast("asyncio.Transport", self._transport))
+        self.server.connections.add(self)
+        self.await_caller()
 
     def get_buffer(self, _size: int) -> memoryview:
         """Return the buffer that all connections share."""
-        return self._server.buffer
+        return self.server.buffer
 
     def buffer_updated(self, count: int) -> None:
         """Pass the caller's bytes on."""
-        assert self._transport is not None
-        if self._is_deaf:
+        if self._is_deaf or not (data := self._transport.decoded(self.server.buffer[:count])):
             return
-        data = bytes(self._server.buffer[:count])
         if self._is_idle:
             self.await_caller()
-        self._unread_bytes += count
-        if self._unread_bytes > AHEAD_BYTES:
-            self._refuse(_LARGE_HEAD)
-            return
-        if self._http is None:
-            # Java's client offers an upgrade to HTTP/2. httptools would drop that request's body.
-            kind = H11Protocol if b"\nupgrade:" in data.lower() else HttpToolsProtocol
-            self._http = kind(self._server.config, self._server.state, {"connection": self})
-            # uvicorn's own answer is plain text, and names no cause.
-            setattr(self._http, "send_400_response", lambda _: self._refuse(_MALFORMED))  # noqa: B010
-            self._http.connection_made(cast("asyncio.Transport", self._transport))
-        self._http.data_received(data)
-        if len(getattr(self._http, "pipeline", ())) > PIPELINED_MAX:
-            self.abort()
-        elif len(getattr(self._http, "headers", None) or ()) > FIELDS_MAX:
-            self._refuse(_LARGE_HEAD)
+        is_pipelined = self._heads.is_owed
+        try:
+            self._http.data_received(self._heads.checked(data))
+        except Problem as problem:
+            if is_pipelined:  # a refusal would pass as the answer to an earlier request
+                self.abort()
+            else:
+                self.refuse(problem)
 
-    def _refuse(self, problem: Problem) -> None:
-        """Answer in place of the application, and close."""
-        assert self._transport is not None
-        self.is_refused, response = True, problem.response
+    def refuse(self, problem: Problem) -> None:
+        """Answer past uvicorn, and discard further input until the caller closes or its time is up.
+
+        To close at once would reset the connection before the caller has read the answer.
+        """
+        self._is_deaf, response = True, problem.response
         status = f"HTTP/1.1 {response.status_code} {HTTPStatus(response.status_code).phrase}"
         head = [status.encode(), *map(b": ".join, response.raw_headers), b"connection: close"]
         self._transport.write(b"\r\n".join([*head, b"", response.body]))
-        self._transport.close()
+        self._transport.write_eof()
 
     def connection_lost(self, _error: Exception | None) -> None:
         """Tell uvicorn, and the request that waits."""
         self._forget()
-        if self._http is not None:
-            self._http.connection_lost(None)  # after an error it would keep its timer
-            self._http = None
+        self._http.connection_lost(None)  # after an error it would keep its timer
+        del self._http  # ends a cycle, which would keep unread bodies
         if self.on_loss is not None:
             self.on_loss()
 
     def pause_writing(self) -> None:
         """Pass back pressure on."""
-        if self._http is not None:
-            self._http.pause_writing()
+        self._http.pause_writing()
 
     def resume_writing(self) -> None:
         """End the back pressure."""
-        if self._http is not None:
-            self._http.resume_writing()
+        self._http.resume_writing()
 
 
 class Server:
@@ -190,7 +150,7 @@ class Server:
     def __init__(
         self, application: ASGIApp, limits: Limits, tls: Callable[[], ssl.SSLContext] | None
     ) -> None:
-        self.limits, self._tls = limits, tls
+        self.limits, self.tls = limits, tls
         self.config = Config(
             application,
             interface="asgi3",
@@ -204,6 +164,9 @@ class Server:
         )
         self.config.load()
         self.state = ServerState()
+        self.date = b""
+        self.running = 0
+        """How many requests the application has."""
         self.buffer = memoryview(bytearray(SMALL_BYTES))
         self.connections: set[Connection] = set()
         self.deadlines: dict[Connection, float] = {}
@@ -212,43 +175,39 @@ class Server:
     async def accept(self, listener: socket.socket) -> None:
         """Accept callers until cancelled."""
         listener.settimeout(0)
-        while True:
-            for _ in range(64):  # an accept that need not wait lets nothing else run
-                try:
-                    sock, _address = await asyncio.get_running_loop().sock_accept(listener)
-                except OSError:  # such as a lack of descriptors, which passes
-                    await asyncio.sleep(0.01)
-                    continue
-                self.connections.add(caller := Connection(self))
-                caller.await_caller()
-                caller.opening = asyncio.create_task(self._open(caller, sock))
-                if len(self.connections) > self.limits.connections:
-                    await asyncio.sleep(0)  # `_open` must begin, to close its socket
-                    if self.deadlines:
-                        next(iter(self.deadlines)).abort()
-            await asyncio.sleep(0)
+        async with asyncio.TaskGroup() as opening:
+            while True:
+                for _ in range(64):  # an accept that need not wait lets nothing else run
+                    try:
+                        sock, _address = await asyncio.get_running_loop().sock_accept(listener)
+                    except OSError:  # such as a lack of descriptors, which passes
+                        await asyncio.sleep(0.01)
+                    else:
+                        opening.create_task(self._open(sock))
+                await asyncio.sleep(0)
 
-    async def _open(self, caller: Connection, sock: socket.socket) -> None:
+    async def _open(self, sock: socket.socket) -> None:
+        _probe(sock, *SILENCE_S)
         with suppress(OSError):
-            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            for name in filter(vars(socket).get, _TCP):
-                sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), _TCP[name])
-        tls = None if self._tls is None else self._tls()
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        loop = asyncio.get_running_loop()
         try:
-            await asyncio.get_running_loop().connect_accepted_socket(lambda: caller, sock, ssl=tls)
+            await loop.connect_accepted_socket(lambda: Connection(self, sock), sock)
         except OSError:
-            caller.abort()
+            sock.close()
+        if len(self.connections) > self.limits.connections and self.deadlines:
+            next(iter(self.deadlines)).abort()
 
     async def keep_time(self) -> None:
         """Enforce the deadlines, and keep the header Date, until cancelled."""
         while True:
-            self.state.default_headers = [(b"date", formatdate(usegmt=True).encode())]
-            now = monotonic()
+            self.date, now = formatdate(usegmt=True).encode(), monotonic()
             for late in [each for each, deadline in self.deadlines.items() if deadline < now]:
                 late.abort()
             await asyncio.sleep(1)
 
     async def finish(self, seconds: float) -> None:
         """Wait for the requests that have begun, but no longer than this."""
-        if self.state.tasks:
-            await asyncio.wait(self.state.tasks, timeout=seconds)
+        until = monotonic() + seconds
+        while self.running and monotonic() < until:  # noqa: ASYNC110  (only at a stop)
+            await asyncio.sleep(0.01)

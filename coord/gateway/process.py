@@ -1,7 +1,6 @@
 """The process of `coord http`: its socket, certificate, descriptors and signals."""
 
 import asyncio
-import asyncio.sslproto
 import gc
 import logging
 import signal
@@ -35,6 +34,7 @@ def tls_of(certificate: Path, key: Path | None) -> Tls:
 
     def load() -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.options |= ssl.OP_NO_RENEGOTIATION
         try:
             load_identity(context, certificate, key)
         except (OSError, ValueError) as error:
@@ -75,8 +75,6 @@ async def serve(
             loop.add_signal_handler(number, stop.set)
         except NotImplementedError:  # Windows
             signal.signal(number, lambda *_: loop.call_soon_threadsafe(stop.set))
-    # By default each TLS connection has a buffer of 256 KiB.
-    setattr(asyncio.sslproto.SSLProtocol, "max_size", 4096)  # noqa: B010
     gc.set_threshold(50_000)  # else each burst of requests scans all that wait
     address = Address(*listener.getsockname()[:2])
     if tls is None and not (address.ip and address.ip.is_loopback):

@@ -27,7 +27,7 @@ class Running(Caller):
             return client.asyncio.connect(config, open_stream=kit.open_stream, wait=False)
 
         async def serve():
-            async with self.gateway.serving(listener):
+            async with self.gateway.serving(listener) as self.server:
                 await asyncio.wrap_future(self._stop)
 
         kit, self._stop = servers._target, Future()

@@ -1,5 +1,6 @@
 """One caller does not stop the others."""
 
+import io
 import socket
 from contextlib import suppress
 
@@ -35,7 +36,35 @@ def test_an_offer_of_http2_loses_no_body(http):
     used = http.raw(GET)
     assert Answer(used).body == b"1"
     used.sendall(offer + b"2")
-    assert Answer(used).problem == (400, "bad-request")
+    assert Answer(used).status == 204
+    body = b"\r\nUpgrade: h2c\r\n\r\n"
+    assert http("PUT data/a", body, connection="upgrade", upgrade="h2c").status == 204
+    assert http("GET data/a").body == body
+
+
+@pytest.mark.parametrize("head_bytes", [100, 32 << 10])
+def test_a_head_and_a_large_body_may_come_in_one_piece(http, head_bytes):
+    """On Windows, the loop passes on many buffers before it lets the application read."""
+    sock, body = http.raw(GET), bytes(200_000)
+    assert Answer(sock).status == 404
+    [connection], [task] = http.server.connections, http.logins._tasks.values()
+    head = (PUT + b"content-length: 200000\r\nx: ").ljust(head_bytes - 4, b"x") + b"\r\n\r\n"
+    piece = io.BytesIO(head + body)
+
+    def deliver():
+        while count := piece.readinto(connection.get_buffer(-1)):
+            connection.buffer_updated(count)
+
+    task.get_loop().call_soon_threadsafe(deliver)
+    assert Answer(sock).status == 201
+    assert http("GET data/a").body == body
+
+
+def test_a_refusal_does_not_pass_as_the_answer_to_an_earlier_request(http):
+    waiting = http.begin("GET data/?wait=5m", if_none_match="*")
+    http.until_waiting(1)
+    waiting.sendall(b"nonsense")
+    assert is_closed(waiting)
 
 
 def test_a_slow_caller_is_closed_and_writes_nothing(start, zk):
@@ -46,8 +75,8 @@ def test_a_slow_caller_is_closed_and_writes_nothing(start, zk):
 
 
 def test_an_endless_head_or_pipeline_is_cut_off(http):
-    assert Answer(http.raw((PUT + b"x: ").ljust(32769, b"x"))).problem == (431, "large-head")
-    assert is_closed(http.raw(GET * 100))
+    assert Answer(http.raw((PUT + b"x: ").ljust(32768, b"x"))).problem == (431, "large-head")
+    assert Answer(http.raw(GET * 100)).problem == (429, "busy")
 
 
 @pytest.mark.parametrize("end", [b"", b"\r\n", b"upgrade: h2c\r\n\r\n"])

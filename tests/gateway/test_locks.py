@@ -1,6 +1,10 @@
 """/v1/locks, and writes that name a hold."""
 
+import ctypes
 import logging
+import socket
+import struct
+import sys
 
 import pytest
 
@@ -53,6 +57,25 @@ def test_asking_again_keeps_the_place(http, zk):
         [place] = http("GET locks/l").json["waiters"]
         again = http.begin("PUT locks/l?holder=a&ttl=1h&wait=5m")
     assert Answer(again).json["token"] == place["token"]
+
+
+def fall_silent(sock):
+    """Drop all packets for a socket, as a dead host does."""
+    if sys.platform != "linux":
+        pytest.skip("needs Linux")
+    attach_filter, return_0 = 26, ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
+    program = struct.pack("HP", 1, ctypes.addressof(return_0))
+    sock.setsockopt(socket.SOL_SOCKET, attach_filter, program)
+
+
+def test_a_waiter_whose_host_dies_is_not_granted(http, zk, monkeypatch):
+    monkeypatch.setattr("coord.gateway.connections.SILENCE_S", (3600, 5))  # that of other callers
+    with zk.lock("/l"):
+        waiting = http.begin("PUT locks/l?holder=a&ttl=1h&wait=5m")
+        queued(http, 1)
+        fall_silent(waiting)
+        wait_for(lambda: not http.gateway._requests._used, "the end of the request")
+    assert http("DELETE locks/l?holder=a").status == 204  # a holder would get 409
 
 
 @pytest.mark.parametrize("how", ["disconnects", "deletes"])

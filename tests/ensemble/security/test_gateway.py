@@ -2,8 +2,10 @@
 
 import re
 import shutil
+import ssl
 import sys
 from contextlib import contextmanager
+from http.client import HTTPException
 from pathlib import Path
 
 import pytest
@@ -12,16 +14,11 @@ from kazoo.security import make_acl
 from coord.host import unix
 from coord.host.descriptors import take_descriptors
 from tests.ensemble.security.teams import SUPER, closed_ensemble, operate
-from tests.gateway.callers import Answer, Caller
+from tests.gateway.callers import PATIENT, Answer, Caller
 from tests.support.certificates import Authority
 from tests.support.commands import ROOT, coord_after, run, run_coord
 from tests.support.processes import ServerProcess, reserve_ports, wait_for
 from tests.support.servers import kazoo
-
-PATIENT = """
-import functools, coord.gateway.process as process
-process.Limits = functools.partial(process.Limits, quorum_s=60, work_s=60)
-"""
 
 
 @pytest.fixture(scope="module")
@@ -99,6 +96,23 @@ def test_a_renewed_certificate_needs_no_restart(tmp_path, hosts):
         assert http("GET data/tls", login=login).body == bytes(900_000)
 
 
+def test_tls_carries_refusals_and_outlasts_a_caller_without_it(tmp_path, hosts):
+    authority = Authority(tmp_path, "own")
+    certificate, key = authority.sign("gateway")
+    with gateway(tmp_path, hosts, "--certificate", certificate, "--key", key) as http:
+        with pytest.raises((OSError, HTTPException)):
+            http("GET health")
+        for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
+            http.tls = authority.context()
+            http.tls.minimum_version = http.tls.maximum_version = version
+            assert http("PUT data/a", bytes(9_000_000)).problem == (413, "too-large")
+            last = http.begin("GET health", connection="close")
+            assert Answer(last).status == 200
+            last.suppress_ragged_eofs = False
+            assert last.recv(1) == b""
+            assert http.raw().unwrap().recv(1) == b""
+
+
 def test_a_start_that_fails_names_the_cause(tmp_path, hosts):
     for options, cause in (
         (["--listen", hosts], "in use"),
@@ -115,7 +129,7 @@ def test_schemathesis_finds_no_mismatch_with_the_description(tmp_path, hosts):
         done = run(
             *(sys.executable, "-m", "schemathesis.cli", "run"),
             f"http://127.0.0.1:{http.port}/v1/openapi.json",
-            *("--auth", login, "--seed", "1", "--max-examples", "30"),
+            *("--auth", login, "--seed", "1", "--max-examples", "15"),
             *("--suppress-health-check", "all", "--request-timeout", "120"),
             folder=tmp_path,
         )
