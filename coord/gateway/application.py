@@ -6,13 +6,12 @@ import socket
 import ssl
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager
 from time import monotonic
 from typing import Final
 
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
-from starlette.routing import compile_path
 from starlette.types import Receive, Scope, Send
 
 from coord.client import AuthFailed, ClientClosed, ZooKeeperError
@@ -31,7 +30,6 @@ PIECE_BYTES: Final = 32 << 10
 """A response is written in such pieces, since a transport copies what it cannot send."""
 LAST_S: Final = 1.0
 """The time for requests to end at a stop."""
-_PATTERNS: Final = {route: compile_path(route.replace("}", ":path}"))[0] for route in ROUTES}
 
 _log = logging.getLogger("coord.http")
 
@@ -87,22 +85,25 @@ class Gateway:
             await self._serve(Request(scope, receive), caller, send)
         except Problem as problem:
             caller.refuse(problem)
-        else:
-            return
+            problem.__traceback__ = None  # its frames keep the body
+            while (await receive())["type"] != "http.disconnect":  # else uvicorn wants an answer
+                pass
         finally:
             caller.server.running -= 1
-        while (await receive())["type"] != "http.disconnect":  # else uvicorn wants an answer
-            pass
 
     async def _serve(self, request: Request, caller: Connection, send: Send) -> None:
-        """Raises Problem only for a body that it has not read to its end."""
+        """Raises Problem only if the caller is still sending its body."""
         arrived, path = boottime(), request.scope["path"]
-        with ExitStack() as held, suppress(ClientDisconnect):
-            body = await self._body(request, caller, held)
-            caller.await_gateway()
+        with ExitStack() as held:
             try:
+                body = await self._body(request, caller, held)
+                caller.await_gateway()
                 response = await self._answer(request, body, arrived, held)
+            except ClientDisconnect:
+                return
             except Problem as problem:
+                if not caller.heads.is_owed:
+                    raise
                 response = problem.response
             except Exception:  # noqa: BLE001  (other callers go on)
                 _log.exception("%s %r has failed: report this bug", request.method, path)
@@ -145,8 +146,7 @@ class Gateway:
         credential = credential_in(request.headers.getlist("authorization"))
         login = self._logins.get(credential, _address(request))
         try:
-            with self._requests.taken((login, bool(call.wait))):  # waiters must not block renewals
-                response = await self._perform(operation, call, login, request.state.connection)
+            response = await self._perform(operation, call, login, request.state.connection)
         except Exception as error:
             if problem := refusal(error, has_login=bool(credential)):
                 raise problem from None
@@ -169,12 +169,15 @@ class Gateway:
         if call.wait and call.holder:
             caller.note_contender()
         async with asyncio.timeout(call.wait + self._limits.work_s) as limit:
+            share = login, bool(call.wait)  # waiters must not block renewals
+            self._requests.take(share, 1)
             login.requests.add(limit)
             caller.on_loss = (lambda: interrupt(limit)) if call.wait else None
             try:
                 await login.judged.wait()
                 return await operation.answer(call, login, self._topics)
             finally:
+                self._requests.take(share, -1)
                 login.requests.remove(limit)
                 login.used_at, caller.on_loss = monotonic(), None
 
@@ -216,11 +219,11 @@ def _method_among(methods: Collection[str], request: Request) -> str:
 
 def _parsed(request: Request, body: bytes, arrived: float) -> tuple[Operation, Call]:
     scope = request.scope
-    named = scope["path"] + "/" * (scope["path"] == "/v1/data")
-    route = next((each for each in ROUTES if _PATTERNS[each].match(named)), None)
+    route = "/".join([*scope["path"].split("/", 3)[:3], "{path}"])
+    route = route if route in ROUTES else scope["path"]
     try:
         path = path_in(scope["raw_path"])
-        if route is None:
+        if route not in ROUTES:
             raise Problem("not-found", f"no such route: use {', '.join(ROUTES)} or {DESCRIPTION}")
         operation = ROUTES[route][_method_among(ROUTES[route], request)]
         query = query_in(scope["query_string"], operation.query, operation.required)

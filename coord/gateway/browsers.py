@@ -13,6 +13,7 @@ from starlette.datastructures import Headers
 
 from coord.gateway.problems import Problem
 
+_PORT: Final = re.compile(r":\d*$")
 _PRIVATE: Final = re.compile(r"[\d.]+|\[.*\]|[^.]*|.*\.(localhost|internal|svc|cluster\.local)")
 
 
@@ -24,7 +25,7 @@ def refuse_pages(headers: Headers, hosts: Collection[str]) -> None:
             "the gateway serves no browsers: call it from a program such as curl, without the"
             " headers Origin and Sec-Fetch-Site",
         )
-    host = re.sub(r"\.?(:\d*)?$", "", headers.get("host", "").lower())
+    host = _PORT.sub("", headers.get("host", "").lower()).removesuffix(".")
     if not (host in hosts or "*" in hosts or _PRIVATE.fullmatch(host)):
         raise Problem(
             "forbidden",

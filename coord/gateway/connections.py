@@ -44,7 +44,7 @@ class Connection(asyncio.BufferedProtocol):
     def __init__(self, server: "Server", sock: socket.socket) -> None:
         self.server, self._socket = server, sock
         self._transport: Joining
-        self._heads = Heads()
+        self.heads = Heads()
         self._http = HttpToolsProtocol(server.config, server.state, {"connection": self})
         self._is_idle = self._is_deaf = self._is_contender = False
         self.is_lost = False
@@ -65,8 +65,8 @@ class Connection(asyncio.BufferedProtocol):
 
     def note_answered(self) -> None:
         """End a request."""
-        del self._heads.unanswered[0]
-        self.await_caller(is_idle=not self._heads.unanswered)
+        del self.heads.unanswered[0]
+        self.await_caller(is_idle=not self.heads.unanswered)
 
     def note_contender(self) -> None:
         """From now on, notice sooner if the caller's host vanishes."""
@@ -107,9 +107,9 @@ class Connection(asyncio.BufferedProtocol):
             return
         if self._is_idle:
             self.await_caller()
-        is_pipelined = self._heads.is_owed
+        is_pipelined = self.heads.is_owed
         try:
-            self._http.data_received(self._heads.checked(data))
+            self._http.data_received(self.heads.checked(data))
         except Problem as problem:
             if is_pipelined:  # a refusal would pass as the answer to an earlier request
                 self.abort()

@@ -4,7 +4,7 @@ import re
 from base64 import b64decode
 from collections.abc import Callable, Collection
 from contextlib import suppress
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, unquote_to_bytes
 
@@ -42,8 +42,9 @@ class Call:
 
     def expects(self, tag: str) -> bool:
         """Whether If-Match permits a tag. A weak tag never matches."""
-        strong = [each for each in self.if_match or () if not each.startswith("W/")]
-        return self.if_match is None or _is_among(tag, strong)
+        if self.if_match is None:
+            return True
+        return _is_among(tag, [each for each in self.if_match if not each.startswith("W/")])
 
     def knows(self, tag: str) -> bool:
         """Whether If-None-Match names a tag. A proxy that compresses may have weakened it."""
@@ -77,6 +78,7 @@ def credential_in(lines: list[str]) -> bytes:
     raise Problem("login", "Authorization must be `Basic`, then USER:PASSWORD in base64")
 
 
+@lru_cache
 def path_in(raw: bytes) -> str:
     """Return the path behind /v1/NAME, decoded once. %2F is a slash, since no name has one."""
     if re.search(rb"%(?![0-9a-fA-F]{2})", raw):
@@ -102,8 +104,9 @@ def _flag(text: str) -> bool:
     return text != "false"
 
 
-def _duration(pattern: re.Pattern[str], bounds: str, text: str) -> float:
-    if len(text) > DURATION_LENGTH_MAX or not pattern.fullmatch(text):
+@lru_cache
+def _duration(pattern: str, bounds: str, text: str) -> float:
+    if len(text) > DURATION_LENGTH_MAX or not re.fullmatch(pattern, text):
         raise ValueError(f"write a duration from {bounds}, such as 30s, 1500ms or 1m30s")
     return seconds_of(text)
 
@@ -134,12 +137,12 @@ QUERY: Final = {
         _flag, {"type": "boolean"}, "Return the subtree of one moment. It overrides `children`."
     ),
     "wait": Parameter(
-        partial(_duration, re.compile(WAIT), "0s to 10m"),
+        partial(_duration, WAIT, "0s to 10m"),
         text_like(WAIT, maxLength=DURATION_LENGTH_MAX, examples=["100ms"]),
         "How long to wait for another ETag, or for the lock: up to 10m.",
     ),
     "ttl": Parameter(
-        partial(_duration, re.compile(TTL), "1s to 7d"),
+        partial(_duration, TTL, "1s to 7d"),
         text_like(TTL, maxLength=DURATION_LENGTH_MAX, examples=["30s"]),
         "How long the hold lasts: 1s to 7d. Only a renewal may omit it.",
     ),

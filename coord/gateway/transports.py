@@ -13,6 +13,7 @@ class Joining:
 
     def __init__(self, transport: asyncio.Transport) -> None:
         self._transport = transport
+        self.is_closing = transport.is_closing  # asked for each response
         self._head = b""
         self.keeps_next = self._has_ended = False
 

@@ -113,6 +113,13 @@ def test_unfinished_bodies_take_only_their_share_of_memory(start):
     wait_for(lambda: http("PUT data/a", bytes(20_000)).status == 204, "free memory")
 
 
+def test_a_request_behind_a_refused_body_leaves_no_task(start):
+    http = start(memory_bytes=0)
+    with http.raw(PUT + b"content-length: 17000\r\n\r\n" + bytes(17_000) + GET) as sock:
+        assert Answer(sock).problem == (429, "busy")
+    wait_for(lambda: not http.server.running, "the end of both requests")
+
+
 def test_unread_responses_take_only_their_share_of_memory(start, zk):
     zk.put_many({f"/a/{number}": bytes(BODY_BYTES_MAX) for number in range(3)})
     http = start(memory_bytes=50 * BODY_BYTES_MAX)  # in JSON, these take 18 MB
