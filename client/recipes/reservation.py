@@ -219,9 +219,9 @@ class Reservation(RenewedHold):
         return self.client.transaction()
 
     def _stay(self, seconds: float) -> None:
-        """Block the queue this long from now on, even if the block ends sooner.
+        """Block the queue this long from now on, even if the block ends sooner or is lost.
 
-        Later renewals are short: after that time, a dead host blocks no longer than with a lock.
+        After that time renewals are short, so a dead host blocks no longer than with a lock.
         """
         self.seconds = self._lasts
         self._place.stays_until = self._calls.loop.clock() + seconds
@@ -231,7 +231,8 @@ class Reservation(RenewedHold):
         self._place.act = Act.LEAVE
 
     def _lose(self, reason: str) -> None:
-        self._pass_on()
+        if self._place.stays_until == -math.inf:  # after `_stay` no other block follows
+            self._pass_on()
         super()._lose(reason)
 
     def _guard(self) -> Guard:
@@ -243,7 +244,8 @@ class Reservation(RenewedHold):
             self._lose("the reservation had already ended at the release")
 
     async def _write(self) -> bool:
-        place, time_ms, block_ms = self._place, self.seconds * 1000, self._lasts * 1000
+        place, block_ms = self._place, self._lasts * 1000
+        time_ms = max(self.seconds, place.stays_until - self._calls.loop.clock()) * 1000
         stage = await place.key.change(Act.RENEW, round(time_ms), place.block, round(block_ms))
         if stage != Stage.HELD or place.key.reply.version != self._version:
             raise NoNode(place.path)

@@ -111,7 +111,7 @@ class Holding(Running):
             with start_guardian(timeout_s * GRACE_SHARE) as own_guardian:
                 self._own.add(own_guardian.pid)
                 self._entrust(zk, own_guardian)
-                async with self._hold(zk, limit_s) as held:
+                async with self._hold(zk, limit_s, waiting) as held:
                     waiting.cancel()
                     self._entrust(zk, own_guardian)  # the first session may have expired
                     await self._run(zk, held, own_guardian)
@@ -135,23 +135,27 @@ class Holding(Running):
         if self.at_least is None:  # a session neither keeps nor ends a reservation
             own_guardian.entrust(_farewell(zk))
 
-    def _hold(self, zk: Client, limit_s: float | None) -> AbstractAsyncContextManager[Hold]:
+    def _hold(
+        self, zk: Client, limit_s: float | None, waiting: trio.CancelScope
+    ) -> AbstractAsyncContextManager[Hold]:
         if self.at_least is not None:
-            return self._reserved(zk, self.at_least + START_S, limit_s)
+            return self._reserved(zk, self.at_least + START_S, limit_s, waiting)
         take = zk.lock if self.what == "lock" else zk.lead
         return take(self.path, os.fsencode(self.data), layout=self.layout, timeout=limit_s)
 
     @asynccontextmanager
     async def _reserved(
-        self, zk: Client, seconds: float, limit_s: float | None
+        self, zk: Client, seconds: float, limit_s: float | None, waiting: trio.CancelScope
     ) -> AsyncIterator[Hold]:
         renewal_s = max(1, zk.session.timeout)
         seconds = min(max(seconds, renewal_s), TIME_MS_MAX / 1000)
         ticket = await zk.reserve(self.path, seconds, os.fsencode(self.data), timeout=limit_s)
+        waiting.cancel()  # no session shows that this reservation is our own
         block = zk.reservation(self.path, ticket.id, timeout=limit_s, takeover=renewal_s)
         held = None
         try:
             async with block as held:
+                held._stay(0)  # noqa: SLF001  (until the job starts)
                 yield held
         finally:
             if held is None:  # other hosts must not skip a job that has never started

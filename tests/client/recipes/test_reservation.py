@@ -472,11 +472,44 @@ async def test_a_block_outlasts_throttled_requests(servers, zk):
         held.check()
 
 
+def at_least(seconds):
+    options = {"data": "", "layout": "coord", "wait": True, "session_timeout": None}
+    return Holding(hosts="", path="/x", command=("true",), what="lock", at_least=seconds, **options)
+
+
 async def test_at_least_keeps_nothing_taken_for_a_job_that_never_starts(zk):
-    options = {"data": "", "layout": "coord", "wait": False, "session_timeout": None}
-    holding = Holding(hosts="", path="/x", command=("true",), what="lock", at_least=300, **options)
     number = 1
-    while await cancelled_at(number, holding._hold(zk, 0)):
+    while await cancelled_at(number, at_least(300)._hold(zk, 0, trio.CancelScope())):
         assert await seconds_until_free(zk) < 0.1
         number += 1
     assert number > 5
+
+
+async def test_nor_if_the_hold_is_lost_before_the_start(servers, zk, other):
+    with pytest.raises(client.LockLost):
+        async with at_least(300)._hold(zk, 0, trio.CancelScope()):
+            servers.partition(zk)
+            await trio.sleep_forever()
+    servers.heal()
+    assert await seconds_until_free(other) < 20
+
+
+async def test_at_least_counts_from_a_late_start_although_the_host_vanishes(servers, zk, other):
+    with pytest.raises(client.LockLost):
+        async with at_least(60)._hold(zk, 0, trio.CancelScope()) as held:
+            await trio.sleep(3)
+            began = trio.current_time()
+            held._stay(60)
+            await trio.sleep(5)
+            servers.partition(zk)
+            await trio.sleep_forever()
+    await seconds_until_free(other)
+    assert 60 <= trio.current_time() - began < 60 + LATE
+
+
+async def test_at_least_does_not_say_that_it_waits_for_its_own_reservation(zk, nursery, capsys):
+    holding, waiting = at_least(300), trio.CancelScope()
+    nursery.start_soon(holding._tell_of_wait, zk, waiting)
+    async with holding._hold(zk, None, waiting):
+        await trio.sleep(5)
+    assert capsys.readouterr().err == ""
