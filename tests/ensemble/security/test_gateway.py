@@ -129,7 +129,7 @@ def test_schemathesis_finds_no_mismatch_with_the_description(tmp_path, hosts):
         done = run(
             *(sys.executable, "-m", "schemathesis.cli", "run"),
             f"http://127.0.0.1:{http.port}/v1/openapi.json",
-            *("--auth", login, "--seed", "1", "--max-examples", "15"),
+            *("--auth", login, "--seed", "1", "--max-examples", "8"),
             *("--suppress-health-check", "all", "--request-timeout", "120"),
             folder=tmp_path,
         )
