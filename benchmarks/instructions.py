@@ -17,6 +17,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -28,10 +29,12 @@ from benchmarks.load import LoadSession, close
 from benchmarks.machine import NotCompiled, slow_clock
 from benchmarks.workloads import EncodedRequests
 from coord import client, jute
+from coord.replica.clients.barring import RECORDED_MS
 from coord.state.passwords import SALT_BYTES, digest_id, proof_of, salted
-from coord.storage.write_ahead import AHEAD
+from coord.storage.write_ahead import AHEAD, FRAME_BYTES_MAX
 from coord.wire.numbers import OpCode, UserAction, Xid
-from coord.wire.requests import AuthRequest, ChangeUserRequest, ReconfigRequest
+from coord.wire.requests import AuthRequest, ChangeUserRequest, ReconfigRequest, SetDataRequest
+from tests.support.commands import run_python
 from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble
 
@@ -101,21 +104,44 @@ def log_in(session: LoadSession, credential: bytes) -> None:
     session.call(OpCode.AUTH, jute.encode(AuthRequest(0, "digest", credential)), xid=Xid.AUTH)
 
 
-def close_access(ensemble: CoordEnsemble, users: int) -> bytes:
-    """Add users with their grants; return the credential of the last, who may write the loads."""
+def add_user(session: LoadSession, number: int, *paths: str) -> bytes:
+    """Add a user with these grants and further ones; return its credential."""
+    paths += tuple(f"/teams/{number}/{n}" for n in range(len(paths), GRANTS_OF_A_USER))
+    credential = f"team{number}:password".encode()
+    hashed = salted(proof_of(credential), bytes(SALT_BYTES))
+    change = ChangeUserRequest(UserAction.ADD, f"team{number}", hashed, "", "\n".join(paths))
+    session.call(OpCode.CHANGE_USER, jute.encode(change))
+    return credential
+
+
+def set_up(ensemble: CoordEnsemble, users: int) -> bytes:
+    """Create the keys and the users; return the credential of one who may write the loads."""
+    if not users:
+        prepare(ensemble)
+        return b""
     [session] = connect(ensemble, 1)
     log_in(session, SUPER)
-    for number in range(users):
-        name, paths = f"team{number}", [f"/teams/{number}/{n}" for n in range(GRANTS_OF_A_USER)]
-        if number == users - 1:
-            paths[-1] = "/benchmark"
-        credential = f"{name}:password".encode()
-        hashed = salted(proof_of(credential), bytes(SALT_BYTES))
-        change = ChangeUserRequest(UserAction.ADD, name, hashed, "", "\n".join(paths))
-        session.call(OpCode.CHANGE_USER, jute.encode(change))
+    for number in range(1, users):
+        add_user(session, number)
+    for replica in ensemble.ids:  # a backup forces the checkpoint that would else fall into a line
+        words = f"--hosts={ensemble.hosts_of([replica])}", f"{ensemble.folder}/{replica}.backup"
+        run_python("-m", "coord", "backup", *words, COORD_AUTH=f"digest:{SUPER.decode()}")
+    prepare(ensemble)
+    credential = add_user(session, 0, "/benchmark")
     session.call(OpCode.RECONFIG, jute.encode(ReconfigRequest("access=closed", None, None, -1)))
     close([session])
+    time.sleep(1.5 * SLOWER * RECORDED_MS / 1000)  # then the leader has judged all sessions, once
     return credential
+
+
+def empty_write_ahead_files(ensemble: CoordEnsemble, login: bytes) -> None:
+    """Write too much for a frame. Else a line may pay for moving earlier entries into LMDB."""
+    [session] = connect(ensemble, 1)
+    if login:
+        log_in(session, login)
+    for data in (bytes(FRAME_BYTES_MAX), b""):
+        session.call(OpCode.SET_DATA, jute.encode(SetDataRequest("/benchmark", data, -1)))
+    close([session])
 
 
 @contextmanager
@@ -171,6 +197,7 @@ def measure(
     before, times = -(-WARM_UP // clients), -(-writes // clients)
     with (lockers if load == "lock" else writers)(ensemble, load, clients, login) as repeat:
         repeat(before)
+        empty_write_ahead_files(ensemble, login)
         profiled.tell("--instr=on")
         repeat(times)
         profiled.tell("--instr=off")
@@ -204,8 +231,7 @@ def main(arguments: Sequence[str]) -> int:
         except NotCompiled as reason:
             sys.exit(str(reason))
         with ensemble:
-            prepare(ensemble)
-            login = close_access(ensemble, options.users) if options.users else b""
+            login = set_up(ensemble, options.users)
             profiled.wait_until_started()
             print("Thousands of instructions for a write, or for taking and releasing a lock")
             heads = ("follower", "follower", "leader", "all")
