@@ -54,7 +54,7 @@ def test_each_program_keeps_its_rules_while_real_storage_loses_power(seed):
 
 
 @needs_device
-@pytest.mark.parametrize("seed", [1, 3])
+@pytest.mark.parametrize("seed", [4, 5])
 def test_reservations_keep_their_time_while_clocks_jump(seed):
     run = ReservingRun.of(seed)
     run.to_the_end()
