@@ -5,7 +5,7 @@ import shutil
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -155,10 +155,15 @@ def change_password_under_load(start, old):
             each.await_work()
 
 
+def try_a_call(zk):
+    with suppress(NoAuth):  # the answer between a login's removal and the bar of its session
+        zk.sync()
+
+
 def is_wrong(login):
     try:
         with connect(login) as zk:
-            zk.sync()
+            try_a_call(zk)
     except AuthFailed:
         return True
     return False
@@ -170,7 +175,7 @@ def remove_while_leading(login):
     with blocking.connect() as root, connect(login) as zk:
         with pytest.raises(LockLost), zk.lead(path, b"pay"):  # noqa: PT012
             succeeds("user", "remove", "pay")
-            wait_for(lambda: not zk.sync(), "a call of the leader is cancelled")
+            wait_for(partial(try_a_call, zk), "a call of the leader is cancelled")
         assert [each.data for each in root.describe_lock(path).holders] == [b"pay"]
         with root.lead(path, timeout=PATIENCE_S), pytest.raises(NoAuth):
             zk.get(path)
