@@ -111,7 +111,7 @@ class FolderFollower:
         files = await trio.to_thread.run_sync(public_files, self.folder.link, live)
         stats = {path: live.znodes[path].stat for path in files}
         changed = [path for path, stat in stats.items() if self._judged.get(path) != stat]
-        if closed := await secrets_among(zk, changed):
+        if closed := await secrets_among(zk, changed, with_deleted=False):
             named = first_few([str(files[path]) for path in sorted(closed)])
             self.warn(
                 f"warning: every user of this host may read {named}, but not everybody may read"

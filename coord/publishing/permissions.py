@@ -19,14 +19,18 @@ def is_masked(entry: Acl) -> bool:
     return entry.id.scheme == "digest" and (entry.id.id or "").endswith(":x")
 
 
-async def closed_among(zk: Client, acls: Mapping[str, Sequence[Acl] | None]) -> set[str]:
+async def closed_among(
+    zk: Client, acls: Mapping[str, Sequence[Acl] | None], *, with_deleted: bool = True
+) -> set[str]:
     """Return the paths that not everybody may read. An ACL that is None is read from the znode."""
 
     async def is_closed(path: str) -> bool:
         try:
             return not is_public(acls[path] or (await zk.get_acls(path))[0])
-        except (NoAuth, NoNode):
+        except NoAuth:
             return True
+        except NoNode:
+            return with_deleted
 
     return {path for path, closed in (await results_of(is_closed, acls)).items() if closed}
 
@@ -41,11 +45,11 @@ async def access_mode(zk: Client) -> str:
     return next((each.removeprefix(ACCESS) for each in words if each.startswith(ACCESS)), OPEN)
 
 
-async def secrets_among(zk: Client, paths: Iterable[str]) -> set[str]:
+async def secrets_among(zk: Client, paths: Iterable[str], *, with_deleted: bool = True) -> set[str]:
     """Return the paths that an ACL closes; all paths if only a grant lets a client read.
 
     Only a super user can ask whether `anyone` has such a grant.
     """
     if await access_mode(zk) == CLOSED:
         return set(paths)
-    return await closed_among(zk, dict.fromkeys(paths))
+    return await closed_among(zk, dict.fromkeys(paths), with_deleted=with_deleted)

@@ -1,5 +1,7 @@
 """`fetch --follow` keeps the last release of a deleted subtree, and warns of open secrets."""
 
+from functools import partial
+
 import pytest
 import trio
 
@@ -35,6 +37,21 @@ async def test_a_closed_znode_in_an_open_file_is_warned_of_once(servers, tmp_pat
                     told.append(line)
             nursery.cancel_scope.cancel()
     assert [f"may read {folder.link}/secret, but" in line for line in told] == [True] * warnings
+
+
+async def test_a_znode_that_is_deleted_during_the_switch_is_not_called_a_secret(servers, tmp_path):
+    class Overtaken(SwitchedFolder):
+        def switch(self, new):
+            super().switch(new)
+            trio.from_thread.run(partial(zk.delete, "/app", recursive=True))
+
+    folder = Overtaken(tmp_path / "conf")
+    async with servers.connect() as zk, trio.open_nursery() as nursery:
+        await zk.put("/app/open", b"1")
+        with folder.locked():
+            lines = await follow(zk, nursery, folder)
+            assert "does not exist" in await lines.receive()
+            nursery.cancel_scope.cancel()
 
 
 async def test_a_recursive_delete_leaves_the_last_release(servers, tmp_path):
