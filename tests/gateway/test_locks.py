@@ -65,7 +65,10 @@ def fall_silent(sock):
         pytest.skip("needs Linux")
     attach_filter, return_0 = 26, ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
     program = struct.pack("HP", 1, ctypes.addressof(return_0))
-    sock.setsockopt(socket.SOL_SOCKET, attach_filter, program)
+    try:
+        sock.setsockopt(socket.SOL_SOCKET, attach_filter, program)
+    except PermissionError:
+        pytest.skip("only root may filter a TCP socket on this kernel")
 
 
 def test_a_waiter_whose_host_dies_is_not_granted(http, zk, monkeypatch):
