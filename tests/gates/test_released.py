@@ -1,8 +1,8 @@
 """A program, script, file or dashboard that was written for a release works with this version.
 
-released.txt lists the public surface of f6cb2d55, a1749474 and 06a257f5, and that of f347bc7 as far
-as f6cb2d55 has it under any name. surface.py writes such lists. The keys of the configuration are
-there as the parameters of `Config` and `ReplicaConfig`.
+released.txt lists the public surface of f6cb2d55, a1749474, 06a257f5 and 9e05330f, and that of
+f347bc7 as far as f6cb2d55 has it under any name. surface.py writes such lists. The keys of the
+configuration are there as the parameters of `Config` and `ReplicaConfig`.
 """
 
 from importlib import import_module
