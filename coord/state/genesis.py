@@ -23,8 +23,8 @@ from coord.state.record import (
 from coord.state.store import PATH_KEY, Table
 from coord.state.tree import DataTree
 
-FORMAT_LEVEL: Final = 12
-"""The newest format level, the version of the rules for applying entries. There are 1 and 7 to 12.
+FORMAT_LEVEL: Final = 13
+"""The newest format level, the version of the rules for applying entries. There are 1 and 7 to 13.
 
 Replicas compare their states, so the whole ensemble changes its rules at one entry of the log. The
 leader appends that entry when all members know the new level: see
