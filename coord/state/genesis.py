@@ -84,6 +84,10 @@ RESERVATIONS_LEVEL: Final = 12
 CHECKED_MZXID_LEVEL: Final = 12
 """A check may demand an mzxid: see `coord.wire.numbers.AS_WRITTEN`."""
 
+BOUNDED_REPORTS_LEVEL: Final = 13
+"""A grant to read allows reports only beside lasting znodes, and they count for no quota: see
+`coord.operations.grant_checks`."""
+
 OPEN: Final = "open"
 WARN: Final = "warn"
 CLOSED: Final = "closed"
