@@ -9,6 +9,7 @@ leaves their znodes out of date. So the scope must contain all that an applied w
 3. A sequential create depends on the subtree of the parent, which decides the number. Any znode
    whose name ends in ten digits may come from such a create.
 4. A write below a hard quota depends on the subtree that the quota counts.
+5. A write of a reader's report depends on that reader's other reports, which may be anywhere.
 
 The scope grows during the replay. If it takes in a znode that a skipped write may have changed, the
 scope is *stale*, and the log must be replayed again with the larger scope.
@@ -21,6 +22,7 @@ from typing import Final
 from coord.operations.quotas import LIMITS
 from coord.operations.request_fields import Fields
 from coord.operations.sessions import Internal
+from coord.state.access import REPORTS
 from coord.state.genesis import QUOTA_PATH
 from coord.state.paths import ROOT, child_of
 from coord.wire.numbers import CreateFlag, OpCode
@@ -99,6 +101,8 @@ class ReplayScope:
         for opcode, fields in parts:
             path = fields[0]
             self._add_znode(path)
+            if REPORTS in path:
+                self.take_all()
             if opcode in (OpCode.DELETE, Internal.REAP):
                 self._add_subtree(path)
             elif opcode in CREATES or opcode == OpCode.SET_DATA:

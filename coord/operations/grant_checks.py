@@ -9,19 +9,25 @@ and adds the rules by which a team needs nothing but its grant:
    and create, change and delete its own ephemeral znodes there. Not among the quotas: a report
    could define one.
    The folder gets the open ACL, so that its maker cannot keep other readers from reporting.
+4. From format level 13 on, such a client may create the folder only beside a znode that can be a
+   configuration. Among the contenders of a lock or the items of a queue, the folder would block
+   their clients. The client's account pays for its znodes: see `coord.state.report_accounts`.
 
 While access is `warn`, a request without its grant is counted, and served.
 """
 
+import re
 from enum import IntEnum
 from typing import Final
 
 from coord.operations.context import Caller, Context, ReadView
 from coord.operations.request_fields import BODY_AT, Fields, first_path
 from coord.state import record as znode
-from coord.state.access import REPORTS, TO_EXIST, TO_READ, TO_WRITE, AccessTable, Rights
-from coord.state.genesis import QUOTA_PATH
-from coord.state.paths import ROOT, last_slash
+from coord.state.access import EVERYBODY, REPORTS, TO_EXIST, TO_READ, TO_WRITE, AccessTable, Rights
+from coord.state.genesis import BOUNDED_REPORTS_LEVEL, QUOTA_PATH
+from coord.state.paths import ROOT, last_slash, parent_of
+from coord.state.report_accounts import account_for
+from coord.state.tree import DataTree
 from coord.state.watches import WatchKind
 from coord.wire.errors import NoAuth, NodeExists, NoNode
 from coord.wire.numbers import CreateFlag, OpCode
@@ -53,11 +59,22 @@ _EPHEMERAL: Final = (CreateFlag.EPHEMERAL, CreateFlag.EPHEMERAL_SEQUENTIAL)
 _ANY_NUMBER: Final = b"\0"
 """Stands for the number of a sequential znode. No grant has it in its path."""
 _LENGTH_BYTES: Final = 4
+_SEQUENCE_DIGITS: Final = 10
+_OF_A_RECIPE: Final = re.compile(
+    rb"/((term|op|op-once)-[0-9a-f]{32}|lease_holder|dead/\d{10}(/[^/]+)?)\Z"
+)
+"""The persistent znodes that recipes name without a sequential create: the term of a lease, the
+mark of a write, the holder of kazoo's lease, and the dead entries of a queue."""
+_REPORT_NAME_BYTES_MAX: Final = 255
+"""Longer names could make the folder's listing too long for the owner's client."""
 _BELL: Final = BELL.encode()
 
 
 def check_write(context: Context, grant: int, opcode: int, fields: Fields) -> None:
-    """Raise NoAuth, or NodeExists by rule 1, unless the writer has the grant."""
+    """Raise NoAuth, or NodeExists by rule 1, unless the writer has the grant.
+
+    It adapts the fields of a create that only rule 3 allows.
+    """
     access = context.access
     rights = access.rights_in(context.identities)
     if rights.is_stale:
@@ -67,7 +84,12 @@ def check_write(context: Context, grant: int, opcode: int, fields: Fields) -> No
     path: bytes = fields[0]
     is_create = opcode in _CREATES
     named = path + _ANY_NUMBER if is_create and fields[3] in _SEQUENTIAL else path
-    if rights.allow(named, grant) or _is_reporting(context, rights, named, opcode, fields):
+    if rights.allow(named, grant):
+        return
+    if _is_reporting(context, rights, named, opcode, fields):
+        if is_create and access.is_closed:
+            _require_place_for_report(context, named)
+            _adapt_readers_create(context, rights, named, fields)
         return
     is_there = is_create and rights.allow(named, TO_EXIST) and context.tree.node(named or ROOT)
     if not is_there and context.origin == context.refusals.replica:
@@ -84,16 +106,53 @@ def _is_reporting(
     if _is_report_folder(path):
         is_create = is_plain_create or opcode == OpCode.CREATE_CONTAINER
         is_folder = is_create and len(fields[1]) == _LENGTH_BYTES and fields[3] not in _EPHEMERAL
-        is_allowed = is_folder and rights.allow(path, TO_READ)
-        if is_allowed and context.access.is_closed:
-            fields[2] = znode.OPEN_ACL
-        return is_allowed
+        return is_folder and rights.allow(path, TO_READ)
     if not may_own(rights, path):
         return False
     if opcode in (OpCode.SET_DATA, OpCode.DELETE):
         record = context.tree.node(path)
         return record is None or znode.owner_of(record) == context.session_id
     return is_plain_create and fields[3] in _EPHEMERAL
+
+
+def _require_place_for_report(context: Context, path: bytes) -> None:
+    """Raise NoAuth if a reader may not create this report or folder (rule 4).
+
+    The log advises no grant: a reader that starts before its configuration exists needs none.
+    """
+    if context.settings.format_level < BOUNDED_REPORTS_LEVEL:
+        return
+    if _is_report_folder(path):
+        tree = context.tree
+        if tree.node(path) is None and not _can_be_configuration(tree, path[: -len(REPORTS)]):
+            raise NoAuth
+    elif len(path) - last_slash(path) - 1 > _REPORT_NAME_BYTES_MAX:
+        raise NoAuth
+
+
+def _can_be_configuration(tree: DataTree, path: bytes) -> bool:
+    """Tell whether a znode exists, and is not ephemeral, sequential or the library's own."""
+    record = tree.node(path)
+    if record is None or znode.owner_of(record):
+        return False
+    if path.endswith(REPORTS) or _OF_A_RECIPE.search(path):
+        return False
+    number = path[-_SEQUENCE_DIGITS:]
+    if not number.isdigit():
+        return True
+    # No record says that its znode is sequential, but the parent knows which numbers it has given.
+    parent_path = parent_of(path)
+    parent = tree.parent(parent_path)
+    assert parent is not None, parent_path
+    return int(number) >= tree.creates_under(parent_path, parent)
+
+
+def _adapt_readers_create(context: Context, rights: Rights, path: bytes, fields: Fields) -> None:
+    """Give a folder the open ACL (rule 3), and append the account that pays (rule 4)."""
+    if _is_report_folder(path):
+        fields[2] = znode.OPEN_ACL
+    if context.settings.format_level >= BOUNDED_REPORTS_LEVEL:
+        fields.append(account_for(rights.grantees[0] if rights.grantees else EVERYBODY))
 
 
 def _is_report_folder(path: bytes) -> bool:

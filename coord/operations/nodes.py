@@ -29,6 +29,7 @@ from coord.state.record import (
     NodeKind,
     new_head,
 )
+from coord.state.report_accounts import charge
 from coord.state.reservations import ReservationTable
 from coord.state.ttl_and_containers import is_reapable
 from coord.wire.errors import (
@@ -58,6 +59,9 @@ DEFERRABLE: Final = frozenset(
 )
 """The operations that can run while the tree defers the update of a parent."""
 
+_ACCOUNT_AT: Final = 4
+"""`grant_checks` appends this field to the create of a client that may only report."""
+
 _CREATED: Final = int(EventType.NODE_CREATED)
 _DELETED: Final = int(EventType.NODE_DELETED)
 _DATA_CHANGED: Final = int(EventType.NODE_DATA_CHANGED)
@@ -66,6 +70,7 @@ _CHILDREN_CHANGED: Final = int(EventType.NODE_CHILDREN_CHANGED)
 # Plain numbers: reading an enum member costs a dictionary lookup.
 _PERSISTENT: Final = int(NodeKind.PERSISTENT)
 _EPHEMERAL: Final = int(NodeKind.EPHEMERAL)
+_CONTAINER_KIND: Final = int(NodeKind.CONTAINER)
 _TTL_KIND: Final = int(NodeKind.TTL)
 _RESERVED: Final[int] = OWNERS.start >> 56  # the first byte of their owners
 
@@ -147,7 +152,11 @@ def _create(
     else:
         head = new_head(kind, ttl_ms, OPEN_ACL) if ttl_ms else _OPEN_HEADS[kind]
     owner = context.session_id if kind == _EPHEMERAL else 0
-    return _place(context, needs, path, cut, (head, acl, data, owner), is_sequential=is_sequential)
+    account: int = fields[_ACCOUNT_AT] if len(fields) > _ACCOUNT_AT and not ttl_ms else 0
+    if account:  # a reader's folder is a container, so that it ends with its last report
+        head = znode.charged_head(_EPHEMERAL if owner else _CONTAINER_KIND, account, acl)
+    new = head, acl, data, owner, account
+    return _place(context, needs, path, cut, new, is_sequential=is_sequential)
 
 
 def create_owned(
@@ -155,7 +164,7 @@ def create_owned(
 ) -> None:
     """Create the ephemeral znodes of a reservation."""
     acl = acl if acl == OPEN_ACL else _fixed(context, acl)
-    new = new_head(_EPHEMERAL, 0, acl), acl, data, owner
+    new = new_head(_EPHEMERAL, 0, acl), acl, data, owner, 0
     for path in paths:
         _place(context, needs, path, last_slash(path), new, is_sequential=False)
 
@@ -165,16 +174,16 @@ def _place(
     needs: int,
     path: bytes,
     cut: int,
-    new: tuple[bytes, bytes, bytes, int],
+    new: tuple[bytes, bytes, bytes, int, int],
     *,
     is_sequential: bool,
 ) -> tuple[bytes, bytes]:
     """Check the parent and the name, and create the znode.
 
-    `cut` is the position of the path's last `/`. `new` is (head, ACL, data, owner).
+    `cut` is the position of the path's last `/`. `new` is (head, ACL, data, owner, account).
     """
     tree = context.tree
-    head, acl, data, owner = new
+    head, acl, data, owner, account = new
     above = path[:cut]
     parent_path = above or ROOT
     parent = tree.parent(parent_path)
@@ -192,12 +201,14 @@ def _place(
         raise NodeExists
     if parent[KIND_AT] == _EPHEMERAL:
         raise NoChildrenForEphemerals
-    if tree.quotas:
+    if account:
+        charge(tree, account, 1, len(path) + len(acl) + len(data) - 4)
+    elif tree.quotas:
         quotas.check(context, path, 1, len(data) - 4)
     record = tree.create(path, (parent_path, parent), head, data, owner)
     if path.startswith(_QUOTA_PATH):
         quotas.created(context, path)
-    if tree.quotas:
+    if tree.quotas and not account:
         quotas.count(context, path, 1, len(data) - 4)
     context.changed(_CREATED, path, acl, b"", record)
     context.changed(_CHILDREN_CHANGED, parent_path, parent_acl, b"", b"")
@@ -263,9 +274,11 @@ def remove(context: Context, path: bytes) -> None:
 def _remove(context: Context, path: bytes, record: bytes, parent: tuple[bytes, bytes]) -> None:
     tree = context.tree
     tree.delete(path, record, parent)
-    if tree.quotas:
-        quotas.deleted(context, path, znode.data_length_of(record))
     acl = znode.acl_of(record)
+    if account := znode.account_of(record):
+        charge(tree, account, -1, -(len(path) + len(acl) + znode.data_length_of(record)))
+    elif tree.quotas:
+        quotas.deleted(context, path, znode.data_length_of(record))
     context.changed(_DELETED, path, acl, record, b"")
     context.changed(_CHILDREN_CHANGED, parent[0], znode.acl_of(parent[1]), b"", b"")
 
@@ -295,12 +308,15 @@ def set_data(context: Context, needs: int, fields: Fields) -> bytes:
         raise _missing(path)
     acl = znode.acl_of(record)
     context.require(needs, acl)
+    account = znode.account_of(record)
     more_bytes = 0
-    if tree.quotas:
+    if tree.quotas and not account:
         more_bytes = len(data) - 4 - znode.data_length_of(record)
         quotas.check(context, path, 0, more_bytes)
     if version not in (-1, znode.version_of(record)):
         raise BadVersion
+    if account:
+        charge(tree, account, 0, len(data) - 4 - znode.data_length_of(record))
     new, stat = tree.set_data(path, record, data)
     if more_bytes:
         quotas.count(context, path, 0, more_bytes)
@@ -319,6 +335,8 @@ def set_acl(context: Context, needs: int, fields: Fields) -> bytes:
         raise NoNode
     context.require(needs, znode.acl_of(record))
     _demand_version(version, znode.aversion_of(record))
+    if account := znode.account_of(record):
+        charge(context.tree, account, 0, len(acl) - len(znode.acl_of(record)))
     stat = context.tree.set_acl(path, record, acl)
     context.record(path, record, context.tree.node(path) or b"")
     return stat

@@ -43,7 +43,7 @@ def place(context: Context, _needs: int, fields: Fields) -> bytes:
     new_nodes = int(old is None)
     if old is None:
         old = _created(context, path, new_head(_EPHEMERAL if owner else _PERSISTENT, 0, acl), owner)
-    elif znode.owner_of(old) != owner or old[KIND_AT] > _EPHEMERAL:
+    elif znode.owner_of(old) != owner or old[KIND_AT] > _EPHEMERAL or znode.account_of(old):
         raise BadArguments
     counted = (*told[:8], len(data) - 4, znode.children_of(old), told[10])
     head = HEAD.pack(old[KIND_AT], 0, creates, len(acl)) + acl

@@ -17,6 +17,7 @@ Rules
    descendants if there is one. The leader then counts a snapshot of the subtree in short steps. It
    proposes the write COUNTED, which adds what the recorded usage lacked at that snapshot. Writes in
    between change the true and the recorded usage equally, so that correction stays right.
+6. No quota counts a znode that a reader's account pays for: see `coord.state.report_accounts`.
 
 Source: org/apache/zookeeper/server/DataTree.java, ZooKeeperServer.java (checkQuota),
 StatsTrack.java.
@@ -159,16 +160,18 @@ def _count_below(context: Context, limited: bytes, below: int) -> tuple[int, int
     """
     store, most = context.tree.store, context.budget.counted
     is_bounded = context.settings.format_level >= BOUNDED_ENTRIES_LEVEL
-    nodes = size = 0
+    visited = nodes = size = 0
     with closing(descend(store, limited)) as found:
         for path, record in found:
             context.counted += work_of(len(path) + len(record))
-            left = max(below - nodes, znode.children_of(record))
+            left = max(below - visited, znode.children_of(record))
             if is_bounded and context.counted + left > most:
                 context.counted = most
                 return None
-            nodes += 1
-            size += znode.data_length_of(record)
+            visited += 1
+            if not znode.account_of(record):
+                nodes += 1
+                size += znode.data_length_of(record)
     return nodes, size
 
 
@@ -182,7 +185,7 @@ def counting(context: Context) -> Counting:
         began, limited = row[4 : 4 + _ZXID_BYTES], row[4 + _ZXID_BYTES :]
         counter = QUOTA_PATH + limited + USED
         total = known = _used(context, counter) or (0, 0)
-        with closing(tally(tree.store, limited)) as slices:
+        with closing(tally(tree.store, limited, for_quota=True)) as slices:
             while tree.store.get(counter) and tree.store.row(Table.UNCOUNTED, key) == row:
                 if (result := next(slices)) is not None:
                     total = result

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from coord.frozen import frozen
 from coord.state.paths import child_of
-from coord.state.record import children_of, data_length_of
+from coord.state.record import account_of, children_of, data_length_of
 from coord.state.store import Store
 
 Slices = Generator[Any, None, list[bytes]]
@@ -86,18 +86,22 @@ def descend(store: Store, top: bytes) -> Generator[tuple[bytes, bytes], None, No
                         parents.append(path)
 
 
-def tally(store: Store, path: bytes) -> Generator[tuple[int, int] | None, None, None]:
+def tally(
+    store: Store, path: bytes, *, for_quota: bool = False
+) -> Generator[tuple[int, int] | None, None, None]:
     """Count the znodes and the bytes of data at and below a path, as of the first step.
 
-    Yields None after each slice, then both numbers.
+    Yields None after each slice, then both numbers. With `for_quota`, it leaves out the znodes
+    that a reader's account pays for.
     """
     nodes = size = work = 0
     with closing(store.subtree(path)) as records:
         for record in records:
             work += 1
             if record is not None:
-                nodes += 1
-                size += data_length_of(record)
+                if not (for_quota and account_of(record)):
+                    nodes += 1
+                    size += data_length_of(record)
                 work += work_of(len(path) + len(record))
             if work >= 4 * SLICE_PATHS:
                 work = 0

@@ -36,6 +36,7 @@ HEAD: Final = Struct(">BqqI")
 HEAD_AT: Final = 4
 KIND_AT: Final = HEAD_AT
 TTL_AT: Final = 5
+"""A negative number here is no time to live, but names an account: see `account_of`."""
 CREATES_AT: Final = 13
 """How many children were ever created below this znode: the next sequence number."""
 ACL_LENGTH_AT: Final = 21
@@ -121,6 +122,11 @@ def is_intact(path: bytes, record: bytes) -> bool:
 def new_head(kind: int, ttl_ms: int, acl: bytes) -> bytes:
     """Return a new record's bytes from the kind to the end of the ACL."""
     return HEAD.pack(kind, ttl_ms, 0, len(acl)) + acl
+
+
+def charged_head(kind: int, account: int, acl: bytes) -> bytes:
+    """Like `new_head`, for a znode without a time to live that an account pays for."""
+    return new_head(kind, -account, acl)
 
 
 def new_record(path: bytes, head: bytes, data: bytes, zxid: int, time_ms: int, owner: int) -> bytes:
@@ -292,7 +298,14 @@ def owner_of(record: bytes) -> int:
 
 def ttl_of(record: bytes) -> int:
     """Return the time to live in milliseconds; 0 unless the kind is TTL."""
-    return read_i64_be(record, TTL_AT)
+    stored: int = read_i64_be(record, TTL_AT)
+    return max(stored, 0)
+
+
+def account_of(record: bytes) -> int:
+    """Return the account that pays for a reader's znode (`report_accounts`); 0 for other znodes."""
+    stored: int = read_i64_be(record, TTL_AT)
+    return -stored if stored < 0 else 0
 
 
 def creates_of(record: bytes) -> int:

@@ -269,7 +269,8 @@ class DataTree:
         """Keep a container or TTL node for good."""
         if old[KIND_AT]:
             self._unlist(path, old)
-            head = bytes(znode.CREATES_AT - KIND_AT)  # the kind and the time to live
+            head = znode.charged_head(NodeKind.PERSISTENT, znode.account_of(old), b"")
+            head = head[: znode.CREATES_AT - KIND_AT]  # the kind and the time to live
             self.replace(path, old, znode.sealed(path, head + old[znode.CREATES_AT :]))
 
     def replace(self, path: bytes, old: bytes, new: bytes) -> None:

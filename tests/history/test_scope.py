@@ -28,6 +28,12 @@ def test_writes_beside_and_below_a_znode_are_skipped():
     assert (scope.is_stale, scope.is_whole) == (False, False)
 
 
+def test_a_report_depends_on_the_whole_tree_where_its_user_may_have_other_reports():
+    scope = ReplayScope(b"/app", is_recursive=True)
+    scope.cover([(OpCode.SET_DATA, [b"/app/db.coord-readers/web", b"", -1])])
+    assert scope.is_whole
+
+
 def test_a_subtree_is_stale_after_a_skipped_write_at_any_depth():
     scope = ReplayScope(b"/app", is_recursive=False)
     scope.skips(b"/app/a/b")

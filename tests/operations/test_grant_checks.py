@@ -1,5 +1,6 @@
 """While access is closed, every request needs its grant, and a team needs nothing else."""
 
+import attrs
 import pytest
 
 from coord import jute
@@ -12,7 +13,7 @@ from coord.wire import reservations
 from coord.wire.errors import NoAuth, ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
-from tests.operations.server import error_of, grant
+from tests.operations.server import SETTINGS, error_of, grant
 from tests.operations.shell import OPEN, MachineShell, answers, user_change
 
 TEAMS = (
@@ -107,6 +108,54 @@ test_siblings = closed(
     ("an ephemeral folder would shut others out", "create:1 /common.coord-readers null", "-102"),
     ("it reports nothing that it cannot read", "create /teams/blog.coord-readers null", "-102"),
 )
+
+BESIDE_X = "create /common/x.coord-readers null"
+test_where_a_reader_may_create_the_folder_of_reports = closed(
+    ("not beside a missing znode", BESIDE_X, "-102"),
+    ("nor in a multi", f"multi check /common -1 + {BESIDE_X}", "0 | -102"),
+    ("not beside an ephemeral znode", f"2: create:1 /common/x; {BESIDE_X}", "-102"),
+    (
+        "not beside the item of a queue",
+        "2: create:2 /common/app/item-; create /common/app/item-0000000000.coord-readers null",
+        "-102",
+    ),
+    (
+        "but beside another name that ends in ten digits",
+        "2: create /common/1700000000; create /common/1700000000.coord-readers null",
+        "/common/1700000000.coord-readers",
+    ),
+    (
+        "not beside another such folder",
+        f"2: {BESIDE_X}; create /common/x.coord-readers.coord-readers null",
+        "-102",
+    ),
+    ("not with a sequence number", "create:2 /common/app.coord-readers null", "-102"),
+    ("the owner may create it anywhere", f"2: {BESIDE_X}; {BESIDE_X}", "-110"),
+    (
+        "it ends with its last report, even if the reader asked for a persistent one",
+        f"2: create /common/x; {BESIDE_X}; create:1 /common/x.coord-readers/a; close; 2: reap",
+        "/common/x.coord-readers",
+    ),
+    ("names in it are short", f"{REPORTED}; create:1 /common.coord-readers/{'a' * 256}", "-102"),
+)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [f"term-{'a' * 32}", f"op-once-{'a' * 32}", "lease_holder", "dead/0000000007/a-0000000042"],
+)
+def test_a_reader_creates_no_folder_beside_a_znode_of_a_lease_or_queue(name):
+    shell = MachineShell()
+    shell.run(f"{CLOSED}; 2: create /common/dead; 2: create /common/dead/0000000007")
+    assert shell.run(f"2: create /common/{name}") == f"/common/{name}"
+    assert shell.run(f"create /common/{name}.coord-readers null") == "-102"
+
+
+def test_at_level_12_a_reader_creates_a_persistent_folder_beside_a_missing_znode():
+    shell = MachineShell(attrs.evolve(SETTINGS, format_level=12))
+    assert shell.run(f"{CLOSED}; {BESIDE_X}; wait 999999; reap") == ""
+    assert shell.run("ls /common") == "app x.coord-readers"
+
 
 test_quotas = closed(
     ("a team cannot change one", "create /zookeeper/quota/teams", "-102"),
