@@ -34,6 +34,7 @@ from coord.publishing.edits import (
 )
 from coord.publishing.folder import LocalZnode, dotfiles, ignored, read_layers
 from coord.publishing.notes import Note, commit_with, room_for
+from coord.publishing.permissions import access_mode
 from coord.publishing.reader_reports import (
     ReaderRow,
     await_readers,
@@ -43,6 +44,7 @@ from coord.publishing.reader_reports import (
 )
 from coord.publishing.report_folder import Hearing, let_readers_report
 from coord.publishing.subtree import Copies, LiveSubtree, read_subtree
+from coord.state.genesis import CLOSED
 from coord.text.difference import first_few, visible
 
 FIRST_REPORTS_S: Final = 3.0
@@ -159,6 +161,8 @@ class ApplyJob:
         timeout_s = self.flags["timeout"]
         if is_new:
             hearing = await self._let_report(zk)
+            if await access_mode(zk) == CLOSED:  # readers could not report on a missing path
+                await trio.sleep(min(timeout_s, FIRST_REPORTS_S))
         elif hearing.was_opened:
             await trio.sleep(min(timeout_s, FIRST_REPORTS_S + RETRY_SECONDS * (not plan.edits)))
         at_least = self.flags["readers"] or 0
