@@ -624,8 +624,9 @@ class Client(Operations):
             invalid, but not after NoAuth. Give `connect` the option `wait=False`.
         name: report under this name which release the program uses and which it refuses, for
             `coord config status`. The report is an ephemeral znode below `PATH.coord-readers`.
-            A release counts as used once `on_change` has returned. Only the log has the reason
-            for refusing a znode that not everybody may read.
+            It names the host and the process. A release counts as accepted once `on_change` has
+            returned. If that raises, the release counts as refused, although `current` has it.
+            Only the log has the reason for refusing a znode that not everybody may read.
         allow_empty: whether a znode without any data in or below it gives the defaults of `cls`.
             Otherwise it is refused, because `ensure_path` makes such a znode too."""
 

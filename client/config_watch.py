@@ -6,8 +6,9 @@
 4. The cache file stands in only while the servers have given no valid release, and never once they
    have refused this client.
 5. A plain iteration reads when its consumer asks. A block, `ready` or an option starts a task.
-6. A report says that the program uses a release only once `on_change` has returned for it, and only
-   if the znode's data hide no files below it.
+6. A report says that the program has accepted a release only once `on_change` has returned for it,
+   and only if the znode's data hide no files below it. A refusal names the release of `current` as
+   the one in use, even if `on_change` has raised for that release.
 """
 
 # ruff: noqa: SLF001  (in a fork, a watch and its reader take over from those of the parent)
@@ -63,6 +64,9 @@ _EMPTY = (
 _IGNORES = (
     "the reader ignores the files below %s, because that znode has data itself: empty the znode, or"
     " delete the files"
+)
+_RAISED = (
+    "on_change has raised %s, but config.current already has the new settings: see the reader's log"
 )
 _log = LibraryLog("readers")
 
@@ -120,7 +124,7 @@ class ValidRelease(NamedTuple):
 
 
 class Refusal(NamedTuple):
-    """What a report says of a release that the program does not use."""
+    """What a report says of a release that the program has not accepted."""
 
     release: Release
     problems: Sequence[str]
@@ -189,8 +193,6 @@ class ConfigReader:
         self._full = full
         self._refusal: Refusal | None = None
         """Of the servers' latest state."""
-        self._applied: Release | None = None
-        """The last release for which `on_change` has returned."""
         self._told: str | None = None
         """The digest of the last release for which `on_change` has returned or raised."""
         self._raised: str | None = None
@@ -222,7 +224,8 @@ class ConfigReader:
     def inherit(self, parent: "ConfigReader") -> None:
         """Begin with what the reader of the parent process knew at the fork."""
         self.valid, self._file = parent.valid, parent._file
-        self._applied, self._told, self._raised = parent._applied, parent._told, parent._raised
+        self._told = parent._told
+        self._raised = parent._raised
         self._may_recall = parent._may_recall
 
     async def first_answer(self) -> None:
@@ -361,10 +364,8 @@ class ConfigReader:
             if using.digest != self._told:
                 if refusal is None:
                     return  # until `on_change` has ended
-                using = self._applied
             elif self._raised is not None:
                 refusal = refusal or Refusal(using, [self._raised])
-                using = self._applied
         if using is not None and not using.is_subtree and refusal is None:
             if self._below is None:
                 return
@@ -455,13 +456,14 @@ class ConfigReader:
                 try:
                     if isawaitable(result := on_change(valid.value)):
                         await result
-                    self._applied, self._raised = valid.release, None
+                    self._raised = None
                 except Exception as error:  # noqa: BLE001  (it is logged)
                     kind = type(error).__name__  # its text may quote any secret of the program
-                    self._raised = f"on_change has raised {kind}: see the reader's log"
+                    self._raised = _RAISED % kind
                     _log.exception(
                         "the on_change function for the configuration at %s has raised an error;"
-                        " correct the function. It will be called again at the next change",
+                        " correct the function. config.current has the new settings all the same,"
+                        " and the function will be called again at the next change",
                         self.path,
                     )
                 self._told = valid.release.digest

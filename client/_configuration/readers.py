@@ -22,6 +22,7 @@ from coord.client._configuration.discretion import discreet
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._diagnosis.scopes import scope
 from coord.client._requests.calls import Calls
+from coord.client._requests.introduction import this_process
 from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed, ReplyLost, SessionChanged
 from coord.client.operations import Operations
@@ -30,7 +31,7 @@ from coord.client.session import Session
 from coord.client.watches import Iteration, TreeWatch
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import frozen
-from coord.wire.errors import NodeExists, NoNode, SessionExpired, ZooKeeperError
+from coord.wire.errors import NodeExists, NoNode, QuotaExceeded, SessionExpired, ZooKeeperError
 from coord.wire.numbers import CreateFlag, WatcherType
 
 RETRY_SECONDS = 10.0
@@ -53,6 +54,9 @@ class ReaderReport:
     """Why it refused."""
     since_ms: int = 0
     """When the report was written, by the servers' clock."""
+    host: str | None = None
+    pid: int | None = None
+    """With `host`, it tells forked workers apart, which share a name. Older readers omit both."""
 
     @classmethod
     def read(cls, znode: Znode) -> Self | None:
@@ -62,7 +66,9 @@ class ReaderReport:
             told = raw["using"], raw["refused"]
             using, refused = (None if each is None else release_in(each) for each in told)
             problems = tuple(map(str, raw["problems"]))
-            return cls(str(raw["name"]), using, refused, problems, znode.stat.mtime_ms)
+            host = str(raw["host"]) if raw.get("host") else None
+            pid = int(raw["pid"]) if raw.get("pid") else None
+            return cls(str(raw["name"]), using, refused, problems, znode.stat.mtime_ms, host, pid)
         except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
             return None
 
@@ -139,12 +145,19 @@ class ReleaseReporter:
                 self._calls.loop.discard(self._path)
 
     def _tell_of(self, error: ZooKeeperError) -> None:
+        advice = (
+            "Reports have used up its user's limit, or a quota is full: run fewer named readers"
+            " under one user, or raise the quota"
+            if isinstance(error, QuotaExceeded)
+            else "Publish the configuration if it is missing. Otherwise allow the reader to create"
+            f" znodes below {self._calls.user_path(self._folder)}"
+        )
         _log.warning(
             "the reader %s gets its configuration, but cannot report to `coord config status`:"
-            " %r. Allow it to create znodes below %s",
+            " %r. %s",
             self.report.name,
             error,
-            self._calls.user_path(self._folder),
+            advice,
         )
 
     async def _write(self) -> None:
@@ -156,7 +169,9 @@ class ReleaseReporter:
         while self._written != (report := self.report):
             raw = attrs.asdict(report, filter=lambda field, _: field.name != "since_ms")
             problems = await discreet(calls, self._full, report.problems, self._quoted)
-            data = json.dumps(raw | {"problems": problems}).encode()
+            process = this_process()
+            raw |= {"problems": problems, "host": process.host, "pid": process.pid}
+            data = json.dumps(raw).encode()
             exists, self._written = self._written is not None, None
             try:
                 if not exists:

@@ -105,6 +105,8 @@ def _report(record: bytes | None, name: str) -> dict[str, Any]:
             **{key: raw[key] and str(raw[key]["digest"])[:64] for key in ("using", "refused")},
             "problems": "\n".join(map(str, raw["problems"]))[:2000].splitlines(),
             "since": znode.stat_of(record).mtime,
+            "host": str(raw["host"])[:255] if raw.get("host") else None,
+            "pid": raw["pid"] if isinstance(raw.get("pid"), int) else None,
         }
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
         return unknown

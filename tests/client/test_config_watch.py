@@ -308,7 +308,7 @@ async def standing(zk):
     return report.standing(await state_of(zk)), report
 
 
-async def test_a_release_is_in_use_once_on_change_has_returned(zk, other):
+async def test_a_release_is_accepted_once_on_change_has_returned(zk, other):
     async def on_change(limits):
         await trio.sleep(60)
         if limits.rate == 2:
@@ -317,7 +317,6 @@ async def test_a_release_is_in_use_once_on_change_has_returned(zk, other):
     await other.put("/app/rate", b"1")
     async with zk.config("/app", Limits, name="web", on_change=on_change) as config:
         await config.ready()
-        first = config.release.digest
         for rate, outcome in ((b"1", "uses"), (b"2", "refuses")):
             await other.set("/app/rate", rate)
             assert (await standing(other))[0] == "behind"
@@ -326,8 +325,11 @@ async def test_a_release_is_in_use_once_on_change_has_returned(zk, other):
         for rate in (b"0", b"2"):  # invalid, and back to the release that has failed
             await other.set("/app/rate", rate)
             outcome, report = await standing(other)
-            assert (outcome, report.using.digest) == ("refuses", first)
-        assert report.problems == ("on_change has raised ValueError: see the reader's log",)
+            assert config.current.rate == 2
+            assert (outcome, report.using.digest) == ("refuses", config.release.digest)
+        (problem,) = report.problems
+        assert problem.startswith("on_change has raised ValueError, but config.current already has")
+        assert "hunter2" not in problem
         await other.set("/app/rate", b"1")
         assert (await standing(other))[0] == "behind"
         await trio.sleep(60)

@@ -26,7 +26,7 @@ def ensemble():
     reports = [
         ReaderReport("a", NOW),
         ReaderReport("b", OLD),
-        ReaderReport("c", OLD, NOW, ("too\nsmall",)),
+        ReaderReport("c", OLD, NOW, ("too\nsmall",), host="web-1", pid=7),
         ReaderReport("d", release_of(TREE, is_subtree=False)),
         ReaderReport("e"),
     ]
@@ -55,6 +55,7 @@ def test_readers_in_trouble_come_first(ensemble):
         *("c refuses", "b behind", "e behind", "odd unknown", "a uses", "d uses")
     ]
     assert found["readers"][0]["problems"] == ["too", "small"]
+    assert (found["readers"][0]["host"], found["readers"][0]["pid"]) == ("web-1", 7)
 
 
 def test_a_user_gets_no_digest_of_what_it_may_not_read(ensemble):

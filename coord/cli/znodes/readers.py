@@ -19,9 +19,10 @@ def print_readers(rows: Sequence[ReaderRow]) -> None:
     """Print a line for each reader, with its reasons below it."""
     for path, standing, report in rows:
         refused = f", refused {report.refused}" if report.refused else ""
+        process = f", pid {report.pid} on {report.host}" if report.host and report.pid else ""
         show(
             f"{path}  {report.name}  {_WORDS[standing]}: uses {report.using or 'no release'}"
-            f"{refused}, since {shown_time(report.since_ms)}",
+            f"{refused}, since {shown_time(report.since_ms)}{process}",
             [visible(line) for each in report.problems for line in each.splitlines() if line],
         )
 
@@ -41,9 +42,10 @@ def print_json(rows: Sequence[ReaderRow]) -> None:
     """Print one object for each reader."""
     for path, standing, report in rows:
         using, refused = (each and each.digest for each in (report.using, report.refused))
-        told = {"path": path, "name": report.name, "state": standing, "using": using}
-        told |= {"refused": refused}
-        print(json.dumps({**told, "problems": report.problems, "since_ms": report.since_ms}))
+        told: dict[str, object] = {"path": path, "name": report.name, "state": standing}
+        told |= {"using": using, "refused": refused}
+        told |= {"problems": report.problems, "since_ms": report.since_ms}
+        print(json.dumps(told | {"host": report.host, "pid": report.pid}))
 
 
 def require_taken(rows: Sequence[ReaderRow], at_least: int | None, doubt: str = "") -> None:
@@ -57,8 +59,8 @@ def require_taken(rows: Sequence[ReaderRow], at_least: int | None, doubt: str = 
     if failed:
         names = visible(first_few([row.report.name for row in failed]))
         give_up(
-            f"the release is written, but these readers do not use it: {names}. Correct the files"
-            " and apply again, or run `coord history revert -r`",
+            f"the release is written, but these readers have not accepted it: {names}. Correct"
+            " the files and apply again, or run `coord history revert -r`",
             NOT_TAKEN,
         )
     if at_least is None and doubt:

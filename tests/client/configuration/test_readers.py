@@ -1,5 +1,8 @@
 """A release has one name at all readers, and named readers report what they did with it."""
 
+import os
+import socket
+
 import pytest
 import trio
 
@@ -61,6 +64,19 @@ async def test_a_reader_that_may_not_report_logs_that_once_and_reports_later(fak
             assert caplog.text.count("cannot report") == 1
             await ann.set_acls("/app.coord-readers", client.OPEN_ACL)
             await reported(ann, bool)
+
+
+async def test_a_report_names_its_host_and_process(zk):
+    async with reporting(zk, "/app", "web"):
+        (report,) = await reported(zk, bool)
+    assert (report.name, report.host, report.pid) == ("web", socket.gethostname(), os.getpid())
+
+
+async def test_a_report_of_an_older_reader_has_no_process(zk):
+    data = b'{"name": "web", "using": null, "refused": null, "problems": []}'
+    await zk.put("/app.coord-readers/web@1", data)
+    (report,) = await read_reports(zk, "/app")
+    assert (report.host, report.pid) == (None, None)
 
 
 async def told(fake, other, secret, problem):
