@@ -58,6 +58,12 @@ OF_RESERVATIONS: Final = (
     " Later ones are forgotten, so their locks are free: if you use reservations, stop their"
     " holders before you start the replica"
 )
+SUPER_REPLACED: Final = (
+    "the configuration's super_digest replaces a different one in the backup, so the super password"
+    " is now the one in the configuration. If that password is outdated or has leaked, run `coord"
+    " settings --super-password` once the replica serves, or remove super_digest from the file and"
+    " restore again into an empty folder"
+)
 KEPT: Final = "before-rescue"
 """The name of the subfolder that a rescue keeps; the old ensemble's number follows."""
 
@@ -89,8 +95,8 @@ def restore(
     """Found an ensemble from a backup, in an empty data folder.
 
     `progress` gets the number of records read. `later` may apply more entries and write a
-    checkpoint. `warn` gets a sentence if passwords may no longer match their ACLs. After a
-    StorageError the folder is still empty.
+    checkpoint. `warn` gets a sentence if passwords may no longer match their ACLs, or if the
+    super password changes. After a StorageError the folder is still empty.
     """
     replica = founding.replica
     storage = Storage.open(path, replica)
@@ -116,7 +122,10 @@ def restore(
             target.abort()
             storage.discard(name)
             raise
-        stored = _found(storage, name, founding).digest_algorithms
+        before = _found(storage, name, founding)
+        if before.super_digest and founding.super_digest not in (None, before.super_digest):
+            warn(SUPER_REPLACED)
+        stored = before.digest_algorithms
         if warning := _lost_passwords(sizes, stored, founding.digest_algorithms or stored):
             warn(warning)
         return reading.summary

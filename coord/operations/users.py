@@ -11,7 +11,9 @@ from coord import jute
 from coord.frozen import frozen
 from coord.operations import nodes
 from coord.operations.context import Caller, Context, ReadView
+from coord.operations.login_counts import LoginCounts
 from coord.operations.request_fields import Fields
+from coord.operations.slices import Slices
 from coord.state.access import (
     CERTIFIED,
     EVERYBODY,
@@ -39,6 +41,8 @@ PATHS_MAX: Final = 1000
 """In one change, counting the ancestors, which it may have to create."""
 NAME_BYTES_MAX: Final = 128
 IDENTITY_BYTES_MAX: Final = 512
+SLICE_SESSIONS: Final = 500
+"""A listing of users counts so many sessions before the replica serves other clients."""
 _NO_DATA: Final = bytes(4)
 
 
@@ -241,11 +245,24 @@ _ACTIONS: Final[dict[int, Callable[[Context, _Change], None]]] = {
 }
 
 
-def list_users(view: ReadView, caller: Caller, _needs: int, _frame: bytes) -> bytes:
-    """Answer with all users and grants, without the hashes."""
+def list_users(view: ReadView, caller: Caller, _needs: int, _frame: bytes) -> bytes | Slices:
+    """Answer with all users and grants, and the sessions of each password; without the hashes."""
     if SUPER not in caller.identities:
         raise NoAuth
-    return jute.encode(UsersReply(view.access_table.mode, grantees_in(view.access_table)))
+    users = jute.encode(UsersReply(view.access_table.mode, grantees_in(view.access_table)))
+    counts = LoginCounts(view.access_table, view.sessions)
+    session_ids = list(view.sessions.living())
+    if len(session_ids) > SLICE_SESSIONS:
+        return _count_in_slices(users, counts, session_ids)
+    counts.add(session_ids)
+    return users + jute.encode(counts.uses())
+
+
+def _count_in_slices(users: bytes, counts: LoginCounts, session_ids: list[int]) -> Slices:
+    for start in range(0, len(session_ids), SLICE_SESSIONS):
+        counts.add(session_ids[start : start + SLICE_SESSIONS])
+        yield None
+    return [users, jute.encode(counts.uses())]
 
 
 def grantees_in(access: AccessTable) -> tuple[GranteeTold, ...]:

@@ -440,12 +440,31 @@ class GranteeTold:
 
 
 @frozen
+class LoginUse:
+    """The sessions that have logged in with one password of a user, or as another grantee."""
+
+    name: Name
+    sessions: Int
+    addresses: Items[Name]
+    """The host:port of some of them."""
+
+
+@frozen
+class LoginUses:
+    """The end of a `UsersReply`. A user's passwords are in order, the newest last."""
+
+    uses: Items[LoginUse]
+
+
+@frozen
 class UsersReply:
     """Answers `UsersRequest`."""
 
     access: Name
     """"open", "warn" or "closed"."""
     grantees: Items[GranteeTold]
+    login_uses: Rest = b""
+    """An encoded `LoginUses`. Release 0.5 sends none, and its clients ignore it."""
 
 
 @frozen

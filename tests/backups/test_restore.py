@@ -8,7 +8,7 @@ import attrs
 import pytest
 
 from coord.backups.backup_file import Backup
-from coord.backups.restore import NewEnsemble, Rescue, rescue_last_disk, restore
+from coord.backups.restore import SUPER_REPLACED, NewEnsemble, Rescue, rescue_last_disk, restore
 from coord.cli.data.rescue import objection
 from coord.consensus.configuration import Configuration, MemberRole
 from coord.consensus.node import Node
@@ -302,7 +302,8 @@ def test_a_restore_keeps_the_settings_that_it_does_not_name(tmp_path, has_ttl, f
     stored = attrs.evolve(SETTINGS, ttl_nodes=has_ttl).with_digest_algorithms(("MD5",))
     settings, warnings = restored_settings(tmp_path, stored, **founding)
     assert (settings.super_digest, settings.ttl_nodes, settings.digest_algorithms) == wanted
-    assert (settings.path_key, len(settings.password_key), warnings) == (stored.path_key, 32, [])
+    assert (settings.path_key, len(settings.password_key)) == (stored.path_key, 32)
+    assert warnings == ([SUPER_REPLACED] if "super_digest" in founding else [])
 
 
 @pytest.mark.parametrize(

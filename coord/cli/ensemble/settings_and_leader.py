@@ -85,8 +85,22 @@ def settings(  # noqa: PLR0913 - one for each option
                 await reconfig.change(wanted)
         _warn_of_dropped(before.digest_algorithms, reply.digest_algorithms)
         _print_settings(reply, access or mode or OPEN, as_json=as_json)
+        if values["super_digest"] is not None and before.before.has_super:
+            _warn_of_old_super_password(is_removed=not reply.after.has_super)
 
     run_reconfig(hosts, work, dry_run=dry_run)
+
+
+def _warn_of_old_super_password(*, is_removed: bool) -> None:
+    warn(
+        "open connections that logged in with the old super password keep their rights until a"
+        " rolling restart: restart one replica after the other"
+    )
+    needed = "another super user's login" if is_removed else "the new password"
+    warn(
+        f"the backup service needs {needed}: change COORD_AUTH wherever `coord backup` runs, as in"
+        " /etc/coord-backup, and restart that service"
+    )
 
 
 def _warn_of_dropped(before: Algorithms, after: Algorithms) -> None:

@@ -6,15 +6,28 @@ import shlex
 import string
 import sys
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 import click
 
 from coord.cli.connecting import client_config, hosts_option
-from coord.cli.ensemble.reconfiguration import ReconfigClient, connecting, run_reconfig
-from coord.cli.ensemble.user_requests import UsersClient
+from coord.cli.ensemble.reconfiguration import (
+    ReconfigClient,
+    ReconfigError,
+    connecting,
+    run_reconfig,
+)
+from coord.cli.ensemble.user_requests import UsersClient, uses_in
+from coord.cli.ensemble.user_sessions import (
+    NOT_COUNTED,
+    ended_by_dropping,
+    ended_by_removing,
+    use_as_json,
+    use_lines,
+)
 from coord.cli.options import combined, flag, json_option, parsed
-from coord.cli.output import WRONG, explained, warn
+from coord.cli.output import REFUSED, WRONG, explained, warn
 from coord.client.errors import fault_of_path
 from coord.state.access import EVERYBODY
 from coord.state.genesis import CLOSED, OPEN, WARN
@@ -60,6 +73,7 @@ _name_argument = click.argument("name", callback=parsed(_name))
 _stdin_option = flag(
     "--password-stdin", help="Take the password from standard input, and print none."
 )
+_dry_run_option = flag("--dry-run", help="Change nothing; show how many sessions would end.")
 _paths_options = combined(
     *(
         click.option(
@@ -97,6 +111,7 @@ def add(
     """Add the user NAME, and print its password.
 
     Its programs log in with COORD_AUTH=digest:NAME:PASSWORD, or their client's scheme `digest`.
+    With --password-stdin, repeating the same command succeeds and changes nothing.
     """
     password = _read_password(name) if password_stdin else _new_password()
     access = _change(hosts, UserAction.ADD, name, reads, writes, password=password)
@@ -133,29 +148,33 @@ def revoke(name: str, reads: Sequence[str], writes: Sequence[str], hosts: str) -
 
 @user.command()
 @_name_argument
+@_dry_run_option
 @hosts_option
-def remove(name: str, hosts: str) -> None:
+def remove(name: str, hosts: str, *, dry_run: bool) -> None:
     """Remove NAME and its grants. The znodes stay.
 
     Its sessions are barred. They expire after their timeout, and only then do its locks pass on.
     """
-    _say_if_not_enforced(_change(hosts, UserAction.REMOVE, name))
+    run_reconfig(hosts, partial(_remove, name=name), dry_run=dry_run)
 
 
 @user.command()
 @_name_argument
 @_stdin_option
 @flag("--drop-old", help="Make no password; remove all but the newest, and bar their sessions.")
+@_dry_run_option
 @hosts_option
-def passwd(name: str, hosts: str, *, password_stdin: bool, drop_old: bool) -> None:
+def passwd(name: str, hosts: str, *, password_stdin: bool, drop_old: bool, dry_run: bool) -> None:
     """Give the user NAME another password, and print it. The old ones work until --drop-old."""
     if drop_old and password_stdin:
         raise click.UsageError(
             "--drop-old sets no password: run --password-stdin first, give the password to all"
             " programs, then run --drop-old"
         )
+    if dry_run and not drop_old:
+        raise click.UsageError("--dry-run needs --drop-old: a new password ends no session")
     if drop_old:
-        _change(hosts, UserAction.DROP_OLD_PASSWORDS, name)
+        run_reconfig(hosts, partial(_drop_old, name=name), dry_run=dry_run)
         return
     password = _read_password(name) if password_stdin else _new_password()
     _change(hosts, UserAction.ADD_PASSWORD, name, password=password)
@@ -171,18 +190,27 @@ def passwd(name: str, hosts: str, *, password_stdin: bool, drop_old: bool) -> No
 @json_option()
 @connecting
 async def list_command(reconfig: ReconfigClient, *, as_json: bool) -> None:
-    """Show all users and grants."""
+    """Show all users and grants, and how many sessions use each password."""
     told = await UsersClient(reconfig).listed()
+    uses = uses_in(told)
     if as_json:
         users = [
-            {"name": one.name, "passwords": one.passwords, "read": one.reads, "write": one.writes}
+            {
+                "name": one.name,
+                "passwords": one.passwords,
+                "read": one.reads,
+                "write": one.writes,
+                "password_use": use_as_json(one, uses.get(one.name)),
+            }
             for one in told.grantees
         ]
         print(json.dumps({"access": told.access, "users": users}))
         return
     print(f"access: {told.access}{'' if told.access == CLOSED else ', so no grant is enforced'}")
     for each in told.grantees:
-        print(_line_of(each))
+        print(_line_of(each), *use_lines(each, uses.get(each.name)), sep="\n")
+    if not uses and any(each.passwords > 1 for each in told.grantees):
+        warn(f"sessions may still use old passwords; {NOT_COUNTED}")
     if not told.grantees:
         print("no users: add one with `coord user add NAME --write PATH`")
 
@@ -193,6 +221,41 @@ def _line_of(told: GranteeTold) -> str:
     words += [word for path in told.reads for word in ("--read", path)]
     passwords = f" ({told.passwords} passwords)" if told.passwords > 1 else ""
     return f"{told.name}{passwords}: {shlex.join(words) or 'no grants'}"
+
+
+async def _remove(reconfig: ReconfigClient, name: str) -> None:
+    told = await UsersClient(reconfig).listed()
+    grantee = next((each for each in told.grantees if each.name == name), None)
+    await _take_away(reconfig, UserAction.REMOVE, name, exists=grantee is not None)
+    if grantee is not None:
+        ended = ended_by_removing(grantee, uses_in(told).get(name), is_closed=told.access == CLOSED)
+        _say_what_ends(reconfig, f"removing {name}", ended)
+    _say_if_not_enforced(told.access)
+
+
+async def _drop_old(reconfig: ReconfigClient, name: str) -> None:
+    told = await UsersClient(reconfig).listed()
+    exists = any(each.name == name and each.passwords for each in told.grantees)
+    await _take_away(reconfig, UserAction.DROP_OLD_PASSWORDS, name, exists=exists)
+    ended = ended_by_dropping(uses_in(told).get(name))
+    _say_what_ends(reconfig, f"dropping the old passwords of {name}", ended)
+
+
+async def _take_away(
+    reconfig: ReconfigClient, action: UserAction, name: str, *, exists: bool
+) -> None:
+    """Make the change. A dry run only fails where the change would."""
+    if not reconfig.is_dry_run:
+        await UsersClient(reconfig).change(ChangeUserRequest(action, name, b"", "", ""))
+    elif not exists:
+        raise ReconfigError(f"refused: there is no user {name!r}: see `coord user list`")
+
+
+def _say_what_ends(reconfig: ReconfigClient, change: str, sessions: str) -> None:
+    if reconfig.is_dry_run:
+        print(f"{change} would end {sessions}")
+    else:
+        warn(f"{change} ends {sessions}")  # scripts take a change's standard output for a password
 
 
 def _change(
@@ -212,7 +275,10 @@ def _change(
         nonlocal access
         users = UsersClient(reconfig)
         access = await reconfig.access() or OPEN  # first: nothing may fail once a password is set
-        hashed = await _hashed(users, action, name, password) if password else b""
+        if action == UserAction.ADD:
+            await _add(users, name, password, reads, writes)
+            return
+        hashed = _hashed(name, password, await users.grantee(name)) if password else b""
         paths = "\n".join(reads), "\n".join(writes)
         await users.change(ChangeUserRequest(action, name, hashed, *paths))
         if action == UserAction.REVOKE:
@@ -222,9 +288,36 @@ def _change(
     return access
 
 
-async def _hashed(users: UsersClient, action: UserAction, name: str, password: str) -> bytes:
+async def _add(
+    users: UsersClient, name: str, password: str, reads: Sequence[str], writes: Sequence[str]
+) -> None:
+    """Add a user. Succeed too if it already has this password and these grants."""
+
+    async def with_these_grants() -> GranteeTold | None:
+        # The servers accept a repeated hash without looking at the grants, so compare them here.
+        known = await users.grantee(name)
+        if known and {*reads} <= {*known.reads} and {*writes} <= {*known.writes}:
+            return known
+        return None
+
+    async def send(known: GranteeTold | None) -> None:
+        hashed = _hashed(name, password, known)
+        paths = "\n".join(reads), "\n".join(writes)
+        await users.change(ChangeUserRequest(UserAction.ADD, name, hashed, *paths))
+        if known and ({*known.reads} - {*reads} or {*known.writes} - {*writes}):
+            warn(f"the user exists already, and keeps its other grants. {_line_of(known)}")
+
+    before = await with_these_grants()
+    try:
+        await send(before)
+    except ReconfigError as error:
+        if error.status != REFUSED or (now := await with_these_grants()) == before:
+            raise
+        await send(now)  # another host may have run the same command at the same moment
+
+
+def _hashed(name: str, password: str, known: GranteeTold | None) -> bytes:
     """Hash with the user's salt, by which the servers recognise a password that it has already."""
-    known = None if action == UserAction.ADD else await users.grantee(name)
     salt = (known and known.salt) or secrets.token_bytes(SALT_BYTES)
     return salted(proof_of(f"{name}:{password}".encode()), salt)
 

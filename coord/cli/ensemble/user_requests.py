@@ -4,6 +4,7 @@ from typing import Any, Final
 
 import trio
 
+from coord import jute
 from coord.cli.connecting import say_if_guessed
 from coord.cli.ensemble.reconfiguration import (
     ASK_AGAIN_S,
@@ -23,7 +24,14 @@ from coord.client._requests.session_loop import new_sync
 from coord.client.errors import ReplyLost
 from coord.frozen import define
 from coord.wire.numbers import OpCode, UserAction
-from coord.wire.requests import ChangeUserRequest, GranteeTold, UsersReply, UsersRequest
+from coord.wire.requests import (
+    ChangeUserRequest,
+    GranteeTold,
+    LoginUse,
+    LoginUses,
+    UsersReply,
+    UsersRequest,
+)
 
 NO_USERS: Final = (
     "the server has no users: it is ZooKeeper, or an older release of coord. Check --hosts, or"
@@ -93,3 +101,12 @@ class UsersClient:
         if not sent.is_lost:
             self._is_in_doubt = was_in_doubt
         return sent.decoded(None, str)
+
+
+def uses_in(reply: UsersReply) -> dict[str, list[LoginUse]]:
+    """Return the logins of each grantee; nothing if the server's release cannot count sessions."""
+    by_name: dict[str, list[LoginUse]] = {}
+    if reply.login_uses:
+        for use in jute.decode(LoginUses, reply.login_uses)[0].uses:
+            by_name.setdefault(use.name, []).append(use)
+    return by_name

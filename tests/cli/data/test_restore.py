@@ -57,7 +57,9 @@ def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_
     replica.flush()
     replica.storage.close()
     done = run(restore, "-", kept.config, typed=run(backup, "-", "--data", old).stdout_bytes)
-    restored, warning, start = done.output.splitlines()
+    restored, warning, start = done.stdout.splitlines()
+    assert "super_digest replaces a different one" in done.stderr
+    assert digest not in done.output
     assert "Later ones are forgotten" in warning
     assert restored.startswith(f"restored into {kept.data}: zxid 0x")
     assert start == f"start replica 1 now: coord serve {kept.config}"

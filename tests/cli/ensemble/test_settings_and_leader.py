@@ -60,7 +60,8 @@ def test_only_the_named_settings_change(kit, words, changed):
     kit.inspect = ttl_and_super
     before, was = json.loads(kit.run(settings, "--json")[1][0]), kit.found
     after = before | changed
-    assert kit.run(settings, f"{words} --json --dry-run") == (0, [json.dumps(after)])
+    status, lines = kit.run(settings, f"{words} --json --dry-run")
+    assert (status, lines[0]) == (0, json.dumps(after))
     assert kit.found == was
     status, lines = kit.run(settings, words)
     assert (status, kit.found) == (0, (after["ttl"], after["has_super"]))

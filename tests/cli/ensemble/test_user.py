@@ -3,6 +3,7 @@
 import codecs
 import json
 import shlex
+from contextlib import AsyncExitStack
 from functools import partial
 
 import pytest
@@ -13,6 +14,7 @@ from coord.cli.ensemble.settings_and_leader import settings
 from coord.cli.ensemble.user import user
 from coord.client import AuthFailed, testing
 from coord.state.genesis import ACCESS_LEVEL
+from coord.state.passwords import digest_id
 from coord.wire.numbers import OpCode
 from tests.cli.in_memory import SUPER
 from tests.migration.test_digest_algorithm import with_super_user
@@ -41,7 +43,10 @@ class Operator:
 
     async def users(self):
         told = json.loads(await self.done("list --json"))["users"]
-        return {each.pop("name"): each for each in told}
+        return {
+            each["name"]: {key: each[key] for key in ("passwords", "read", "write")}
+            for each in told
+        }
 
     async def logs_in(self, credential):
         async with self.servers.connect() as zk:
@@ -105,6 +110,8 @@ async def test_the_list_shows_grants_as_options(operator):
     assert (await operator.done("list")).splitlines() == [
         "access: open, so no grant is enforced",
         "shop (2 passwords): --write '/a b' --read /common",
+        "  old password 1: 0 sessions",
+        "  newest password: 0 sessions",
         "x509:CN=pay: --write /pay",
     ]
 
@@ -152,6 +159,9 @@ async def test_a_password_is_adopted_from_a_file_as_editors_save_it(operator, sa
         ("add a:b", b"", 1, "no colon"),
         ("grant pay --read /shop", b"", 1, "no user 'pay'"),
         ("revoke shop --write /shop/x", b"", 1, "no grant to write exactly"),
+        ("remove pay --dry-run", b"", 1, "no user 'pay'"),
+        ("passwd pay --drop-old --dry-run", b"", 1, "no user 'pay'"),
+        ("passwd shop --dry-run", b"", 2, "needs --drop-old"),
         ("remove pay", b"", 1, "no user 'pay'"),
     ],
 )
@@ -231,3 +241,49 @@ async def test_a_password_that_is_adopted_twice_is_one_password(operator):
     await operator.done("add shop --password-stdin", b"had-before")
     await operator.done("passwd shop --password-stdin", b"had-before")
     assert (await operator.users())["shop"]["passwords"] == 1
+
+
+@pytest.mark.parametrize("slice_sessions", [1, 500])
+async def test_the_sessions_of_each_password_are_shown_before_they_are_ended(
+    operator, monkeypatch, slice_sessions
+):
+    monkeypatch.setattr("coord.operations.users.SLICE_SESSIONS", slice_sessions)
+    await operator.done("add shop --password-stdin", b"old")
+    await operator.done("passwd shop --password-stdin", b"new")
+    async with AsyncExitStack() as stack:
+        for password in ("old", "new", "new", "wrong"):
+            connecting = operator.servers.connect(auth=[f"digest:shop:{password}"])
+            zk = await stack.enter_async_context(connecting)
+            await zk.put("/logged-in", b"")
+        old, new = json.loads(await operator.done("list --json"))["users"][0]["password_use"]
+        assert [(each["newest"], each["sessions"]) for each in (old, new)] == [
+            (False, 1),
+            (True, 2),
+        ]
+        forgotten = f"1 session, from {old['addresses'][0]}"
+        assert f"would end {forgotten}" in await operator.done("passwd shop --drop-old --dry-run")
+        assert "would end 3 sessions" in await operator.done("remove shop --dry-run")
+        assert f"  old password 1: {forgotten}\n" in await operator.done("list")
+        assert f"ends {forgotten}" in (await operator.run("passwd shop --drop-old")).stderr
+        assert "ends 2 sessions" in (await operator.run("remove shop")).stderr
+
+
+async def test_only_an_add_with_the_same_password_and_grants_may_be_repeated(operator):
+    add = "add shop --write /shop --read /common --password-stdin"
+    await operator.done(add, b"secret")
+    before = await operator.users()
+    assert await operator.done(add, b"secret") == ""
+    for words, typed in ((add, b"another"), (f"{add} --write /common", b"secret")):
+        refused = await operator.run(words, typed)
+        assert (refused.exit_code, "exists already" in refused.stderr) == (1, True)
+    assert await operator.users() == before
+    await operator.done("grant shop --read /later")
+    repeated = await operator.run(add, b"secret")
+    assert (repeated.exit_code, "keeps its other grants" in repeated.stderr) == (0, True)
+
+
+async def test_a_new_super_password_warns_of_open_connections_and_backups(operator):
+    assert (await operator.run("--ttl", command=settings)).stderr == ""
+    changed = await operator.run(f"--super-digest {digest_id(b'super:new')}", command=settings)
+    assert "keep their rights until a rolling restart" in changed.stderr
+    assert "the backup service needs the new password" in changed.stderr

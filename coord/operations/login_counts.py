@@ -1,0 +1,54 @@
+"""Counts the sessions of each password, so that an operator sees whom its removal would end.
+
+The replicated sessions record their logins, so every replica counts those of the whole ensemble,
+connected or not. Local sessions record nothing, and are not counted.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from typing import Final
+
+from coord.operations.sessions import in_force
+from coord.state.access import AccessTable, grantee_of
+from coord.state.passwords import proven_in
+from coord.state.sessions import SessionTable
+from coord.wire.requests import LoginUse, LoginUses
+
+ADDRESSES_MAX: Final = 5
+"""For one login. Each is of another host, so that a busy host cannot hide a forgotten one."""
+
+_Login = tuple[str, int]
+"""A grantee and the number of its password; 0 for a grantee without passwords."""
+
+
+class LoginCounts:
+    """A count in progress, for the users and other grantees that existed when it began."""
+
+    def __init__(self, access: AccessTable, sessions: SessionTable) -> None:
+        self._sessions = sessions
+        self._logins: list[_Login] = [
+            (name, password.number)
+            for name, passwords in access.passwords.items()
+            for password in passwords
+        ]
+        self._logins += [(name, 0) for name in access.grants if name not in access.passwords]
+        self._counts: Counter[_Login] = Counter()
+        self._address_by_host: defaultdict[_Login, dict[str, str]] = defaultdict(dict)
+
+    def add(self, session_ids: Iterable[int]) -> None:
+        """Count these sessions, except those that have ended meanwhile."""
+        for session in filter(None, map(self._sessions.whereabouts, session_ids)):
+            for identity in in_force(session.logins):
+                login = (grantee_of(identity), proven_in(identity)[1])
+                self._counts[login] += 1
+                addresses = self._address_by_host[login]
+                if session.address and len(addresses) < ADDRESSES_MAX:
+                    addresses.setdefault(session.address.rpartition(":")[0], session.address)
+
+    def uses(self) -> LoginUses:
+        """Return the result."""
+        return LoginUses(tuple(map(self._use_of, self._logins)))
+
+    def _use_of(self, login: _Login) -> LoginUse:
+        addresses = tuple(self._address_by_host[login].values())
+        return LoginUse(login[0], self._counts[login], addresses)

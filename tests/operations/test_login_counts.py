@@ -1,0 +1,23 @@
+"""The count of sessions by password."""
+
+from coord.operations.login_counts import ADDRESSES_MAX, LoginCounts
+from coord.state.access_rows import Password
+from coord.state.passwords import proven_id
+from tests.replica.served import Served
+
+
+def test_a_busy_host_hides_no_other_and_the_addresses_are_bounded():
+    machine = Served().machine
+    machine.access.put_user("shop", (Password(7, b"old"), Password(3, b"adopted again")))
+    sessions = machine.session_table
+    for port, host in enumerate([0] * 20 + [*range(1, 11)]):
+        address = f"10.0.0.{host}:{port}"
+        sessions.record(sessions.open(4000), address=address, logins=(proven_id("shop", 7),))
+    counts = LoginCounts(machine.access, sessions)
+    session_ids = list(sessions.living())
+    sessions.end(session_ids[-1])
+    counts.add(session_ids)
+    old, newest = counts.uses().uses
+    assert (old.sessions, newest.sessions) == (29, 0)
+    assert old.addresses[:2] == ("10.0.0.0:0", "10.0.0.1:20")
+    assert len(old.addresses) == ADDRESSES_MAX
