@@ -336,6 +336,10 @@ def _warn(replica: int, line: str) -> None:
     _tell(replica, Line(Level.WARNING, line))
 
 
+def _log_access(replica: int, line: str) -> None:
+    AUDIT_LOG.info("%s", line, extra={"replica": replica})
+
+
 def _audit(replica: int, entry: Entry) -> None:
     AUDIT_LOG.info("%s", entry, extra={"replica": replica, "audit": entry})
 
@@ -479,6 +483,7 @@ def _settings_of(config: Config, disk_id: int, wall_ms: int) -> ReplicaSettings:
         super_users=frozenset(Id(*user.split(":", 1)) for user in config.super_users),
         begin_login=logins(config.sasl_users, config.sasl_keytab, config.sasl_names),
         audit=partial(_audit, config.id) if config.audit else None,
+        access_log=partial(_log_access, config.id),
         history=UnwrittenChanges() if config.history else None,
     )
 

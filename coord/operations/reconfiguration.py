@@ -225,6 +225,12 @@ def _require_super_user(now: Configuration, changed: Configuration) -> None:
         )
 
 
+def wanted_settings(request: ReconfigRequest) -> dict[str, str]:
+    """Return the settings that a request names, with their unchecked values."""
+    pairs = (line.partition("=") for line in _wanted_lines(request))
+    return {key.strip(): value.strip() for key, _, value in pairs if key.strip() in _SETTINGS}
+
+
 def sets_any(request: ReconfigRequest, keys: Collection[str]) -> bool:
     """Tell whether a request names one of these settings."""
     return any(line.partition("=")[0].strip() in keys for line in _wanted_lines(request))

@@ -8,14 +8,24 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from coord import jute
-from coord.operations.context import Caller
+from coord.frozen import frozen
+from coord.operations.reconfiguration import wanted_settings
 from coord.operations.request_fields import BODY_AT
+from coord.state.genesis import ACCESS_MODES
 from coord.state.permissions import HOST_SCHEMES, claimed_users, user_name
 from coord.wire.errors import ERRORS
 from coord.wire.multi import MultiReply, MultiRequest
 from coord.wire.numbers import UserAction
 from coord.wire.opcodes import EXCHANGES, OpCode
-from coord.wire.requests import AlterRequest, ChangeUserRequest, ErrorReply
+from coord.wire.records import Id
+from coord.wire.requests import (
+    AlterReply,
+    AlterRequest,
+    ChangeUserReply,
+    ChangeUserRequest,
+    ErrorReply,
+    ReconfigRequest,
+)
 from coord.wire.reservations import Act, ChangeReservationRequest, ReservationReply, Stage
 
 Entry = dict[str, Any]
@@ -41,51 +51,94 @@ OPERATIONS: Final = {
 }
 """ZooKeeper's names, where it has one. Other requests change nothing."""
 PATH_CHARACTERS_MAX: Final = 1000
+REFUSED: Final = "Refused"
+"""The result of a change that is refused in the body of the reply, without an error code."""
 
 
-def entries(
-    caller: Caller, address: str, frame: bytes, outcome: tuple[int, int, bytes]
-) -> Iterator[Entry]:
-    """Return the entries for a client's write; `outcome` is zxid, error and body of the reply."""
-    zxid, error, body = outcome
+@frozen
+class AuditedRequest:
+    """A request, and its author at that time: a client may change its logins before the reply."""
+
+    frame: bytes
+    session_id: int
+    address: str
+    identities: tuple[Id, ...]
+
+    @property
+    def opcode(self) -> OpCode:
+        """The op code in the frame."""
+        return OpCode(int.from_bytes(self.frame[4:BODY_AT], signed=True))
+
+
+def entries(asked: AuditedRequest, zxid: int, error: int, body: bytes) -> Iterator[Entry]:
+    """Return the entries for a client's write, given the zxid, error and body of the reply."""
     who = {
-        "session": f"0x{caller.session_id:x}",
-        "address": address,
+        "session": f"0x{asked.session_id:x}",
+        "address": asked.address,
         "users": [
-            f"{i.scheme}:{user_name(i)}" for i in caller.identities if i.scheme not in HOST_SCHEMES
+            f"{i.scheme}:{user_name(i)}" for i in asked.identities if i.scheme not in HOST_SCHEMES
         ],
     }
-    if claimed := claimed_users(caller.identities):
+    if claimed := claimed_users(asked.identities):
         who["claimed"] = list(claimed)
-    opcode = OpCode(int.from_bytes(frame[4:BODY_AT], signed=True))
-    for operation, code, told in _changes(opcode, frame, error, body):
-        result = "OK" if not code else ERRORS[code].__name__
+    for operation, result, told in _changes(asked.opcode, asked.frame, error, body):
         yield {"operation": operation, **told, "result": result, "zxid": f"0x{zxid:x}", **who}
+
+
+def reply_to(opcode: OpCode, error: int, body: bytes) -> Any:
+    """Decode the body of a reply; None if it has none."""
+    reply_type = EXCHANGES[opcode][1]
+    return None if error or reply_type is None else jute.decode(reply_type, body)[0]
+
+
+def is_refusal(reply: object) -> bool:
+    """Tell whether a reply without an error code says that the change was not made."""
+    if isinstance(reply, ReservationReply):
+        return reply.stage in (Stage.REFUSED, Stage.OVER)
+    return isinstance(reply, AlterReply | ChangeUserReply) and bool(reply.refusal)
+
+
+def access_settings(request: object) -> dict[str, str]:
+    """Say what a change of the ensemble does to the access mode and the super password."""
+    if isinstance(request, AlterRequest):
+        request = request.wanted
+    wanted = wanted_settings(request) if isinstance(request, ReconfigRequest) else {}
+    told = {}
+    if wanted.get("access") in ACCESS_MODES:  # a malformed value might contain a hash
+        told["access"] = wanted["access"]
+    if "super_digest" in wanted:
+        told["super_password"] = "changed" if wanted["super_digest"] else "removed"
+    return told
+
+
+def _result(error: int, reply: object = None) -> str:
+    if error:
+        return ERRORS[error].__name__
+    return REFUSED if is_refusal(reply) else "OK"
 
 
 def _changes(
     opcode: OpCode, frame: bytes, error: int, body: bytes
-) -> Iterator[tuple[str, int, Entry]]:
-    """Return the name, the error code and the details of each change."""
-    request_type, reply_type = EXCHANGES[opcode]
+) -> Iterator[tuple[str, str, Entry]]:
+    """Return the name, the result and the details of each change."""
+    reply = reply_to(opcode, error, body)
     try:
-        request = jute.decode(request_type, frame, BODY_AT)[0]
+        request = jute.decode(EXCHANGES[opcode][0], frame, BODY_AT)[0]
     except jute.DecodeError:  # a path that is not UTF-8, so the write was refused
-        yield OPERATIONS[opcode], error, {}
+        yield OPERATIONS[opcode], _result(error, reply), {}
         return
     if isinstance(request, AlterRequest) and request.is_trial:
         return  # `coord member list` and --dry-run change nothing
-    reply = None if error or reply_type is None else jute.decode(reply_type, body)[0]
     if not isinstance(request, MultiRequest) or not isinstance(reply, MultiReply):
-        yield OPERATIONS[opcode], error, _told(request, reply)
+        yield OPERATIONS[opcode], _result(error, reply), _told(request, reply)
         return
     codes = [each.reply.code for each in reply.results if isinstance(each.reply, ErrorReply)]
     if any(codes):
-        yield OPERATIONS[opcode], next(code for code in codes if code), {}
+        yield OPERATIONS[opcode], _result(next(code for code in codes if code)), {}
         return
     for part, result in zip(request.operations, reply.results, strict=True):
         if part.opcode in OPERATIONS:
-            yield OPERATIONS[part.opcode], 0, _told(part.request, result.reply)
+            yield OPERATIONS[part.opcode], "OK", _told(part.request, result.reply)
 
 
 def _told(request: Any, reply: Any) -> Entry:
@@ -94,6 +147,8 @@ def _told(request: Any, reply: Any) -> Entry:
         texts = {"user": request.name, "read": request.reads, "write": request.writes}
         texts |= {"action": action, "refusal": getattr(reply, "refusal", "")}
         return {key: text[:PATH_CHARACTERS_MAX] for key, text in texts.items() if text}
+    if isinstance(request, AlterRequest | ReconfigRequest):
+        return access_settings(request)
     path = getattr(reply, "path", None) or getattr(request, "path", None)
     told: Entry = {} if path is None else {"path": path[:PATH_CHARACTERS_MAX]}
     if isinstance(request, ChangeReservationRequest):

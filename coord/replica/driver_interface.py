@@ -76,6 +76,8 @@ class ReplicaSettings:
     """Begins a SASL login from its first token; None: SASL is off."""
     audit: Audit | None = None
     """Takes the audit log's entries; None: there is no audit log."""
+    access_log: Callable[[str], None] | None = None
+    """Takes the lines that say who has changed access."""
     history: UnwrittenChanges | None = None
     """Takes the changes for the replica's own history; None: it keeps none."""
     budget: Budget = BUDGET

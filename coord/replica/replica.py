@@ -114,6 +114,7 @@ class Replica:
             clock=driver.now_ms,
             warn=driver.warn,
             audit=settings.audit,
+            access_log=settings.access_log,
         )
         self.replies = Replies(clients, settings.limits.deletions_kept)
         self.node = node = _node_of(settings.node, recovered, draw, driver.now_ms())
@@ -457,7 +458,7 @@ class Replica:
         self._long_steps.stop()
         self.changes.forget()
         self.clients.barring.led_by_another()
-        self.clients.pending_changes.lose()
+        self.clients.lose_changes()
         self.sessions.led_by(leader, self.machine, self.now_ms)
         if leader:
             self._send_writes_again()

@@ -153,6 +153,7 @@ class Served:
         self.clock: Callable[[], int] = lambda: self.clients.now_ms
         self.warnings: list[str] = []
         self.audited: list[dict[str, Any]] = []
+        self.access_lines: list[str] = []
         self.clients = Clients(
             self.machine,
             ClientLimits(**limits),
@@ -164,6 +165,7 @@ class Served:
             clock=lambda: self.clock(),
             warn=self.warnings.append,
             audit=self.audited.append if self.is_audited else None,
+            access_log=self.access_lines.append,
         )
         self.replies = Replies(self.clients, deletions_kept=0)
         self.machine.configure(configuration(SETTINGS, (1,)), 0, self.replies)

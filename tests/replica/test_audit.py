@@ -3,9 +3,9 @@
 from struct import pack
 from typing import Any
 
+import attrs
 import pytest
 
-from coord import jute
 from coord.operations.table import LAYOUTS
 from coord.replica import audit
 from coord.replica.messages import ChangeReply
@@ -16,6 +16,7 @@ from coord.wire.opcodes import OpCode
 from coord.wire.records import Acl, Id
 from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
 from tests.replica.served import OPEN, Served
+from tests.replica.test_access_log import ADD, alter, answer_as_leader, become_super
 
 BOB = Id("digest", "bob:hash")
 CREATE = r.CreateRequest("/job-", b"secret", (Acl(31, BOB),), 2)
@@ -88,8 +89,9 @@ def test_the_writer_is_logged_without_secrets_even_after_it_has_gone(served, cli
 def test_reads_are_not_logged(client, entries):
     client.get("/")
     look = r.AlterRequest(r.ReconfigRequest("ttl=true", None, None, -1), is_trial=True)
-    frame = pack(">ii", 1, OpCode.ALTER) + jute.encode(look)
-    assert [*audit.entries(client.connection.caller, "", frame, (0, -102, b""))] == entries == []
+    client.send(OpCode.ALTER, look)
+    answer_as_leader(client.served)
+    assert entries == []
 
 
 def test_a_change_of_the_ensemble_and_a_path_that_is_no_text_are_logged(served, client, entries):
@@ -123,3 +125,32 @@ def test_a_reservation_through_a_gateway_is_logged_without_its_key(served, clien
     told = [(each.get("action", each["operation"]), each["stage"]) for each in entries]
     assert told == [("reserve", "held"), ("reserve", "refused"), ("release", "held")]
     assert (entries[0]["users"], "secret" in str(entries)) == ([], False)
+
+
+def test_a_refused_change_of_a_user_is_not_called_ok(served, client, entries):
+    client.send(OpCode.CHANGE_USER, ADD)
+    become_super(client)
+    client.send(OpCode.CHANGE_USER, attrs.evolve(ADD, name="anyone"))
+    client.send(OpCode.CHANGE_USER, ADD)
+    served.commit()
+    assert [entry["result"] for entry in entries] == ["NoAuth", "Refused", "OK"]
+
+
+def test_a_refused_setting_is_not_called_ok_and_shows_no_hash(served, client, entries):
+    wanted = "access=warn\nsuper_digest=super:HASH"
+    alter(client, wanted)
+    become_super(client)
+    for refusal in (f"{wanted!r} is wrong", ""):
+        alter(client, wanted)
+        answer_as_leader(served, refusal)
+    assert [entry["result"] for entry in entries] == ["NoAuth", "Refused", "OK"]
+    assert {(each["access"], each["super_password"]) for each in entries} == {("warn", "changed")}
+    assert "HASH" not in str(entries)
+
+
+def test_a_refused_reservation_or_renewal_is_not_called_ok(served, client, entries):
+    for key in (b"first", b"second"):
+        client.send(OpCode.RESERVE, ReserveRequest("/l", b"", OPEN, key, 1000, 0))
+        client.send(OpCode.CHANGE_RESERVATION, ChangeReservationRequest("/l", key, 0, Act.RENEW))
+    served.commit()
+    assert [entry["result"] for entry in entries] == ["OK", "OK", "Refused", "Refused"]

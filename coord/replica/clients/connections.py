@@ -16,6 +16,7 @@ from librt.strings import read_i32_be
 from coord.operations.batch import operation_head
 from coord.operations.context import Caller
 from coord.operations.grant_checks import rights_of
+from coord.replica.audit import AuditedRequest
 from coord.replica.clients.outbox import (
     FINISH_MS,
     NOWHERE,
@@ -65,8 +66,8 @@ class InFlightRequest:
         self.opcode = opcode
         self.since_ms = since_ms
         self.size = size
-        self.audited: bytes | None = None
-        """The request's frame, if its outcome goes to the audit log."""
+        self.audited: AuditedRequest | None = None
+        """The request and its author, if the outcome may have to be logged."""
         self.reply: bytes | None = None
         self.reads_bytes = 0
         """The estimated size of the replies to the queued reads right before it."""

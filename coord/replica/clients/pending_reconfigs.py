@@ -72,12 +72,18 @@ class PendingChanges:
         self.answered = [each for each in self.answered if each[1].index > applied_index]
         return done
 
-    def lose(self) -> None:
-        """Cut the clients whose outcome is unknown, because the leader or its link has changed."""
-        for request, _rest in (*self._sent.values(), *self.answered):
+    def lose(self) -> list[InFlightRequest]:
+        """Cut the clients whose outcome is unknown, because the leader or its link has changed.
+
+        Return their requests.
+        """
+        lost = [request for request, _body in self._sent.values()]
+        lost += [request for request, _reply in self.answered]
+        for request in lost:
             request.connection.abort()
         self._sent.clear()
         self.answered.clear()
+        return lost
 
     def delay(self, request: InFlightRequest, body: bytes, now_ms: int) -> None:
         """Keep the reply to a reconfig until `due` returns it (step 1)."""

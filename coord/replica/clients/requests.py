@@ -33,7 +33,8 @@ from coord.operations.batch import encode_operation
 from coord.operations.machine import StateMachine
 from coord.operations.slices import Slices
 from coord.operations.table import ANSWERS, LAYOUTS, takes_room, wants_owner
-from coord.replica.audit import Audit, entries
+from coord.replica.access_log import access_lines
+from coord.replica.audit import Audit, AuditedRequest, entries
 from coord.replica.clients.admission import Admission
 from coord.replica.clients.back_pressure import PORTION_BYTES, BackPressure
 from coord.replica.clients.barring import Barring
@@ -58,7 +59,14 @@ from coord.replica.measurements import Latency, RequestCounts
 from coord.state.genesis import CONFIG_PATH
 from coord.state.record import body_of
 from coord.wire.connection import Command, ServerEvent
-from coord.wire.errors import DISK_FULL_ZXID, BadArguments, NoAuth, QuotaExceeded, ZooKeeperError
+from coord.wire.errors import (
+    DISK_FULL_ZXID,
+    BadArguments,
+    ConnectionLoss,
+    NoAuth,
+    QuotaExceeded,
+    ZooKeeperError,
+)
 from coord.wire.frames import FrameError, encode_reply
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest, Id
@@ -78,6 +86,7 @@ AUTH: Final = int(OpCode.AUTH)
 SASL: Final = int(OpCode.SASL)
 CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
 INTRODUCE: Final = int(OpCode.INTRODUCE)
+CHANGE_USER: Final = int(OpCode.CHANGE_USER)
 SET_WATCHES: Final = frozenset((OpCode.SET_WATCHES, OpCode.SET_WATCHES2))
 WRITES: Final = frozenset(LAYOUTS)
 
@@ -116,6 +125,7 @@ class Clients:
         clock: Callable[[], int],
         warn: Callable[[str], None],
         audit: Audit | None = None,
+        access_log: Callable[[str], None] | None = None,
     ) -> None:
         """`clock` reads the time afresh: the process may have paused since the round began."""
         self.machine = machine
@@ -126,6 +136,7 @@ class Clients:
         self.disk_reserve = disk_reserve
         self._clock = clock
         self._audit = audit
+        self._access_log = access_log
         self._request_bytes_max = limits.request_bytes_max
         self.require_auth = limits.require_auth
 
@@ -330,8 +341,8 @@ class Clients:
             self.admission.local.take(connection, opcode, frame)
             self.answer(request, 0)
             return
-        if self._audit is not None and opcode != INTRODUCE:
-            request.audited = frame
+        if opcode == CHANGE_USER or (self._audit is not None and opcode != INTRODUCE):
+            request.audited = _with_author(connection, frame)
         self.origin.add(encode_operation(connection.head, frame[4:]), request)
 
     def _disks_take(self, request: InFlightRequest, frame: bytes) -> bool:
@@ -359,9 +370,12 @@ class Clients:
     def _ask_leader(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
         """Begin a sync or a change of the ensemble; the connection's later requests wait for it."""
         request = InFlightRequest(connection, xid, opcode, self.now_ms, len(frame))
+        if opcode != SYNC:
+            request.audited = _with_author(connection, frame)
         try:
             body = self._whole_answer(connection, opcode, frame)
         except ZooKeeperError as error:
+            self.log_audit(request, self.machine.zxid, error.code, b"")
             connection.add(request)
             self.answer(request, error.code)
             return
@@ -369,7 +383,6 @@ class Clients:
         if opcode == SYNC:
             self.barriers.add(request, body)
         else:
-            request.audited = frame
             self.pending_changes.add(request, body)
 
     def _authenticate(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
@@ -487,20 +500,24 @@ class Clients:
 
     def change_answered(self, request: InFlightRequest, error: int, body: bytes) -> None:
         """Answer a change of the ensemble, whose configuration this replica has applied."""
-        connection = request.connection
-        if connection.close_when_sent:
-            return
         is_reconfigured = not error and request.opcode == RECONFIG
         if is_reconfigured:
             # Not read as the client, which may have lost its login since it has asked.
             body = body_of(self.machine.store.get(CONFIG_PATH) or b"")
         self.log_audit(request, self.machine.zxid, error, body)
+        if request.connection.close_when_sent:
+            return
         # Curator expects the event of a reconfig well before the reply, so the reply is delayed.
         # A replica that was removed answers at once: it is about to end.
         if is_reconfigured and b"server.%d=" % self.origin.replica in body:
             self.pending_changes.delay(request, body, self.now_ms)
         else:
             self._answer_sync(request, error, body)
+
+    def lose_changes(self) -> None:
+        """Give up the changes of the ensemble that a lost leader may or may not have made."""
+        for request in self.pending_changes.lose():
+            self.log_audit(request, self.machine.zxid, ConnectionLoss.code, b"")
 
     def _answer_sync(self, request: InFlightRequest, error: int, body: bytes) -> None:
         connection = request.connection
@@ -579,12 +596,19 @@ class Clients:
             self._sent_count += sent
 
     def log_audit(self, request: InFlightRequest, zxid: int, error: int, body: bytes) -> None:
-        """Write the outcome of a request to the audit log, if it belongs there."""
-        if request.audited is not None and self._audit is not None:
-            connection = request.connection
-            outcome = zxid, error, body
-            for entry in entries(connection.caller, connection.address, request.audited, outcome):
+        """Log the outcome of a request, if it changes access or belongs in the audit log."""
+        asked = request.audited
+        if asked is not None and self._access_log is not None:
+            for line in access_lines(asked, error, body):
+                self._access_log(line)
+        if asked is not None and self._audit is not None:
+            for entry in entries(asked, zxid, error, body):
                 self._audit(entry)
+
+
+def _with_author(connection: Connection, frame: bytes) -> AuditedRequest:
+    caller = connection.caller
+    return AuditedRequest(frame, caller.session_id, connection.address, caller.identities)
 
 
 def _is_unknown(opcode: int, error: int) -> bool:

@@ -1,0 +1,103 @@
+"""Even without an audit log, a replica logs who has changed access."""
+
+from struct import pack
+
+import pytest
+
+from coord import jute
+from coord.replica.messages import ChangeReply
+from coord.state.passwords import SALTED_BYTES
+from coord.state.permissions import SUPER
+from coord.wire import requests as r
+from coord.wire.numbers import OpCode, UserAction
+from coord.wire.records import Id
+
+AUTHOR = "access change: digest:ops at 10.0.0.1:999"
+ADD = r.ChangeUserRequest(UserAction.ADD, "shop", b"h" * SALTED_BYTES, "/a\n/b", "/shop")
+
+
+def become_super(client):
+    client.connection.caller.identities += (SUPER, Id("digest", "ops:HASH"))
+    client.connection.identify()
+
+
+def alter(client, text, *, is_trial=False):
+    client.send(OpCode.ALTER, r.AlterRequest(r.ReconfigRequest(text, None, None, -1), is_trial))
+
+
+def answer_as_leader(served, refusal=""):
+    ensemble = r.EnsembleTold((), "majority", False, True)
+    body = jute.encode(r.AlterReply(refusal, False, 1, ensemble, ensemble))
+    changes = served.clients.pending_changes
+    changes.replied(ChangeReply(changes.take()[0].token, 0, 0, body))
+    for request, reply in changes.passed(0):
+        served.clients.change_answered(request, reply.error, reply.body)
+
+
+@pytest.mark.parametrize(
+    ("action", "reads", "said"),
+    [
+        (UserAction.GRANT, "/c", "granted shop the right to read /c"),
+        (UserAction.REVOKE, "/a", "revoked from shop the right to read /a"),
+        (UserAction.ADD_PASSWORD, "", "added a password for shop"),
+        (UserAction.DROP_OLD_PASSWORDS, "", "dropped the old passwords of shop"),
+        (UserAction.REMOVE, "", "removed the user shop and its grants"),
+    ],
+)
+def test_each_change_of_a_user_names_its_author(served, client, action, reads, said):
+    become_super(client)
+    client.send(OpCode.CHANGE_USER, ADD)
+    client.send(OpCode.CHANGE_USER, r.ChangeUserRequest(action, "shop", ADD.hashed, reads, ""))
+    served.commit()
+    assert served.access_lines == [
+        f"{AUTHOR} added the user shop with the right to write /shop and the right to read /a, /b",
+        f"{AUTHOR} {said}",
+    ]
+
+
+def test_a_change_with_null_instead_of_paths_is_logged_if_it_is_made(served, client):
+    become_super(client)
+    body = jute.encode(r.ChangeUserRequest(UserAction.ADD, "shop", ADD.hashed, "", ""))
+    client.send_frame(pack(">ii", 1, OpCode.CHANGE_USER) + body[:-8] + pack(">ii", -1, -1))
+    served.commit()
+    assert len(served.access_lines) == len(served.machine.access.passwords)
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("access=open", ["set access to open"]),
+        ("super_digest=", ["removed the super password"]),
+        ("super_digest=a:HASH,access=warn", ["set access to warn", "changed the super password"]),
+        ("ttl=true", []),
+    ],
+)
+def test_a_setting_is_logged_even_if_its_author_logs_out_and_leaves(served, client, text, said):
+    become_super(client)
+    alter(client, text)
+    client.connection.caller.identities = ()
+    client.connection.abort()
+    answer_as_leader(served)
+    assert served.access_lines == [f"{AUTHOR} {each}" for each in said]
+
+
+def test_a_change_that_a_lost_leader_may_have_made_is_logged(served, client):
+    become_super(client)
+    alter(client, "access=open")
+    served.clients.pending_changes.take()
+    served.clients.lose_changes()
+    (line,) = served.access_lines
+    assert line.startswith(f"{AUTHOR} may have set access to open.")
+
+
+def test_refused_changes_and_dry_runs_are_not_logged(served, client):
+    alter(client, "access=open")
+    client.send(OpCode.CHANGE_USER, ADD)
+    become_super(client)
+    client.send(OpCode.CHANGE_USER, r.ChangeUserRequest(UserAction.REMOVE, "shop", b"", "", ""))
+    served.commit()
+    alter(client, "access=open", is_trial=True)
+    answer_as_leader(served)
+    alter(client, "super_digest=")
+    answer_as_leader(served, "the super user cannot be removed")
+    assert served.access_lines == []
