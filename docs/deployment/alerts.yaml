@@ -72,6 +72,12 @@ groups:
         for: 2d
         annotations:
           summary: "no restore of the followed backup was ever rehearsed: run `coord backup check --rehearse` on its folder every day, as coord-rehearsal.timer does"
+      - alert: CoordAccessOpened
+        # A replica that does not serve may not know the present mode.
+        expr: max by (job) (coord_access_closed unless coord_serving == 0) == 0 and max by (job) (max_over_time(coord_access_closed[7d])) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "access was closed and no longer is, so no grant is enforced: search the replicas' logs for `access change`, and run `coord settings --access closed`"
       - alert: CoordWarning
         expr: coord_warnings > 0
         for: 10m
