@@ -131,10 +131,10 @@ class Replica:
         self.writes = WritePath(node, origin, links, self.sessions, driver)
         self.changes = Changes(node, links, settings, driver.warn)
         self._long_steps = LongSteps(origin)
-        self._receivers = self._receivers_by_type()
         self._init_rounds()
 
     def _init_rounds(self) -> None:
+        self._receivers = self._receivers_by_type()
         self._send, self._note_applied = self._driver.send, self._driver.applied  # saves look-ups
         self.now_ms = self._reported_ms = 0
         self._ticked_ms = NEVER
