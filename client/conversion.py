@@ -13,17 +13,23 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from contextvars import ContextVar
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, time, timedelta
 from enum import Enum, EnumType
 from functools import partial
-from inspect import isabstract, signature
+from inspect import isabstract
 from traceback import walk_tb
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args, get_origin
 
 import attrs
 
+from coord.client._inputs.field_types import is_many as is_many
+from coord.client._inputs.field_types import is_mapping as is_mapping
+from coord.client._inputs.field_types import is_model as is_model
+from coord.client._inputs.field_types import is_record as is_record
 from coord.client._inputs.formats import from_json, from_toml, to_json, to_toml
+from coord.client._inputs.unknown_keys import validated
 from coord.client._inputs.yaml_format import NoYaml, from_yaml, to_yaml
+from coord.client._inputs.yaml_typing import Misread
 from coord.client.errors import PicklableError
 from coord.frozen import frozen
 from coord.lazy import LazyModule
@@ -106,6 +112,7 @@ def strict_converter(
     for kind, accepted, make, name, write in (
         (timedelta, (str, int, float), _duration, 'a duration such as "10s"', _duration_text),
         (decimal.Decimal, (str, int, float, decimal.Decimal), _decimal, "a number", str),
+        (time, (str, time), _time_of_day, 'a time such as "22:30"', str),
         (uuid.UUID, (str,), None, "a UUID", str),
     ):  # by predicate, which every kind of hook that a program adds overrides
         is_kind = partial(operator.is_, kind)
@@ -174,6 +181,10 @@ def _decimal(value: object) -> "decimal.Decimal":
     )
 
 
+def _time_of_day(value: str | time) -> time:
+    return time.fromisoformat(str(value))
+
+
 def _moment(kind: type[date], value: str | date) -> date:
     return kind.fromisoformat(value if isinstance(value, str) else value.isoformat())
 
@@ -212,30 +223,6 @@ def _made_of(
     converter.register_structure_hook_factory(
         lambda cls: cls not in looked_up and concerns(cls), hook
     )
-
-
-def is_many(cls: Any) -> bool:
-    """Whether a type is a list, a tuple, a set or the like."""
-    kind = get_origin(cls) or cls
-    many = isinstance(kind, type) and issubclass(kind, Sequence | Set)
-    return many and not issubclass(kind, str | bytes | bytearray)
-
-
-def is_mapping(cls: Any) -> bool:
-    """Whether a type is a dict or the like, with any keys."""
-    kind = get_origin(cls) or cls
-    return isinstance(kind, type) and issubclass(kind, Mapping) and not is_record(kind)
-
-
-def is_record(cls: Any) -> bool:
-    """Whether a type is an attrs class, a dataclass or a TypedDict."""
-    kind = get_origin(cls) or cls
-    return attrs.has(kind) or dataclasses.is_dataclass(kind) or hasattr(kind, "__required_keys__")
-
-
-def is_model(cls: Any) -> bool:
-    """Whether a type is a model of pydantic 2. This imports nothing."""
-    return isinstance(cls, type) and hasattr(cls, "model_validate_json")
 
 
 def _mapping(converter: "cattrs.Converter", cls: Any) -> Structure:
@@ -324,12 +311,9 @@ def _refusals(made: Any) -> list[Exception]:
 
 def _validate(raw: Any, cls: Any) -> Any:
     """Have a model of pydantic validate by its own rules, but for unknown keys and durations."""
-    options, extra = {}, cls.model_config.get("extra")
-    if extra != "allow" and "extra" in signature(cls.model_validate_json).parameters:  # since 2.12
-        options["extra"] = "ignore" if _IS_LENIENT.get() else extra or "forbid"
     while True:
         try:
-            return _model_of(raw, cls, options)
+            return validated(_model_of, raw, cls, is_lenient=_IS_LENIENT.get())
         except sys.modules["pydantic"].ValidationError as error:
             faults = error.errors()
         if not [each for each in faults if _mend_duration(raw, each)]:
@@ -430,7 +414,7 @@ class Codec:
 
     def decode(self, data: bytes, cls: type[T]) -> T:
         """Decode `data` to an object of `cls`; raise BadData that lists every problem."""
-        return structured(self, parsed(self, data), cls)
+        return structured(self, parsed(self, data, cls), cls)
 
     def encode(self, value: object, cls: Any) -> bytes:
         """Encode `value`, an object of `cls`; raise ValueError or TypeError for other objects."""
@@ -458,11 +442,11 @@ class Codec:
             raise
 
 
-def parsed(codec: Codec, data: bytes) -> Any:
-    """Return the dicts, lists and the like in `data`; raise BadData."""
+def parsed(codec: Codec, data: bytes, cls: Any = Any) -> Any:
+    """Return the dicts, lists and the like in `data`, which are meant for `cls`; raise BadData."""
     try:
-        return codec.loads(data)
-    except NoYaml as error:
+        return from_yaml(data, cls) if codec.loads is from_yaml else codec.loads(data)
+    except (NoYaml, Misread) as error:
         raise BadData([str(error)]) from None
     except (ValueError, RecursionError) as error:
         raise BadData(
@@ -591,9 +575,9 @@ JSON = _built_in("JSON", from_json, to_json)
     assert JSON.decode(b'{"host": "a", "port": 80}', Service) == Service("a", 80)
 
 A `timedelta` is a string such as "1h30m", or seconds. A `Decimal` is a string or a number,
-and a `UUID` a string. `bytes` are a string in base85; `strict_converter` offers base64. A pydantic
-model validates by its own rules. From pydantic 2.12 on, it refuses unknown keys too, unless it sets
-`extra`.
+and a `UUID` or a `time` a string. `bytes` are a string in base85; `strict_converter` offers base64.
+A pydantic model validates by its own rules. From pydantic 2.12 on, it refuses unknown keys too,
+unless it or the outermost model sets `extra`.
 
 The first conversion in a process imports `cattrs`, which blocks the client for 20 ms. Read
 `JSON.converter` to import it earlier.
@@ -609,6 +593,9 @@ YAML = _built_in("YAML", from_yaml, to_yaml)
 """The codec for YAML 1.1, with the classes of `JSON`. It needs PyYAML, or the extra `yaml`.
 
     assert YAML.decode(b"host: a", Service) == Service("a", 80)
+
+The declared type decides what an unquoted key or value means: `3.10` for a `str` is "3.10", and
+`22:30` for a `time` is that time of day. Values without a type follow YAML 1.1.
 
 It loads safely. It refuses duplicate keys, a second document, the tags `!!binary`, `!!omap`,
 `!!pairs` and `!!set`, and aliases that add more than about 1 MB.

@@ -3,10 +3,13 @@
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
+from datetime import time
 from types import GenericAlias, NoneType, UnionType
 from typing import Annotated, Any, NamedTuple, Union, get_args, get_origin, get_type_hints
 
 from coord.client import conversion
+from coord.client._diagnosis.logs import LibraryLog
+from coord.client._inputs.field_types import Preprocessed, alternatives, has_fields
 from coord.client.conversion import JSON, TOML, YAML, BadData, Codec, is_many, is_mapping, is_model
 from coord.client.znodes import child_of, parent_of
 from coord.text.textfile import UnknownEncoding, decoded
@@ -15,6 +18,8 @@ from coord.wire.errors import NoAuth
 FORMATS = {"json": JSON, "toml": TOML}
 YAML_SUFFIXES = ("yaml", "yml")
 """These mean YAML only for a file that its field does not take otherwise, as a text or as JSON."""
+
+_log = LibraryLog("readers")
 
 
 class Shape(NamedTuple):
@@ -106,7 +111,23 @@ class FileFields:
                     f"two znodes give the field {key!r}: remove {child[1:]} or the other one"
                 )
             raw[key] = value
+        if fields is None or (is_model(cls) and cls.model_config.get("extra") == "allow"):
+            self._warn_of_mixed_keys(
+                path, [each for each in names if _key_of(each, fields) not in (fields or ())]
+            )
         return raw
+
+    def _warn_of_mixed_keys(self, path: str, names: list[str]) -> None:
+        files = [name for name in names if name.lower().endswith((".yaml", ".yml"))]
+        kept = [name for name in files if child_of(path, name) not in self._yaml_files]
+        if 0 < len(kept) < len(files):
+            _log.warning(
+                "in %s, some YAML files lose their suffix as keys, but these keep it because they"
+                " are empty, JSON or plain text: %s. With codec=client.YAML, every file for a"
+                " class, dict or list loses its suffix",
+                (self._root + path).rstrip("/") or "/",
+                ", ".join(kept),
+            )
 
     def _extra(self, path: str, model: Any) -> Any:
         with suppress(NameError):  # a name that only pydantic can resolve
@@ -138,6 +159,9 @@ class FileFields:
         if data is None:
             raise NoAuth(self._root + path)
         suffix = path.rpartition(".")[2].lower()
+        is_yaml_file = suffix in YAML_SUFFIXES and (data or path not in self._names)
+        if is_yaml_file and self._codec.loads is YAML.loads and _is_container(cls):
+            self._yaml_files.add(path)
         if not data and suffix != "json" and (path in self._names or is_nested):
             return self._folder(path, cls)
         if needed is bytes:
@@ -146,7 +170,7 @@ class FileFields:
             if suffix in YAML_SUFFIXES:
                 return self._maybe_yaml(path, data, self._shape(cls))
             if suffix in FORMATS or is_nested:
-                return conversion.parsed(FORMATS.get(suffix) or self._usual(needed), data)
+                return conversion.parsed(FORMATS.get(suffix) or self._usual(needed), data, cls)
             return self._scalar(decoded(data), needed)
         except (BadData, UnknownEncoding) as error:
             is_secret = self._is_in_model and needed is sys.modules["pydantic"].SecretBytes
@@ -161,15 +185,18 @@ class FileFields:
     def _maybe_yaml(self, path: str, data: bytes, shape: Shape) -> Any:
         if not shape.is_nested:
             plain = self._scalar(decoded(data), shape.needed)
+            if isinstance(plain, list | dict) and shape.needed is not Any:
+                return _as_written(plain, data, shape.given)
             if not isinstance(plain, str) or self._takes(plain, shape.needed):
                 return plain
-            if (value := conversion.parsed(YAML, data)) == plain.strip() or not data:
+            if (value := conversion.parsed(YAML, data, shape.given)) == plain.strip() or not data:
                 return plain
         else:
             if self._codec is not YAML:
                 with suppress(BadData):
-                    return conversion.parsed(self._usual(shape.needed), data)
-            value = conversion.parsed(YAML, data)
+                    usual = conversion.parsed(self._usual(shape.needed), data, shape.given)
+                    return _as_written(usual, data, shape.given)
+            value = conversion.parsed(YAML, data, shape.given)
         self._yaml_files.add(path)
         return value
 
@@ -187,7 +214,7 @@ class FileFields:
         """Return the text if the field takes a text, else the number or truth that it spells."""
         if "\n" not in text.rstrip("\n"):
             text = text.rstrip("\n")
-        if cls is str:
+        if cls is str or (cls is time and self._is_in_model):
             return text
         try:
             if cls is not Any:
@@ -199,6 +226,22 @@ class FileFields:
         with suppress(BadData):
             return conversion.parsed(JSON, text.encode())
         return text
+
+
+def _as_written(value: Any, data: bytes, cls: Any) -> Any:
+    """Read a YAML file that is also JSON, such as `[3.10]`, by its type if both formats agree."""
+    with suppress(BadData):
+        if conversion.parsed(YAML, data) == value:
+            return conversion.parsed(YAML, data, cls)
+    return value
+
+
+def _is_container(cls: Any) -> bool:
+    """Whether a type takes only classes, dicts and lists, apart from None."""
+    kinds = [each for each in alternatives(cls) if each not in (NoneType, Preprocessed)]
+    return is_model(cls) or all(
+        has_fields(each) or is_many(each) or is_mapping(each) for each in kinds
+    )
 
 
 def fields_among(names: list[str], cls: Any) -> list[str] | None:

@@ -8,6 +8,7 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from coord.client._inputs.formats import to_json
+from coord.client._inputs.yaml_typing import PREFIX, Misread, retagged
 from coord.lazy import LazyModule
 from coord.text.textfile import decoded
 
@@ -22,7 +23,6 @@ GROWTH_MAX = 1_000_000
 DIGITS_MAX = 4300
 """Python's own limit. The loader needs quadratic time for a longer number such as 1:2:3."""
 
-_PREFIX = "tag:yaml.org,2002:"
 _REFUSED = ("binary", "omap", "pairs", "set")
 
 
@@ -39,14 +39,22 @@ def _demand_package() -> None:
         ) from None
 
 
-def from_yaml(data: bytes) -> Any:
-    """Parse one YAML document; raise ValueError if it is invalid."""
+def from_yaml(data: bytes, cls: Any = Any) -> Any:
+    """Parse one YAML document for a reader of `cls`; raise ValueError if it is invalid."""
     _demand_package()
     try:
-        loader = yaml.SafeLoader(decoded(data))
-        if (node := loader.get_single_node()) is None:
+        loader: Any = yaml.SafeLoader(decoded(data))
+        if not loader.check_node():
             return None
-        _Inspection(loader).size_of(node)
+        node = loader.get_node()
+        if loader.check_node():
+            raise Misread(
+                "this is a multi-document YAML file, but a reader takes a single document: remove"
+                f" the second document in {_line(loader.peek_event())}, or give it its own file"
+            )
+        _Inspection().size_of(node)
+        node = retagged(node, [cls])
+        _refuse_duplicates(loader, node)
         return loader.construct_document(node)
     except yaml.MarkedYAMLError as error:
         place = f" in line {error.problem_mark.line + 1}" if error.problem_mark else ""
@@ -64,8 +72,7 @@ def to_yaml(raw: Any) -> bytes:
 class _Inspection:
     """Checks the nodes of a document before the loader expands its aliases and merges."""
 
-    def __init__(self, loader: Any) -> None:
-        self._loader = loader
+    def __init__(self) -> None:
         self._sizes: dict[yaml.Node, int] = {}
         self._growth = 0
 
@@ -79,7 +86,7 @@ class _Inspection:
                 )
             return self._sizes[node]
         self._sizes[node] = GROWTH_MAX + 1  # what an alias inside this node would add
-        kind = node.tag.removeprefix(_PREFIX)
+        kind = node.tag.removeprefix(PREFIX)
         if kind in _REFUSED:
             raise ValueError(f"the tag !!{kind} in {_line(node)} is not supported: remove it")
         if isinstance(node, yaml.ScalarNode):
@@ -88,22 +95,27 @@ class _Inspection:
                 raise ValueError(f"the number in {_line(node)} is too long: put it in quotes")
         elif isinstance(node, yaml.MappingNode):
             size = sum(self.size_of(key) + self.size_of(value) for key, value in node.value)
-            self._refuse_duplicates([key for key, _ in node.value])
         else:
             size = sum(map(self.size_of, node.value))
         self._sizes[node] = size + 10
         return size + 10
 
-    def _refuse_duplicates(self, keys: "list[yaml.Node]") -> None:
+
+def _refuse_duplicates(loader: Any, node: "yaml.Node") -> None:
+    if isinstance(node, yaml.SequenceNode):
+        for item in node.value:
+            _refuse_duplicates(loader, item)
+    elif isinstance(node, yaml.MappingNode):
         seen: set[object] = set()
-        for key in keys:
+        for key, value in node.value:
+            _refuse_duplicates(loader, value)
             if isinstance(key, yaml.ScalarNode):  # the loader refuses other keys
-                is_special = key.tag in (f"{_PREFIX}merge", f"{_PREFIX}value")
-                made = key.value if is_special else self._loader.construct_object(key)
+                is_special = key.tag in (f"{PREFIX}merge", f"{PREFIX}value")
+                made = key.value if is_special else loader.construct_object(key)
                 if made in seen:
                     raise ValueError(
                         f"the key {key.value:.100} in {_line(key)} is a duplicate: write each key"
-                        " once"
+                        " once, and put it in quotes if it is a text"
                     )
                 seen.add(made)
 

@@ -2,7 +2,7 @@
 
 import json
 from datetime import date
-from typing import Any
+from typing import Annotated, Any
 
 import attrs
 import pydantic
@@ -199,11 +199,26 @@ def test_a_file_that_is_no_text_reaches_an_extra_and_a_secret_as_it_is():
         read(Keys, {"key": b"k", "motd": b"\x89"})
 
 
-def test_a_model_gets_the_keys_of_yaml_as_they_were_loaded():
+def test_a_model_gets_the_keys_of_yaml_as_they_were_written():
     class Rates(pydantic.BaseModel):
         countries: dict[str, int] = {}
         days: dict[date, int] = {}
 
     assert read(Rates, {"days.yaml": b"2026-01-02: 5"}).days == {date(2026, 1, 2): 5}
-    with pytest.raises(client.BadData, match="valid string"):  # and not the country "false"
-        read(Rates, {"countries.yaml": b"se: 1\nno: 2"})
+    assert read(Rates, {"countries.yaml": b"se: 1\nno: 2"}).countries == {"se": 1, "no": 2}
+
+
+@pytest.mark.parametrize("codec", [client.YAML, attrs.evolve(client.YAML, name="mine")])
+@pytest.mark.parametrize(
+    ("kind", "data"), [(list[str], b"[]"), (list[str], b""), (Annotated[list[str], "why"], b"[]")]
+)
+def test_with_the_yaml_codec_a_key_does_not_depend_on_the_content(codec, kind, data, caplog):
+    files = {"north.yaml": b"- a", "south.yaml": data}
+    assert read(dict[str, kind], files, codec) == {"north": ["a"], "south": []}
+    assert not caplog.records
+
+
+def test_keys_with_and_without_a_suffix_are_logged(caplog):
+    files = {"north.yaml": b"- a", "south.yaml": b"[3.10]"}
+    assert read(dict[str, list[str]], files) == {"north": ["a"], "south.yaml": ["3.10"]}
+    assert "south.yaml. With codec=client.YAML" in caplog.text

@@ -29,7 +29,7 @@ def test_aliases_and_merges_are_expanded():
         ("a: !!binary aGk=", "not supported"),
         ("a: !!bool perhaps", "invalid"),
         ("a: \x01", "invalid"),
-        ("a: 1\n---\nb: 2", "single document"),
+        ("a: 1\n---\nb: 2", "^this is a multi-document YAML file.* line 2"),
         ("a: [", "line 1"),
         ("? [a]\n: 1", "unhashable"),
         ("&a [*a]", "aliases"),
@@ -45,7 +45,7 @@ def test_a_doubtful_text_is_refused(text, said):
 
 
 def test_an_unknown_key_that_is_no_text_is_named():
-    with pytest.raises(client.BadData, match="unknown keys: 5, True"):
+    with pytest.raises(client.BadData, match="unknown keys: 5, on"):
         client.YAML.decode(b"rate: 1\non: 1\n5: 1", Limits)
 
 

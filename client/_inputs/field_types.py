@@ -1,0 +1,218 @@
+"""Finds out which types a user's class declares for the parts of its data."""
+
+import sys
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
+from contextlib import suppress
+from functools import lru_cache
+from types import NoneType, SimpleNamespace, UnionType
+from typing import (
+    TYPE_CHECKING,
+    Annotated,
+    Any,
+    Final,
+    NamedTuple,
+    NotRequired,
+    Required,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
+
+import attrs
+
+from coord.lazy import LazyModule
+
+if TYPE_CHECKING:
+    import dataclasses
+else:
+    dataclasses = LazyModule("dataclasses")
+
+
+class Preprocessed:
+    """Stands among the alternatives of a value that the user's validator sees before its type."""
+
+
+class AliasStep(NamedTuple):
+    """Stands for a dict or list through which an `AliasPath` of pydantic leads."""
+
+    key: str | int
+    kind: Any
+
+
+def is_many(cls: Any) -> bool:
+    """Whether a type is a list, a tuple, a set or the like."""
+    kind = get_origin(cls) or cls
+    many = isinstance(kind, type) and issubclass(kind, Sequence | Set)
+    return many and not issubclass(kind, str | bytes | bytearray)
+
+
+def is_mapping(cls: Any) -> bool:
+    """Whether a type is a dict or the like, with any keys."""
+    kind = get_origin(cls) or cls
+    return isinstance(kind, type) and issubclass(kind, Mapping) and not is_record(kind)
+
+
+def is_record(cls: Any) -> bool:
+    """Whether a type is an attrs class, a dataclass or a TypedDict."""
+    kind = get_origin(cls) or cls
+    return attrs.has(kind) or dataclasses.is_dataclass(kind) or hasattr(kind, "__required_keys__")
+
+
+def is_model(cls: Any) -> bool:
+    """Whether a type is a model of pydantic 2. This imports nothing."""
+    return isinstance(cls, type) and hasattr(cls, "model_validate_json")
+
+
+def alternatives(*kinds: Any) -> list[Any]:
+    """Return the members of unions, without wrappers such as `Annotated` and `NewType`."""
+    found: list[Any] = []
+    for kind in kinds:
+        inner = _unwrapped(kind)
+        found += alternatives(*inner) if inner else [NoneType if kind is None else kind]
+    return found
+
+
+def _unwrapped(kind: Any) -> Sequence[Any]:
+    origin: Any = get_origin(kind) or kind
+    arguments = get_args(kind)
+    if origin in (Union, UnionType, Final, Required, NotRequired):
+        return arguments
+    if origin is Annotated:
+        return [arguments[0], *_preprocessing(arguments[1:])]
+    if isinstance(kind, TypeVar):
+        return kind.__constraints__ or [kind.__bound__ or Any]
+    if hasattr(kind, "__supertype__"):
+        return [kind.__supertype__]
+    if type(origin).__name__ == "TypeAliasType":
+        return [_substituted(origin.__value__, kind)]
+    if getattr(kind, "__pydantic_root_model__", False):
+        return declared_fields(kind)["root"]
+    return ()
+
+
+def _preprocessing(metadata: Iterable[Any]) -> list[Any]:
+    early = ("BeforeValidator", "WrapValidator", "PlainValidator")
+    return [Preprocessed for each in metadata if type(each).__name__ in early]
+
+
+def _substituted(kind: Any, generic: Any) -> Any:
+    """Replace the type variables in `kind` by the arguments of `generic`, such as `Box[str]`."""
+    variables = getattr(get_origin(generic), "__parameters__", ())
+    given = dict(zip(variables, get_args(generic), strict=False))
+    if isinstance(kind, TypeVar):
+        return given.get(kind, kind)
+    if given and get_origin(kind) and getattr(kind, "__parameters__", ()):
+        return kind[tuple(given.get(each, each) for each in kind.__parameters__)]
+    return kind
+
+
+def has_fields(kind: Any) -> bool:
+    """Whether a type is a record, a model or a named tuple."""
+    return is_model(kind) or is_record(kind) or (is_many(kind) and hasattr(kind, "_fields"))
+
+
+def declared_fields(kind: Any) -> dict[str, list[Any]]:
+    """Return the types for each key of a class that has fields."""
+    cls = get_origin(kind) or kind
+    if is_model(cls):
+        cls.model_rebuild(raise_errors=False)  # resolves names that were defined after the class
+        return _model_fields(cls, cls.model_fields)
+    if hasattr(cls, "__pydantic_fields__"):
+        return _model_fields(cls, cls.__pydantic_fields__)
+    hints = _hints(cls)
+    for generic in (*getattr(cls, "__orig_bases__", ()), kind):
+        hints = {name: _substituted(hint, generic) for name, hint in hints.items()}
+    return {name: [hint] for name, hint in hints.items()}
+
+
+@lru_cache(maxsize=256)
+def _hints(cls: Any) -> dict[str, Any]:
+    hints = {each.name: each.type or Any for each in getattr(cls, "__attrs_attrs__", ())}
+    with suppress(NameError, TypeError):
+        return hints | get_type_hints(cls, include_extras=True)
+    for base in reversed(cls.__mro__):  # one unknown name must not hide the other fields' types
+        names = getattr(sys.modules.get(base.__module__), "__dict__", {})
+        with suppress(NameError):
+            for name, hint in getattr(base, "__annotations__", {}).items():
+                hints.setdefault(name, Any)
+                with suppress(NameError, TypeError):
+                    single = SimpleNamespace(__annotations__={name: hint})
+                    hints |= get_type_hints(single, names, {cls.__name__: cls}, include_extras=True)
+    return hints
+
+
+def _model_fields(cls: Any, fields: Mapping[str, Any]) -> dict[str, list[Any]]:
+    decorators = cls.__pydantic_decorators__
+    validators = [*decorators.field_validators.values(), *decorators.model_validators.values()]
+    early = [each.info for each in validators if each.info.mode != "after"]
+    preprocessed = {name for each in early for name in getattr(each, "fields", ["*"])}
+    by_name: dict[str, list[Any]] = {}
+    by_alias: dict[str, list[Any]] = {}
+    for name, field in fields.items():
+        by_name[name] = [field.annotation, *_preprocessing(field.metadata)]
+        if preprocessed & {name, "*"}:
+            by_name[name].append(Preprocessed)
+        for first, *further in alias_paths(name, field):
+            kinds = by_name[name]
+            for step in reversed(further):
+                kinds = [AliasStep(step, each) for each in kinds]
+            by_alias.setdefault(first, []).extend(kinds)
+    return by_name | by_alias
+
+
+def alias_paths(name: str, field: Any) -> list[list[Any]]:
+    """Return the paths of keys at which pydantic looks for a field."""
+    alias = field.validation_alias or field.alias or name
+    return [getattr(each, "path", [each]) for each in getattr(alias, "choices", [alias])]
+
+
+def extra_types(kind: Any) -> list[Any]:
+    """Return the type that a model declares for its extra values, if it declares one."""
+    if not is_model(kind) or kind.model_config.get("extra") != "allow":
+        return []
+    declared = alternatives(_hints(kind).get("__pydantic_extra__"))
+    return [get_args(each)[1] for each in declared if get_args(each)]
+
+
+def value_types(kind: Any, key: str) -> list[Any]:
+    """Return the types that `kind` declares for the value of a key in a mapping."""
+    if isinstance(kind, AliasStep):
+        return [kind.kind] if kind.key == key else []
+    if has_fields(kind):
+        return declared_fields(kind).get(key) or extra_types(kind)
+    if is_mapping(kind):
+        return [(*get_args(kind), Any, Any)[1]]
+    return [kind] if kind is Preprocessed else []
+
+
+def item_types(kind: Any, index: int, length: int) -> list[Any]:
+    """Return the types that `kind` declares for one item of a list."""
+    arguments = list(get_args(kind))
+    if isinstance(kind, AliasStep):
+        return [kind.kind] if kind.key in (index, index - length) else []
+    if is_many(kind) and has_fields(kind):
+        return dict(enumerate(declared_fields(kind).values())).get(index, [])
+    if get_origin(kind) is tuple and ... not in arguments:
+        return arguments[index : index + 1]
+    if is_many(kind) or get_origin(kind) in (Iterable, Collection):
+        return arguments[:1] or [Any]
+    return [kind] if kind is Preprocessed else []
+
+
+def types_within(cls: Any) -> Iterator[Any]:
+    """Yield a type and all types that it contains, at any depth."""
+    seen = []
+    waiting = [cls]
+    while waiting:
+        for kind in alternatives(waiting.pop()):
+            if kind in seen:
+                continue
+            seen.append(kind)
+            yield kind
+            if has_fields(kind):
+                waiting += [each for kinds in declared_fields(kind).values() for each in kinds]
+                waiting += extra_types(kind)
+            else:
+                waiting += [kind.kind] if isinstance(kind, AliasStep) else get_args(kind)

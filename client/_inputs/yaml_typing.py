@@ -1,0 +1,188 @@
+"""Gives YAML's unquoted scalars the meaning that their declared types ask for.
+
+YAML 1.1 guesses a type from the spelling: `22:30` is 1350, `3.10` is 3.1 and `on` is True. The
+spelling is lost once the value is built, so this module corrects the tags of the nodes before that.
+It copies the nodes, because an alias may bring one node to fields of different types.
+"""
+
+import re
+from enum import Enum, EnumType
+from types import NoneType
+from typing import TYPE_CHECKING, Any, Literal, get_args, get_origin
+
+from coord.client._inputs.field_types import (
+    AliasStep,
+    Preprocessed,
+    alternatives,
+    declared_fields,
+    has_fields,
+    is_many,
+    is_mapping,
+    item_types,
+    value_types,
+)
+from coord.lazy import LazyModule
+
+if TYPE_CHECKING:
+    import yaml
+else:
+    yaml = LazyModule("yaml")
+
+PREFIX = "tag:yaml.org,2002:"
+
+_TEXTS = {"str", "bytes", "PurePath", "PathLike", "Pattern", "UUID", "SecretStr", "SecretBytes"}
+_MOMENTS = {"date", "PastDate", "FutureDate"}
+_MOMENTS |= {"AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"}
+_NUMBERS = {"int", "float", "Decimal", "timedelta"}
+_TAKERS = {"bool": {"bool"}, "int": _NUMBERS, "float": _NUMBERS - {"int"}, "timestamp": _MOMENTS}
+"""The classes that take each of YAML's guesses. They go by name, so that none must be imported."""
+
+_OCTAL = r"[-+]?0[0-7_]+"
+_DECIMAL = r"[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d\d?)?"
+_TIME = r"([01]?\d|2[0-3]):[0-5]\d(:[0-5]\d(\.\d+)?)?"
+
+
+class Misread(ValueError):  # noqa: N818  (says what would happen)
+    """The YAML is valid, but the reader would not get what is written."""
+
+
+def retagged(node: "yaml.Node", declared: list[Any]) -> "yaml.Node":
+    """Return the node as a value of one of the declared types. Raises Misread."""
+    kinds = alternatives(*declared)
+    if not kinds or Any in kinds or object in kinds:
+        return node
+    if isinstance(node, yaml.ScalarNode):
+        return _scalar(node, kinds) if _is_guessed(node) else node
+    if isinstance(node, yaml.MappingNode):
+        if len(kinds) > 1:
+            kinds = _likely(node, kinds)
+        parts: list[Any] = [_entry(key, value, kinds) for key, value in node.value]
+    else:
+        length = len(node.value)
+        parts = [
+            retagged(item, [each for kind in kinds for each in item_types(kind, index, length)])
+            for index, item in enumerate(node.value)
+        ]
+    return type(node)(node.tag, parts, node.start_mark, node.end_mark)
+
+
+def _likely(node: "yaml.Node", kinds: list[Any]) -> list[Any]:
+    """Drop the classes of a union that fit the mapping's keys and choices worse than another."""
+    written = {key.value: value for key, value in node.value if isinstance(key.value, str)}
+
+    def misfit(kind: Any) -> tuple[int, int]:
+        fields = declared_fields(kind)
+        wrong = 0
+        for key in written.keys() & fields.keys():
+            choices = [_choices(each) for each in alternatives(*fields[key])]
+            spellings = [str(each).lower() for some in choices for each in some]
+            wrong += all(choices) and str(written[key].value).lower() not in spellings
+        return wrong, len(written.keys() - fields.keys())
+
+    least = min(map(misfit, filter(has_fields, kinds)), default=None)
+    return [kind for kind in kinds if not has_fields(kind) or misfit(kind) == least]
+
+
+def _entry(key: "yaml.Node", value: "yaml.Node", kinds: list[Any]) -> "tuple[yaml.Node, yaml.Node]":
+    if key.tag == f"{PREFIX}merge":
+        sources = value.value if isinstance(value, yaml.SequenceNode) else [value]
+        merged = [retagged(each, kinds) for each in sources]
+        return key, yaml.SequenceNode(f"{PREFIX}seq", merged, value.start_mark, value.end_mark)
+    if not isinstance(key, yaml.ScalarNode):  # the loader refuses it
+        return key, value
+    value = retagged(value, [each for kind in kinds for each in value_types(kind, key.value)])
+    key_types = alternatives(*((*get_args(kind), Any)[0] for kind in kinds if is_mapping(kind)))
+    if any(has_fields(kind) or isinstance(kind, AliasStep) for kind in kinds):
+        # A hook of the class may expect numbers as keys.
+        key_types += [str, int] if _keeps_spelling(key.value) else [str]
+    if key.tag == f"{PREFIX}null" and str in key_types and NoneType not in key_types:
+        return _as("str", key), value
+    return retagged(key, key_types), value
+
+
+def _is_guessed(node: "yaml.ScalarNode") -> bool:
+    """Whether the scalar has neither quotes nor a tag that contradicts its spelling."""
+    resolver: Any = yaml.resolver.Resolver()
+    return not node.style and node.tag == resolver.resolve(type(node), node.value, (True, False))
+
+
+def _scalar(node: "yaml.Node", kinds: list[Any]) -> "yaml.Node":
+    text: str = node.value
+    guess = node.tag.removeprefix(PREFIX)
+    names = {name for kind in kinds for name in _class_names(kind)}
+    choices = [each for kind in kinds for each in _choices(kind)]
+    if guess == "str":  # YAML 1.1 knows neither 1e3 nor 08 as a number
+        is_float = all(each in (float, NoneType) for each in kinds) and len(text) < 100
+        return _as("float", node) if is_float and re.fullmatch(_DECIMAL, text) else node
+    if guess == "null":
+        if not text or NoneType in kinds or None in choices or Preprocessed in kinds:
+            return node
+        if names & _TEXTS and text not in choices:
+            raise _refusal(node, "null, but its field needs a text")
+        return _as("str", node) if text in choices else node
+    if Preprocessed in kinds and _keeps_spelling(text):
+        return node
+    is_text = bool(names & _TEXTS) or text in choices
+    is_text |= any(isinstance(each, str) for each in choices) and not (
+        names & _NUMBERS or _keeps_spelling(text)
+    )
+    names |= {type(each).__name__ for each in choices}
+    if guess in ("int", "float") and (":" in text or re.fullmatch(_OCTAL, text)):
+        return _in_another_base(node, names, is_text=is_text)
+    if is_text and not names & _TAKERS.get(guess, set()):
+        return _as("str", node)
+    is_exact = names & _TAKERS["float"] == {"Decimal"} and not is_text and Preprocessed not in kinds
+    if guess == "float" and is_exact and re.fullmatch(_DECIMAL, digits := text.replace("_", "")):
+        return _as("str", node, digits)
+    return node
+
+
+def _in_another_base(node: "yaml.Node", names: set[str], *, is_text: bool) -> "yaml.Node":
+    """Correct a scalar that YAML reads as a number in base 60 or 8."""
+    text: str = node.value
+    if is_text or (":" in text and names & {"IPv6Address", "IPvAnyAddress"}):
+        return _as("str", node)
+    if "time" in names and re.fullmatch(_TIME, text):
+        return _as("str", node, f"0{text}" if text[1] == ":" else text)
+    if names & {"time", *_MOMENTS} and not names & _NUMBERS:
+        raise _refusal(node, 'a number, but its field needs a date or a time such as "07:30"')
+    if ":" not in text and names & _NUMBERS and "int" not in names:
+        return _as("int", node, str(int(text.replace("_", ""))))
+    return node
+
+
+def _keeps_spelling(text: str) -> bool:
+    """Whether the value that YAML guesses still tells what was written."""
+    if re.fullmatch(r"-?\d+\.\d+", text):
+        return str(float(text)) == text
+    return re.fullmatch(r"0|-?[1-9]\d*|true|false", text) is not None
+
+
+def _class_names(kind: Any) -> list[str]:
+    """Return the names of a scalar's class and its bases."""
+    cls = get_origin(kind) or kind
+    if cls is bool:
+        return ["bool"]
+    if not isinstance(cls, type) or isinstance(cls, EnumType) or has_fields(cls) or is_many(cls):
+        return []
+    if cls.__name__ == "Secret":
+        return [name for each in get_args(kind) for name in _class_names(each)]
+    return [base.__name__ for base in cls.__mro__]
+
+
+def _choices(kind: Any) -> list[Any]:
+    members: Any = get_args(kind) if get_origin(kind) is Literal else ()
+    if isinstance(kind, EnumType):
+        members = kind
+    return [each.value if isinstance(each, Enum) else each for each in members]
+
+
+def _as(tag: str, node: "yaml.Node", text: str = "") -> "yaml.Node":
+    return yaml.ScalarNode(PREFIX + tag, text or node.value, node.start_mark, node.end_mark)
+
+
+def _refusal(node: "yaml.Node", reading: str) -> Misread:
+    return Misread(
+        f"YAML reads the value in line {node.start_mark.line + 1} as {reading}: check the value"
+        " and put it in quotes"
+    )

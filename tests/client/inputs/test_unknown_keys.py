@@ -1,0 +1,66 @@
+"""A nested model of pydantic keeps its own rule for unknown keys."""
+
+import pydantic
+import pytest
+
+from coord import client
+from coord.client.conversion import structured
+
+EXTRAS = [None, "allow", "ignore", "forbid"]
+
+
+class Other(pydantic.BaseModel):
+    other: int
+
+
+PLACES = {
+    "field": (lambda cls: cls, lambda raw: raw),
+    "list": (lambda cls: list[cls], lambda raw: [raw]),
+    "dict": (lambda cls: dict[int, cls], lambda raw: {"1": raw}),
+    "union": (lambda cls: Other | cls, lambda raw: raw),
+    "root": (lambda cls: pydantic.RootModel[list[cls]], lambda raw: [raw]),
+}
+
+
+def nested(outer, inner, wrap):
+    part = pydantic.create_model("Inner", __config__={"extra": inner}, rate=(int, ...))
+    field = (wrap(part), pydantic.Field(alias="the-part"))
+    return pydantic.create_model("Outer", __config__={"extra": outer}, part=field)
+
+
+@pytest.mark.parametrize("is_lenient", [False, True])
+@pytest.mark.parametrize("place", PLACES)
+@pytest.mark.parametrize("inner", EXTRAS)
+@pytest.mark.parametrize("outer", EXTRAS)
+def test_nested_models_are_read_as_by_model_validate(outer, inner, place, is_lenient):
+    wrap, put = PLACES[place]
+    cls = nested(outer, inner, wrap)
+    if is_lenient:
+        rules = ["allow" if each == "allow" else "ignore" for each in (outer, inner)]
+    else:
+        rules = [outer or "forbid", inner or ("forbid" if outer in (None, "forbid") else "ignore")]
+    reference = nested(*rules, wrap)
+    for above, below in [({}, {}), ({"new": 1}, {}), ({}, {"new": 2}), ({"new": 1}, {"new": 2})]:
+        raw = {"the-part": put({"rate": 1} | below)} | above
+        try:
+            wanted = reference.model_validate(raw).model_dump()
+        except pydantic.ValidationError:
+            with pytest.raises(client.BadData, match="new"):
+                structured(client.JSON, raw, cls, ignore_unknown=is_lenient)
+        else:
+            assert (
+                structured(client.JSON, raw, cls, ignore_unknown=is_lenient).model_dump() == wanted
+            )
+
+
+def test_a_validator_that_counts_the_extras_does_not_hide_a_misspelled_key():
+    class Labels(pydantic.BaseModel, extra="allow"):
+        @pydantic.model_validator(mode="after")
+        def few(self):
+            assert len(self.model_extra) < 5
+            return self
+
+    cls = pydantic.create_model("Shop", labels=(Labels, ...))
+    assert client.JSON.decode(b'{"labels": {}}', cls).labels.model_extra == {}
+    with pytest.raises(client.BadData, match="rtae"):
+        client.JSON.decode(b'{"labels": {}, "rtae": 1}', cls)

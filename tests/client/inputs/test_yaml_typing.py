@@ -1,0 +1,126 @@
+"""A typed reader gets what people write in YAML without quotes."""
+
+from dataclasses import dataclass, make_dataclass
+from datetime import date, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from pathlib import Path
+from typing import Annotated, Any, Generic, Literal, NewType, TypeVar
+
+import attrs
+import pydantic
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from coord import client
+from tests.client.configuration.test_file_fields import read
+
+T = TypeVar("T")
+Mode = Enum("Mode", {"OFF": "off", "NEW": "3.10"})
+MAKERS = {
+    "dataclass": lambda name, kind: make_dataclass("Made", [(name, kind)]),
+    "attrs": lambda name, kind: attrs.make_class("Made", {name: attrs.field(type=kind)}),
+    "pydantic": lambda name, kind: pydantic.create_model("Made", **{name: (kind, ...)}),
+}
+each_maker = pytest.mark.parametrize("make", MAKERS.values(), ids=MAKERS)
+
+TEXTS = st.one_of(
+    st.from_regex(r"[0-9]{1,5}([.:_][0-9]{1,2}){0,2}", fullmatch=True),
+    st.sampled_from(["on", "NO", "true", "0x1F", "+49", ".inf", "2026-13-45", "="]),
+    st.datetimes().map(lambda moment: f"{moment.isoformat()}Z"),
+)
+EXAMPLES = [
+    (bool, "yes", True),
+    (int, "0644", 0o644),
+    (float, "010", 10),
+    (float, "1e3", 1000),
+    (timedelta, "1:30:00", timedelta(minutes=90)),
+    (Mode, "off", Mode.OFF),
+    (Mode, "3.10", Mode.NEW),
+    (Literal["no", "se"], "no", "no"),
+    (Path, "007", Path("007")),
+    (int | str, "80:22", "80:22"),
+    (int | str, "80", 80),
+    (str | None, "null", None),
+    (NewType("Zip", str), "01067", "01067"),
+    (Any, "22:30", 1350),
+    (tuple[str, int], "[010, 010]", ("010", 8)),
+    (dict[str, int], "{3.1: 1, 3.10: 2, null: 3}", {"3.1": 1, "3.10": 2, "null": 3}),
+]
+SETTINGS = st.one_of(
+    TEXTS.map(lambda text: (str, text, text)),
+    TEXTS.map(lambda text: (dict[str, str], f"{{{text}: {text}}}", {text: text})),
+    st.times().map(
+        lambda at: (
+            time,
+            f"{at.hour}:{at:%M}" if at.hour else f"{at:%H:%M}",
+            time(at.hour, at.minute),
+        )
+    ),
+    st.times().map(lambda at: (time, str(at), at)),
+    st.dates().map(lambda day: (date, str(day), day)),
+    st.integers().map(lambda number: (int, str(number), number)),
+    st.decimals(0, 1000, places=20).map(lambda number: (Decimal, f"{number:f}", number)),
+    st.sampled_from(EXAMPLES),
+)
+
+
+@each_maker
+@given(
+    setting=SETTINGS, name=st.sampled_from(["value", "on", "no", "null"]), depth=st.integers(0, 2)
+)
+def test_settings_without_quotes_are_read_as_written(make, setting, name, depth):
+    kind, text, wanted = setting
+    for _ in range(depth):
+        kind = list[kind]
+        text = f"[{text}]"
+        wanted = [wanted]
+    cls = make(name, kind)
+    data = f"{name}: {text}\n".encode()
+    assert getattr(client.YAML.decode(data, cls), name) == wanted
+    assert getattr(read(make("shop", cls), {"shop.yaml": data}).shop, name) == wanted
+
+
+@each_maker
+@pytest.mark.parametrize(("kind", "text", "wanted"), EXAMPLES)
+def test_the_type_decides_what_a_spelling_means(make, kind, text, wanted):
+    assert client.YAML.decode(f"on: {text}".encode(), make("on", kind)).on == wanted
+
+
+@each_maker
+@pytest.mark.parametrize(("kind", "text"), [(time, "24:30"), (time, "0730"), (str, "null")])
+def test_a_refusal_names_the_line_and_advises_quotes(make, kind, text):
+    with pytest.raises(client.BadData, match=r"line 2 .* quotes"):
+        client.YAML.decode(f"\nvalue: {text}".encode(), make("value", kind))
+
+
+def test_a_merged_value_is_read_by_the_type_of_each_place():
+    @dataclass
+    class Box(Generic[T]):
+        on: T
+
+    found = client.YAML.decode(b"[&a {on: 010}, {<<: *a}]", tuple[Box[int], Box[str]])
+    assert found == (Box(8), Box("010"))
+
+
+def test_aliases_unions_and_validators_of_a_model_are_followed():
+    named = pydantic.create_model("Named", kind=(Literal["name"], ...), value=(str, ...))
+    sized = pydantic.create_model("Sized", kind=(Literal["size"], ...), value=(float, ...))
+
+    class Shop(pydantic.BaseModel):
+        opens: time = pydantic.Field(validation_alias=pydantic.AliasPath("on", 0))
+        part: sized | named
+        code: Annotated[str, pydantic.BeforeValidator(hex)]
+
+    shop = client.YAML.decode(b"on: [9:30]\npart: {kind: name, value: 3.10}\ncode: 16", Shop)
+    assert (shop.opens, shop.part.value, shop.code) == (time(9, 30), "3.10", "0x10")
+
+
+@each_maker
+async def test_a_reader_that_ignores_unknown_keys_gets_the_field_on(zk, make):
+    await zk.put("/app", b"on: true\nnew: 1")
+    async with zk.config(
+        "/app", make("on", bool), codec=client.YAML, ignore_unknown=True
+    ) as config:
+        assert (await anext(config)).on
