@@ -342,7 +342,7 @@ class ConfigReader:
             return make(fields.read(self._cls))
         try:
             if self._options.ignore_unknown:
-                return make(conversion.parsed(codec, data))
+                return make(conversion.parsed(codec, data, self._cls))
             return codec.decode(data, self._cls)
         except BadData as error:
             if not data:
@@ -492,6 +492,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
       single line loses its line end. A field for `bytes` gets the data as they are.
     * A name that ends in `.yaml` or `.yml` means YAML, unless the field takes the file by the rule
       above. So a `str` or `Any` gets the text, and such a file keeps its suffix as a key of a dict.
+      With the codec `YAML`, a file for a class, a dict or a list always loses that suffix.
     * Ephemeral znodes are ignored, and so are unknown znodes that have no data in or below them.
     * A field that this client may not read raises NoAuth, even if it has a default. No event tells
       that an ACL has closed a file. Until a check finds that, within 5 s for each eight znodes, a
