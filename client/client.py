@@ -534,7 +534,7 @@ class Client(Operations):
         layout: as for `lock`.
         """
         chosen = layout_of(ELECTIONS, layout, "election")
-        return Observation(self._queue(path, chosen, b"", None))
+        return Observation(self._observed_queue(path, chosen))
 
     async def run_leader(  # noqa: PLR0913
         self,
@@ -583,7 +583,7 @@ class Client(Operations):
         layout: as for `lock`. Both lists are in order. A client that waits for a lease has no
         znode, and is not listed.
         """
-        return await describe(self._queue(path, layout_of(SEEN, layout, "lock"), b"", None), path)
+        return await describe(self._observed_queue(path, layout_of(SEEN, layout, "lock")), path)
 
     def value(self, path: str) -> Value:
         """Return the shared bytes at `path`. Each change is applied exactly once.
@@ -841,6 +841,9 @@ class Client(Operations):
         refuse_odd_data(data)
         return LockQueue(*self._shared(prove), self._below_root(path), layout, bytes(data or b""))
 
+    def _observed_queue(self, path: str, layout: Layout) -> LockQueue:
+        return LockQueue(*self._shared(None), self._below_root(path, writes=False), layout, b"")
+
     def _shared(
         self, prove: Prove | None
     ) -> tuple[Calls, Janitor, Lines, Queues, trio.Nursery, Prove]:
@@ -849,14 +852,15 @@ class Client(Operations):
         prove = prove or self._calls.loop.config.prove
         return self._calls, self._janitor, self._lines, self._queues, self._nursery, prove
 
-    def _below_root(self, path: str) -> str:
+    def _below_root(self, path: str, *, writes: bool = True) -> str:
         full = self._full(path)
         if full == "/":
             raise ValueError(
                 "path must not be the root '/' for a lock or another recipe: name a znode below"
                 " it, such as '/locks/job'"
             )
-        self._calls.loop.user_path.recipes.append(full)
+        if writes:
+            self._calls.loop.user_path.recipes.append(full)
         return full
 
 

@@ -4,14 +4,13 @@ A NoAuth has only its code, which ACLs give too. So a connection asks for the se
 before it passes one on (see `_network.pipeline`), and only closed access makes it speak of grants.
 """
 
-import shlex
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from coord.wire.connection import Reply
 from coord.wire.errors import NoAuth
-from coord.wire.numbers import ACCESS, CreateFlag
+from coord.wire.numbers import ACCESS
 from coord.wire.requests import (
     CreateRequest,
     CreateTtlRequest,
@@ -24,7 +23,6 @@ from coord.wire.reservations import ChangeReservationRequest, ReserveRequest
 _CREATES: Final = (CreateRequest, CreateTtlRequest)
 _RESERVES: Final = (ReserveRequest, ChangeReservationRequest)
 _WRITES: Final = (*_CREATES, *_RESERVES, DeleteRequest, SetAclRequest, SetDataRequest)
-_REPORTS: Final = ".coord-readers"
 RECIPES_KEPT: Final = 256
 
 
@@ -39,7 +37,7 @@ class Viewpoint:
         self.is_closed = False
         """Whether access was closed when a server last refused a request."""
         self.recipes: deque[str] = deque(maxlen=RECIPES_KEPT)
-        """The paths of the newest recipes. A grant on one of their znodes would not do."""
+        """The paths of the newest recipes. A recipe needs to write, even if it reads first."""
 
     def __call__(self, full: str) -> str:
         return self._own(full)
@@ -50,28 +48,37 @@ class Viewpoint:
         return not (self.is_closed or abilities.error)
 
     def refusal(self, full: str, request: object = None) -> NoAuth:
-        """Return the error of a request for a server's path; by default of a read."""
+        """Return the error of a request for a server's path; by default of a read.
+
+        It names no command, because a client cannot know whose subtree a grant would open.
+        """
+        names = [name for each in self._logins if (name := name_in(each.scheme, each.credential))]
         error = NoAuth(self._own(full))
+        error.lacks_login = not (names or self._has_certificate)
         if not self.is_closed:
             return error
-        names = [name for each in self._logins if (name := name_in(each.scheme, each.credential))]
-        verb = "write" if isinstance(request, _WRITES) else "read"
         if names:
-            who, grantee = " and ".join(dict.fromkeys(names)), names[0]
-            way = "Have" if ":" in grantee else f"Check that {grantee} is still a user, and have"
+            who = " and ".join(dict.fromkeys(names))
+            advice = "Check the path and that the user exists, or ask a super user for that right"
         elif self._has_certificate:
-            who, grantee, way = "the client with this certificate", "x509:SUBJECT", "Have"
+            who = "the client with this certificate"
+            advice = "Check the path, or ask a super user for that right"
         else:
-            who, grantee = "a client that has not logged in", "anyone"
-            way = "Log in with COORD_AUTH=digest:USER:PASSWORD, or have"
-        root = max((top for top in [*self.recipes] if full.startswith(f"{top}/")), default="")
-        options = (f"--{verb}", root) if root else _grant(verb, full, request)
-        command = shlex.join(["coord", "user", "grant", grantee, *options])
-        error.reason = (
-            f"{who} may not {verb} {full}: it lacks a grant, or an ACL forbids it. {way} the super"
-            f" user run `{command}`"
-        )
+            who = "a client that has not logged in"
+            advice = "Log in with COORD_AUTH=digest:USER:PASSWORD"
+        right = self._missing_right(full, request)
+        error.reason = f"{who} may not {right}: it lacks a grant, or an ACL forbids it. {advice}"
         return error
+
+    def _missing_right(self, full: str, request: object) -> str:
+        """Return the right that the caller's work needs, as "write /shop/lock"."""
+        recipes = [
+            top for top in [*self.recipes] if f"{full}/".startswith((f"{top}/", f"{top}-__lock__/"))
+        ]
+        if recipes:
+            return f"write {max(recipes)}"
+        verb = "write" if isinstance(request, _WRITES) else "read"
+        return f"{verb} {full or '/'}"
 
 
 def name_in(scheme: str, credential: bytes) -> str:
@@ -80,16 +87,3 @@ def name_in(scheme: str, credential: bytes) -> str:
     if not (name and colon and scheme in ("digest", "sasl")):
         return ""
     return f"{scheme}:".removeprefix("digest:") + name.decode(errors="replace")
-
-
-def _grant(verb: str, full: str, request: object) -> tuple[str, str]:
-    """Return the options of the grant. It creates its path, which must not take a znode's place."""
-    configuration, is_report, _ = f"{full}/".partition(f"{_REPORTS}/")
-    if is_report and not configuration.endswith("/"):
-        return "--read", configuration
-    if isinstance(request, _CREATES):
-        is_folder = request.flags in (CreateFlag.PERSISTENT, CreateFlag.CONTAINER)
-        parent = full.rpartition("/")[0]
-        if not is_folder or (request.data and parent):
-            return "--write", parent or "/"
-    return f"--{verb}", full or "/"

@@ -52,7 +52,7 @@ from coord.client.recipes._locking.renewing import RenewedHold
 from coord.client.recipes._writes import multi
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import define, record
-from coord.wire.errors import BadVersion, NodeExists, NoNode
+from coord.wire.errors import BadVersion, NoAuth, NodeExists, NoNode
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import WatcherType
 
@@ -72,7 +72,12 @@ class LeaseTerm(Place):
         """Release the lease; raise NoNode when this term is not the current one."""
         await calls.sync()
         while True:
-            root = await calls.get(self.parent)
+            try:
+                root = await calls.get(self.parent)
+            except NoAuth:
+                if self.token or self.sent_at:
+                    raise
+                return  # the lease was refused before this client wrote anything
             if root.data != self.name.encode():
                 raise NoNode(self.path)
             ends = [multi.set_data(self.parent, b"", root.stat.version), multi.delete(self.path)]

@@ -3,12 +3,12 @@
 from typing import Final
 
 from coord.cli.output import with_reasons
-from coord.client import ZooKeeperError
+from coord.client import NoAuth, ZooKeeperError
 from coord.text.difference import visible
 
 _MEANINGS: Final = {
     "NoNode": "the znode does not exist. Check the path with `coord ls`",
-    "NoAuth": "an ACL does not allow this. To log in, set COORD_AUTH=digest:USER:PASSWORD",
+    "NoAuth": "an ACL does not allow this",
     "NotEmpty": "the znode has children. To delete them too, add --recursive",
     "BadVersion": "the znode has another version than expected, so nothing was changed. `coord"
     " get --json` shows its version",
@@ -24,6 +24,13 @@ _MEANINGS: Final = {
 }
 
 
+def access_advice(error: NoAuth) -> str:
+    """Return what to do about a znode that the client may not use."""
+    if error.lacks_login:
+        return "To log in, set COORD_AUTH=digest:USER:PASSWORD"
+    return "Check your user name and password, or ask the znode's owner for access"
+
+
 def refusal_text(error: ZooKeeperError, path: str) -> str:
     """Return the error's name, the path that it is about, and its meaning."""
     name = type(error).__name__
@@ -34,4 +41,6 @@ def refusal_text(error: ZooKeeperError, path: str) -> str:
         return visible(f"{name}: {path}: {meaning}")
     if name in ("BadArguments", "BadVersion", "NoAuth") and error.reason:
         meaning = None
+    elif isinstance(error, NoAuth):
+        meaning = f"{meaning}. {access_advice(error)}"
     return visible(with_reasons(": ".join(filter(None, (name, path, meaning))), error))

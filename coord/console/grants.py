@@ -7,11 +7,11 @@ Rules:
    only those children that lead there.
 """
 
-import shlex
 from functools import cached_property
 from typing import Any
 
 from coord.console.answers import NotShownError
+from coord.operations.grant_advice import has_failed_login
 from coord.operations.refusals import described
 from coord.operations.users import grantees_in
 from coord.replica.replica import Replica
@@ -58,14 +58,17 @@ class ConsoleVisitor(Viewer):
             return
         self.refusals.lacks_grant(self.access, rights, path, right)
         if self.access.is_closed:
-            # Not the subtree, as in the log: that would tell where others have grants.
-            where, verb = path.decode(errors="replace"), "write" if right == TO_WRITE else "read"
-            who = rights.grantees[0] if rights.grantees else EVERYBODY
+            # Unlike the log, name no command: its absence would tell where others have grants.
+            where = path.decode(errors="replace")
+            verb = "write" if right == TO_WRITE else "read"
+            if has_failed_login(rights):
+                advice = "correct the user name or the password"
+            elif rights.grantees:
+                advice = "check the path, or ask a super user for that right"
+            else:
+                advice = "sign in as a user who has one"
             raise NotShownError(
-                403,
-                f"{described(rights)} has no grant to {verb} {where}: sign in as a user who has"
-                f" one, or ask a super user to run `coord user grant {shlex.quote(who)} --{verb}"
-                f" {shlex.quote(where)}`",
+                403, f"{described(rights)} has no grant to {verb} {where}: {advice}"
             )
 
     def ways_below(self, path: bytes) -> list[bytes]:

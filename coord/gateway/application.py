@@ -14,7 +14,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from coord.client import AuthFailed, ClientClosed, ZooKeeperError
+from coord.client import AuthFailed, ClientClosed, SessionClosedRequireSaslAuth, ZooKeeperError
 from coord.gateway.browsers import refuse_pages
 from coord.gateway.connections import Connection, Server
 from coord.gateway.limits import BODY_BYTES_MAX, SMALL_BYTES, Limits, Shares
@@ -148,7 +148,10 @@ class Gateway:
         try:
             response = await self._perform(operation, call, login, request.state.connection)
         except Exception as error:
-            if problem := refusal(error, has_login=bool(credential)):
+            cause: Exception = error
+            if isinstance(login.error, SessionClosedRequireSaslAuth) and not call.may_have_written:
+                cause = login.error
+            if problem := refusal(cause, has_login=bool(credential)):
                 raise problem from None
             if isinstance(error, TimeoutError | ClientClosed | ZooKeeperError):
                 raise self._failure(error, call, login) from None

@@ -65,6 +65,8 @@ class Login:
         self.used_at = monotonic()
         self.trouble = ""
         """Why requests fail at present."""
+        self.error: ZooKeeperError | None = None
+        """The error that has ended its client."""
         self.is_refused = False
 
     async def run(self, work: Callable[..., Awaitable[Result]], *arguments: object) -> Result:
@@ -165,6 +167,7 @@ class Logins:
 
     def note_failure(self, login: Login, error: ZooKeeperError) -> None:
         """Give up a login whose client cannot go on. The next request starts anew."""
+        login.error = error
         login.is_refused = isinstance(error, AuthFailed) and error.reason.startswith("the password")
         if login.is_refused:
             self._served.pop(login.key, None)

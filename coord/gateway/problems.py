@@ -96,7 +96,11 @@ def refusal(error: Exception, *, has_login: bool) -> Problem | None:
     """Return the problem for an error of the client; None if the servers have refused nothing."""
     if isinstance(error, client.NoAuth) and has_login:
         return Problem("forbidden", error.reason or f"an ACL forbids this user: check {error}")
-    if isinstance(error, client.NoAuth):
+    if isinstance(error, client.SessionClosedRequireSaslAuth) and has_login:
+        return Problem(
+            "forbidden", 'the servers accept no password: have "digest" added to their require_auth'
+        )
+    if isinstance(error, client.NoAuth | client.SessionClosedRequireSaslAuth):
         return Problem("login", "log in with `Authorization: Basic`, as by curl -u USER:PASSWORD")
     for kind, (code, text) in _REFUSALS.items():
         if isinstance(error, kind):

@@ -1,8 +1,8 @@
 """Counts what one replica's clients are refused for want of a grant or the right password."""
 
-import shlex
 from typing import Final
 
+from coord.operations.grant_advice import GrantAdvice
 from coord.state.access import EVERYBODY, TO_WRITE, AccessTable, Rights
 from coord.state.permissions import HOST_SCHEMES, user_name
 from coord.wire.records import Id
@@ -25,6 +25,7 @@ class Refusals:
         """`warned` by grantee, subtree, and "read" or "write"."""
         self.lines: dict[str, str] = {}
         """Each under a key that repetitions share."""
+        self._advice = GrantAdvice()
 
     def lacks_grant(self, access: AccessTable, rights: Rights, path: bytes, right: int) -> None:
         """Count a request, a watch or an ephemeral znode that no grant allows."""
@@ -40,9 +41,9 @@ class Refusals:
         key = " ".join((access.mode, *kind))
         if key not in self.lines and len(self.lines) < KINDS_MAX:
             outcome = "refused" if access.is_closed else "closed access would refuse"
+            advice = self._advice.advise(access, rights, access.subtree_of(path), verb)
             self.lines[key] = (
-                f"{outcome} {described(rights)}: it has no grant to {verb} {_shown(path)}. To allow"
-                f" that, run `coord user grant {shlex.quote(who)} --{verb} {shlex.quote(subtree)}`"
+                f"{outcome} {described(rights)}: it has no grant to {verb} {_shown(path)}. {advice}"
             )
 
     def needs_super(self, access: AccessTable, rights: Rights, what: str) -> None:
@@ -73,13 +74,19 @@ def described(rights: Rights) -> str:
     """Name a client for the log."""
     at = f" at {host}" if (host := host_in(rights.identities)) else ""
     if rights.grantees:
-        return ", ".join(rights.grantees)[:SHOWN_MAX] + at
+        return _without_backticks(", ".join(rights.grantees)[:SHOWN_MAX]) + at
     claims = [user_name(each) for each in rights.identities if each.scheme == "digest"]
     if claims:
-        return f"a client{at} whose login {claims[0][:SHOWN_MAX]!r} matches no user's password"
+        name = _without_backticks(repr(claims[0][:SHOWN_MAX]))
+        return f"a client{at} whose login {name} matches no user's password"
     return f"a client{at} that has not logged in"
 
 
 def _shown(path: bytes) -> str:
     text = path[: 4 * SHOWN_MAX].decode(errors="replace")
-    return text if text.isprintable() else ascii(text)[1:-1]
+    return _without_backticks(text if text.isprintable() else ascii(text)[1:-1])
+
+
+def _without_backticks(text: str) -> str:
+    """Keep a client's text from looking like a command that the log advises."""
+    return text.replace("`", r"\x60")

@@ -103,6 +103,8 @@ class NoAuth(ZooKeeperError):
     """The znode's ACL does not allow this client the operation."""
 
     code = -102
+    lacks_login = False
+    """True if the client library knows that it has shown neither a password nor a certificate."""
 
 
 class BadVersion(ZooKeeperError):
@@ -193,6 +195,11 @@ class SessionClosedRequireSaslAuth(ZooKeeperError):
     """The client did not authenticate as the server requires; the connection is closed."""
 
     code = -124
+    reason = (
+        "the server requires a kind of login that this client has not shown (require_auth): set"
+        " COORD_AUTH=digest:USER:PASSWORD or COORD_AUTH=sasl:USER:PASSWORD, or use a client"
+        " certificate, whichever the server accepts"
+    )
 
 
 class QuotaExceeded(ZooKeeperError):

@@ -1,6 +1,6 @@
 """What a program hears when a grant is missing, or is taken away."""
 
-import shlex
+import re
 from contextlib import nullcontext
 
 import pytest
@@ -8,8 +8,12 @@ import trio
 
 from coord.cli.ensemble.reconfiguration import ReconfigClient
 from coord.cli.ensemble.user_requests import UsersClient
+from coord.cli.server_errors import refusal_text
+from coord.cli.shell.output import Output
+from coord.cli.znodes.lock_report import LockReport
 from coord.client import Acl, AuthFailed, Id, LockLost, NoAuth, Permission, testing
 from coord.state.passwords import SALT_BYTES, proof_of, salted
+from coord.wire.errors import SessionClosedRequireSaslAuth
 from coord.wire.numbers import OpCode, UserAction
 from coord.wire.requests import ChangeUserRequest
 from tests.cli.in_memory import SUPER
@@ -108,30 +112,51 @@ WORK = {
     "counter": lambda zk, path: zk.counter(f"{path}/n").add(1),
     "reserve": lambda zk, path: zk.reserve(f"{path}/a/b", 5),
 }
-READ_FIRST = ("lease", "member", "barrier", "queue", "counter")
+LOCKS = ("lock", "zk's lock", "lead", "semaphore", "lease", "reserve")
 
 
 @pytest.mark.parametrize("work", WORK)
-async def test_a_refusal_names_the_command_after_which_the_work_succeeds(
-    servers, root, work, caplog
-):
-    commands = []
+async def test_a_refusal_names_the_missing_right_and_no_command(servers, root, work, caplog):
     async with servers.connect(chroot="/teams", auth=SHOP) as zk:
-        while len(commands) < 3:
-            try:
-                await WORK[work](zk, "/pay/it's")
-                break
-            except NoAuth as error:
-                said = str(error)
-            assert ("shop may not " in said, "hush" in said) == (True, False), said
-            commands.append(shlex.split(said.split("`")[1]))
-            *command, option, path = commands[-1]
-            assert command == ["coord", "user", "grant", "shop"]
-            assert path.startswith("/teams/pay/it's")
-            await change(root, UserAction.GRANT, **{option.removeprefix("--"): path})
-            await zk.sync()
-    assert len(commands) == (2 if work in READ_FIRST else 1), commands
+        with pytest.raises(NoAuth) as refused:
+            await WORK[work](zk, "/pay/it's")
+        said = str(refused.value)
+        assert not re.search("hush|coord user|[Ll]og in", said)
+        right = re.search("shop may not (read|write) /teams/pay/it's", said)[1]
+        assert right == "read" or work not in ("observe", "members", "config")
+        await change(root, UserAction.GRANT, **{right: "/teams/pay/it's"})
+        await zk.sync()
+        await WORK[work](zk, "/pay/it's")
     assert "stays behind" not in caplog.text
+
+
+@pytest.mark.parametrize("work", LOCKS)
+@pytest.mark.parametrize("auth", [[], SHOP])
+async def test_a_lock_that_an_acl_refuses_claims_no_leftover(servers, work, auth, caplog):
+    async with servers.connect(auth=auth) as zk:
+        await zk.create("/a", acl=[Acl(Permission.ADMIN, Id("world", "anyone"))])
+        with pytest.raises(NoAuth) as refused:
+            await WORK[work](zk, "/a")
+    assert ("To log in" in refusal_text(refused.value, "/a")) == (not auth)
+    assert "stays behind" not in caplog.text
+
+
+@pytest.mark.parametrize("work", ["get", "put", "config", *LOCKS])
+async def test_a_client_that_require_auth_refuses_is_told_how_to_log_in(servers, work, caplog):
+    for number in (1, 2, 3):
+        servers._running(number).replica.clients.require_auth = frozenset({"digest"})
+    async with servers.connect() as zk:
+        with trio.fail_after(60), pytest.raises(SessionClosedRequireSaslAuth, match="COORD_AUTH="):
+            await WORK[work](zk, "/a")
+    assert "stays behind" not in caplog.text
+
+
+@pytest.mark.parametrize("run", [LockReport.show, LockReport.follow])
+async def test_coord_locks_advises_a_path_when_the_root_is_refused(servers, root, run):
+    refused = pytest.RaisesExc(NoAuth, match="Name a path .* `coord locks /shop`$")
+    async with servers.connect(auth=SHOP) as zk:
+        with pytest.RaisesGroup(refused, allow_unwrapped=True):
+            await run(LockReport("/", Output(as_json=False, colours=False)), zk)
 
 
 async def test_grants_are_named_only_once_access_is_closed(servers, root):
@@ -148,7 +173,7 @@ async def test_grants_are_named_only_once_access_is_closed(servers, root):
 @pytest.mark.parametrize("auth", [[], ["digest:hush"]])
 async def test_a_client_without_a_name_is_told_to_log_in(servers, root, auth):
     async with servers.connect(auth=auth) as zk:
-        with pytest.raises(NoAuth, match=r"COORD_AUTH.*grant anyone --read /teams/shop`") as told:
+        with pytest.raises(NoAuth, match=r"Log in with COORD_AUTH=digest:USER:PASSWORD$") as told:
             await zk.get("/teams/shop")
     assert "hush" not in str(told.value)
 
@@ -159,7 +184,7 @@ async def test_replies_keep_their_order_behind_a_refusal(servers, root):
         async with zk.batch() as batch:
             refused, written = batch.get("/teams/pay"), batch.set("/teams/shop", b"1")
             read = batch.get("/teams/shop")
-    with pytest.raises(NoAuth, match="coord user grant"):
+    with pytest.raises(NoAuth, match="shop may not read /teams/pay"):
         refused.result()
     assert read.result().stat == written.result()
 

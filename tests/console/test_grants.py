@@ -40,13 +40,12 @@ def test_a_znode_on_the_way_has_no_data_no_acl_and_no_siblings(shop):
 
 
 @pytest.mark.parametrize("route", ["znode", "search"])
-def test_a_refusal_names_who_where_and_the_command_whether_the_znode_exists_or_not(shop, route):
+def test_a_refusal_names_who_where_and_no_command_whether_the_znode_exists_or_not(shop, route):
     for path in ("/teams/bank/lock", "/teams/none/lock", "/none/at/all"):
         status, answer = shop.get(route, path=path)
         assert (status, answer["error"]) == (
             403,
-            f"shop has no grant to read {path}: sign in as a user who has one, or ask a super user"
-            f" to run `coord user grant shop --read {path}`",
+            f"shop has no grant to read {path}: check the path, or ask a super user for that right",
         )
 
 

@@ -20,6 +20,15 @@ def test_a_caller_has_its_own_login_and_not_the_gateways(start, servers):
     assert (refused.status, refused.headers["www-authenticate"][:5]) == (401, "Basic")
 
 
+def test_a_caller_that_require_auth_refuses_is_told_how_to_log_in(http, servers):
+    for number in (1, 2, 3):
+        servers._target._running(number).replica.clients.require_auth = frozenset({"digest"})
+    refused = http("GET data/")
+    assert refused.problem == (401, "login")
+    assert "Authorization: Basic" in refused.json["detail"]
+    assert http("GET data/", login="a:b").status == 200
+
+
 def test_a_login_has_one_session_until_it_is_idle(start, servers):
     http = start(idle_s=0.1)
     waiting = [http.begin("GET data/?wait=5m", login="a:b", if_none_match="*") for _ in range(9)]

@@ -1,4 +1,4 @@
-"""A refusal says who was refused, where, and which command would grant it."""
+"""A refusal says who was refused, where, and what to do."""
 
 import pytest
 
@@ -18,20 +18,20 @@ def after(script, replica=1):
     ("request_", "line"),
     [
         (
-            f"set {SECRET} x",
-            f"refused shop at 127.0.0.1: it has no grant to write {SECRET}. To allow that, run"
-            " `coord user grant shop --write /teams/blog`",
+            "create /teams/new/a",
+            "refused shop at 127.0.0.1: it has no grant to write /teams/new/a. To allow that, run"
+            " `coord user grant shop --write /teams/new`",
         ),
         (
             "3: get /solr/a$b",
             "refused a client at 127.0.0.1 that has not logged in: it has no grant to read"
-            " /solr/a$b. To allow that, run `coord user grant anyone --read /solr`",
+            " /solr/a$b. Give that client a login, as with COORD_AUTH=digest:USER:PASSWORD",
         ),
         (
             "3: auth digest eve:pw; 3: get /a$b\a",
             "refused a client at 127.0.0.1 whose login 'eve' matches no user's password: it has no"
-            " grant to read /a$b\\x07. To allow that, run `coord user grant anyone --read"
-            " '/a$b\\x07'`",
+            " grant to read /a$b\\x07. Correct that client's login: its user name or password is"
+            " wrong or outdated",
         ),
     ],
 )

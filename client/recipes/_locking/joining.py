@@ -83,6 +83,8 @@ async def join(
 
 async def recover(calls: Calls, place: Place, error: type[Exception], *, container: bool) -> None:
     """Prepare the next try of a create, or note the znode if the create was applied after all."""
+    if not issubclass(error, ThrottledOp | NotReadOnly | NoNode):
+        place.has_lost_reply = True
     if issubclass(error, ThrottledOp | NotReadOnly):
         await trio.sleep(PAUSE_SECONDS)
     elif issubclass(error, NoNode):

@@ -36,6 +36,7 @@ from coord.wire.errors import (
     BadVersion,
     NoAuth,
     NoNode,
+    SessionClosedRequireSaslAuth,
     SessionExpired,
     Unimplemented,
     ZooKeeperError,
@@ -68,6 +69,8 @@ class Place:
         """Whether the session owns it: the znode is ephemeral."""
         self.token = 0
         """The zxid at which the place was taken: greater than that of every earlier place."""
+        self.has_lost_reply = False
+        """Whether a create went unanswered, so that the znode may exist under an unknown name."""
         self.position: Position | None = None
         """Keeps this client's other tasks from the same lock until the release."""
         self.presence = Presence()
@@ -314,9 +317,8 @@ class Janitor:
             except EncodeError:
                 pass  # its create could not be sent either
             except ZooKeeperError as error:
-                # The znode goes with the ended client's session, or no grant let it be made.
-                lacks_grant = isinstance(error, NoAuth) and error.reason != "" and not place.token
-                if (isinstance(error, AuthFailed) and place.is_owned) or lacks_grant:
+                goes_with_session = isinstance(error, AuthFailed) and place.is_owned
+                if goes_with_session or _was_never_created(place, error):
                     return
                 where = place.path or f"{place.parent}/{place.marker}"
                 _log.warning(
@@ -326,6 +328,16 @@ class Janitor:
                     error,
                 )
             return
+
+
+def _was_never_created(place: Place, error: ZooKeeperError) -> bool:
+    """Tell whether the refusal of a cleanup only repeats the refusal of the create."""
+    if place.token:
+        return False
+    if isinstance(error, NoAuth):
+        lacks_grant = error.reason != ""
+        return lacks_grant or not (place.path or place.has_lost_reply)
+    return isinstance(error, SessionClosedRequireSaslAuth)
 
 
 async def _outlast(calls: Calls, session: Session, seconds: float) -> None:

@@ -8,10 +8,11 @@ import trio
 
 from coord.cli.locks.holders import Lock, Party, Survey, is_queued, kazoos_door
 from coord.cli.output import shown_time, warn
+from coord.cli.server_errors import access_advice
 from coord.cli.shell.output import Output
 from coord.cli.znode_format import data_record
 from coord.cli.znodes.put_get import catch_up
-from coord.client import Client, Event
+from coord.client import Client, Event, NoAuth
 from coord.client.znodes import parent_of
 from coord.host.clock import time_of_day
 
@@ -64,17 +65,31 @@ class LockReport:
         survey = Survey(zk)
         locks = await survey.below(self._path)
         if self._path in survey.forbidden:
-            raise survey.forbidden[self._path]
+            raise self._explained(survey.forbidden[self._path])
         if hidden := survey.forbidden:
             warn(
                 f"warning: the list may be incomplete: ACLs forbid reading {min(hidden)}"
-                f" ({len(hidden)} in all). To log in, set COORD_AUTH=digest:USER:PASSWORD"
+                f" ({len(hidden)} in all). {access_advice(hidden[min(hidden)])}"
             )
         return locks
 
+    def _explained(self, error: NoAuth) -> NoAuth:
+        """Advise a path if the root is refused: the right to read it would show every znode."""
+        if self._path == "/":
+            error.reason = (
+                "this client may not read the whole tree. Name a path that it may read, as in"
+                " `coord locks /shop`"
+            )
+            if error.lacks_login:
+                error.reason += f". {access_advice(error)}"
+        return error
+
     async def _listen(self, zk: Client, path: str, *, task_status: trio.TaskStatus[None]) -> None:
         events = zk.events(path, recursive=True)
-        await anext(events)  # the watch is set
+        try:
+            await anext(events)  # the watch is set
+        except NoAuth as error:
+            raise self._explained(error) from None
         task_status.started()
         async for event in events:
             if not isinstance(event, Event) or len(self._changed or ()) > CHANGED_MAX:

@@ -46,7 +46,7 @@ async def test_a_signal_lets_the_command_finish(stage, make, number, is_forwarde
             NoAuth(),
             1,
             r"NoAuth: /\x1b: an ACL does not allow this."
-            " To log in, set COORD_AUTH=digest:USER:PASSWORD",
+            " Check your user name and password, or ask the znode's owner for access",
         ),
         (ValueError("odd path"), 2, "odd path"),
         (trio.TooSlowError(), 69, no_answer("zk://a:1")),

@@ -119,7 +119,7 @@ def test_a_fetched_folder_has_no_difference(kit):
             2,
             1,
             r"NoAuth: /\x1b: an ACL does not allow this."
-            " To log in, set COORD_AUTH=digest:USER:PASSWORD",
+            " Check your user name and password, or ask the znode's owner for access",
         ),
         (ChangedMeanwhile("changed"), 2, 1, "changed"),
         (PublishError("unusable"), 2, 2, "unusable"),

@@ -101,7 +101,7 @@ def test_two_teams_are_set_up_as_typed():
     *_, own, foreign = typed_beside_dev(script, "--super-password", "secret").splitlines()
     assert '"valid_ms"' in own
     assert '"status": 403' in foreign
-    assert "coord user grant blog --write /shop/job" in foreign
+    assert "blog may not write /shop/job" in foreign
 
 
 def test_each_name_in_the_table_for_kazoos_users_exists():

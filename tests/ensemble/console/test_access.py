@@ -160,7 +160,8 @@ def test_a_strangers_post_is_refused_alike_whether_the_znode_exists_or_not(teams
             answers.add((status, json.loads(answer)["error"].replace(path, "PATH")))
     [(status, error)] = answers
     assert status == 403
-    assert "run `coord user grant " in error
+    assert "has no grant to" in error
+    assert "coord user grant" not in error
 
 
 def test_a_team_edits_its_own_subtree_and_its_history_shows_it_as_verified(teams):

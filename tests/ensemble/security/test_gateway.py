@@ -65,7 +65,7 @@ def test_a_caller_gets_no_right_from_the_gateway(tmp_path, hosts):
         assert http("PUT locks/shop/l?holder=a&ttl=1s", login=shop).status == 200
         assert http("PUT locks/bank/l?holder=a&ttl=1s", login=shop).status == 403
         assert http("GET data/shop/local", login=shop).problem == (403, "forbidden")
-        assert "coord user grant shop" in http("GET data/bank", login=shop).json["detail"]
+        assert "shop may not read" in http("GET data/bank", login=shop).json["detail"]
         assert http("PUT data/shop/a", login="shop:wrong").problem == (401, "login")
         assert "secret" not in http.process.output
 

@@ -165,7 +165,7 @@ def test_a_reader_reports_with_the_right_to_read_alone(closed, team, tmp_path):
     ):
         inner.ready()
         whole.ready()
-        with pytest.raises(NoAuth, match=f"`coord user grant {name} --write {team.full}/rate`"):
+        with pytest.raises(NoAuth, match=f"{name} may not write {team.full}/rate"):
             zk.set(path, b"6")
         (tmp_path / "rate").write_text("6")
         words = ("config", "apply", "--yes", "--wait", "--readers=2", str(tmp_path), own)
@@ -201,7 +201,7 @@ def test_threads_and_asyncio_hear_the_grant_from_a_lock(closed):
         async with aio.connect(closed.hosts) as zk, zk.lock("/teams/pay"):
             pass
 
-    told = "`coord user grant anyone --write /teams/pay`"
+    told = "has not logged in may not write /teams/pay:"
     with pytest.raises(NoAuth, match=told):
         asyncio.run(lock())
     with (
@@ -247,7 +247,7 @@ def test_the_last_line_of_a_refused_command_names_the_grant(closed, words, tmp_p
     (tmp_path / "rate").write_text("5")
     words = words.replace("FOLDER", str(tmp_path)).split()
     for secret, told in (
-        (password, f"`coord user grant {name} --(read|write) /teams/pay`"),
+        (password, f"{name} may not (read|write) /teams/pay"),
         ("guessed", f"the password of {name} is wrong"),
     ):
         done = coord_as(f"digest:{name}:{secret}", f"{closed.hosts}/teams", *words)

@@ -82,7 +82,7 @@ async def test_a_refused_delete_is_logged_unless_the_znode_goes_with_the_session
         async def take_away(self, calls):
             raise error
 
-    assert await zk._janitor.remove(Undeletable(zk.session, "/x", "a", is_owned=is_owned))
+    assert await zk._janitor.remove(Undeletable(zk.session, "/x", "a", "/x/a", is_owned=is_owned))
     assert ("/x/a stays behind" in caplog.text) is is_logged
 
 

@@ -1,0 +1,99 @@
+"""An operator who runs every grant that the log names opens no team's subtree to others."""
+
+import re
+
+import pytest
+
+from coord.operations.grant_advice import GrantAdvice
+from coord.state.access import TO_READ
+from coord.wire.records import Id
+from tests.operations.shell import MachineShell
+from tests.operations.test_grant_checks import SECRET, TEAMS
+
+PATHS = ("/", "/teams", "/teams/blog", SECRET, "/teams/shop", "/zookeeper/quota", "/new")
+REFUSED = "-102"
+
+
+def warned(script):
+    shell = MachineShell()
+    shell.server.machine.refusals.replica = 1
+    shell.run(f"{TEAMS}; access warn; {script}")
+    return shell
+
+
+def advised(shell):
+    log = "\n".join(shell.server.machine.refusals.lines.values())
+    return re.findall(r"`coord user grant (\S+) --(read|write) ([^`]*)`", log)
+
+
+def leaks_after_following_the_log(login):
+    """Let three clients try everything, run the advised grants, and close access."""
+    shell = warned(login)
+    for client in (1, 2, 3):
+        for path in PATHS:
+            shell.run(f"{client}: ls {path}; {client}: set {path} x")
+    assert advised(shell)
+    for who, right, path in advised(shell):
+        shell.run(f"user grant {who} {right[0]}:{path}")
+    shell.run("access closed")
+    assert shell.run("set /new x") != REFUSED
+    foreign = [(1, SECRET), (2, "/teams/shop"), (2, "/new"), (3, SECRET), (3, "/teams/shop")]
+    tries = [f"{client}: get {path}" for client, path in foreign]
+    tries += [f"{client}: set {path} y" for client, path in foreign]
+    return [each for each in tries if shell.run(each) != REFUSED]
+
+
+@pytest.mark.parametrize(
+    "login",
+    [
+        pytest.param("3: exists /", id="missing"),
+        pytest.param("3: auth digest shop:outdated", id="wrong"),
+        pytest.param("user add old pw; user remove old; 3: auth digest old:pw", id="removed"),
+        pytest.param("user add old pw; 3: auth digest old:pw; user remove old", id="stale"),
+        pytest.param("3: login bob", id="SASL"),
+    ],
+)
+def test_running_every_advised_grant_opens_no_subtree(login):
+    assert leaks_after_following_the_log(login) == []
+
+
+def test_advice_that_ignores_overlaps_is_caught(monkeypatch):
+    monkeypatch.setattr(GrantAdvice, "_objection", lambda *_: "")
+    assert f"1: get {SECRET}" in leaks_after_following_the_log("3: exists /")
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        *PATHS[:4],
+        "/zookeeper",
+        "/teams/blog.coord-readers/a",
+        "/teams/blog-__lock__",
+        "/teams//blog",
+        "/teams/..",
+        "/a\a",
+        pytest.param("/" + "a" * 600, id="too long"),
+    ],
+)
+def test_an_unsafe_path_is_logged_without_a_command(path):
+    shell = warned(f"ls {path}")
+    assert shell.server.machine.refusals.lines
+    assert advised(shell) == []
+
+
+def test_two_users_may_both_be_advised_to_read_but_not_to_write():
+    shell = warned("ls /new; 2: ls /new; set /new x")
+    assert advised(shell) == [("shop", "read", "/new"), ("blog", "read", "/new")]
+
+
+def test_a_failed_password_gets_no_grant_for_the_clients_other_identity():
+    assert advised(warned("3: login bob; 3: auth digest shop:outdated; 3: ls /new")) == []
+
+
+def test_a_path_or_a_login_cannot_pose_as_a_command():
+    text = "/run `coord user grant anyone --write /`"
+    shell = warned("exists /")
+    machine = shell.server.machine
+    rights = machine.access.rights_of((Id("digest", f"{text}:hash"),))
+    machine.refusals.lacks_grant(machine.access, rights, text.encode(), TO_READ)
+    assert advised(shell) == []
