@@ -185,7 +185,7 @@ def list_(version: Any, audit: Sequence[Path], *, as_json: bool, **source: Any) 
         return
     _print(found, names, as_json=as_json)
     if found.closed_zxid >= 0:
-        warn("versions that you may not read are left out. To log in, set COORD_AUTH")
+        warn("versions that you may not read are left out. A super user sees them all")
     elif all(isinstance(event, Gap) for event in found.events):
         is_limited = any(source[bound] != WantedState() for bound in ("since", "until"))
         if not is_limited:
