@@ -153,3 +153,9 @@ def test_the_drawing_of_the_layers_has_every_folder():
 def test_no_page_calls_python_by_a_name_that_debian_lacks():
     bare = re.compile(r"(?<![\w/.-])python (?:-m |FILE|\S+\.py)")
     assert [name for name, text in PAGES.items() if bare.search(text)] == []
+
+
+def test_no_page_shows_an_http_lock_beside_a_path_that_begins_with_locks():
+    """A reader would take /v1/locks/job for the lock /locks/job, but it is /job."""
+    with_http = [name for name, text in PAGES.items() if "/v1/locks" in text]
+    assert [name for name in with_http if re.search(r"(?<!\w)/locks/", PAGES[name])] == []

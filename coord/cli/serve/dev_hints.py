@@ -19,7 +19,7 @@ def uses(clients: Sequence[Address]) -> list[str]:
     is_found = is_default and "COORD_HOSTS" not in os.environ
     coord, hosts = _program(), "" if is_found else f" --hosts {shlex.quote(str(clients[0]))}"
     return [
-        f"{coord} lock{hosts} /locks/job -- echo I hold the lock",
+        f"{coord} lock{hosts} /jobs/report -- echo I hold the lock",
         f"{coord} elect{hosts} /leaders/web -- echo I am the leader",
         f"{coord} put{hosts} /config/rate 5 && {coord} watch{hosts} /config/rate",
     ]

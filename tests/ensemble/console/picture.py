@@ -18,7 +18,7 @@ from tests.support.browser import CHROMIUM, ChromiumTab, chromium
 from tests.support.pages import ROOT
 from tests.support.processes import wait_for
 
-LOCK, ELECTION = "/locks/nightly-report", "/leaders/web"
+LOCK, ELECTION = "/jobs/report", "/leaders/web"
 CONTENDERS = {"web-1": ELECTION, "web-2": ELECTION, "cron-a": LOCK, "cron-b": LOCK, "cron-c": LOCK}
 SETTINGS = b'{"rate": 5.0, "pool": {"size": 20}}'
 WIDTH, SCALE = 1040, 1.25
