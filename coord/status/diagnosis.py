@@ -16,12 +16,13 @@ from coord.state.genesis import CLOSED, OPEN, WARN
 WELL: Final = 0
 """Every replica that was asked serves, every voter counts, and the disks have room."""
 NOT_SERVING: Final = 1
-"""A replica does not answer, or has no leader that a quorum confirms."""
+"""A replica does not answer, or has no leader that a quorum confirms. Or the replicas belong to
+different ensembles."""
 DISK_FULL: Final = 3
 """A replica refuses writes that need disk space."""
 VOTER_LOST: Final = 4
 """A voter does not count: it is down or cut off, or its disk hangs or is lost. Or a replica has
-lost files of its data folder, and could not restart."""
+lost files of its data folder, and could not restart. Or a replica has met another ensemble."""
 
 Row = Mapping[str, str]
 """A replica's figures, named without `zk_`; or the `fault` that kept it from answering."""
@@ -63,6 +64,12 @@ ELECTING: Final = (
     "writes stop: enough replicas run, but no leader is confirmed. An election takes a second or"
     " two; if this lasts, the replicas cannot reach each other: check their `peer` addresses"
 )
+KEEP_ONE: Final = (
+    "ensembles share no data, so if two serve, a lock can have two holders. If an address in"
+    " --hosts or COORD_HOSTS is wrong, correct it. Otherwise choose the ensemble to keep, and stop"
+    " the replicas of the other now. Move their data folders aside, because those may hold writes"
+    " that exist nowhere else, and start them with empty folders"
+)
 READS_WITHOUT_LEADER: Final = (
     "without a leader, reads work for a few more seconds, and then only for clients that allow"
     " read-only connections"
@@ -94,6 +101,8 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
     if not told:
         strangers = any("fault" not in row for row in rows)
         return Diagnosis(NOT_SERVING, (STRANGERS if strangers else SILENCE,))
+    if len(ensembles := _by_ensemble(told)) > 1:
+        return Diagnosis(NOT_SERVING, tuple(_different_ensembles(ensembles)))
     up, voteless = _counted_voters(rows)
     try:
         system = needed(newest_of(told))
@@ -115,13 +124,52 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
     if left_out := _left_out(rows):
         findings.append(left_out)
     findings += _disk_troubles(told)
-    if len(told) < len(rows) or not all(map(_serves, told)):
-        status = NOT_SERVING
-    elif _flagged(told, "coord_writes_refused"):
-        status = DISK_FULL
-    else:
-        status = VOTER_LOST if absent or voteless or _flagged(told, "coord_files_gone") else WELL
+    if foreign := _listed(told, "coord_foreign"):
+        findings.append(
+            f"in another ensemble: {named(sorted(foreign))}. Run `coord status` with the addresses"
+            " of both ensembles, to see whether both serve"
+        )
+    status = _exit_status(rows, is_degraded=bool(absent or voteless or foreign))
     return Diagnosis(status, tuple(findings))
+
+
+def _exit_status(rows: Sequence[Row], *, is_degraded: bool) -> int:
+    told = _answers(rows)
+    if len(told) < len(rows) or not all(map(_serves, told)):
+        return NOT_SERVING
+    if _flagged(told, "coord_writes_refused"):
+        return DISK_FULL
+    return VOTER_LOST if is_degraded or _flagged(told, "coord_files_gone") else WELL
+
+
+def ensemble_of(row: Row) -> int:
+    """Return the number of a replica's ensemble; 0 if it has none yet, or did not answer."""
+    return int(row.get("coord_ensemble", "0"), 16)
+
+
+def comparable_to(row: Row, rows: Sequence[Row]) -> list[Row]:
+    """Leave out the rows of other ensembles, whose logs and members say nothing about `row`."""
+    own = ensemble_of(row)
+    return [other for other in rows if not own or ensemble_of(other) in (0, own)]
+
+
+def _by_ensemble(told: Sequence[Row]) -> dict[str, list[Row]]:
+    ensembles: dict[str, list[Row]] = {}
+    for row in filter(ensemble_of, told):
+        ensembles.setdefault(row["coord_ensemble"], []).append(row)
+    return ensembles
+
+
+def _different_ensembles(ensembles: Mapping[str, Sequence[Row]]) -> Iterator[str]:
+    yield (
+        f"these servers belong to {len(ensembles)} different ensembles, as happens when old"
+        " replicas still run after `coord rescue` or `coord restore`"
+    )
+    for number, rows in ensembles.items():
+        state = "serves" if any(map(_serves, rows)) else "has no leader here"
+        places = ", ".join(f"replica {_id(row)} at {row['address']}" for row in rows)
+        yield f"ensemble {number} {state}: {places}"
+    yield KEEP_ONE
 
 
 def _disk_troubles(told: Sequence[Row]) -> Iterator[str]:
@@ -215,7 +263,7 @@ def members_of(rows: Sequence[Row]) -> dict[int, str]:
 
 def is_former(row: Row, rows: Sequence[Row]) -> bool:
     """Whether a replica still runs after its removal from the ensemble."""
-    return _is_outside(row, rows) and bool(int(row.get("coord_ensemble", "0"), 16))
+    return bool(ensemble_of(row)) and _is_outside(row, comparable_to(row, rows))
 
 
 def _is_outside(row: Row, rows: Sequence[Row]) -> bool:
@@ -270,9 +318,13 @@ def newest_of(told: Sequence[Row]) -> Row:
 
 def needed(row: Row) -> QuorumSystem:
     """Return the quorum system in force at a replica, joint during a change; raises QuorumError."""
+    return joint(_systems(row))
+
+
+def _systems(row: Row) -> list[QuorumSystem]:
     whole = f"{row.get('coord_voters', '')}: {row.get('coord_quorums', '')}"
     told = [each.partition(": ") for each in row.get("coord_needed", whole).split("; ")]
-    return joint([parse(text, map(int, voters.split())) for voters, _, text in told])
+    return [parse(text, map(int, voters.split())) for voters, _, text in told]
 
 
 def _listed(told: Sequence[Row], figure: str) -> set[int]:
@@ -318,7 +370,22 @@ def _abilities(
     for what, replicas in ((CUT_OFF, cut_off), (UNHEARD, unheard)):
         if replicas:
             findings.append(f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}")
+    if not (is_served and system.is_replication_quorum(up)):
+        findings += _commits_elsewhere(told, unheard)
     return [*findings, *(_leaderless(told, cut_off) if is_served else [READS_WITHOUT_LEADER])]
+
+
+def _commits_elsewhere(told: Sequence[Row], unheard: set[int]) -> Iterator[str]:
+    """Warn if the unreachable voters can commit without the others.
+
+    During a change, one side's quorum is enough: those voters may have finished or dropped it.
+    """
+    if any(system.is_replication_quorum(unheard) for system in _systems(newest_of(told))):
+        yield (
+            f"{named(sorted(unheard))} could still be committing writes and granting locks: the"
+            " unreachable voters are a replication quorum, and may only be cut off. Do not run"
+            " `coord rescue` or `coord restore` until you have stopped them"
+        )
 
 
 def _stopped(rows: Sequence[Row], silent: set[int]) -> set[int]:

@@ -5,6 +5,7 @@ from contextlib import closing
 
 from coord.frozen import frozen
 from coord.operations.slices import SLICE_NAMES
+from coord.quorums.tolerance import named
 from coord.replica.clients.connections import Connection
 from coord.replica.replica import Replica
 from coord.status.quorums import counted_voters, missing, silent
@@ -60,8 +61,7 @@ class Status:
         """On a leader: the members that answer."""
         self.in_step = [each for each in self.heard if each.stored >= 0]
         """On a leader: the members that answer, and whose logs are known to match its own."""
-        reloading = (RELOADING,) if replica.reload.is_needed else ()
-        self.warnings = self.server.warnings + reloading + replica.disk_reserve.warnings()
+        self.warnings = self.server.warnings + tuple(_warnings(replica))
         self.uptime_ms = replica.now_ms - self.server.started_ms
         self.zxid, self.digest = machine.zxid, machine.digest
         self.node_count = machine.node_count + 1  # the root counts twice, as in ZooKeeper
@@ -111,6 +111,17 @@ class Status:
 
     def _shown(self, paths: Sequence[bytes]) -> Sequence[bytes]:
         return [*map(self.viewer.shown, paths)] if self.viewer.is_confined else paths
+
+
+def _warnings(replica: Replica) -> Iterator[str]:
+    if replica.reload.is_needed:
+        yield RELOADING
+    yield from replica.disk_reserve.warnings()
+    if foreign := sorted(replica.links.foreign):
+        yield (
+            f"this replica has met {named(foreign)} of another ensemble; its log has the"
+            " addresses. If both ensembles serve, a lock can have two holders"
+        )
 
 
 def _mode(replica: Replica) -> str:

@@ -203,3 +203,36 @@ def test_the_access_mode_is_that_of_the_newest_log_and_each_door_is_named_once()
 
 def test_no_access_mode_is_claimed_before_the_founding_or_for_an_older_release():
     assert [*access([replica(1, access="open", applied_index="0"), replica(2), DOWN])] == []
+
+
+@pytest.mark.parametrize(("state", "words"), [("leader", "serves"), ("looking", "has no leader")])
+def test_replicas_of_different_ensembles_fail_the_diagnosis(state, words):
+    old = [replica(1, "leader", ensemble="1f"), replica(2, ensemble="1f")]
+    verdict = diagnose([*old, replica(3, state, ensemble="2e")])
+    summary, first, second, advice = verdict.findings
+    assert verdict.exit_status == NOT_SERVING
+    assert "2 different ensembles" in summary
+    assert first == "ensemble 1f serves: replica 1 at c1:2181, replica 2 at c2:2181"
+    assert second.startswith(f"ensemble 2e {words}")
+    assert "two holders" in advice
+
+
+def test_an_empty_replica_is_no_second_ensemble():
+    rows = [replica(1, "leader", ensemble="1f"), replica(2, "looking", ensemble="00")]
+    assert diagnose(rows).findings[0].startswith("writes and reads work")
+
+
+@pytest.mark.parametrize(
+    ("quorums", "fault", "is_warned"),
+    [
+        ("simple L=4 R=2", "timed out", True),
+        ("simple L=4 R=2", "No route to host", True),
+        ("simple L=4 R=2", "Connection refused", False),
+        ("majority", "timed out", False),
+    ],
+)
+def test_the_diagnosis_says_when_unreachable_voters_could_commit(quorums, fault, is_warned):
+    rows = [{"address": f"c{n}:2181", "fault": fault} for n in (1, 2)]
+    rows += [replica(n, "looking", "3 4 5", voters="1 2 3 4 5", quorums=quorums) for n in (3, 4, 5)]
+    said = "\n".join(diagnose(rows).findings)
+    assert ("replicas 1 and 2 could still be committing" in said) == is_warned

@@ -2,7 +2,9 @@
 
 import json
 
+from coord.console.ensemble import row_of
 from coord.status.admin_pages import page
+from coord.status.diagnosis import VOTER_LOST, WELL, diagnose
 from coord.status.four_letter_words import answer
 from coord.status.quorums import majority_lag
 from coord.status.status import Status
@@ -63,3 +65,13 @@ def test_a_reset_clears_the_words_figures_and_not_the_metrics():
     assert b"\nReceived: 0\nSent: 0\n" in told("srvr")
     assert b"recved=0,sent=0" in told("cons")
     assert (told("mntr"), page("/metrics", Status(ensemble[1].replica))) == before
+
+
+def test_meeting_another_ensemble_warns_and_fails_a_strict_status_but_no_health_check():
+    replica = ServedEnsemble.led(1)[1].replica
+    replica.links.foreign[2] = replica.now_ms
+    row = row_of(answer("tell", Status(replica)))
+    assert row["coord_warnings"] == "1"
+    assert "replica 2 of another ensemble" in row["coord_warning_1"]
+    assert diagnose([row]).status_for(1, strict=True) == VOTER_LOST
+    assert diagnose([row]).status_for(1) == WELL

@@ -11,10 +11,13 @@ from coord.cli.connecting import NOT_KNOWN, said_by, tls_of_environment
 from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, flag
 from coord.cli.output import REFUSED, WRONG, give_up, shown_time
-from coord.consensus.configuration import shown_number
+from coord.consensus.configuration import EnsembleMember, MemberRole, predecessor, shown_number
 from coord.storage.errors import DamagedLog
 from coord.storage.recovery import way_out
 from coord.wire.address import Address
+
+Answers = Mapping[EnsembleMember, Mapping[str, str] | None]
+"""The status of each other member: None if it was not reached, empty if it reported none."""
 
 
 @click.command()
@@ -27,6 +30,9 @@ def rescue(folder: Path, *, yes: bool) -> None:
     lost. Keep other survivors running: this command asks them whether they hold more. Afterwards,
     all other replicas need empty data folders; with their old ones they are refused. The old
     contents of FOLDER are kept in a subfolder.
+
+    First stop every voter that this host cannot reach. Voters that are only cut off may still
+    commit writes, and would serve beside the new ensemble. The command names them.
 
     Exit status: 0 done; 1 another replica serves or holds more, you said no, or the disk fails; 2
     FOLDER cannot be used.
@@ -41,10 +47,13 @@ def rescue(folder: Path, *, yes: bool) -> None:
     errors = data_errors(folder, unusable=WRONG, own={DamagedLog: (REFUSED, damaged)})
     with errors, closing(Rescue(folder, may_lack_entries=True)) as found:
         survivor = found.survivor
-        for reason in _objections(survivor):
+        answers = _ask_others(survivor)
+        for reason in _objections(survivor, answers):
             give_up(reason, REFUSED)
         print(*_consequences(survivor), sep="\n")
         print(f"Warning: {OF_RESERVATIONS}")
+        for line in _to_stop_first(answers):
+            print(line, flush=True)
         if not yes:
             click.confirm("Create a new ensemble from this replica's data?", abort=True)
         kept = found.carry_out()
@@ -71,18 +80,54 @@ def _consequences(survivor: Survivor) -> Iterator[str]:
     )
 
 
-def _objections(survivor: Survivor) -> Iterator[str]:
-    """Ask the other members, at their last known addresses, for reasons against a rescue."""
+def _other_members(survivor: Survivor) -> list[EnsembleMember]:
+    """Return the other members, including the old voters of a change that may be unfinished."""
+    configuration = survivor.configuration
+    members = {member.id: member for member in configuration.members}
+    if configuration.is_joint and (before := predecessor(configuration)):
+        old_voters = set(before.voters()) - set(configuration.voters())
+        members |= {member.id: member for member in before.members if member.id in old_voters}
+    return [members[replica] for replica in sorted(members) if replica != survivor.replica]
+
+
+def _ask_others(survivor: Survivor) -> Answers:
+    """Ask the other members for their status, at their last known addresses."""
     tls = tls_of_environment()
-    for member in survivor.configuration.members:
-        if member.id == survivor.replica or not member.client_address:
-            continue
-        address = Address.parse(member.client_address)
-        told = said_by(address, tls)
+    return {
+        each: said_by(Address.parse(each.client_address), tls) if each.client_address else None
+        for each in _other_members(survivor)
+    }
+
+
+def _objections(survivor: Survivor, answers: Answers) -> Iterator[str]:
+    for member, told in answers.items():
+        if told and (reason := objection(survivor, told)):
+            yield f"replica {member.id} at {member.client_address} {reason}"
+
+
+def _to_stop_first(answers: Answers) -> Iterator[str]:
+    """Name the replicas that could serve beside the new ensemble, given that none has objected."""
+    for member, told in answers.items():
         if told == {}:
-            print(NOT_KNOWN.format(member.id, address))
-        elif told and (reason := objection(survivor, told)):
-            yield f"replica {member.id} at {address} {reason}"
+            yield NOT_KNOWN.format(member.id, member.client_address)
+        elif told and told.get("coord_serving") == "1":
+            yield (
+                f"Warning: replica {member.id} at {member.client_address} serves another ensemble,"
+                " perhaps from an earlier rescue. Stop that ensemble first, or join it with an"
+                " empty data folder instead"
+            )
+    # The folder may be outdated: the quorums may have changed, and a learner may vote by now.
+    silent = [m for m, told in answers.items() if not told and m.role != MemberRole.OBSERVER]
+    if not silent:
+        return
+    yield "Warning: these voters did not answer, and could still be committing writes:"
+    for member in silent:
+        client = f" at {member.client_address}" if member.client_address else ""
+        yield f"  replica {member.id}{client} (peer address {member.peer_address})"
+    yield (
+        "Stop them first, and keep them from restarting on their old data folders. Otherwise two"
+        " ensembles can serve, and a lock can have two holders."
+    )
 
 
 def objection(survivor: Survivor, told: Mapping[str, str]) -> str:

@@ -27,6 +27,7 @@ from coord.client import ClientConfig, ClientConfigError
 from coord.client._network.server_choice import service_of
 from coord.status.diagnosis import (
     access,
+    comparable_to,
     diagnose,
     is_former,
     known_as,
@@ -59,8 +60,9 @@ def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
     path are shown likewise with the fast quorums, each named by the start of its checksum.
 
     Exit status, the first that applies: 0 all is well; 1 a replica does not answer or does not
-    serve, as without a quorum; 2 wrong usage; 3 a disk is nearly full, so writes are refused; 4 all
-    replicas asked serve, but a voter is away or has lost its vote. If you ask one replica, as a
+    serve, as without a quorum, or the replicas belong to different ensembles; 2 wrong usage; 3 a
+    disk is nearly full, so writes are refused; 4 all replicas asked serve, but a voter is away or
+    has lost its vote, or a replica has met another ensemble. If you ask one replica, as a
     health check does, the status is 0 or 1 unless you add --strict.
     """
     try:
@@ -132,7 +134,6 @@ def _share_by_votes(rows: Sequence[Row]) -> str:
 def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
     headings = [heading for heading in HEADINGS if not is_narrow or heading != "applied"]
     table = compact_table(headings)
-    newest = max((int(row.get("coord_commit_index", "0")) for row in rows), default=0)
     for row in rows:
         if "fault" in row:
             table.add_row(str(known_as(row, rows) or "?"), row["address"], "does not answer")
@@ -142,6 +143,7 @@ def _table(rows: Sequence[Row], *, is_narrow: bool) -> Table:
             role = "former member"
         elif row.get("coord_serving") != "1":
             role += ", no leader"
+        newest = max(int(each.get("coord_commit_index", "0")) for each in comparable_to(row, rows))
         applied = row.get("coord_applied_index", "0")
         cells = {
             "replica": row.get("coord_replica", "?"),

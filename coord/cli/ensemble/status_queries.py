@@ -11,7 +11,7 @@ from coord.cli.connecting import TIMEOUT_S, monitor
 from coord.client._requests.parallel import for_each, results_of
 from coord.host import dns
 from coord.host.pem import reason_of
-from coord.status.diagnosis import members_of
+from coord.status.diagnosis import ensemble_of, members_of
 from coord.wire.address import Address
 
 ANSWERED_WITHIN_S: Final = 5.0
@@ -39,13 +39,14 @@ def one_per_replica(
 
     `members` maps ids to client addresses. `owners` maps "IP:port" to ids.
     """
-    replicas: dict[int, Row] = {}
+    replicas: dict[tuple[int, int], Row] = {}  # by id and ensemble: two ensembles can share an id
     unknown = []
     for row in sorted(rows, key=lambda row: "fault" in row):  # prefer an answer to a fault
         if "coord_replica" in row:
-            replicas.setdefault(int(row["coord_replica"]), row)
+            replicas.setdefault((int(row["coord_replica"]), ensemble_of(row)), row)
         elif owner := owners.get(row["address"]):
-            replicas.setdefault(owner, row | {"address": members[owner]})
+            if all(replica != owner for replica, _ensemble in replicas):
+                replicas[owner, 0] = row | {"address": members[owner]}
         else:
             unknown.append(row)
     found = [row for _replica, row in sorted(replicas.items())]

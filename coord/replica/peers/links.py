@@ -61,6 +61,8 @@ RIVAL_MS: Final = 2000
 first process may hang for good."""
 REFUSAL_MS: Final = 30_000
 """A refusal is forgotten after this time; a peer that still runs repeats it every few seconds."""
+FOREIGN_MAX: Final = 255
+"""The most replicas of other ensembles that are remembered: a Hello can claim any id."""
 ONE_ID: Final = "two processes run with the same id. Stop the wrong one, or correct its id"
 OFFERED_BYTES_MAX: Final = 2 * VOTES_BYTES_MAX
 """With more unsent, a peer gets no fast-path Offer. That is more than is ever undecided, so the
@@ -218,6 +220,8 @@ class Links:
         self.refusals: dict[int, str] = {}
         """By peer: the reason why it refuses this replica."""
         self._refused_ms: dict[int, int] = {}
+        self.foreign: dict[int, int] = {}
+        """By id: when a replica of another ensemble was last met, within REFUSAL_MS."""
         self.rivals: dict[int, int] = {}
         """By id: the last disk that claimed the id of a connected replica."""
         self.ready: dict[int, Link] = {}
@@ -256,6 +260,9 @@ class Links:
             return False
         objection = self._objection(link, message)
         if objection is not None:
+            # Whatever the objection is: a rescued ensemble may have removed the old members.
+            if self._is_foreign(message):
+                self._note_foreign(message.sender, link.heard_ms)
             if objection.ground == RefusalGround.FOREIGN:
                 is_replaced = message.serves and has_replaced(message.ensemble, self._node.ensemble)
                 self._meet_foreign(message.sender, is_replaced=is_replaced)
@@ -276,6 +283,7 @@ class Links:
             )
         self._refused_by.discard(link.peer)
         self.refusals.pop(link.peer, None)
+        self.foreign.pop(link.peer, None)
         self.mute.discard(link.peer)
         return True
 
@@ -305,6 +313,7 @@ class Links:
                 " stopped"
             )
         if refusal.ground == RefusalGround.FOREIGN:
+            self._note_foreign(link.peer, link.heard_ms)
             self._meet_foreign(link.peer, is_replaced=refusal.is_replaced)
         elif refusal.ground != RefusalGround.REMOVED:
             return
@@ -326,6 +335,17 @@ class Links:
             if now_ms - refused_ms > REFUSAL_MS:
                 self.refusals.pop(peer, None)
                 del self._refused_ms[peer]
+        for peer, met_ms in list(self.foreign.items()):
+            if now_ms - met_ms > REFUSAL_MS:
+                del self.foreign[peer]
+
+    def _is_foreign(self, hello: Hello) -> bool:
+        ours = self._node.ensemble
+        return ours != 0 and hello.ensemble not in (0, ours)
+
+    def _note_foreign(self, peer: int, now_ms: int) -> None:
+        if peer in self.foreign or len(self.foreign) < FOREIGN_MAX:
+            self.foreign[peer] = now_ms
 
     def _meet_foreign(self, peer: int, *, is_replaced: bool) -> None:
         """Raise ForeignEnsembleError if this replica must yield to that ensemble (rules 1, 2)."""
@@ -424,7 +444,7 @@ class Links:
             has_left = is_of_us and not is_listed and node.has_stable_members
             ground = RefusalGround.REMOVED if has_left else RefusalGround.OTHER
             return LinkRefusal(f"{who} {mistake}", ground)
-        if 0 not in (ours, theirs) and ours != theirs:
+        if self._is_foreign(hello):
             numbers = f"{shown_number(theirs)}, not to {shown_number(ours)}"
             reason = (
                 f"{who} belongs to ensemble {numbers}: check its data_dir and the `peer` addresses"

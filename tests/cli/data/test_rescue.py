@@ -7,7 +7,7 @@ import attrs
 import pytest
 
 from coord.backups.restore import Rescue
-from coord.cli.data.rescue import _objections, rescue
+from coord.cli.data.rescue import _ask_others, _to_stop_first, rescue
 from coord.consensus.configuration import Configuration, shown_number
 from coord.storage.storage import Storage
 from tests.backups.test_restore import survivor
@@ -41,7 +41,7 @@ def test_a_rescue_needs_consent_and_no_objection(survivor, monkeypatch, told, ty
     assert (done.exit_code, words in done.output) == (status, True), done.output
     assert (ensemble_of(survivor) == before) == bool(status)
     assert ("the old data are kept in " in done.output) == (status == 0)
-    assert len(asked) == (1 if told and status else 2)
+    assert len(asked) == 2
 
 
 def test_a_rescue_asks_with_tls_and_weighs_only_what_the_others_have_stored(survivor, monkeypatch):
@@ -62,10 +62,31 @@ def test_a_rescue_asks_with_tls_and_weighs_only_what_the_others_have_stored(surv
 def test_a_rescue_does_not_ask_a_member_without_a_client_address(survivor, monkeypatch):
     asked = others_say(monkeypatch, rescue, None)
     with closing(Rescue(survivor)) as found:
-        first, second, third = found.survivor.configuration.members
+        configuration = found.survivor.configuration
+    first, second, third = configuration.members
     members = first, attrs.evolve(second, client_address=""), third
-    own = SimpleNamespace(replica=1, configuration=SimpleNamespace(members=members))
-    assert ([*_objections(own)], asked) == ([], [third.client_address])
+    own = SimpleNamespace(replica=1, configuration=attrs.evolve(configuration, members=members))
+    assert f"  replica 2 (peer address {second.peer_address})" in _to_stop_first(_ask_others(own))
+    assert asked == [third.client_address]
+
+
+def test_a_rescue_asks_a_voter_whose_removal_is_unfinished(survivor, monkeypatch):
+    others_say(monkeypatch, rescue, None)
+    with closing(Rescue(survivor)) as found:
+        before = found.survivor.configuration
+    changing = attrs.evolve(before, members=before.members[:2]).after(before, 9)
+    answers = _ask_others(SimpleNamespace(replica=1, configuration=changing))
+    assert [member.id for member in answers] == [2, 3]
+
+
+@pytest.mark.parametrize("told", [None, {}, {"coord_ensemble": "2e", "coord_serving": "1"}])
+@pytest.mark.parametrize(("option", "step"), [("--yes", "done;"), ("--", "Create a new ensemble")])
+def test_a_rescue_first_names_the_voters_to_stop(survivor, monkeypatch, told, option, step):
+    asked = others_say(monkeypatch, rescue, told)
+    before, _after = run(rescue, option, survivor, typed="n\n").output.split(step)
+    assert f"replica 2 at {asked[0]}" in before
+    assert f"replica 3 at {asked[1]}" in before
+    assert ("Stop that ensemble first" if told else "Stop them first") in before
 
 
 def test_a_rescue_names_a_damaged_entry_and_the_uncommitted_one_before_it(survivor, monkeypatch):

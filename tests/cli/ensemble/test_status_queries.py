@@ -36,6 +36,11 @@ def test_each_replica_behind_a_name_has_one_row(answers, shown):
     assert [row["address"] for row in found] == shown
 
 
+def test_replicas_of_two_ensembles_with_one_id_and_name_both_have_a_row():
+    rows = [{"address": each, "coord_replica": "1", "coord_ensemble": each} for each in "ab"]
+    assert one_per_replica(Address("zk", 2181), rows, MEMBERS, {}) == rows
+
+
 def test_a_family_of_addresses_at_which_nobody_listens_is_left_out():
     assert served_family({"::1": False, "10.0.0.1": True, "10.0.0.2": False}) == [
         "10.0.0.1",

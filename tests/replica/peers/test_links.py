@@ -447,3 +447,21 @@ def test_a_late_message_lowers_no_progress_that_a_disk_has_reported():
     for epoch, stored in (0x701, 41), (0x701, 40), (0x601, 42):
         guard.hear(2, ack(epoch, stored))
     assert guard.known(2, 1002) == FURTHER
+
+
+@pytest.mark.parametrize("sender", [2, 9], ids=["member", "removed"])
+def test_a_caller_from_another_ensemble_is_remembered_for_a_time(sender):
+    met = Meeting()
+    met.refusal(hello(sender, 1, ensemble=78))
+    met.links.tick(REFUSAL_MS, FORMAT_LEVEL)
+    assert list(met.links.foreign) == [sender]
+    met.links.tick(REFUSAL_MS + 1, FORMAT_LEVEL)
+    assert not met.links.foreign
+
+
+def test_a_dialled_peer_is_foreign_until_it_returns_with_an_empty_folder():
+    met = Meeting(3)
+    met.dial(1, LinkRefusal("no", RefusalGround.FOREIGN))
+    assert list(met.links.foreign) == [1]
+    met.dial(1, hello(1, 3, ensemble=0))
+    assert not met.links.foreign
