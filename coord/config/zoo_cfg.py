@@ -11,7 +11,7 @@ in ZooKeeper. coord does not guess them, because all replicas must derive the sa
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -47,6 +47,8 @@ _ASSIGNMENT: Final = re.compile(
     r"""(?<![^\s;])(\w+)\+?=((?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|[^\s;"'\\])*)""", re.DOTALL
 )
 _VARIABLE: Final = re.compile(r"\$(\w+)|\$\{(\w+)(?::?[-=]([^${}]*))?\}")
+FLAG_VARIABLES: Final = ("KAFKA_OPTS", "SERVER_JVMFLAGS", "JVMFLAGS")
+"""Kafka's and ZooKeeper's start scripts pass these to Java. A later one overrides an earlier."""
 _SCRIPTS: Final = ("environment", "zookeeper-env.sh", "java.env")
 """The files beside a zoo.cfg from which Debian's service and zkEnv.sh take Java's flags."""
 _WORDS: Final = sorted(word.decode() for word in COMMANDS)
@@ -65,7 +67,7 @@ def is_zoo_cfg(text: str) -> bool:
 
 def java_flags(folder: Path) -> str:
     """Return the environment and scripts that hold Java's flags. The scripts are not run."""
-    texts = [os.environ.get(name, "") for name in ("SERVER_JVMFLAGS", "JVMFLAGS")]
+    texts = [os.environ.get(name, "") for name in FLAG_VARIABLES]
     variables = dict(os.environ)
 
     def value_of(use: re.Match[str]) -> str:
@@ -81,6 +83,12 @@ def java_flags(folder: Path) -> str:
             script = (folder / name).read_text(errors="replace")
             texts.append(_ASSIGNMENT.sub(assigned, re.sub(r"(?m)(^|\s)#.*", "", script)))
     return "\n".join(texts)
+
+
+def security_keys(keys: Mapping[str, str]) -> list[str]:
+    """Return the keys of a zoo.cfg that ask for logins or TLS."""
+    switched_on = (key for key, value in keys.items() if value.lower() not in _OFF)
+    return [*filter(_SECURITY_KEY.fullmatch, switched_on)]
 
 
 class ZooCfg:
@@ -120,8 +128,7 @@ class ZooCfg:
         """The keys that demand TLS for the admin address, which therefore stays closed."""
 
     def _refuse_weaker_security(self) -> None:
-        switched_on = (key for key, value in self.unused.items() if value.lower() not in _OFF)
-        if closing := ", ".join(filter(_SECURITY_KEY.fullmatch, switched_on)):
+        if closing := ", ".join(security_keys(self.unused)):
             self.faults.append(
                 f"{closing}: coord has its own settings for TLS and SASL, and cannot translate"
                 " these; it would let in clients that this file keeps out. Write a TOML file, with"

@@ -187,6 +187,7 @@ BUFFER = "-Djute.maxbuffer"
     ("place", "text"),
     [
         ("JVMFLAGS", f"-Xmx1g {BUFFER}=10485760 -Dother.jute.maxbuffer=1"),
+        ("KAFKA_OPTS", f"{BUFFER}=10485760"),
         ("SERVER_JVMFLAGS", f"{BUFFER}=0xA00000"),
         ("JVMFLAGS", f"{BUFFER}=2000000 {BUFFER}=050000000"),
         ("java.env", f'export JVMFLAGS="$JVMFLAGS {BUFFER}=10485760"\r\n# {BUFFER}=1'),

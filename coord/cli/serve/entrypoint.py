@@ -20,6 +20,7 @@ from coord.cli.options import option
 from coord.cli.output import WRONG, Ends, explained, give_up, warn
 from coord.cli.serve.other_images import HOME
 from coord.cli.serve.zoo_variables import ZooImage
+from coord.config.zoo_cfg import FLAG_VARIABLES
 from coord.host import unix
 
 OWN_FILE: Final = Path("/etc/coord/coord.toml")
@@ -121,15 +122,20 @@ def _replace_zookeeper(image: ZooImage) -> NoReturn:
 
     if faults := image.faults():
         give_up("; ".join(faults), WRONG)
-    if ignored := image.ignored():
+    with explained(_UNREADABLE):
+        ignored = image.ignored()
+    if ignored:
         warn(
             "coord does not use these environment variables, and ignores them:"
             f" {', '.join(ignored)}. It starts without them, and you may remove them"
         )
+    for skipped in image.skipped_files:
+        warn(f"coord ignores the settings in {skipped}. To use them, mount it at /conf/zoo.cfg")
     home = image.data / HOME
     file = home / "zoo.cfg"
     # `coord serve` looks for Java's flags beside its own file, and in this variable.
-    os.environ.pop("SERVER_JVMFLAGS", None)
+    for name in FLAG_VARIABLES:
+        os.environ.pop(name, None)
     os.environ["JVMFLAGS"] = image.flags
     own: Ends = {ConfigError: (WRONG, lambda error: "; ".join(error.faults))}
     with data_errors(image.data, unusable=WRONG, own=own):

@@ -9,6 +9,8 @@ Rules
    /zookeeper/config to the default name, localhost.
 5. The id and the folders of another vendor's image (`other_images`) count where the official
    image's are left at their defaults, and unused. Other data, and other members, are refused.
+6. Another image's variables for ports and addresses override Java's flags. The official image's
+   variables, and a zoo.cfg, override both.
 """
 
 import os
@@ -46,6 +48,8 @@ _SECURITY: Final = (
 _OFF: Final = ("", "0", "false", "no", "off", "none")
 _OF_JAVA: Final = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS")
 """Java itself reads flags from these variables."""
+_OF_KAFKA: Final = ("KAFKA_HEAP_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_JMX_OPTS", "EXTRA_ARGS")
+"""Confluent's image passes these to Java, as it does KAFKA_OPTS."""
 _FLAG: Final = r"""-D["']?zookeeper\.([\w.-]+)=\\?["']?([^\s"'\\;]+)"""
 _JAAS: Final = "java.security.auth.login.config"
 
@@ -56,9 +60,14 @@ class ZooImage:
     def __init__(self, file: Path | None = None) -> None:
         """`file` replaces the zoo.cfg in ZOO_CONF_DIR. Raises OSError and ValueError."""
         usual = Path(os.environ.get("ZOO_CONF_DIR") or "/conf", "zoo.cfg")
-        javas = (os.environ.get(name, "") for name in _OF_JAVA)
+        javas = (os.environ.get(name, "") for name in (*_OF_JAVA, *_OF_KAFKA))
         self.flags = "\n".join([*javas, java_flags((file or usual).parent)])
         self._keys = dict(re.findall(_FLAG, os.path.expandvars(self.flags)))
+        self._unknown = {name: os.environ[name] for name in os.environ if _is_unknown(name)}
+        self._listening = other_images.listening(self._unknown)
+        self._keys.update(self._listening.values())
+        if (port := os.environ.get("ZOO_PORT", "")).isdecimal():  # only the images of 3.4 have it
+            self._keys["clientPort"] = port
         self._has_file = file is not None or usual.exists()
         self._keys.update(properties(read_text(file or usual) if self._has_file else _made_file()))
         if dynamic := self._keys.pop("dynamicConfigFile", ""):
@@ -66,11 +75,12 @@ class ZooImage:
             self._keys.pop("version", "")
         self.data = Path(self._keys.pop("dataDir", "") or DATA).absolute()
         self.logs = Path(self._keys.pop("dataLogDir", "") or self.data).absolute()
-        self._servers = [key for key in self._keys if re.fullmatch(r"server\.\d+", key)]
-        self._unknown = {name: os.environ[name] for name in os.environ if _is_unknown(name)}
+        self._servers = other_images.servers_among(self._keys)
         datas = other_images.data_folders(self._unknown, self.data)
         logs = other_images.log_folders(self._unknown, self.data)
         self._folders = [*datas, *logs, *other_images.named_folders(self._unknown)]
+        places = self._unknown | {"ZOOCFGDIR": os.environ.get("ZOOCFGDIR", "")}
+        self.skipped_files = other_images.stock_files(places, file or usual)
         if not self._has_file and self.data == DATA:  # rule 5
             self.data = other_images.chosen(DATA, datas)
         if not self._has_file and self.logs == LOGS:
@@ -92,20 +102,16 @@ class ZooImage:
 
     def text(self, data_dir: Path) -> str:
         """Return the zoo.cfg for a replica with this data folder."""
-        port = os.environ.get("ZOO_PORT", "")  # only the images of 3.4 have it
-        keys = {"clientPort": port if port.isdecimal() else "2181", "admin.enableServer": "true"}
+        keys = {"clientPort": "2181", "admin.enableServer": "true"}
         keys |= self._keys | {"dataDir": str(data_dir).replace("$", "$$")}
         if self.is_single and self._servers:  # rule 4
-            _peer, client, secure, *_ = f"{keys.pop(self._servers[0])};;".split(";")
-            host, _, port = client.strip().rpartition(":")
-            named = {"clientPortAddress": host, "clientPort": port, "secureClientPort": secure}
-            keys |= {key: value for key, value in named.items() if value}
+            keys |= _client_keys(keys.pop(self._servers[0]))
         return "".join(f"{key}={value}\n" for key, value in keys.items()).replace("\\", "\\\\")
 
     def faults(self) -> list[str]:
         """Return a sentence for each setting that it would be unsafe to skip."""
         asking = [name for name, value in sorted(os.environ.items()) if _asks(name, value)]
-        asking += [f"-D{_JAAS}"] * (_JAAS in self.flags + os.environ.get("KAFKA_OPTS", ""))
+        asking += [f"-D{_JAAS}"] * (_JAAS in self.flags)
         found = []
         if asking:
             found.append(
@@ -123,7 +129,37 @@ class ZooImage:
             )
         else:
             found += self._skipped_members()
-        return found + self._skipped_data()
+        for file in self.skipped_files:
+            if danger := self._danger_of_skipping(file):
+                found.append(
+                    f"{file} {danger}. coord does not use the file there: mount it at /conf/zoo.cfg"
+                )
+        return found + self._wrong_ports() + self._skipped_data()
+
+    def _danger_of_skipping(self, file: Path) -> str:
+        """Say why the replica must not start without another image's file; "" if it may."""
+        try:
+            keys = other_images.keys_in(file)
+        except OSError as error:
+            return f"may name several servers, and cannot be read ({error.strerror})"
+        has_several = len(other_images.servers_among(keys)) > 1 or keys.get("dynamicConfigFile")
+        if self.is_single and has_several:
+            return "shows several servers, but each would run alone, and grant the same locks"
+        if self._has_file:
+            return ""
+        if lost := [key for key in other_images.restricting(keys) if key not in self._keys]:
+            return f"keeps clients out with {', '.join(lost)}, but coord would let them in"
+        folders = [Path(keys[key]) for key in ("dataDir", "dataLogDir") if keys.get(key)]
+        if unserved := self._unserved(folders):
+            return f"names the data in {unserved[0]}, but coord would serve {self.data} instead"
+        return ""
+
+    def _wrong_ports(self) -> list[str]:
+        return [
+            f"{name} must be a port number such as 2181, not {value!r}"
+            for name, (key, value) in self._listening.items()
+            if key.endswith("Port") and self._keys[key] == value and not value.isdecimal()
+        ]
 
     def _skipped_members(self) -> list[str]:
         others = ("ZOO_SERVERS", "SERVER_COUNT")  # the second is Debezium's
@@ -147,24 +183,41 @@ class ZooImage:
             )
         return found
 
-    def _skipped_data(self) -> list[str]:
+    def _unserved(self, folders: list[Path]) -> list[Path]:
+        """Return the folders that hold other data than the replica will serve."""
         used = [each for each in (self.data, self.logs) if os.path.isdir(each)]
+        filled = dict.fromkeys(filter(other_images.holds_data, folders))
+        return [folder for folder in filled if not any(map(folder.samefile, used))]
+
+    def _skipped_data(self) -> list[str]:
         keys = "dataDir or dataLogDir" if self._has_file else "ZOO_DATA_DIR or ZOO_DATA_LOG_DIR"
         return [
             f"{folder} holds data, or cannot be read, but coord would serve {self.data} instead. To"
             f" serve that data, name the folder in {keys}. Otherwise move the data away"
-            for folder in dict.fromkeys(filter(other_images.holds_data, self._folders))
-            if not any(map(folder.samefile, used))
+            for folder in self._unserved(self._folders)
         ]
 
     def ignored(self) -> list[str]:
         """Return the variables that are meant for ZooKeeper, and have no effect."""
         used = {str(self.data), str(self.logs)}
+        own = self._servers[0] if len(self._servers) == 1 else f"server.{self.own_id()}"
+        keys = self._keys | _client_keys(self._keys.get(own, ""))
+        honoured = {name for name, (key, value) in self._listening.items() if keys[key] == value}
+        if not self.is_single:
+            honoured.update(other_images.IDS)
         return sorted(
             name
             for name, value in self._unknown.items()
-            if value not in used and (self.is_single or name not in other_images.IDS)
+            if value not in used and name not in honoured
         )
+
+
+def _client_keys(server: str) -> dict[str, str]:
+    """Return the keys that stand for the client address at the end of a `server.N` line."""
+    _peer, client, secure, *_ = f"{server};;".split(";")
+    host, _, port = client.strip().rpartition(":")
+    named = {"clientPortAddress": host, "clientPort": port, "secureClientPort": secure}
+    return {key: value for key, value in named.items() if value}
 
 
 def _made_file() -> str:
@@ -186,4 +239,4 @@ def _asks(name: str, value: str) -> bool:
     is_off = value.strip().lower() in _OFF
     if name.endswith("ALLOW_ANONYMOUS_LOGIN"):
         return is_off and bool(value)
-    return _is_unknown(name) and not is_off and bool(re.search(_SECURITY, name))
+    return _is_unknown(name) and not is_off and bool(re.search(_SECURITY, name.upper()))

@@ -7,6 +7,8 @@ import pytest
 
 from coord.cli.serve import other_images, zoo_variables
 from coord.cli.serve.zoo_variables import ZooImage
+from coord.config.zoo_cfg import ZooCfg
+from tests.publishing.folders import write
 
 TWO = "server.1=a:2888:3888;2181 server.2=b:2888:3888;2181"
 
@@ -14,7 +16,7 @@ TWO = "server.1=a:2888:3888;2181 server.2=b:2888:3888;2181"
 @pytest.fixture
 def image(tmp_path, monkeypatch):
     """Reads a container whose root is `tmp_path`. Its `files` are made first."""
-    for name in ("DATA", "LOGS", "FILES", "VOLUMES"):
+    for name in ("DATA", "LOGS", "FILES", "STOCK_FILES", "VOLUMES"):
         paths = [f"{tmp_path}{each}" for each in getattr(other_images, name)]
         monkeypatch.setattr(other_images, name, paths)
     for name, folder in (("DATA", "data"), ("LOGS", "datalog")):
@@ -115,3 +117,74 @@ def test_an_empty_volume_gets_the_data_unless_the_replica_has_its_folder(image, 
 def test_another_images_file_is_refused(image):
     (fault,) = image("/opt/bitnami/zookeeper/conf/zoo.cfg").faults()
     assert fault.endswith("mount it at /conf/zoo.cfg")
+
+
+@pytest.mark.parametrize(
+    "folder", ["zookeeper", "opt/zookeeper-3.4.13", "opt/zookeeper-3.4.6", "named"]
+)
+@pytest.mark.parametrize("text", [TWO.replace(" ", "\n"), "dynamicConfigFile=/missing"])
+def test_a_skipped_file_with_several_servers_is_refused(image, tmp_path, folder, text):
+    write(tmp_path, {f"{folder}/conf/zoo.cfg": text.encode()})
+    (fault,) = image(ZK_HOME="/named").faults()
+    assert fault.startswith(f"{tmp_path}/{folder}/conf/zoo.cfg shows several servers")
+    assert image(ZOO_SERVERS=TWO).faults() == []
+
+
+@pytest.mark.parametrize(
+    "line", ["clientPortAddress=127.0.0.1", "enforce.auth.enabled=true", "dataDir={}/theirs"]
+)
+def test_a_skipped_file_that_keeps_clients_out_or_names_data_is_refused(image, tmp_path, line):
+    write(tmp_path, {"zookeeper/conf/zoo.cfg": line.format(tmp_path).encode()})
+    (fault,) = image("/theirs/version-2/log.1").faults()
+    assert fault.endswith("mount it at /conf/zoo.cfg")
+    assert image(ZOO_CONF_DIR="/zookeeper/conf").skipped_files == []
+
+
+def test_a_single_server_starts_beside_its_old_images_default_file(image, tmp_path):
+    text = f"dataDir={tmp_path}/zookeeper/data\nserver.1=0.0.0.0:2888:3888\n#server.2=b:2888:3888"
+    write(tmp_path, {"zookeeper/conf/zoo.cfg": text.encode()})
+    assert image("/zookeeper/data/version-2/log.1").faults() == []
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "client", "admin"),
+    [
+        ("ZOOKEEPER_CLIENT_PORT", "32181", "[::]:32181", "[::]:8080"),
+        ("ZOOKEEPER_CLIENT_PORT", "tcp://10.0.0.1:99", "[::]:2181", "[::]:8080"),  # Kubernetes's
+        ("ZOOKEEPER_CLIENT_PORT_ADDRESS", "127.0.0.1", "127.0.0.1:2181", "[::]:8080"),
+        ("ZOOKEEPER_ADMIN_ENABLE_SERVER", "false", "[::]:2181", None),
+        ("ZOOKEEPER_ADMIN_SERVER_ADDRESS", "::1", "[::]:2181", "[::1]:8080"),
+        ("ZOOKEEPER_ADMIN_SERVER_PORT", "9090", "[::]:2181", "[::]:9090"),
+        ("ZOO_PORT_NUMBER", "2182", "[::]:2182", "[::]:8080"),
+        ("ZOO_CFG_clientPortAddress", "127.0.0.1", "127.0.0.1:2181", "[::]:8080"),
+        ("ZOO_ENABLE_ADMIN_SERVER", "no", "[::]:2181", None),
+        ("ZOO_ENABLE_ADMIN_SERVER", "YES", "[::]:2181", "[::]:8080"),
+        ("ZOO_ADMIN_SERVER_PORT_NUMBER", "9090", "[::]:2181", "[::]:9090"),
+        ("KAFKA_OPTS", "-Dzookeeper.admin.enableServer=false", "[::]:2181", None),
+    ],
+)
+def test_the_server_listens_where_it_was_told_to(image, tmp_path, name, value, client, admin):
+    found = image(**{name: value})
+    settings = ZooCfg(found.text(tmp_path)).settings
+    assert (settings["client_address"], settings.get("admin_address")) == (client, admin)
+    assert found.faults() == found.ignored() == []
+
+
+@pytest.mark.parametrize(
+    "official", [{"ZOO_PORT": "2181"}, {"ZOO_CFG_EXTRA": "clientPort=2181"}, {"ZOO_SERVERS": TWO}]
+)
+def test_a_port_that_the_official_variables_override_is_named_as_ignored(image, official):
+    assert image(ZOO_PORT_NUMBER="2182", **official).ignored() == ["ZOO_PORT_NUMBER"]
+
+
+@pytest.mark.parametrize("name", ["ZOO_PORT_NUMBER", "ZOO_CFG_enforce_auth_enabled"])
+def test_a_variable_that_cannot_be_honoured_is_refused_by_its_name(image, name):
+    (fault,) = image(**{name: "true"}).faults()
+    assert fault.startswith(name)
+
+
+@pytest.mark.parametrize("name", ["KAFKA_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS"])
+def test_logins_that_kafkas_flags_enforce_are_not_dropped(image, tmp_path, name):
+    found = image(**{name: "-Xmx1g -Dzookeeper.sessionRequireClientSASLAuth=true"})
+    (fault,) = ZooCfg(found.text(tmp_path)).faults
+    assert fault.startswith("sessionRequireClientSASLAuth")

@@ -221,6 +221,7 @@ def test_a_mounted_file_and_the_flags_beside_it_count(tmp_path):
         ("ALLOW_ANONYMOUS_LOGIN", "no", "ALLOW_ANONYMOUS_LOGIN"),
         ("SERVER_JVMFLAGS", "-Djava.security.auth.login.config=/conf/jaas", "login.config"),
         ("JVMFLAGS", "-Xmx1g -Dzookeeper.sessionRequireClientSASLAuth=true", "SASLAuth"),
+        ("KAFKA_OPTS", "-Dzookeeper.enforce.auth.enabled=true", "enforce.auth.enabled"),
         ("JAVA_TOOL_OPTIONS", "-Dzookeeper.ssl.keyStore.location=/k", "ssl.keyStore"),
         ("ZOO_CFG_EXTRA", "secureClientPort=2281", "secureClientPort"),
         ("ZOO_SERVERS", "server.1=zoo:2888:3888;2181;2281", "secureClientPort"),
