@@ -44,6 +44,7 @@ from coord.publishing.reader_reports import (
 )
 from coord.publishing.report_folder import Hearing, let_readers_report
 from coord.publishing.subtree import Copies, LiveSubtree, read_subtree
+from coord.publishing.syntax import FORMATS, syntax_warnings
 from coord.state.genesis import CLOSED
 from coord.text.difference import first_few, visible
 
@@ -58,6 +59,7 @@ class Review(NamedTuple):
     live: LiveSubtree
     transactions: int
     hidden: Collection[str]
+    warnings: Sequence[str]
 
 
 class Outcome(NamedTuple):
@@ -125,14 +127,25 @@ class ApplyJob:
         with suppress(PublishError, NoAuth, NoNode):
             sent = await with_acls(zk, plan, self.acl)
         hidden = await hidden_among(zk, {edit.path: edit.acl for edit in sent.edits}, self.flags)
-        return Review(plan, live, len(self._transactions(sent.edits)), hidden)
+        warnings = await self._check_syntax(plan)
+        return Review(plan, live, len(self._transactions(sent.edits)), hidden, warnings)
+
+    async def _check_syntax(self, plan: ApplyPlan) -> list[str]:
+        written = (self.local[edit.path] for edit in plan.edits if edit.path in self.local)
+        files = {e.file: e.data for e in written if e.data and e.file.suffix.lower() in FORMATS}
+        if not files or self.flags["no_check"]:
+            return []
+        # Large YAML files take seconds to parse, and the session must send its pings meanwhile.
+        return await trio.to_thread.run_sync(syntax_warnings, files, abandon_on_cancel=True)
 
     def show(self, review: Review) -> ApplyPlan:
         """Print the diff, and return its plan; raises PublishError for a file that is unusable."""
-        plan, live, count, hidden = review
+        plan, live, count, hidden, warnings = review
         require_publishable(plan, self.local, checks_json=not self.flags["no_check"])
         changes = [(e.path, e.before, e.after, e.path in hidden) for e in plan.edits]
         show_changes(changes, plan.kept, live.left_alone)
+        for warning in warnings:
+            warn(visible(warning))
         files = [self.local[edit.path].file for edit in plan.edits if edit.path in self.local]
         if strays := [each for folder in self.folders for each in ignored(folder, files)]:
             show(

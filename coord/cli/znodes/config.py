@@ -104,7 +104,7 @@ _comparison = combined(
     click.argument("folders", metavar="FOLDER...", type=EXISTING_FOLDER, nargs=-1, required=True),
     _path,
     flag("--delete", help="Delete the znodes that FOLDER lacks."),
-    flag("--no-check", help="Accept *.json files that are not valid JSON."),
+    flag("--no-check", help="Do not check the syntax of JSON, YAML and TOML files."),
     _values,
 )
 

@@ -22,7 +22,8 @@ from coord.client import (
     ZooKeeperError,
 )
 from coord.publishing.edits import ChangedMeanwhile, PublishError
-from coord.publishing.permissions import closed_among
+from coord.publishing.permissions import access_mode, closed_among, is_public, secrets_among
+from coord.state.genesis import CLOSED
 from coord.text.difference import difference, first_few, visible
 
 HIDDEN: Final = "@ values hidden"
@@ -71,7 +72,25 @@ async def hidden_among(
     """Return the paths whose data must not be printed."""
     if flags["hide_values"]:
         return acls
-    return () if flags["show_values"] else await closed_among(zk, acls)
+    if flags["show_values"]:
+        return ()
+    return acls if await hides_all_values(zk) else await closed_among(zk, acls)
+
+
+async def hides_all_values(zk: Client) -> bool:
+    """Whether access is closed, and the output may end up in a log.
+
+    Under closed access grants protect the data, so an open ACL does not show that they are public.
+    """
+    return not sys.stdout.isatty() and await access_mode(zk) == CLOSED
+
+
+async def hides_revert(zk: Client, path: str, past_acls: Iterable[Sequence[Acl]]) -> bool:
+    """Whether the revert of one znode must hide its values. A terminal always shows them."""
+    if sys.stdout.isatty():
+        return False
+    was_closed = not all(map(is_public, past_acls))
+    return was_closed or bool(await secrets_among(zk, [path], with_deleted=False))
 
 
 def error_text(error: Exception) -> str:

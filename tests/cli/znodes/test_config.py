@@ -542,3 +542,11 @@ async def test_a_message_leaves_no_znode_and_needs_the_right_to_create_one(serve
             await applied(zk, tmp_path, message="why")
         assert "--message needs" in refused.value.__notes__[-1]
         assert (await zk.get("/app/rate")).data == b"2"
+
+
+@pytest.mark.parametrize(("option", "count"), [("", 2), ("--no-check", 0)])
+def test_yaml_and_toml_that_do_not_parse_are_published_with_a_warning(kit, tmp_path, option, count):
+    write(tmp_path / "app", {"a.yaml": b"a: [", "b.toml": b"b =", "c.txt": b"["})
+    status, lines = kit.run(config, f"apply app /app --yes {option}")
+    assert (status, kit.found["a.yaml"]) == (0, b"a: [")
+    assert sum("is not valid" in line for line in lines) == count
