@@ -47,7 +47,16 @@ from coord.cli.znodes.reverting import (
     undone_since,
     zxid_named,
 )
-from coord.cli.znodes.reviewing import HIDDEN, confirm, error_text, in_session, review_options, show
+from coord.cli.znodes.reviewing import (
+    HIDDEN,
+    confirm,
+    error_text,
+    hides_all_values,
+    hides_revert,
+    in_session,
+    review_options,
+    show,
+)
 from coord.client import Client, ClientConfig, NoAuth, NoNode, Znode
 from coord.client._ensemble.admin_requests import kept_history
 from coord.client.releases import files_of
@@ -269,7 +278,7 @@ def _with_files(
     type=int,
     help="Write only if the znode has this version now, even if the history lacks it.",
 )
-@flag("--show-values", help="With --recursive, also show data that not everybody may read.")
+@flag("--show-values", help="Also show data that not everybody may read.")
 @review_options
 def revert(
     to: Any, if_version: int | None, *, show_values: bool, dry_run: bool, yes: bool, **source: Any
@@ -308,7 +317,7 @@ def revert(
     with explained(ENDS):
         past = _read(**source)
         path, wanted = past.path, past.version(**to)
-    live = in_session(hosts, settings, lambda zk: _current(zk, path, wanted), REFUSED)
+    live, is_secret = in_session(hosts, settings, partial(_review, past=past, wanted=wanted))
     trio.run(say_if_guessed)
     if live is not None and live.data == wanted.data:
         show(f"{path} has the data of version {wanted.version} already")
@@ -316,7 +325,7 @@ def revert(
     now = "deleted" if live is None else f"version {live.stat.version}"
     show(
         f"{path}: {now} -> the data of version {wanted.version}, of {shown_time(wanted.mtime_ms)}",
-        difference(live and live.data, wanted.data),
+        [HIDDEN] if is_secret and not show_values else difference(live and live.data, wanted.data),
     )
     _require_expected(past, live, if_version)
     with explained(ENDS):
@@ -346,9 +355,10 @@ def _revert_subtree(
         show(f"{past.path} is as it was at zxid {zxid:#x} already")
         return
     show(f"{past.path}: back to its state at zxid {zxid:#x}")
+    hides_all = in_session(source["hosts"], settings, hides_all_values)
     for each, edit in zip(undone, edits, strict=True):
         verb = "create" if edit.before is None else "delete" if edit.after is None else "set"
-        is_shown = flags["show_values"] or each.is_public
+        is_shown = flags["show_values"] or (each.is_public and not hides_all)
         lines = difference(edit.before and edit.before.data, edit.after) if is_shown else [HIDDEN]
         show(f"{verb} {edit.path}", lines)
     spare = len(settings.hosts.chroot.encode())
@@ -447,6 +457,14 @@ def _read(folder: Path | None, path: str, hosts: str, **options: Any) -> ZnodeHi
             WRONG,
         )
     return decoded(answer, path, settings.hosts.user_path)
+
+
+async def _review(
+    zk: Client, past: ZnodeHistory, wanted: ZnodeVersion
+) -> tuple[Znode | None, bool]:
+    """Return the znode as it is now, and whether its values are hidden by default."""
+    acls = (wanted.acl, _with_last_acl(past, wanted).acl)
+    return await _current(zk, past.path, wanted), await hides_revert(zk, past.path, acls)
 
 
 async def _current(zk: Client, path: str, wanted: ZnodeVersion) -> Znode | None:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.cli.shell.nodes import parse_acl
 from coord.cli.znodes.history import _gap_text, _last_time_or_zxid, history
 from coord.cli.znodes.reviewing import in_session
 from coord.history.changes import Gap
@@ -86,6 +87,14 @@ def test_a_deleted_znode_comes_back_with_its_last_acl_and_not_the_versions(kit, 
     kit.inspect = permissions
     assert kit.run(history, f"revert /d --to 0 --yes --from {night.folder}")[0] == 0
     assert kit.found == [17]
+
+
+@pytest.mark.parametrize(("option", "line"), [("", "@ values hidden"), ("--show-values", "+ a")])
+def test_a_revert_keeps_values_that_an_acl_closes_out_of_a_log(kit, night, option, line):
+    kit.auth = [("digest", "ann:word")]
+    kit.preparations = [lambda zk: zk.create("/app", b"b", parse_acl("auth::cdrwa"))]
+    words = f"revert /app --to 1 --if-version 0 --dry-run {option} --from {night.folder}"
+    assert kit.run(history, words)[1][-1].strip() == line
 
 
 def test_a_revert_reads_and_writes_outside_the_chroot_of_the_hosts(kit, night, monkeypatch):

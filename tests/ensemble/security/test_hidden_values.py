@@ -1,0 +1,55 @@
+"""Under closed access, a diff shows values on a terminal, but keeps them out of a CI job's log."""
+
+import io
+from contextlib import redirect_stdout, suppress
+
+import pytest
+
+from coord.cli.main import main
+from coord.client import blocking
+from tests.ensemble.security.teams import closed_ensemble, operate
+
+
+class Screen(io.TextIOWrapper):
+    def isatty(self):
+        return True
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory):
+    """The variables of a team that has replaced its password in /shop/db."""
+    with closed_ensemble(tmp_path_factory.mktemp("closed"), history=True) as ensemble:
+        auth = f"digest:shop:{operate(ensemble.hosts, 'user', 'add', 'shop', '--write', '/shop')}"
+        with blocking.connect(ensemble.hosts, auth=[auth]) as zk:
+            zk.put("/shop/db", b"hunter1")
+            zk.put("/shop/db", b"hunter2")
+        yield {"COORD_HOSTS": ensemble.hosts, "COORD_AUTH": auth}
+
+
+def printed(words, stream_type=io.TextIOWrapper):
+    stream = stream_type(io.BytesIO(), "utf-8", write_through=True)
+    with redirect_stdout(stream), suppress(SystemExit):
+        main(words.split(), prog_name="coord")
+    return stream.buffer.getvalue().decode()
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "config diff . /shop",
+        "config apply . /shop --dry-run",
+        "config fetch . /shop --dry-run",
+        "history revert /shop/db --to 0 --dry-run",
+        "history revert /shop --recursive --dry-run",
+    ],
+)
+def test_values_reach_a_log_only_if_asked_for(shop, tmp_path, monkeypatch, command):
+    for name, value in shop.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "db").write_text("hunter3")
+    logged = printed(command)
+    assert "@ values hidden" in logged
+    assert "hunter" not in logged
+    assert "hunter2" in printed(f"{command} --show-values")
+    assert "hunter2" in printed(command, Screen)
