@@ -16,6 +16,8 @@ from coord.consensus.settings import NodeSettings, Recovered
 from coord.driver.disk.folder_chores import LostDisks
 from coord.operations.machine import StateMachine
 from coord.state.passwords import digest_id
+from coord.state.store import Table
+from coord.state.tree import recompute_digest
 from coord.storage import snapshots
 from coord.storage.errors import DamagedEntry, DamagedTree, DataFolderError, StorageFailed
 from coord.storage.folder import lost_disks, remember_lost_disks
@@ -271,6 +273,30 @@ def test_a_restore_keeps_observers_and_lets_the_other_voters_catch_up(backup, tm
     restore(tmp_path / "data", io.BytesIO(backup), NewEnsemble(1, members, None), print)
     roles = [each.role for each in Configuration.decode(start().configuration()).members]
     assert roles == [MemberRole.VOTER, MemberRole.LEARNER, MemberRole.OBSERVER]
+
+
+@pytest.mark.parametrize("is_rescued", [False, True])
+def test_a_new_ensemble_frees_the_space_of_readers_reports(tmp_path, is_rescued):
+    folder = "/a/app.coord-readers"
+    stats = "/zookeeper/quota/a/zookeeper_stats"
+    restored_settings(
+        tmp_path,
+        SETTINGS.with_access("closed"),
+        "user grant anyone r:/a r:/zookeeper; 0: create /a/app;"
+        " 0: create /zookeeper/quota/a;"
+        f" 0: create /zookeeper/quota/a/zookeeper_limits count=9; 0: create {stats};"
+        f" create {folder} null; create:1 {folder}/web report",
+    )
+    if is_rescued:
+        rescue(tmp_path / "old")
+    with closing(Storage.open(tmp_path / ("old" if is_rescued else "new"), 1)) as storage:
+        machine = StateMachine(storage.tree)
+        shell = StoredShell(machine)
+        assert list(storage.tree.rows(Table.META, b"reports:"))
+        assert shell.run("reap") == folder
+        assert shell.run(f"get {stats}") == "count=2,bytes=1"
+        assert not list(storage.tree.rows(Table.META, b"reports:"))
+        assert machine.digest == recompute_digest(storage.tree)
 
 
 def restored_settings(tmp_path, stored, script="sync /", **founding):
