@@ -174,8 +174,11 @@ class ApplyJob:
         timeout_s = self.flags["timeout"]
         if is_new:
             hearing = await self._let_report(zk)
-            if await access_mode(zk) == CLOSED:  # readers could not report on a missing path
-                await trio.sleep(min(timeout_s, FIRST_REPORTS_S))
+            if await access_mode(zk) == CLOSED:
+                # Readers could not report on the missing path. One that is still busy with the
+                # release appears only at its next retry, unless --readers makes us wait for it.
+                retry_s = RETRY_SECONDS if self.flags["readers"] is None else 0
+                await trio.sleep(min(timeout_s, FIRST_REPORTS_S + retry_s))
         elif hearing.was_opened:
             await trio.sleep(min(timeout_s, FIRST_REPORTS_S + RETRY_SECONDS * (not plan.edits)))
         at_least = self.flags["readers"] or 0

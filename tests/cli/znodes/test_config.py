@@ -7,6 +7,8 @@ import pytest
 import trio
 
 from coord.cli.connecting import no_answer
+from coord.cli.ensemble.reconfiguration import ReconfigClient
+from coord.cli.ensemble.user_requests import UsersClient
 from coord.cli.shell.nodes import parse_acl
 from coord.cli.znodes import apply_job as module
 from coord.cli.znodes.config import config
@@ -17,8 +19,13 @@ from coord.client._configuration.readers import reporting
 from coord.client.releases import release_of
 from coord.publishing.edits import ChangedMeanwhile, PublishError
 from coord.publishing.subtree import Copies
-from tests.cli.in_memory import KitCommands
+from coord.wire.numbers import UserAction
+from coord.wire.requests import ChangeUserRequest
+from tests.cli.in_memory import SUPER, KitCommands
+from tests.migration.test_digest_algorithm import with_super_user
 from tests.publishing.folders import data_below, write
+
+__all__ = ["with_super_user"]
 
 BEFORE = {"kept": b"k", "port": b"1"}
 AFTER = {"kept": b"k", "new": b"n", "port": b"2"}
@@ -439,6 +446,26 @@ async def applied(zk, folder, path="/app", **changed):
     with Copies(zk) as copies:
         rows, doubt = await job.publish(zk, copies, (await job.review(zk, copies)).plan)
     return {row.report.name: row.standing for row in rows}, doubt
+
+
+@pytest.mark.usefixtures("autojump_clock", "with_super_user")
+async def test_the_first_release_waits_for_a_slow_reader_that_could_not_report_before(tmp_path):
+    async def fail_slowly(_settings):
+        await trio.sleep(30)
+        raise ValueError
+
+    write(tmp_path, {"rate": b"9"})
+    async with testing.ensemble(1) as servers, servers.connect(auth=SUPER) as zk:
+        reconfig = ReconfigClient(zk)
+        grant = ChangeUserRequest(UserAction.GRANT, "anyone", b"", "/shop", "")
+        await UsersClient(reconfig).change(grant)
+        await reconfig.change("access=closed")
+        async with (
+            servers.connect() as reader,
+            reader.config("/shop/app", dict, name="web", on_change=fail_slowly),
+        ):
+            await trio.sleep(1)
+            assert await applied(zk, tmp_path, "/shop/app") == ({"web": "refuses"}, "")
 
 
 def test_one_changed_file_among_a_thousand_costs_at_most_1200_requests(kit, tmp_path):

@@ -30,7 +30,7 @@ for line in sys.stdin.read().splitlines():
     if words[0] == "config" and not os.path.exists("coord/publishing/reader_reports.py"):
         if "status" in words:
             continue
-        words = [word for word in words if word != "--wait"]
+        words = [word for word in words if word not in ("--wait", "--readers=0")]
     if words[0] in main.list_commands(None):
         try:
             main(words)
@@ -112,7 +112,7 @@ def test_every_command_of_every_release(release, team, tmp_path):
     top, own = team.top, team.top or "/"
     lines = f"""
         config apply --yes --wait {tmp_path}/files {own}
-        config apply --yes --wait {tmp_path}/files {top}/app/settings
+        config apply --yes --wait --readers=0 {tmp_path}/files {top}/app/settings
         config diff {tmp_path}/files {top}/app/settings
         config fetch --yes {tmp_path}/fetched {top}/app/settings
         config status {own}
