@@ -86,28 +86,26 @@ def check_write(context: Context, grant: int, opcode: int, fields: Fields) -> No
     named = path + _ANY_NUMBER if is_create and fields[3] in _SEQUENTIAL else path
     if rights.allow(named, grant):
         return
-    if _is_reporting(context, rights, named, opcode, fields):
+    is_reporting = _is_reporting(context, named, opcode, fields)
+    if is_reporting and rights.allow(named, TO_READ):
         if is_create and access.is_closed:
             _require_place_for_report(context, named)
             _adapt_readers_create(context, rights, named, fields)
         return
     is_there = is_create and rights.allow(named, TO_EXIST) and context.tree.node(named or ROOT)
     if not is_there and context.origin == context.refusals.replica:
-        context.refusals.lacks_grant(access, rights, path, grant)
+        context.refusals.lacks_grant(access, rights, path, TO_READ if is_reporting else grant)
     if access.is_closed:
         raise NodeExists if is_there else NoAuth
 
 
-def _is_reporting(
-    context: Context, rights: Rights, path: bytes, opcode: int, fields: Fields
-) -> bool:
-    """Tell whether rule 3 allows a write."""
+def _is_reporting(context: Context, path: bytes, opcode: int, fields: Fields) -> bool:
+    """Tell whether a write needs only the right to read (rule 3)."""
     is_plain_create = opcode in (OpCode.CREATE, OpCode.CREATE2)
     if _is_report_folder(path):
         is_create = is_plain_create or opcode == OpCode.CREATE_CONTAINER
-        is_folder = is_create and len(fields[1]) == _LENGTH_BYTES and fields[3] not in _EPHEMERAL
-        return is_folder and rights.allow(path, TO_READ)
-    if not may_own(rights, path):
+        return is_create and len(fields[1]) == _LENGTH_BYTES and fields[3] not in _EPHEMERAL
+    if right_to_own(path) != TO_READ:
         return False
     if opcode in (OpCode.SET_DATA, OpCode.DELETE):
         record = context.tree.node(path)
@@ -160,10 +158,9 @@ def _is_report_folder(path: bytes) -> bool:
     return is_beside_a_znode and REPORTS + ROOT not in path and not path.startswith(QUOTA_PATH)
 
 
-def may_own(rights: Rights, path: bytes) -> bool:
-    """Tell whether the grants allow an ephemeral znode."""
-    is_report = _is_report_folder(path[: last_slash(path)])
-    return rights.allow(path, TO_READ if is_report else TO_WRITE)
+def right_to_own(path: bytes) -> int:
+    """Return the right that an ephemeral znode needs."""
+    return TO_READ if _is_report_folder(path[: last_slash(path)]) else TO_WRITE
 
 
 def right_to_watch(path: bytes, kinds: int) -> tuple[bytes, int]:

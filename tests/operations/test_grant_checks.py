@@ -151,6 +151,19 @@ def test_a_reader_creates_no_folder_beside_a_znode_of_a_lease_or_queue(name):
     assert shell.run(f"create /common/{name}.coord-readers null") == "-102"
 
 
+def test_a_report_without_a_grant_lacks_only_the_right_to_read():
+    """Otherwise the log would advise letting a reader write its configuration."""
+    shell = MachineShell()
+    refusals = shell.server.machine.refusals
+    refusals.replica = 1
+    folder = "/teams/blog.coord-readers"
+    shell.run(
+        f"{TEAMS}; access warn; container:4 {folder} null; create:1 {folder}/web;"
+        f" set {folder}/web report; delete {folder}/web"
+    )
+    assert {verb for _user, _subtree, verb in refusals.warned_of} == {"read"}
+
+
 def test_at_level_12_a_reader_creates_a_persistent_folder_beside_a_missing_znode():
     shell = MachineShell(attrs.evolve(SETTINGS, format_level=12))
     assert shell.run(f"{CLOSED}; {BESIDE_X}; wait 999999; reap") == ""

@@ -21,7 +21,7 @@ from itertools import islice
 from typing import Final
 
 from coord.operations.acls import prove_again
-from coord.operations.grant_checks import may_own, right_to_watch, rights_of
+from coord.operations.grant_checks import right_to_own, right_to_watch, rights_of
 from coord.operations.machine import StateMachine
 from coord.operations.refusals import described
 from coord.operations.sessions import Internal, SessionRequest, in_force
@@ -30,7 +30,7 @@ from coord.replica.clients.local_sessions import LocalSessions
 from coord.replica.clients.logins import Logins
 from coord.replica.clients.origin import Origin
 from coord.replica.clients.refusal_log import RefusalLog
-from coord.state.access import TO_WRITE, Rights
+from coord.state.access import Rights
 from coord.state.rows import number_in
 from coord.state.sessions import path_in
 from coord.state.store import Table
@@ -157,9 +157,10 @@ class Barring:
             if (session_id := number_in(key)) != owner:
                 owner, is_living = session_id, sessions.is_living(session_id)
                 rights = access.rights_of(in_force(sessions.logins(owner))) if is_living else None
-            if rights is None or rights.is_stale or may_own(rights, path_in(row)):
+            path = path_in(row)
+            if rights is None or rights.is_stale or rights.allow(path, right_to_own(path)):
                 continue
-            machine.refusals.lacks_grant(access, rights, path_in(row), TO_WRITE)
+            machine.refusals.lacks_grant(access, rights, path, right_to_own(path))
             if access.is_closed:
                 self._bar(owner, rights, "no grant allows one of its ephemeral znodes")
                 rights = None
