@@ -24,6 +24,7 @@ from coord.backups.followed_backup import FollowedBackupError
 from coord.backups.replay import WantedState
 from coord.frozen import frozen
 from coord.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
+from coord.history.older_history import dropped_zxid
 from coord.history.own_reading import OwnReader
 from coord.history.reading import ZnodeHistory, is_within
 from coord.history.tidying import marks_in
@@ -231,6 +232,7 @@ def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
         "closed_zxid": closed,
         "unreadable_zxid": past.closed_zxid,
         "why_not_forgotten": query.lack if query.marks else "",
+        "older_dropped_zxid": dropped_zxid(query.folder),
     }
 
 

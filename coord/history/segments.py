@@ -3,6 +3,7 @@
     lasting.NUMBER, fleeting.NUMBER     the *segments* of the two shares: stretches of changes
     removed.json                        what the history has lost or forgotten on purpose
     NUMBER.backup, NUMBER.log           a followed backup, as earlier releases kept it
+    older-dropped                       the zxid of the `forget` that removed that followed backup
 
 A stretch is `CRC-32 u32 | ensemble, after, last, first_ms, last_ms, length i64 | changes`.
 
@@ -31,6 +32,7 @@ from coord.storage.lmdb_environment import sync_folder
 LASTING: Final = "lasting"
 FLEETING: Final = "fleeting"
 DRAFT: Final = "draft"
+OLDER_DROPPED: Final = "older-dropped"
 _REMOVED: Final = "removed.json"
 _HEAD: Final = Struct(">qqqqqq")
 _CHECKSUM_BYTES: Final = 4
@@ -208,6 +210,7 @@ def append(
     if is_anew:
         for each in older_files_in(lasting.folder):
             each.unlink()
+        (lasting.folder / OLDER_DROPPED).unlink(missing_ok=True)
         Removed().write(lasting.folder)
         fleeting.clear()
         lasting.clear()

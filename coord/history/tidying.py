@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from coord import jute
+from coord.history.older_history import drop_if_marked
 from coord.history.segments import (
     DRAFT,
     FLEETING,
@@ -64,7 +65,8 @@ def tidy(folder: Path, bounds: Bounds, sealed: dict[str, int], marks: Sequence[F
     )
     size = size_of(lasting)
     _remove_leftovers(folder)
-    _age_out(folder, 0 if marks else bounds.lasting_with_older - size)
+    drop_if_marked(folder, marks)
+    _age_out(folder, bounds.lasting_with_older - size)
     if size > bounds.lasting:
         for segment in lasting:
             for _ensemble, stretch in stretches_in(segment):
@@ -88,7 +90,7 @@ def _remove_leftovers(folder: Path) -> None:
 
 def _age_out(folder: Path, bytes_max: int) -> None:
     """Remove the oldest backups of the followed backup, each with its logs."""
-    while (files := older_files_in(folder)) and (size_of(files) > bytes_max or not bytes_max):
+    while (files := older_files_in(folder)) and size_of(files) > bytes_max:
         backups = [each.name[:10] for each in files if each.suffix == ".backup"]
         for each in files:
             if len(backups) < 2 or each.name < backups[1]:

@@ -1,5 +1,6 @@
 """A replica's own history tells what a followed backup tells, and names what it lacks."""
 
+import json
 import random
 
 import pytest
@@ -78,6 +79,47 @@ def test_it_is_dropped_by_a_forget(night):
     assert not own.values("/app")
     own.tidy()
     assert (own.holds(b"secret"), older_files_in(own.folder)) == (False, [])
+
+
+@pytest.mark.parametrize(
+    ("path", "is_recursive", "is_dropped"),
+    [
+        ("/app/db.yml", False, False),
+        ("/app/db", False, False),
+        ("/ap", True, False),
+        ("/queue", True, False),
+        ("/app/db.yaml", False, True),
+        ("/app/queue/item-0000000000", False, True),
+        ("/refused", True, True),
+        ("/only/copied", False, True),
+        ("/only", True, True),
+        ("/", True, True),
+    ],
+)
+def test_a_forget_drops_it_only_if_it_may_contain_the_path(
+    tmp_path, monkeypatch, path, is_recursive, is_dropped
+):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    night = FollowedNight(tmp_path, "create /app; create /only; create /only/copied x")
+    night.run("create /app/db.yaml secret; delete /app/db.yaml; create /app/queue")
+    night.run("create:2 /app/queue/item- x; create /refused/write x")
+    own = upgraded(night, night.folder)
+    own.forget(path, is_recursive=is_recursive)
+    own.tidy()
+    assert own.holds(b"secret") == ("secret" in own.values("/app")) == (not is_dropped)
+    told = json.loads(own.answer(path))["older_dropped_zxid"]
+    assert told == (own.machine.zxid if is_dropped else -1)
+    night.close()
+
+
+@pytest.mark.parametrize("kind", ["log", "backup"])
+def test_any_forget_drops_it_if_damage_may_hide_the_path(night, kind):
+    for file in night.folder.glob(f"*.{kind}"):
+        file.write_bytes(file.read_bytes().replace(b"app", b"apq"))
+    own = upgraded(night, night.folder)
+    own.forget("/other")
+    own.tidy()
+    assert older_files_in(own.folder) == []
 
 
 def test_it_ages_out_when_its_room_is_needed(night):

@@ -1,15 +1,20 @@
 """`coord history forget`: removes the past values of a znode or a subtree from every replica."""
 
+from contextlib import suppress
 from typing import Any, Final
 
+import attrs
 import click
 
 from coord.cli.connecting import client_config, hosts_option
 from coord.cli.options import flag
 from coord.cli.output import REFUSED, WRONG, explained, give_up, warn
 from coord.cli.znodes.reviewing import confirm, in_session, show
-from coord.client import Client, NoAuth
+from coord.client import Client, NoAuth, NoNode
 from coord.client._ensemble.admin_requests import history_answers, set_forget_mark
+from coord.client.releases import is_report
+from coord.client.znodes import child_of, is_mark
+from coord.frozen import define
 from coord.history.changes import Action
 from coord.operations.forgetting import PATH_BYTES_MAX
 from coord.state.paths import is_path
@@ -22,6 +27,29 @@ COPIES: Final = (
     " still live enters the history again when it is replaced: replace it, then forget again. A"
     " secret must be changed anyway."
 )
+OLDER: Final = (
+    "If a replica still has a history that coord 0.4 recorded, and that history may contain the"
+    " path, it is dropped for all paths."
+)
+
+
+@define
+class _Outcome:
+    """What the replicas tell after the mark is set."""
+
+    zxid: int
+    answers: list[Any]
+    silent: list[str]
+    exists: bool = False
+    omits_children: bool = False
+
+    @property
+    def has_dropped_older(self) -> bool:
+        return any(each.get("older_dropped_zxid", -1) >= self.zxid for each in self.answers)
+
+    @property
+    def is_found(self) -> bool:
+        return self.exists or self.has_dropped_older or bool(_paths_in(self.answers))
 
 
 @click.command()
@@ -34,8 +62,8 @@ def forget(path: str, hosts: str, *, is_recursive: bool, yes: bool) -> None:
 
     Authors and times stay. It needs the ADMIN permission, or the super user.
 
-    Exit status: 0 done; 1 you or the servers refuse, or values may remain; 2 PATH is wrong; 69 no
-    server answers.
+    Exit status: 0 done, even if nothing was found; 1 you or the servers refuse, or values may
+    remain; 2 PATH is not a valid path; 69 no server answers.
     """
     with explained({ValueError: (WRONG, str)}):
         settings = client_config(hosts)
@@ -49,40 +77,99 @@ def forget(path: str, hosts: str, *, is_recursive: bool, yes: bool) -> None:
         )
     named = visible(path) + " and the znodes below it" * is_recursive
     if not yes:
-        show(
-            f"This removes all past values of {named}, for good. What a replica recorded before"
-            " its upgrade to this release is dropped for all paths."
-        )
+        show(f"This removes all past values of {named}, for good. {OLDER}")
         confirm("Forget?")
-
-    async def work(zk: Client) -> tuple[int, list[Any], list[str]]:
-        reply = await set_forget_mark(zk, full, is_recursive=is_recursive)
-        if reply.refusal:
-            return -1, [], [reply.refusal]
-        request = HistoryRequest(full, is_recursive, -1, -1, -1, reply.zxid, 0)
-        try:
-            return reply.zxid, *await history_answers(zk, request, asks_all=True)
-        except NoAuth:  # ADMIN does not include READ
-            return reply.zxid, [{"is_refused": True}], []
-
-    zxid, answers, silent = in_session(hosts, settings, work)
-    if zxid < 0:
-        give_up(silent[0], REFUSED)
-    _report(f"the values of {named} up to zxid {zxid:#x}", answers, silent)
+    outcome = in_session(
+        hosts, settings, lambda zk: _forget(zk, path, full, is_recursive=is_recursive)
+    )
+    if isinstance(outcome, str):
+        give_up(outcome, REFUSED)
+    _report_older(outcome)
+    _report(named, outcome)
 
 
-def _report(what: str, answers: list[Any], silent: list[str]) -> None:
-    if any(map(_may_remain, answers)):
+async def _forget(zk: Client, path: str, full: str, *, is_recursive: bool) -> _Outcome | str:
+    """Set the mark, and return what it covers or why it is refused. `full` includes the chroot."""
+    reply = await set_forget_mark(zk, full, is_recursive=is_recursive)
+    if reply.refusal:
+        return reply.refusal
+    request = HistoryRequest(full, is_recursive, -1, -1, -1, reply.zxid, 0)
+    try:
+        outcome = _Outcome(reply.zxid, *await history_answers(zk, request, asks_all=True))
+    except NoAuth:  # ADMIN does not include READ
+        return _Outcome(reply.zxid, [{"is_refused": True}], [])
+    try:
+        outcome.exists = await zk.exists(path) is not None
+    except NoAuth:
+        outcome.exists = True
+    if not is_recursive:
+        outcome.omits_children = await _is_folder(zk, path, request)
+    return outcome
+
+
+async def _is_folder(zk: Client, path: str, request: HistoryRequest) -> bool:
+    """Tell whether there are znodes below a path, now or in the history."""
+    with suppress(NoAuth, NoNode):
+        if any(_is_users(child_of(path, name)) for name in await zk.get_children(path)):
+            return True
+    try:
+        answers, _silent = await history_answers(zk, attrs.evolve(request, is_recursive=True))
+    except NoAuth:
+        return False
+    return any(map(_is_users, _paths_in(answers) - {request.path}))
+
+
+def _is_users(path: str) -> bool:
+    """Tell a user's znode from those that the client library keeps beside it."""
+    return not is_mark(path) and not is_report(path)
+
+
+def _paths_in(answers: list[Any]) -> set[str]:
+    events = (each for answer in answers for each in answer.get("events", ()))
+    return {each["path"] for each in events if "path" in each}
+
+
+def _report_older(outcome: _Outcome) -> None:
+    """Say what has happened to the history of coord 0.4, as far as the replicas tell it."""
+    finished = [e for e in outcome.answers if "events" in e and not e.get("why_not_forgotten")]
+    if outcome.has_dropped_older:
+        warn(
+            "the history that coord 0.4 recorded before the upgrade may have contained this path,"
+            " so it was dropped for all paths"
+        )
+    elif any("older_dropped_zxid" not in each for each in finished):
+        warn(
+            "a replica runs coord 0.5: if it still had a history that coord 0.4 recorded before the"
+            " upgrade, that history was dropped for all paths"
+        )
+    elif outcome.silent or len(finished) < len(outcome.answers):
+        show(OLDER)
+
+
+def _report(named: str, outcome: _Outcome) -> None:
+    what = f"the values of {named} up to zxid {outcome.zxid:#x}"
+    if any(map(_may_remain, outcome.answers)):
         give_up(
             f"of {what}, some may remain: their ACLs do not give you both READ and ADMIN. Run the"
             " command again as the super user",
             REFUSED,
         )
-    show(f"forgotten: {what}")
-    show(COPIES)
-    if silent:
-        warn(f"no answer from {', '.join(silent)}: a replica forgets when it is back")
-    for answer in answers:
+    if outcome.is_found:
+        show(f"forgotten: {what}")
+        show(COPIES)
+    else:
+        show(
+            f"no znode or past value was found for {named}: check the path. The order to forget is"
+            f" recorded anyway, up to zxid {outcome.zxid:#x}"
+        )
+    if outcome.omits_children:
+        warn(
+            f"{named} is a folder, and the znodes below it keep their past values: to remove those"
+            " too, add --recursive"
+        )
+    if outcome.silent:
+        warn(f"no answer from {', '.join(outcome.silent)}: a replica forgets when it is back")
+    for answer in outcome.answers:
         if fault := answer.get("error") or answer.get("why_not_forgotten"):
             warn(f"a replica may still have the values in its files: {visible(fault)}")
 

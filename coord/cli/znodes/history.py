@@ -31,6 +31,7 @@ from coord.cli.options import (
 from coord.cli.output import REFUSED, WRONG, Ends, explained, give_up, progress, shown_time, warn
 from coord.cli.znode_format import data_record, for_terminal
 from coord.cli.znodes.forgetting import forget
+from coord.cli.znodes.lock_folders import left_to_locks, without_lock_writes
 from coord.cli.znodes.releases import (
     Files,
     changes_of,
@@ -40,6 +41,7 @@ from coord.cli.znodes.releases import (
     releases_in,
 )
 from coord.cli.znodes.reverting import (
+    Undone,
     acl_to_restore,
     before_last_release,
     edits_for,
@@ -74,12 +76,12 @@ from coord.publishing.edits import (
     transactions_of,
 )
 from coord.publishing.notes import Note, commit_with, room_for
-from coord.publishing.subtree import read_tree
+from coord.publishing.subtree import read_subtree, read_tree
 from coord.state.genesis import NewerReleaseError
 from coord.state.paths import is_path
 from coord.state.record import NodeKind
 from coord.storage.errors import StorageError
-from coord.text.difference import difference, visible
+from coord.text.difference import difference, first_few, visible
 from coord.text.duration import seconds_of
 
 NAMED_ZNODES_MAX: Final = 50_000
@@ -346,8 +348,7 @@ def _revert_subtree(
     settings: ClientConfig, to: dict[str, Any] | None, source: dict[str, Any], **flags: bool
 ) -> None:
     with explained(ENDS):
-        past, zxid, is_subtree = _state_wanted(to, source)
-        undone = [each for each in undone_since(past, zxid) if is_subtree or each.path == past.path]
+        past, zxid, undone = _to_undo(settings, to, source)
     plan = partial(edits_for, past=past, zxid=zxid, undone=undone)
     edits, checks = in_session(source["hosts"], settings, plan)
     trio.run(say_if_guessed)
@@ -388,13 +389,27 @@ def _revert_subtree(
     show(f"reverted: {len(edits)} znode{'s' * (len(edits) > 1)}")
 
 
+def _to_undo(
+    settings: ClientConfig, to: dict[str, Any] | None, source: dict[str, Any]
+) -> tuple[ZnodeHistory, int, list[Undone]]:
+    """Return the history, the zxid to go back to, and the znodes to write. Say which ones stay."""
+    past, zxid, is_subtree = _state_wanted(to, source)
+    live = in_session(source["hosts"], settings, lambda zk: read_subtree(zk, past.path))
+    releases = without_lock_writes(past, live.znodes)
+    if zxid is None:
+        zxid = before_last_release(releases, _beginning_above(releases, source))
+    undone = [each for each in undone_since(past, zxid) if is_subtree or each.path == past.path]
+    if left := left_to_locks(undone, releases, zxid):
+        show(f"left alone, used by locks or other ephemeral znodes: {first_few(sorted(left))}")
+    return past, zxid, [each for each in undone if each.path not in left]
+
+
 def _state_wanted(
     to: dict[str, Any] | None, source: dict[str, Any]
-) -> tuple[ZnodeHistory, int, bool]:
-    """Return the history, the zxid to go back to, and whether more than the root goes back."""
+) -> tuple[ZnodeHistory, int | None, bool]:
+    """Return the history, the zxid that --to names, and whether more than the root goes back."""
     if to is None:
-        past = _read(**source)
-        return past, before_last_release(past, _beginning_above(past, source)), True
+        return _read(**source), None, True
     if "name" in to:
         past, files = _with_files(source)
         try:

@@ -10,10 +10,13 @@ from benchmarks.history import revertible
 from coord import client
 from coord.client import Acl, Id, Permission
 from coord.state.permissions import digest_id
+from tests.ensemble.upgrade import OldEnsemble, has, unpack
 from tests.support.commands import coord_here
+from tests.support.processes import wait_for
 from tests.support.servers import CoordEnsemble
 
 BYTES_MAX = 4 << 20
+WITH_FOLLOWED_BACKUP = "06a257f5"
 ONLY_ANN = [Acl(Permission.ALL, Id("digest", digest_id(b"ann:secret")))]
 
 
@@ -194,6 +197,52 @@ def test_forget_says_if_the_caller_may_not_remove_all(servers, zk, monkeypatch):
     monkeypatch.setenv("COORD_AUTH", "digest:ann:secret")
     assert listed(servers.hosts, "/forget/ann") == [("/forget/ann", "secret")]
     assert history(servers.hosts, "forget /forget -r -y").returncode == 0
+
+
+def test_forget_says_if_it_finds_nothing_or_omits_the_znodes_below(servers, zk):
+    zk.put_many({"/typo/db.yaml": b"secret", "/typo/gone/db.yaml": b"secret"})
+    zk.delete("/typo/gone", recursive=True)
+    for words, is_found, is_warned in (
+        ("/db.yml", False, False),
+        ("/db -r", False, False),
+        ("/", True, True),
+        ("/gone", True, True),
+        ("/gone/db.yaml", True, False),
+        ("/ -r", True, False),
+    ):
+        done = history(f"{servers.hosts}/typo", f"forget {words} --yes")
+        assert done.returncode == 0, done.stderr
+        assert done.stdout.startswith("forgotten" if is_found else "no znode or past value"), words
+        assert ("add --recursive" in done.stderr) == is_warned, words
+        assert "dropped" not in done.stdout + done.stderr
+
+
+class OldKeepers(OldEnsemble):
+    def settings(self, replica):
+        return super().settings(replica) | {"history": True}
+
+
+def test_after_an_upgrade_only_a_path_in_the_older_history_drops_it(tmp_path):
+    if not has(WITH_FOLLOWED_BACKUP):
+        pytest.skip(f"this clone has no history: {WITH_FOLLOWED_BACKUP} is not in it")
+    with OldKeepers(tmp_path / "run", unpack(WITH_FOLLOWED_BACKUP, tmp_path / "old")) as old:
+        for replica in old.ids:
+            listed(old.hosts_of([replica]), "/")  # waits until the history has begun
+        with client.blocking.connect(old.hosts) as zk:
+            zk.put("/app/db.yaml", b"the-password")
+            zk.delete("/app/db.yaml")
+        for replica in old.ids:
+            listed(old.hosts_of([replica]), "/")
+            old.upgrade(replica)
+        wait_for(lambda: history(old.hosts, "forget /ap -r -y").returncode == 0, "the new level")
+        assert "no znode or past value" in history(old.hosts, "forget /app/db.yml -y").stdout
+        assert len({each.parent for each in old.folder.glob("**/history/*.backup")}) == 3
+        assert ("/app/db.yaml", "the-password") in listed(old.hosts, "/app/db.yaml")
+        done = history(old.hosts, "forget /app/db.yaml -y")
+        assert done.stdout.startswith("forgotten")
+        assert "was dropped for all paths" in done.stderr
+        assert not any(b"the-password" in files_of(old, each) for each in old.ids)
+        assert "was dropped" not in history(old.hosts, "forget /app/db.yaml -y").stderr
 
 
 def test_a_replica_that_has_lost_its_history_leaves_the_answer_to_the_others(three):

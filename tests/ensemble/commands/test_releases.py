@@ -76,6 +76,46 @@ def test_releases_are_listed_with_name_and_message_and_a_name_brings_one_back(co
     assert "has no release 123456789012" in unknown.stderr
 
 
+RECIPES = {
+    "lock": lambda zk: zk.lock("/app/locks/daily/job"),
+    "kazoo": lambda zk: zk.lock("/app/locks/job", layout="kazoo"),
+    "in the release's folder": lambda zk: zk.lock("/app/new/job"),
+    "semaphore": lambda zk: zk.semaphore("/app/locks/job", 2),
+    "lease": lambda zk: zk.lease("/app/locks/job", 3600),
+}
+
+
+@pytest.mark.parametrize("recipe", RECIPES)
+def test_a_revert_skips_and_leaves_what_a_lock_has_written(coord, apply, zk, recipe):
+    apply({"rate": b"5"})
+    apply({"rate": b"5000", "new/file": b"1"})
+    with RECIPES[recipe](zk):
+        said = coord("history", "revert", "/app", "-r", "--yes").stdout
+    written = {line for line in said.splitlines() if line.startswith(("set", "delete", "create"))}
+    assert written - {"delete /app/new"} == {"set /app/rate", "delete /app/new/file"}
+    assert zk.get("/app/rate", sync=True).data == b"5"
+
+
+def test_a_locks_folder_stays_after_the_history_has_discarded_the_lock(servers, coord, apply, zk):
+    apply({"rate": b"5"})
+    apply({"rate": b"5000"})
+    with zk.lock("/app/locks/job", layout="kazoo"):
+        pass
+    coord("history", "/app")  # waits until the history has all writes
+    for segment in servers.folder.glob("**/history/fleeting.*"):
+        segment.unlink()
+    coord("history", "revert", "/app", "-r", "--yes")
+    assert zk.get("/app/rate", sync=True).data == b"5"
+    assert zk.exists("/app/locks/job")
+
+
+def test_a_release_of_one_empty_file_is_undone(coord, apply, zk):
+    name = apply({"rate": b"5"})
+    apply({"rate": b"5", "maintenance": b""})
+    coord("history", "revert", "/app", "-r", "--yes")
+    assert name_at(zk) == name
+
+
 def test_the_name_of_one_value_brings_back_no_child(coord, zk):
     zk.put_many({"/app": b'{"rate": 1}', "/app/child": b"1"})
     name = name_at(zk)

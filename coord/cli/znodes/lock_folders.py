@@ -1,0 +1,119 @@
+"""Tells the persistent writes of locks from those of releases, for a revert. It does no I/O.
+
+1. A lock, an election or a group creates its missing folders. Such a folder is created empty, and
+   later has an ephemeral znode or a container below it.
+2. The first client of a semaphore stores the limit in such a folder.
+3. A lease keeps its term in persistent znodes. Reverting them would admit a second holder.
+
+A transaction that also writes anything else is a release.
+"""
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from coord.cli.znodes.releases import changes_of, writes_in
+from coord.cli.znodes.reverting import Undone
+from coord.client import Znode
+from coord.client.znodes import parent_of
+from coord.history.changes import Gap, ZnodeChange, ZnodeVersion
+from coord.history.reading import ZnodeHistory
+from coord.history.visibility import upwards
+from coord.publishing.notes import Note
+from coord.state.record import NodeKind
+
+_TERM: Final = "term-[0-9a-f]{32}"
+_is_term: Final = re.compile(f".*/{_TERM}").fullmatch
+_lease_part: Final = re.compile(f"(.*)/(?:{_TERM}|clock|lease_holder)").fullmatch
+
+Folders = dict[tuple[str, int], set[int]]
+"""Path and czxid of a lock's folder -> the sessions that are known to have used it."""
+
+
+def without_lock_writes(past: ZnodeHistory, live: Mapping[str, Znode]) -> ZnodeHistory:
+    """Return the history without the transactions in which locks wrote persistent znodes."""
+    folders = _folders_in(past, live)
+    leases = {parent_of(each.path) for each in changes_of(past) if _is_term(each.path)}
+    skipped = {
+        write.zxid
+        for write in writes_in(past)
+        if write.note == Note()
+        and all(_prepares(e, folders, live) or _is_of_lease(e, leases) for e in write.changes)
+    }
+    events = [each for each in past.events if isinstance(each, Gap) or each.zxid not in skipped]
+    return attrs.evolve(past, events=events)
+
+
+def left_to_locks(undone: Sequence[Undone], releases: ZnodeHistory, zxid: int) -> set[str]:
+    """Return the paths that a revert to a zxid leaves as they are, although they differ.
+
+    releases: the result of `without_lock_writes`.
+    """
+    writes = (each for each in writes_in(releases) if each.zxid > zxid)
+    released = {each.path: each.after for write in writes for each in write.changes}
+    restored = {each.path for each in undone if each.wanted and each.path in released}
+    newest = {each.path: each.after for each in changes_of(releases)}
+    needed = {each.path for each in undone if not released.get(each.path)} - restored
+    needed |= {path for path, version in newest.items() if _is_transient(version)}
+    deleted = {each.path: each.last for each in undone if each.wanted is None}
+    files = {path for path in deleted.keys() - needed if not _is_empty(deleted[path])}
+    left = set()
+    for path in needed:
+        ancestry = set(upwards(path, releases.path))
+        if ancestry.isdisjoint(files):  # a file cannot be deleted without the folders below it
+            left |= {path} | (ancestry & deleted.keys())
+    return left.intersection(each.path for each in undone) - restored
+
+
+def _folders_in(past: ZnodeHistory, live: Mapping[str, Znode]) -> Folders:
+    folders: Folders = {}
+    czxids: dict[str, int] = {}
+
+    def add_with_ancestors(path: str, sessions: Iterable[int]) -> None:
+        for each in czxids.keys() & upwards(path, past.path):
+            folders.setdefault((each, czxids[each]), set()).update(sessions)
+
+    for change in changes_of(past):
+        if _is_transient(change.after or change.before):
+            sessions = [change.author.session] if change.author else []
+            add_with_ancestors(parent_of(change.path), sessions)
+        elif change.after:
+            czxids[change.path] = change.after.czxid
+    # The history discards ephemeral znodes and containers first. Their parent still shows that its
+    # children have changed, at a zxid that the history lacks.
+    known = {(parent_of(e.path), e.zxid) for e in past.events if isinstance(e, ZnodeChange)}
+    for path, (_data, stat) in live.items():
+        if stat.pzxid != stat.czxid and (path, stat.pzxid) not in known:
+            add_with_ancestors(path, [])
+    return folders
+
+
+def _prepares(change: ZnodeChange, folders: Folders, live: Mapping[str, Znode]) -> bool:
+    """Tell whether a change creates a lock's folder, or stores a semaphore's first limit."""
+    after = change.after
+    if after is None or (change.path, after.czxid) not in folders:
+        return False
+    if change.before is None:
+        now = live.get(change.path)  # it still has the data if the history has forgotten them
+        return not now.data if now and now.stat.mzxid == after.mzxid else _is_empty(after)
+    is_first_number = _is_empty(change.before) and after.version == 1 and after.data.isdigit()
+    session = change.author and change.author.session
+    return is_first_number and session in folders[change.path, after.czxid]
+
+
+def _is_of_lease(change: ZnodeChange, leases: set[str]) -> bool:
+    if change.path in leases and change.after:
+        sides = filter(None, (change.before, change.after))
+        return all(not each.data or each.data.startswith(b"term-") for each in sides)
+    part = _lease_part(change.path)
+    return part is not None and part[1] in leases
+
+
+def _is_transient(version: ZnodeVersion | None) -> bool:
+    return version is not None and version.kind in (NodeKind.EPHEMERAL, NodeKind.CONTAINER)
+
+
+def _is_empty(version: ZnodeVersion | None) -> bool:
+    return version is not None and not version.data and not version.is_forgotten
