@@ -1,4 +1,5 @@
 // Does with go-zookeeper what each line says, and answers "done" or the error.
+// The tests append `connect` from the manual's page on access.
 package main
 
 import (
@@ -40,12 +41,7 @@ func obey(conn *zk.Conn, verb, path string) (err error) {
 }
 
 func main() {
-	authority := x509.NewCertPool()
-	authority.AppendCertsFromPEM(must(os.ReadFile(os.Args[3])))
-	dial := func(network, address string, timeout time.Duration) (net.Conn, error) {
-		return tls.DialWithDialer(&net.Dialer{Timeout: timeout}, network, address, &tls.Config{RootCAs: authority})
-	}
-	conn, _, err := zk.Connect(strings.Split(os.Args[1], ","), 10*time.Second, zk.WithDialer(dial))
+	conn, _, err := connect(strings.Split(os.Args[1], ","), must(os.ReadFile(os.Args[3])))
 	defer must(conn, err).Close()
 	must(0, conn.AddAuth("digest", []byte(os.Args[2])))
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {

@@ -18,6 +18,7 @@ from tests.client.flavours.obedient import obedient
 from tests.client.flavours.test_beside_curator import CLASSPATH, JAVA, JVM
 from tests.client.flavours.test_beside_go import GOPATH
 from tests.ensemble.security.test_secure_ensemble import await_health, serve, succeeds
+from tests.support.pages import blocks, page
 from tests.support.processes import PATIENCE_S, wait_for
 
 __all__ = ["serve"]
@@ -82,15 +83,24 @@ def kazoos_host(login):
         zk.close()
 
 
+def build_go_host(folder):
+    if shutil.which("go") is None or not Path(GOPATH, "src/github.com/samuel").exists():
+        pytest.skip("golang-go or golang-github-samuel-go-zookeeper-dev is missing")
+    source = folder / "team_host.go"
+    [recipe] = blocks(page("operating/access"), "go")
+    source.write_text((HERE / source.name).read_text() + recipe)
+    built = str(folder / "go")
+    environment = os.environ | {"GO111MODULE": "off", "GOPATH": GOPATH}
+    subprocess.run(["go", "build", "-o", built, source], env=environment, check=True)
+    return built
+
+
 @pytest.fixture
 def start(tmp_path):
     """Returns the block in which a team's program runs with one library and one login."""
     if shutil.which("javac") is None or not (JAVA / "curator-recipes.jar").exists():
         pytest.skip("no Curator to contend with: javac or libcurator-recipes-java is missing")
-    if shutil.which("go") is None or not Path(GOPATH, "src/github.com/samuel").exists():
-        pytest.skip("golang-go or golang-github-samuel-go-zookeeper-dev is missing")
-    built, environment = str(tmp_path / "go"), os.environ | {"GO111MODULE": "off", "GOPATH": GOPATH}
-    subprocess.run(["go", "build", "-o", built, HERE / "team_host.go"], env=environment, check=True)
+    built = build_go_host(tmp_path)
     subprocess.run(["javac", "-cp", CLASSPATH, "-d", tmp_path, HERE / "TeamHost.java"], check=True)
     java = ["java", *JVM, "-cp", ":".join((str(tmp_path), CLASSPATH, *NETTY)), "TeamHost"]
 
