@@ -1,0 +1,29 @@
+#!/bin/bash
+# Stands in for systemd on the hosts of `hosts.py`. It runs a unit's command with only the unit's
+# variables, but without its user and its sandbox.
+set -e
+name=$(basename "${!#}" .service)
+pid_file=/etc/$name.pid
+
+setting() { sed -n "s#^$1=##p" "/etc/systemd/system/$name.service"; }
+
+start() {
+    command="env -i PATH=$PATH $(setting Environment) $(cat /dev/null $(setting EnvironmentFile))"
+    command+=" $(setting ExecStart | sed 's#^/opt/coord/bin/##')"
+    mkdir -p "/var/lib/$(setting StateDirectory)"
+    if [ "$(setting Type)" = oneshot ]; then exec $command; fi
+    setsid $command >> "$HOME/$name.journal" 2>&1 &
+    echo $! > "$pid_file"
+}
+
+stop() {
+    kill "$(< "$pid_file")"
+    tail --pid "$(< "$pid_file")" --sleep-interval 0.02 --follow /dev/null
+}
+
+case $1 in
+    start | enable) start ;;
+    stop) stop ;;
+    restart) stop; start ;;
+    *) exit 2 ;;
+esac

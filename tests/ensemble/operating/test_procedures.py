@@ -1,0 +1,219 @@
+"""The operating manual's procedures, taken from its pages, work after `coord init --secure`."""
+
+import re
+import shutil
+from shlex import quote
+from textwrap import dedent
+
+import pytest
+
+from tests.ensemble.operating.hosts import DESK, network
+from tests.ensemble.security.test_two_teams import build_go_host
+from tests.support.commands import run
+from tests.support.pages import DEPLOYMENT, blocks, page
+
+REPLICAS = (1, 2, 3)
+
+
+def block(name, words):
+    """Return the first block of code with these words on a page of the operating manual."""
+    found = re.findall(r"(?ms)^ *```\w*\n(.*?)^ *```$", page(f"operating/{name}"))
+    return dedent(next(each for each in found if words in each))
+
+
+def line(name, words):
+    return next(each for each in block(name, words).splitlines() if words in each)
+
+
+def inline(name, words):
+    return re.search(f"`({re.escape(words)}[^`]*)`", page(f"operating/{name}"))[1]
+
+
+def until(command):
+    return f"until {command}; do sleep 0.5; done"
+
+
+AT_DESK = line("install", "super.env")
+ON_HOST = block("install", "COORD_TLS_CA=/etc/")
+AS_SHOP = block("install", "digest:shop")
+HEALTHY = until("coord status --strict")
+RESTART = ON_HOST + line("changing", "systemctl restart")
+
+
+def super_password(hosts):
+    return hosts.run(DESK, AT_DESK, "echo ${COORD_AUTH##*:}").strip()
+
+
+def as_super(hosts):
+    return f"{ON_HOST}{{ {block('install', 'read -rs')} }} <<< {super_password(hosts)}"
+
+
+def install(hosts, host, name=None):
+    folder = hosts.home(DESK) / "coord-ensemble" / (name or f"10.0.0.{host}")
+    shutil.copytree(folder, hosts.home(host), dirs_exist_ok=True)
+    hosts.run(host, block("install", "coord serve --check"))
+
+
+def found(hosts):
+    hosts.run(DESK, block("install", "coord init"))
+    for host in REPLICAS:
+        install(hosts, host)
+    hosts.run(DESK, block("install", "coord user add"), AS_SHOP)
+
+
+def prepend(command):
+    """Return a script that puts a command's output at the top of the replica's file."""
+    return f"({command}\ncat /etc/coord.toml) > edited; cp edited /etc/coord.toml"
+
+
+@pytest.fixture
+def empty(tmp_path):
+    with network(tmp_path) as hosts:
+        yield hosts
+
+
+@pytest.fixture(scope="module")
+def hosts(tmp_path_factory):
+    """The first hour's ensemble. Each test leaves it healthy, with its members and its users."""
+    with network(tmp_path_factory.mktemp("hosts")) as hosts:
+        found(hosts)
+        yield hosts
+
+
+def test_a_backup_by_hand_and_one_by_cron(hosts):
+    by_hand = re.sub(r"coord-20\S+", "coord-*T*", block("backups", "coord backup check /"))
+    hosts.run(1, as_super(hosts), by_hand, "rm /backups/coord-*")
+    crontab = block("backups", "* * *").replace("PASSWORD", super_password(hosts))
+    *variables, job = crontab.splitlines()
+    command = job.partition(" root ")[2].replace(r"\%", "%")
+    hosts.run(1, "touch -d '40 days ago' /backups/coord-old", "set -a", *variables, command)
+    hosts.run(1, "test ! -e /backups/coord-old", "coord backup check /backups/coord-*")
+
+
+def test_some_znodes_come_back_with_their_acls(hosts):
+    programs = blocks(page("moving/from-zookeeper"), "python")
+    (hosts.home(1) / "bring.py").write_text(next(each for each in programs if "OLD_HOSTS" in each))
+    hosts.run(DESK, AT_DESK, "coord user grant shop --write /app")
+    hosts.run(DESK, AS_SHOP, "coord shell -- create /app/key private auth::cdrwa")
+    hosts.run(1, as_super(hosts), "coord backup FILE", "coord shell -- deleteall /app")
+    hosts.run(1, as_super(hosts), block("backups", "> old.toml"), block("backups", "bring.py"))
+    output = hosts.run(DESK, AS_SHOP, "coord get /app/key", "coord shell -- getAcl /app/key")
+    assert "private" in output
+    assert "shop:" in output
+    hosts.run(1, "test ! -e /var/tmp/coord-old")
+
+
+def test_the_units_follow_and_rehearse_a_backup_that_restores_the_ensemble(hosts):
+    shutil.copytree(DEPLOYMENT, hosts.home(2), dirs_exist_ok=True)
+    shutil.copy(hosts.home(DESK) / "coord-ensemble/super.env", hosts.home(2))
+    hosts.run(2, block("backups", "coord-backup.service"))
+    hosts.run(2, until("ls /var/lib/coord-backup/*.backup"), "systemctl stop coord-backup")
+    hosts.run(2, "cp coord-rehearsal.* /etc/systemd/system", "systemctl start coord-rehearsal")
+    hosts.run(DESK, AS_SHOP, "coord put /shop/hello mistake")
+
+    on_every_host, on_one, on_others = block("backups", "coord restore FILE /etc").splitlines()
+    for host in REPLICAS:
+        hosts.run(host, "rm -rf /var/lib/coord.old", on_every_host)
+    hosts.run(2, on_one.replace("FILE", "/var/lib/coord-backup"))
+    for host in (1, 3):
+        hosts.run(host, on_others)
+    assert "access: closed" in hosts.run(DESK, AT_DESK, HEALTHY)
+    assert "world" in hosts.run(DESK, AT_DESK, "coord get /shop/hello")
+
+
+def test_a_replica_returns_after_its_disk_is_lost(hosts):
+    hosts.run(3, "rm -rf /var/lib/coord.old", block("failures", "coord.old"), ON_HOST, HEALTHY)
+
+
+def test_one_survivor_is_rescued(hosts):
+    for host in (2, 3):
+        hosts.run(host, "systemctl stop coord", "rm -r /var/lib/coord")
+    hosts.run(1, "systemctl stop coord", inline("backups", "coord backup FILE --data"))
+    hosts.run(1, ON_HOST, inline("backups", "coord rescue /") + " --yes")
+    for host in REPLICAS:
+        hosts.run(host, "systemctl start coord")
+    assert "access: closed" in hosts.run(DESK, AT_DESK, HEALTHY, AS_SHOP)
+
+
+def test_a_forgotten_super_password_is_replaced(hosts):
+    hosts.run(3, "PASSWORD=another", prepend(block("changing", "super_users")), RESTART)
+    change = inline("changing", "COORD_AUTH=").replace("ITS_ADDRESS", "10.0.0.3:2181")
+    hosts.run(3, ON_HOST, "PASSWORD=another", f"yes another | {change}")
+    hosts.run(3, "sed -Ei '/^(super_users|super_digest|access) /d' /etc/coord.toml", RESTART)
+    login = "COORD_AUTH=digest:super:another"
+    hosts.run(1, ON_HOST, f"yes {super_password(hosts)} | {login} coord settings --super-password")
+
+
+def test_other_hosts_reach_the_metrics_and_the_health_check(hosts):
+    hosts.run(1, "sed -i /^admin_address/s/127.0.0.1/10.0.0.1/ /etc/coord.toml")
+    hosts.run(1, prepend(f"echo {quote(inline('monitoring', 'metrics_address ='))}"), RESTART)
+    target = re.search(r'targets: \["(.*?)"', block("monitoring", "targets"))[1]
+    assert "coord_" in hosts.run(DESK, f"curl --fail {target}/metrics")
+    hosts.run(DESK, "curl --fail 10.0.0.1:8181/health")
+
+
+def test_a_team_gets_a_user_and_another_password(hosts):
+    steps = block("access", "--read /common") + block("access", "coord user passwd")
+    hosts.run(DESK, AT_DESK, steps.replace("shop", "blog"))
+
+
+def test_a_folder_is_applied_and_reverted(hosts):
+    files = "mkdir base prod; echo 1 > base/rate; echo 2 > prod/rate"
+    commands = [line("history", words) for words in ("fetch conf", "base prod", "undoes the last")]
+    confirmed = [each.partition("#")[0].replace("/app", "/shop") + " --yes" for each in commands]
+    hosts.run(DESK, AS_SHOP, files, *confirmed, "coord config diff conf /shop")
+
+
+def test_members_quorums_and_addresses_change(empty):
+    found(empty)
+    empty.run(DESK, block("changing", "# renews all"), "coord certificates 10.0.0.5 10.0.0.6")
+    folder = empty.home(DESK) / "coord-ensemble"
+    for host in (4, 5, 6):
+        text = re.sub(r"\b4\b", str(host), block("changing", "join ="))
+        (folder / f"10.0.0.{host}/coord.toml").write_text(text)
+        shutil.copy(folder / "10.0.0.1/coord.service", folder / f"10.0.0.{host}")
+        install(empty, host)
+
+    empty.run(2, "systemctl stop coord", "cp -a /var/lib/coord ../7/data")
+    empty.run(7, "mv data /var/lib/coord")
+    empty.run(DESK, "sed -i s/10.0.0.2:/10.0.0.7:/ coord-ensemble/{super.env,10.0.0.2/coord.toml}")
+    install(empty, 7, "10.0.0.2")
+    empty.run(DESK, AT_DESK, HEALTHY)
+
+    for host in (4, 5, 6):
+        empty.run(host, until("curl 127.0.0.1:8181/health"))
+    empty.run(DESK, AT_DESK, "exec < <(yes another)", block("changing", "coord member add"))
+    empty.run(DESK, AS_SHOP.replace("10.0.0.2", "10.0.0.6"), HEALTHY)
+
+
+def test_go_zookeeper_verifies_a_certificate_that_has_only_the_host_name(empty):
+    build_go_host(empty.home(DESK))
+    for host in (1, DESK):
+        empty.run(host, "echo 10.0.0.1 one.example > /etc/hosts")
+        empty.run(host, "echo hosts: files > /etc/nsswitch.conf")
+    empty.run(DESK, "coord init --secure one.example")
+    install(empty, 1, "one.example")
+    # Nothing listens at the second address, so the host provider may have to move on.
+    program = "./go $COORD_HOSTS,one.example:2182 ${COORD_AUTH#digest:} $COORD_TLS_CA"
+    assert "\ndone\n" in empty.run(DESK, AT_DESK, HEALTHY, f"echo lock /job | {program}")
+
+
+def test_the_certificates_of_openssl_pass_strict_verification(empty):
+    """Python verifies this strictly from 3.13 on."""
+    made = run("sh", "-ec", block("access", "openssl req"), folder=empty.home(1))
+    assert made.returncode == 0, made.stderr
+    keys = block("access", "tls_client_address")
+    empty.run(
+        1,
+        "openssl verify -x509_strict -CAfile authority.pem replica.pem",
+        "mkdir /etc/coord; cp authority.pem replica.* /etc/coord",
+        "coord init --secure 10.0.0.1:2281",
+        "cp coord-ensemble/10.0.0.1/coord.service /etc/systemd/system",
+        "grep -v ^tls_ coord-ensemble/10.0.0.1/coord.toml > /etc/coord.toml",
+        prepend(f"echo {quote(keys)}"),
+        "systemctl start coord",
+        AT_DESK,
+        "export COORD_TLS_{CA=authority.pem,CERTIFICATE=replica.pem,KEY=replica.key}",
+        HEALTHY,
+        "coord put /hello world",
+    )
