@@ -445,7 +445,9 @@ class Codec:
 def parsed(codec: Codec, data: bytes, cls: Any = Any) -> Any:
     """Return the dicts, lists and the like in `data`, which are meant for `cls`; raise BadData."""
     try:
-        return from_yaml(data, cls) if codec.loads is from_yaml else codec.loads(data)
+        if codec.loads is from_yaml:
+            return from_yaml(data, cls, codec.converter.structure)
+        return codec.loads(data)
     except (NoYaml, Misread) as error:
         raise BadData([str(error)]) from None
     except (ValueError, RecursionError) as error:

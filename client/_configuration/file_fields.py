@@ -186,18 +186,29 @@ class FileFields:
         if not shape.is_nested:
             plain = self._scalar(decoded(data), shape.needed)
             if isinstance(plain, list | dict) and shape.needed is not Any:
-                return _as_written(plain, data, shape.given)
+                return self._as_written(plain, data, shape.given)
             if not isinstance(plain, str) or self._takes(plain, shape.needed):
                 return plain
-            if (value := conversion.parsed(YAML, data, shape.given)) == plain.strip() or not data:
+            if (value := self._yaml(data, shape.given)) == plain.strip() or not data:
                 return plain
         else:
             if self._codec is not YAML:
                 with suppress(BadData):
                     usual = conversion.parsed(self._usual(shape.needed), data, shape.given)
-                    return _as_written(usual, data, shape.given)
-            value = conversion.parsed(YAML, data, shape.given)
+                    return self._as_written(usual, data, shape.given)
+            value = self._yaml(data, shape.given)
         self._yaml_files.add(path)
+        return value
+
+    def _yaml(self, data: bytes, cls: Any) -> Any:
+        with_hooks = Codec(self._codec.converter, YAML.loads, YAML.dumps, YAML.name)
+        return conversion.parsed(with_hooks, data, cls)
+
+    def _as_written(self, value: Any, data: bytes, cls: Any) -> Any:
+        """Read a YAML file that is also JSON, such as `[3.10]`, by its type if both agree."""
+        with suppress(BadData):
+            if conversion.parsed(YAML, data) == value:
+                return self._yaml(data, cls)
         return value
 
     def _takes(self, text: str, cls: Any) -> bool:
@@ -226,14 +237,6 @@ class FileFields:
         with suppress(BadData):
             return conversion.parsed(JSON, text.encode())
         return text
-
-
-def _as_written(value: Any, data: bytes, cls: Any) -> Any:
-    """Read a YAML file that is also JSON, such as `[3.10]`, by its type if both formats agree."""
-    with suppress(BadData):
-        if conversion.parsed(YAML, data) == value:
-            return conversion.parsed(YAML, data, cls)
-    return value
 
 
 def _is_container(cls: Any) -> bool:

@@ -11,7 +11,7 @@ from contextlib import suppress
 from copy import deepcopy
 from functools import lru_cache
 from inspect import signature
-from typing import Any
+from typing import Any, get_origin
 
 from coord.client._inputs.field_types import (
     alias_paths,
@@ -32,26 +32,49 @@ def validated(validate: Validate, raw: Any, cls: Any, *, is_lenient: bool) -> An
     if "extra" not in signature(cls.model_validate_json).parameters:  # before 2.12
         return validate(raw, cls, {})
     settings = _settings_within(cls)
-    if is_lenient:
+    if is_lenient or _setting(cls) == "ignore":
         if "allow" not in settings:
             return validate(raw, cls, {"extra": "ignore"})
         if "forbid" in settings:
             raw = _without_forbidden(validate, raw, cls)
+            if _unknown_keys(validate, raw, cls, {}):  # as when a validator has moved them
+                return validate(raw, cls, {"extra": "allow"})
         return validate(raw, cls, {})
     if settings <= {None, "forbid"}:
         return validate(raw, cls, {"extra": "forbid"})
+    return _by_own_settings(validate, raw, cls)
+
+
+def _by_own_settings(validate: Validate, raw: Any, cls: Any) -> Any:
+    """Build a model whose parts differ in `extra`, and refuse the keys that none asks for."""
     model = validate(deepcopy(raw), cls, {})
     if _setting(cls) in (None, "forbid"):
         try:
-            faults = _unknown_keys(validate, raw, cls, {"extra": "forbid"})
+            exact = validate(deepcopy(raw), cls, {"extra": "forbid"})
+        except sys.modules["pydantic"].ValidationError as error:
+            faults = [each for each in error.errors() if each["type"] in _UNKNOWN]
         except (AttributeError, TypeError):  # a validator uses `model_extra`, which is None now
             faults = list(_extras(validate(deepcopy(raw), cls, {"extra": "allow"}), ()))
+        else:  # without "forbid", a union may have chosen a member that drops keys
+            return model if _classes_in(model) == _classes_in(exact) else exact
+        faults = [each for each in faults if not _is_kept(model, each["loc"])]
         if faults := [each for each in faults if _is_unwanted(model, each["loc"])]:
             raise sys.modules["pydantic"].ValidationError.from_exception_data(cls.__name__, faults)
     return model
 
 
+def _classes_in(value: Any) -> Any:
+    """Return the classes that were built from the data, in the shape of the object."""
+    if is_model(type(value)):
+        fields = {name: each for name, each in value if name in value.model_fields_set}
+        return type(value), _classes_in(fields)
+    if isinstance(value, Mapping):
+        return _classes_in(list(value.values()))
+    return list(map(_classes_in, value)) if isinstance(value, list | tuple) else type(value)
+
+
 def _setting(cls: Any) -> Any:
+    cls = get_origin(cls) or cls
     config = cls.model_config if is_model(cls) else getattr(cls, "__pydantic_config__", {})
     return config.get("extra")
 
@@ -97,6 +120,12 @@ def _without_forbidden(validate: Validate, raw: Any, cls: Any) -> Any:
             for each in [each for each in table if str(each) == str(key)]:
                 del table[each]
     return raw
+
+
+def _is_kept(model: Any, location: Sequence[Any]) -> bool:
+    """Whether a TypedDict has kept a key. Its value is a plain dict, which shows no setting."""
+    owner = _along(model, location[:-1])[-1]
+    return isinstance(owner, dict) and location[-1] in owner
 
 
 def _is_unwanted(model: Any, location: Sequence[Any]) -> bool:

@@ -8,7 +8,7 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from coord.client._inputs.formats import to_json
-from coord.client._inputs.yaml_typing import PREFIX, Misread, retagged
+from coord.client._inputs.yaml_typing import PREFIX, Convert, Misread, retagged
 from coord.lazy import LazyModule
 from coord.text.textfile import decoded
 
@@ -39,7 +39,7 @@ def _demand_package() -> None:
         ) from None
 
 
-def from_yaml(data: bytes, cls: Any = Any) -> Any:
+def from_yaml(data: bytes, cls: Any = Any, convert: Convert | None = None) -> Any:
     """Parse one YAML document for a reader of `cls`; raise ValueError if it is invalid."""
     _demand_package()
     try:
@@ -53,7 +53,7 @@ def from_yaml(data: bytes, cls: Any = Any) -> Any:
                 f" the second document in {_line(loader.peek_event())}, or give it its own file"
             )
         _Inspection().size_of(node)
-        node = retagged(node, [cls])
+        node = retagged(node, [cls], convert)
         _refuse_duplicates(loader, node)
         return loader.construct_document(node)
     except yaml.MarkedYAMLError as error:

@@ -6,6 +6,7 @@ It copies the nodes, because an alias may bring one node to fields of different 
 """
 
 import re
+from collections.abc import Callable
 from enum import Enum, EnumType
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Literal, get_args, get_origin
@@ -18,6 +19,7 @@ from coord.client._inputs.field_types import (
     has_fields,
     is_many,
     is_mapping,
+    is_model,
     item_types,
     value_types,
 )
@@ -31,8 +33,8 @@ else:
 PREFIX = "tag:yaml.org,2002:"
 
 _TEXTS = {"str", "bytes", "PurePath", "PathLike", "Pattern", "UUID", "SecretStr", "SecretBytes"}
-_MOMENTS = {"date", "PastDate", "FutureDate"}
-_MOMENTS |= {"AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"}
+_DATETIMES = {"datetime", "AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"}
+_MOMENTS = {"date", "PastDate", "FutureDate", *_DATETIMES}
 _NUMBERS = {"int", "float", "Decimal", "timedelta"}
 _TAKERS = {"bool": {"bool"}, "int": _NUMBERS, "float": _NUMBERS - {"int"}, "timestamp": _MOMENTS}
 """The classes that take each of YAML's guesses. They go by name, so that none must be imported."""
@@ -41,26 +43,42 @@ _OCTAL = r"[-+]?0[0-7_]+"
 _DECIMAL = r"[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d\d?)?"
 _TIME = r"([01]?\d|2[0-3]):[0-5]\d(:[0-5]\d(\.\d+)?)?"
 
+Convert = Callable[[Any, Any], Any]
+"""Makes an object of a class from a value, with the hooks that the program has registered."""
+
 
 class Misread(ValueError):  # noqa: N818  (says what would happen)
     """The YAML is valid, but the reader would not get what is written."""
 
 
-def retagged(node: "yaml.Node", declared: list[Any]) -> "yaml.Node":
-    """Return the node as a value of one of the declared types. Raises Misread."""
+def retagged(node: "yaml.Node", declared: list[Any], convert: Convert | None) -> "yaml.Node":
+    """Return the node as a value of one of the declared types. Raises Misread.
+
+    convert: None if pydantic will build the value.
+    """
     kinds = alternatives(*declared)
     if not kinds or Any in kinds or object in kinds:
         return node
     if isinstance(node, yaml.ScalarNode):
-        return _scalar(node, kinds) if _is_guessed(node) else node
+        if not _is_guessed(node):
+            return node
+        if convert and _hook_wants_text(node, kinds, convert):
+            return _as("str", node)
+        if not convert and kinds[0] is str and node.tag == f"{PREFIX}timestamp":
+            return _as("str", node)  # pydantic picks the `str` of `str | datetime`
+        return _scalar(node, kinds)
     if isinstance(node, yaml.MappingNode):
         if len(kinds) > 1:
             kinds = _likely(node, kinds)
-        parts: list[Any] = [_entry(key, value, kinds) for key, value in node.value]
+        if any(map(is_model, kinds)):
+            convert = None
+        parts: list[Any] = [_entry(key, value, kinds, convert) for key, value in node.value]
     else:
         length = len(node.value)
         parts = [
-            retagged(item, [each for kind in kinds for each in item_types(kind, index, length)])
+            retagged(
+                item, [each for kind in kinds for each in item_types(kind, index, length)], convert
+            )
             for index, item in enumerate(node.value)
         ]
     return type(node)(node.tag, parts, node.start_mark, node.end_mark)
@@ -83,27 +101,59 @@ def _likely(node: "yaml.Node", kinds: list[Any]) -> list[Any]:
     return [kind for kind in kinds if not has_fields(kind) or misfit(kind) == least]
 
 
-def _entry(key: "yaml.Node", value: "yaml.Node", kinds: list[Any]) -> "tuple[yaml.Node, yaml.Node]":
+def _entry(
+    key: "yaml.Node", value: "yaml.Node", kinds: list[Any], convert: Convert | None
+) -> "tuple[yaml.Node, yaml.Node]":
     if key.tag == f"{PREFIX}merge":
         sources = value.value if isinstance(value, yaml.SequenceNode) else [value]
-        merged = [retagged(each, kinds) for each in sources]
+        merged = [retagged(each, kinds, convert) for each in sources]
         return key, yaml.SequenceNode(f"{PREFIX}seq", merged, value.start_mark, value.end_mark)
     if not isinstance(key, yaml.ScalarNode):  # the loader refuses it
         return key, value
-    value = retagged(value, [each for kind in kinds for each in value_types(kind, key.value)])
+    value = retagged(
+        value, [each for kind in kinds for each in value_types(kind, key.value)], convert
+    )
     key_types = alternatives(*((*get_args(kind), Any)[0] for kind in kinds if is_mapping(kind)))
     if any(has_fields(kind) or isinstance(kind, AliasStep) for kind in kinds):
         # A hook of the class may expect numbers as keys.
         key_types += [str, int] if _keeps_spelling(key.value) else [str]
     if key.tag == f"{PREFIX}null" and str in key_types and NoneType not in key_types:
         return _as("str", key), value
-    return retagged(key, key_types), value
+    return retagged(key, key_types, convert), value
 
 
 def _is_guessed(node: "yaml.ScalarNode") -> bool:
     """Whether the scalar has neither quotes nor a tag that contradicts its spelling."""
     resolver: Any = yaml.resolver.Resolver()
     return not node.style and node.tag == resolver.resolve(type(node), node.value, (True, False))
+
+
+def _hook_wants_text(node: "yaml.Node", kinds: list[Any], convert: Convert) -> bool:
+    """Whether the hook of a program's own class refuses YAML's guess, or takes it as a text."""
+    classes = [kind for kind in kinds if kind is not NoneType]
+    if len(classes) != 1 or node.tag.removeprefix(PREFIX) not in _TAKERS:
+        return False
+    cls = classes[0]
+    is_known = {"bool", "time", *_TEXTS, *_NUMBERS, *_MOMENTS}.intersection(_class_names(cls))
+    if is_known or is_model(cls) or _choices(cls):
+        return False
+
+    def state_from(value: Any) -> Any:
+        try:
+            made = convert(value, cls)
+        except Exception:  # noqa: BLE001  (a hook may raise anything)
+            return None
+        return getattr(made, "__dict__", None) or [made]  # the class may lack `==`
+
+    text: str = node.value
+    if (written := state_from(text)) is None:
+        return False
+    guess = yaml.safe_load(text)
+    if (guessed := state_from(guess)) is None:
+        return True
+    # `int` takes texts too, but would make 644 of 0644. So such a spelling must survive the hook.
+    is_safe = "." in text or ":" in text or repr(text) in repr(written)
+    return is_safe and guessed == state_from(str(guess))
 
 
 def _scalar(node: "yaml.Node", kinds: list[Any]) -> "yaml.Node":
@@ -115,11 +165,7 @@ def _scalar(node: "yaml.Node", kinds: list[Any]) -> "yaml.Node":
         is_float = all(each in (float, NoneType) for each in kinds) and len(text) < 100
         return _as("float", node) if is_float and re.fullmatch(_DECIMAL, text) else node
     if guess == "null":
-        if not text or NoneType in kinds or None in choices or Preprocessed in kinds:
-            return node
-        if names & _TEXTS and text not in choices:
-            raise _refusal(node, "null, but its field needs a text")
-        return _as("str", node) if text in choices else node
+        return _null(node, kinds, names, choices)
     if Preprocessed in kinds and _keeps_spelling(text):
         return node
     is_text = bool(names & _TEXTS) or text in choices
@@ -128,19 +174,37 @@ def _scalar(node: "yaml.Node", kinds: list[Any]) -> "yaml.Node":
     )
     names |= {type(each).__name__ for each in choices}
     if guess in ("int", "float") and (":" in text or re.fullmatch(_OCTAL, text)):
-        return _in_another_base(node, names, is_text=is_text)
-    if is_text and not names & _TAKERS.get(guess, set()):
-        return _as("str", node)
+        return (
+            _as("str", node) if text in choices else _in_another_base(node, names, is_text=is_text)
+        )
+    has_clock = guess == "timestamp" and ":" in text
+    if not names & (_DATETIMES if has_clock else _TAKERS.get(guess, set())):
+        if is_text and "bool" in names and text in ("0", "1") and text not in choices:
+            return _as("bool", node, str(text == "1"))  # the text "0" would count as true
+        if is_text:
+            return _as("str", node)
+        if "time" in names and re.fullmatch(r"\d\d?\.\d\d", text) and Preprocessed not in kinds:
+            raise _refusal(node, 'a number, but its field needs a time such as "07:30"')
     is_exact = names & _TAKERS["float"] == {"Decimal"} and not is_text and Preprocessed not in kinds
     if guess == "float" and is_exact and re.fullmatch(_DECIMAL, digits := text.replace("_", "")):
         return _as("str", node, digits)
     return node
 
 
+def _null(node: "yaml.Node", kinds: list[Any], names: set[str], choices: list[Any]) -> "yaml.Node":
+    text: str = node.value
+    if not text or NoneType in kinds or None in choices or Preprocessed in kinds:
+        return node
+    if names & _TEXTS and text not in choices:
+        raise _refusal(node, "null, but its field needs a text")
+    return _as("str", node) if text in choices else node
+
+
 def _in_another_base(node: "yaml.Node", names: set[str], *, is_text: bool) -> "yaml.Node":
     """Correct a scalar that YAML reads as a number in base 60 or 8."""
     text: str = node.value
-    if is_text or (":" in text and names & {"IPv6Address", "IPvAnyAddress"}):
+    is_number = "timedelta" in names if ":" in text else bool(names & _NUMBERS)
+    if (is_text and not is_number) or (":" in text and names & {"IPv6Address", "IPvAnyAddress"}):
         return _as("str", node)
     if "time" in names and re.fullmatch(_TIME, text):
         return _as("str", node, f"0{text}" if text[1] == ":" else text)

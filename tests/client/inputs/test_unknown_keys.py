@@ -2,6 +2,7 @@
 
 import pydantic
 import pytest
+from typing_extensions import TypedDict
 
 from coord import client
 from coord.client.conversion import structured
@@ -35,7 +36,7 @@ def nested(outer, inner, wrap):
 def test_nested_models_are_read_as_by_model_validate(outer, inner, place, is_lenient):
     wrap, put = PLACES[place]
     cls = nested(outer, inner, wrap)
-    if is_lenient:
+    if is_lenient or outer == "ignore":
         rules = ["allow" if each == "allow" else "ignore" for each in (outer, inner)]
     else:
         rules = [outer or "forbid", inner or ("forbid" if outer in (None, "forbid") else "ignore")]
@@ -64,3 +65,43 @@ def test_a_validator_that_counts_the_extras_does_not_hide_a_misspelled_key():
     assert client.JSON.decode(b'{"labels": {}}', cls).labels.model_extra == {}
     with pytest.raises(client.BadData, match="rtae"):
         client.JSON.decode(b'{"labels": {}, "rtae": 1}', cls)
+
+
+def test_a_nested_typed_dict_keeps_the_extras_that_it_allows():
+    @pydantic.with_config(extra="allow")
+    class Labels(TypedDict):
+        team: str
+
+    class Limits(TypedDict):
+        rate: int
+
+    cls = pydantic.create_model("Shop", labels=(list[Labels], []), limits=(Limits | None, None))
+    raw = {"labels": [{"team": "a", "site": "b"}]}
+    assert structured(client.JSON, raw, cls) == cls.model_validate(raw)
+    with pytest.raises(client.BadData, match="rtae"):
+        structured(client.JSON, raw | {"limits": {"rate": 1, "rtae": 2}}, cls)
+
+
+def test_ignore_unknown_accepts_a_forbidden_key_that_a_validator_has_moved():
+    class Shop(nested(None, "forbid", lambda cls: cls)):
+        labels: pydantic.create_model("Labels", __config__={"extra": "allow"})
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def renamed(cls, raw):
+            return {"the-part": raw["old"], "labels": raw["labels"]}
+
+    raw = {"old": {"rate": 1, "new": 2}, "labels": {"team": "a"}}
+    shop = structured(client.JSON, raw, Shop, ignore_unknown=True)
+    assert (shop.part.rate, shop.labels.team) == (1, "a")
+
+
+def test_a_union_chooses_the_member_that_knows_every_key():
+    class Wider(Other):
+        more: int
+
+    class Shop(nested(None, "allow", lambda cls: cls)):
+        choice: Other | Wider = pydantic.Field(union_mode="left_to_right")
+
+    raw = {"the-part": {"rate": 1}, "choice": {"other": 1, "more": 2}}
+    assert structured(client.JSON, raw, Shop).choice == Wider(other=1, more=2)

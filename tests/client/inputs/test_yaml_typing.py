@@ -1,7 +1,7 @@
 """A typed reader gets what people write in YAML without quotes."""
 
 from dataclasses import dataclass, make_dataclass
-from datetime import date, time, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from pathlib import Path
@@ -42,6 +42,10 @@ EXAMPLES = [
     (Path, "007", Path("007")),
     (int | str, "80:22", "80:22"),
     (int | str, "80", 80),
+    (int | str, "0644", 0o644),
+    (bool | str, "0", False),
+    (timedelta | str, "1:30", timedelta(seconds=90)),
+    (date | str, "2026-01-02T03:04:05Z", "2026-01-02T03:04:05Z"),
     (str | None, "null", None),
     (NewType("Zip", str), "01067", "01067"),
     (Any, "22:30", 1350),
@@ -89,7 +93,9 @@ def test_the_type_decides_what_a_spelling_means(make, kind, text, wanted):
 
 
 @each_maker
-@pytest.mark.parametrize(("kind", "text"), [(time, "24:30"), (time, "0730"), (str, "null")])
+@pytest.mark.parametrize(
+    ("kind", "text"), [(time, "24:30"), (time, "0730"), (time, "22.30"), (str, "null")]
+)
 def test_a_refusal_names_the_line_and_advises_quotes(make, kind, text):
     with pytest.raises(client.BadData, match=r"line 2 .* quotes"):
         client.YAML.decode(f"\nvalue: {text}".encode(), make("value", kind))
@@ -124,3 +130,35 @@ async def test_a_reader_that_ignores_unknown_keys_gets_the_field_on(zk, make):
         "/app", make("on", bool), codec=client.YAML, ignore_unknown=True
     ) as config:
         assert (await anext(config)).on
+
+
+@pytest.mark.parametrize(
+    ("hook", "text", "wanted"),
+    [
+        (str, "3.10", "3.10"),
+        (str, "01067", "01067"),
+        (str, "no", "no"),
+        (lambda text: text.split(":"), "22:30", ["22", "30"]),
+        (int, "0644", 0o644),
+        (int, "1:30:00", 5400),
+        (bool, "no", False),
+        (lambda number: number * 2, "2.50", 5),
+    ],
+)
+def test_a_hook_gets_the_spelling_only_if_it_works_on_texts(hook, text, wanted):
+    class Own:
+        def __init__(self, value):
+            self.value = value
+
+    converter = client.strict_converter()
+    converter.register_structure_hook(Own, lambda value, _: Own(hook(value)))
+    data = f"- {text}".encode()
+    codec = attrs.evolve(client.YAML, converter=converter)
+    assert codec.decode(data, list[Own])[0].value == wanted
+    folder = read(dict[str, list[Own]], {"a.yaml": data}, client.Codec(converter))
+    assert folder["a"][0].value == wanted
+
+
+def test_a_timestamp_that_a_model_takes_as_a_text_is_not_rewritten():
+    cls = MAKERS["pydantic"]("at", str | datetime)
+    assert client.YAML.decode(b"at: 2026-01-02T03:04:05Z", cls).at == "2026-01-02T03:04:05Z"
