@@ -35,6 +35,7 @@ from coord.wire.errors import (
     NoNode,
     NotEmpty,
     QuotaExceeded,
+    SessionClosedRequireSaslAuth,
     SessionExpired,
     SessionMoved,
 )
@@ -78,6 +79,7 @@ ORDERED: Final = frozenset(
 
 _PROVING: Final = ORDERED | {OpCode.PING}
 _REFUSALS: Final = (SessionExpired.code, SessionMoved.code)
+_LOGIN_REQUIRED: Final = SessionClosedRequireSaslAuth.code
 _NO_AUTH: Final[int] = NoAuth.code
 _MULTIS: Final = frozenset({OpCode.MULTI, OpCode.MULTI_READ})
 _REFUSED_PART: Final = b"\xff\xff\xff\xff\0" + 2 * _NO_AUTH.to_bytes(4, "big", signed=True)
@@ -450,6 +452,8 @@ class Pipeline:
             self._abilities_xid = self._xid
             self._held.append(item)
             return
+        if error == _LOGIN_REQUIRED and xid >= 0 and not self._auths:
+            self._refuse_all(item)
         pending = queue.popleft()
         if error in _REFUSALS:
             self._refused(item, pending)
@@ -478,6 +482,19 @@ class Pipeline:
         if self.session is not None and (error in DECIDED if is_ordered else not error):
             proofs: Proofs = self.session.proofs
             proofs.add(pending.sent_at, ordered=is_ordered)
+
+    def _refuse_all(self, reply: Reply) -> NoReturn:
+        """Give every request the refusal of a server that requires a login.
+
+        The server answers only the first request, and runs none. If the others counted as lost, a
+        read behind a sync would be repeated for ever.
+        """
+        refused = [*self._pending]
+        self._pending.clear()
+        self._unsent = 0
+        for pending in refused:
+            pending.settle(reply)
+        raise ConnectionBroken("the server closed the connection, so the client reconnects")
 
     def _refused(self, reply: Reply, pending: Pending) -> NoReturn:
         """Drop the connection: the session has expired or moved, and the request did not run.

@@ -84,6 +84,7 @@ async def configured(zk, path):
 
 WORK = {
     "get": lambda zk, path: zk.get(path),
+    "synced get": lambda zk, path: zk.get(path, sync=True),
     "exists": lambda zk, path: zk.exists(path),
     "set": lambda zk, path: zk.set(path, b""),
     "put": lambda zk, path: zk.put(f"{path}/a/b", b""),
@@ -141,7 +142,7 @@ async def test_a_lock_that_an_acl_refuses_claims_no_leftover(servers, work, auth
     assert "stays behind" not in caplog.text
 
 
-@pytest.mark.parametrize("work", ["get", "put", "config", *LOCKS])
+@pytest.mark.parametrize("work", WORK)
 async def test_a_client_that_require_auth_refuses_is_told_how_to_log_in(servers, work, caplog):
     for number in (1, 2, 3):
         servers._running(number).replica.clients.require_auth = frozenset({"digest"})
