@@ -108,9 +108,9 @@ def _parents(live: LiveSubtree) -> set[str]:
     """Return the znodes that are directories. Raise PublishError if the subtree is not whole."""
     for path, reason in live.left_alone.items():
         if reason == UNREADABLE or path == live.root:
+            way = ", or set COORD_AUTH to a user who may read it" if reason == UNREADABLE else ""
             raise PublishError(
-                f"{path} is {reason}, so it cannot be fetched: name another PATH, or log in with"
-                " COORD_AUTH"
+                f"{path} is {reason}, so it cannot be fetched: name another PATH{way}"
             )
     if not live.znodes:
         raise PublishError(

@@ -70,7 +70,7 @@ class FolderFollower:
                 except ConnectionLoss:
                     continue
                 except NoAuth as error:
-                    way = error.reason or "change its ACL, or log in with COORD_AUTH"
+                    way = error.reason or "change its ACL, or set COORD_AUTH to a user who may read"
                     self._refuse(reporter, {}, f"{self.path} is {UNREADABLE}: {way}")
                     await trio.sleep(pause_s)
                 pause_s = min(2 * pause_s, RETRY_S[1])

@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 
+from coord.client import Acl, Id, Permission
 from coord.publishing.edits import ChangedMeanwhile, PublishError
 from coord.publishing.fetching import carry_out, plan_fetch
 from coord.publishing.folder import ignored, read_folder, uncommitted, write_file
@@ -118,3 +119,11 @@ async def test_root_leaves_files_to_their_owners(zk, tmp_path):
     owners = [(each.st_uid, each.st_gid) for each in stats.values()]
     assert owners == [(1002, 1012), (1003, 1013), (1001, 1011)]
     assert stats["key"].st_mode & 0o777 == 0o440
+
+
+async def test_an_unreadable_znode_needs_another_user_and_not_just_a_login(fake, tmp_path):
+    async with fake.connect(auth=["digest:ann:word"]) as zk:
+        await zk.create("/app")
+        await zk.create("/app/secret", acl=[Acl(Permission.ADMIN, Id("world", "anyone"))])
+        with pytest.raises(PublishError, match="set COORD_AUTH to a user who may read it"):
+            await fetch(zk, tmp_path)
