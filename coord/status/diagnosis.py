@@ -371,20 +371,27 @@ def _abilities(
         if replicas:
             findings.append(f"{what}: {named(sorted(replicas))}. {WAYS_OUT[what]}")
     if not (is_served and system.is_replication_quorum(up)):
-        findings += _commits_elsewhere(told, unheard)
+        findings += _commits_elsewhere(told, unheard, stopped)
     return [*findings, *(_leaderless(told, cut_off) if is_served else [READS_WITHOUT_LEADER])]
 
 
-def _commits_elsewhere(told: Sequence[Row], unheard: set[int]) -> Iterator[str]:
+def _commits_elsewhere(told: Sequence[Row], unheard: set[int], refusing: set[int]) -> Iterator[str]:
     """Warn if the unreachable voters can commit without the others.
 
     During a change, one side's quorum is enough: those voters may have finished or dropped it.
     """
-    if any(system.is_replication_quorum(unheard) for system in _systems(newest_of(told))):
+    systems = _systems(newest_of(told))
+    if any(system.is_replication_quorum(unheard) for system in systems):
         yield (
             f"{named(sorted(unheard))} could still be committing writes and granting locks: the"
             " unreachable voters are a replication quorum, and may only be cut off. Do not run"
             " `coord rescue` or `coord restore` until you have stopped them"
+        )
+    elif any(system.is_replication_quorum(unheard | refusing) for system in systems):
+        yield (
+            "a refused connection usually means a stopped replica, but a firewall can refuse it"
+            f" too. In that case {named(sorted(unheard | refusing))} could still be committing"
+            " writes: check on each host before you run `coord rescue` or `coord restore`"
         )
 
 

@@ -227,7 +227,8 @@ def test_an_empty_replica_is_no_second_ensemble():
     [
         ("simple L=4 R=2", "timed out", True),
         ("simple L=4 R=2", "No route to host", True),
-        ("simple L=4 R=2", "Connection refused", False),
+        ("simple L=4 R=2", "Connection refused", True),  # as from a firewall
+        ("majority", "Connection refused", False),
         ("majority", "timed out", False),
     ],
 )
