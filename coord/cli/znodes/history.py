@@ -31,7 +31,7 @@ from coord.cli.options import (
 from coord.cli.output import REFUSED, WRONG, Ends, explained, give_up, progress, shown_time, warn
 from coord.cli.znode_format import data_record, for_terminal
 from coord.cli.znodes.forgetting import forget
-from coord.cli.znodes.lock_folders import left_to_locks, without_lock_writes
+from coord.cli.znodes.lock_folders import left_to_locks, require_no_lease, without_lock_writes
 from coord.cli.znodes.releases import (
     Files,
     changes_of,
@@ -349,6 +349,8 @@ def _revert_subtree(
 ) -> None:
     with explained(ENDS):
         past, zxid, undone = _to_undo(settings, to, source)
+    with explained({PublishError: (REFUSED, error_text)}):
+        require_no_lease(undone)
     plan = partial(edits_for, past=past, zxid=zxid, undone=undone)
     edits, checks = in_session(source["hosts"], settings, plan)
     trio.run(say_if_guessed)

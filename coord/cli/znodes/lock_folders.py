@@ -2,7 +2,7 @@
 
 1. A lock, an election or a group creates its missing folders. Such a folder is created empty, and
    later has an ephemeral znode or a container below it.
-2. The first client of a semaphore stores the limit in such a folder.
+2. The first client of a semaphore stores the limit in such a folder, and uses the semaphore's door.
 3. A lease keeps its term in persistent znodes. Reverting them would admit a second holder.
 
 A transaction that also writes anything else is a release.
@@ -17,10 +17,12 @@ import attrs
 from coord.cli.znodes.releases import changes_of, writes_in
 from coord.cli.znodes.reverting import Undone
 from coord.client import Znode
+from coord.client.recipes._locking.layouts import SEMAPHORES
 from coord.client.znodes import parent_of
 from coord.history.changes import Gap, ZnodeChange, ZnodeVersion
 from coord.history.reading import ZnodeHistory
 from coord.history.visibility import upwards
+from coord.publishing.edits import PublishError
 from coord.publishing.notes import Note
 from coord.state.record import NodeKind
 
@@ -35,7 +37,7 @@ Folders = dict[tuple[str, int], set[int]]
 def without_lock_writes(past: ZnodeHistory, live: Mapping[str, Znode]) -> ZnodeHistory:
     """Return the history without the transactions in which locks wrote persistent znodes."""
     folders = _folders_in(past, live)
-    leases = {parent_of(each.path) for each in changes_of(past) if _is_term(each.path)}
+    leases = {parent_of(each.path) for each in changes_of(past) if _shows_lease(each)}
     skipped = {
         write.zxid
         for write in writes_in(past)
@@ -67,6 +69,17 @@ def left_to_locks(undone: Sequence[Undone], releases: ZnodeHistory, zxid: int) -
     return left.intersection(each.path for each in undone) - restored
 
 
+def require_no_lease(undone: Iterable[Undone]) -> None:
+    """Raise PublishError if a revert would take a lease from its holder."""
+    for each in undone:
+        if _names_holder(each.path, each.last):
+            raise PublishError(
+                f"the revert would end the lease {parent_of(each.path)}, so a second client could"
+                " take it; nothing was written. Wait until it is released. If its holder has"
+                " stopped for good, remove the lease with `coord rm -r`, and revert with --to ZXID"
+            )
+
+
 def _folders_in(past: ZnodeHistory, live: Mapping[str, Znode]) -> Folders:
     folders: Folders = {}
     czxids: dict[str, int] = {}
@@ -79,7 +92,7 @@ def _folders_in(past: ZnodeHistory, live: Mapping[str, Znode]) -> Folders:
         if _is_transient(change.after or change.before):
             sessions = [change.author.session] if change.author else []
             add_with_ancestors(parent_of(change.path), sessions)
-        elif change.after:
+        if change.after and change.after.kind != NodeKind.EPHEMERAL:
             czxids[change.path] = change.after.czxid
     # The history discards ephemeral znodes and containers first. Their parent still shows that its
     # children have changed, at a zxid that the history lacks.
@@ -99,8 +112,25 @@ def _prepares(change: ZnodeChange, folders: Folders, live: Mapping[str, Znode]) 
         now = live.get(change.path)  # it still has the data if the history has forgotten them
         return not now.data if now and now.stat.mzxid == after.mzxid else _is_empty(after)
     is_first_number = _is_empty(change.before) and after.version == 1 and after.data.isdigit()
+    return is_first_number and _is_by_semaphore(change, folders)
+
+
+def _is_by_semaphore(change: ZnodeChange, folders: Folders) -> bool:
+    """Tell a semaphore's limit from a number that the holder of a lock has written."""
+    doors = {e.door.format(path=change.path) for e in SEMAPHORES.values() if e.stores_limit}
     session = change.author and change.author.session
-    return is_first_number and session in folders[change.path, after.czxid]
+    return any(path in doors and session in users for (path, _czxid), users in folders.items())
+
+
+def _shows_lease(change: ZnodeChange) -> bool:
+    return bool(_is_term(change.path)) or _names_holder(change.path, change.after or change.before)
+
+
+def _names_holder(path: str, version: ZnodeVersion | None) -> bool:
+    """Tell whether a znode names a lease's holder. It is all that kazoo's lease writes."""
+    if version is None or not path.endswith("/lease_holder"):
+        return False
+    return version.is_forgotten or b'"holder"' in version.data
 
 
 def _is_of_lease(change: ZnodeChange, leases: set[str]) -> bool:

@@ -1,8 +1,10 @@
 """Releases have names and messages, and a revert undoes each whole."""
 
 import json
+from datetime import timedelta
 
 import pytest
+from kazoo.client import KazooClient
 
 from coord import client
 from tests.publishing.folders import write
@@ -81,6 +83,7 @@ RECIPES = {
     "kazoo": lambda zk: zk.lock("/app/locks/job", layout="kazoo"),
     "in the release's folder": lambda zk: zk.lock("/app/new/job"),
     "semaphore": lambda zk: zk.semaphore("/app/locks/job", 2),
+    "kazoo's semaphore": lambda zk: zk.semaphore("/app/locks/job", 2, layout="kazoo"),
     "lease": lambda zk: zk.lease("/app/locks/job", 3600),
 }
 
@@ -107,6 +110,42 @@ def test_a_locks_folder_stays_after_the_history_has_discarded_the_lock(servers, 
     coord("history", "revert", "/app", "-r", "--yes")
     assert zk.get("/app/rate", sync=True).data == b"5"
     assert zk.exists("/app/locks/job")
+
+
+def test_a_revert_skips_and_leaves_kazoos_lease(servers, coord, apply, zk, tmp_path):
+    apply({"rate": b"5"})
+    apply({"rate": b"5000"})
+    kazoo = KazooClient(f"{servers.hosts}/{tmp_path.name}")
+    kazoo.start()
+    try:
+        assert kazoo.NonBlockingLease("/app/job", timedelta(hours=1), "first")
+        coord("history", "revert", "/app", "-r", "--yes")
+        assert not kazoo.NonBlockingLease("/app/job", timedelta(hours=1), "second")
+    finally:
+        kazoo.stop()
+        kazoo.close()
+    assert zk.get("/app/rate", sync=True).data == b"5"
+
+
+def test_a_file_above_a_lease_is_deleted_only_after_the_lease_is_released(coord, apply, zk):
+    name = apply({"rate": b"5"})
+    apply({"rate": b"5000", "job": b"1"})
+    with zk.lease("/app/job/lease", 3600):
+        refused = coord("history", "revert", "/app", "-r", "--yes", status=1)
+    assert "would end the lease /app/job/lease" in refused.stderr
+    coord("history", "revert", "/app", "-r", "--yes")
+    assert name_at(zk) == name
+
+
+@pytest.mark.parametrize("lock", ["/app/count", "/app/count/locks/job"])
+def test_a_number_that_a_locks_holder_has_written_is_undone(coord, apply, zk, lock):
+    apply({"rate": b"5", "count": b""})
+    apply({"rate": b"6", "count": b""})
+    with zk.lock(lock):
+        zk.put("/app/count", b"12")
+    coord("history", "revert", "/app", "-r", "--yes")
+    assert zk.get("/app/count", sync=True).data == b""
+    assert zk.get("/app/rate").data == b"6"
 
 
 def test_a_release_of_one_empty_file_is_undone(coord, apply, zk):
