@@ -147,7 +147,9 @@ class ZooImage:
             return "shows several servers, but each would run alone, and grant the same locks"
         if self._has_file:
             return ""
-        if lost := [key for key in other_images.restricting(keys) if key not in self._keys]:
+        used = _with_single_servers_address(self._keys)
+        restricting = other_images.restricting(_with_single_servers_address(keys))
+        if lost := [key for key in restricting if key not in used]:
             return f"keeps clients out with {', '.join(lost)}, but coord would let them in"
         folders = [Path(keys[key]) for key in ("dataDir", "dataLogDir") if keys.get(key)]
         if unserved := self._unserved(folders):
@@ -218,6 +220,11 @@ def _client_keys(server: str) -> dict[str, str]:
     host, _, port = client.strip().rpartition(":")
     named = {"clientPortAddress": host, "clientPort": port, "secureClientPort": secure}
     return {key: value for key, value in named.items() if value}
+
+
+def _with_single_servers_address(keys: dict[str, str]) -> dict[str, str]:
+    servers = other_images.servers_among(keys)
+    return keys | _client_keys(keys[servers[0]]) if len(servers) == 1 else keys
 
 
 def _made_file() -> str:

@@ -131,7 +131,13 @@ def test_a_skipped_file_with_several_servers_is_refused(image, tmp_path, folder,
 
 
 @pytest.mark.parametrize(
-    "line", ["clientPortAddress=127.0.0.1", "enforce.auth.enabled=true", "dataDir={}/theirs"]
+    "line",
+    [
+        "clientPortAddress=127.0.0.1",
+        "server.1=a:2888:3888;127.0.0.1:2181",
+        "enforce.auth.enabled=true",
+        "dataDir={}/theirs",
+    ],
 )
 def test_a_skipped_file_that_keeps_clients_out_or_names_data_is_refused(image, tmp_path, line):
     write(tmp_path, {"zookeeper/conf/zoo.cfg": line.format(tmp_path).encode()})
