@@ -888,6 +888,10 @@ class Client(Operations):
         takeover: after so many seconds without a renewal the block gives up, and another may enter.
             That one has the same token, but the guards of this one fail.
 
+        An exception releases the reservation too. To retry a task with the same ticket, as Celery
+        does, call `held.keep()` inside the block before you raise. The retry must enter before the
+        reservation's time runs out. Give it a `timeout`, as it may start before this block ends.
+
         Raises LockLost if the reservation has ended, also before the block begins. A block that
         gives up raises it too, and releases nothing."""
 
@@ -1644,6 +1648,20 @@ class Reservation(RenewedHold):
 
         with held.transaction() as both:
             both.set_data("/state", b"done")"""
+
+    def keep(self) -> None:
+        """Keep the reservation when this block ends, so that a retry can enter the same ticket.
+
+            ticket = zk.reserve("/exports/7", 600)
+            with zk.reservation("/exports/7", ticket.id) as held:
+                held.keep()
+            with zk.reservation("/exports/7", ticket.id) as held:
+                work(held.token)
+
+        It sends no request, and applies however the block ends. Nobody renews the reservation
+        between two blocks: it expires `seconds` after this block's last renewal.
+
+        Raises LockLost when the block has ended."""
 
 class Round(Held):
     """A round of a double barrier, while the block of one of its members runs.

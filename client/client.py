@@ -798,6 +798,10 @@ class Client(Operations):
         takeover: after so many seconds without a renewal the block gives up, and another may enter.
             That one has the same token, but the guards of this one fail.
 
+        An exception releases the reservation too. To retry a task with the same ticket, as Celery
+        does, call `held.keep()` inside the block before you raise. The retry must enter before the
+        reservation's time runs out. Give it a `timeout`, as it may start before this block ends.
+
         Raises LockLost if the reservation has ended, also before the block begins. A block that
         gives up raises it too, and releases nothing.
         """

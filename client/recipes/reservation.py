@@ -92,6 +92,8 @@ class ReservedPlace(Place):
         """Release it; raise NoNode if it had ended, or another block has taken over."""
         left_ms = math.ceil(1000 * max(0, self.stays_until - calls.loop.clock()))
         stage = await self.key.change(self.act, left_ms, self.block)
+        if self.act == Act.LEAVE and self.key.attempts > 1:
+            return  # the next block may have entered after an attempt whose reply was lost
         if stage == Stage.REFUSED or (stage == Stage.OVER and self.key.attempts == 1):
             raise NoNode(self.path)
 
@@ -164,7 +166,7 @@ class Reserver(Acquirer):
                 path,
                 key.token,
                 "no reservation has this id: its time ran out, a block has released it, or the id"
-                " is of another path",
+                " is of another path. To retry a task, call `held.keep()` before its block ends",
             )
         if self.calls.loop.is_ending:
             raise self.calls.loop.closed()  # no task would be left to cancel the body
@@ -218,6 +220,23 @@ class Reservation(RenewedHold):
         """
         return self.client.transaction()
 
+    def keep(self) -> None:
+        """Keep the reservation when this block ends, so that a retry can enter the same ticket.
+
+            ticket = await zk.reserve("/exports/7", 600)
+            async with zk.reservation("/exports/7", ticket.id) as held:
+                held.keep()
+            async with zk.reservation("/exports/7", ticket.id) as held:
+                await work(held.token)
+
+        It sends no request, and applies however the block ends. Nobody renews the reservation
+        between two blocks: it expires `seconds` after this block's last renewal.
+
+        Raises LockLost when the block has ended.
+        """
+        self._demand_block()
+        self._pass_on()
+
     def _stay(self, seconds: float) -> None:
         """Block the queue this long from now on, even if the block ends sooner or is lost.
 
@@ -227,7 +246,7 @@ class Reservation(RenewedHold):
         self._place.stays_until = self._calls.loop.clock() + seconds
 
     def _pass_on(self) -> None:
-        """Leave the ticket to the next block: this one's body has not begun, or is cut short."""
+        """Leave the ticket to the next block, instead of releasing it."""
         self._place.act = Act.LEAVE
 
     def _lose(self, reason: str) -> None:

@@ -217,6 +217,59 @@ async def test_a_block_that_gave_up_leaves_the_ticket_to_the_retry(servers, zk, 
         assert held.token == ticket.token
 
 
+async def fail_and_retry(zk):
+    ticket = await zk.reserve("/x", 86400)
+    with pytest.raises(ConnectionResetError):
+        async with zk.reservation("/x", ticket.id, takeover=86400) as first:
+            first.keep()
+            raise ConnectionResetError
+    with pytest.raises(TimeoutError):
+        await zk.reserve("/x", 1, timeout=0)
+    with pytest.raises(ConnectionResetError):
+        async with zk.reservation("/x", ticket.id, takeover=86400) as second:
+            assert second.token == ticket.token
+            raise ConnectionResetError
+    with pytest.raises(client.LockLost):
+        second.keep()
+    with pytest.raises(client.LockLost, match=r"held\.keep\(\)"):
+        async with zk.reservation("/x", ticket.id):
+            pytest.fail("entered")
+
+
+async def test_an_exception_releases_unless_the_block_keeps_the_reservation(zk):
+    await fail_and_retry(zk)
+
+
+@pytest.mark.parametrize("flavour", ["threads", "asyncio"])
+async def test_each_flavour_can_keep_the_reservation(zk, beside_threads, flavour):
+    async with way(flavour) as taken:
+        await fail_and_retry(through(taken, zk))
+
+
+async def test_a_kept_reservation_expires_and_its_old_block_cannot_write(zk):
+    ticket = await zk.reserve("/x", 60)
+    async with zk.reservation("/x", ticket.id) as held:
+        held.keep()
+        await trio.sleep(105)
+    with pytest.raises(client.LockLost):
+        await held.client.create("/late")
+    assert 50 <= await seconds_until_free(zk) < 60 + LATE
+
+
+async def test_keeping_reports_no_loss_if_the_retry_enters_after_a_lost_reply(servers, zk, other):
+    async def retry(dropped):
+        await dropped.wait()
+        servers.partition(zk)
+        async with other.reservation("/x", ticket.id):
+            servers.heal()
+            await trio.sleep(20)
+
+    ticket = await zk.reserve("/x", 600)
+    async with trio.open_nursery() as nursery, zk.reservation("/x", ticket.id) as held:
+        held.keep()
+        nursery.start_soon(retry, servers.drop_next_reply(zk, OpCode.CHANGE_RESERVATION))
+
+
 async def test_a_body_that_outlives_its_loss_keeps_others_out_if_it_can(servers, zk, other):
     ticket = await zk.reserve("/x", 60)
     with pytest.raises(client.LockLost):

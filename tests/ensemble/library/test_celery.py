@@ -1,0 +1,54 @@
+"""The guide's retried task, in a real Celery worker with forked processes."""
+
+import subprocess
+import sys
+
+import pytest
+
+from coord.client import blocking
+from tests.support.pages import blocks, page
+from tests.support.processes import ServerProcess, wait_for
+
+BROKER = """
+app.conf.update(
+    task_always_eager=False,
+    broker_url="filesystem://",
+    broker_transport_options={"data_folder_in": "queue", "data_folder_out": "queue"},
+    task_annotations={"*": {"default_retry_delay": 0}},
+    worker_enable_remote_control=False,
+)
+
+def write_export(number, token):
+    if zk.counter(f"/attempts/{number}").add(1) <= number:
+        raise ConnectionError("the database is away")
+    zk.put(f"/exported/{number}", b"")
+"""
+"""Export number N fails N times."""
+
+
+def test_retries_keep_the_reservation_and_the_last_attempt_releases_it(
+    coord, tmp_path, monkeypatch
+):
+    pytest.importorskip("celery")
+    monkeypatch.setenv("COORD_HOSTS", coord.hosts)
+    [example] = [each for each in blocks(page("guide/locks"), "python") if "celery" in each]
+    (tmp_path / "exports.py").write_text(example + BROKER)
+    (tmp_path / "queue").mkdir()
+    request = "from exports import start_export; start_export(2); start_export(9)"
+    subprocess.run([sys.executable, "-c", request], cwd=tmp_path, check=True)
+    command = [sys.executable, "-m", "celery", "--app=exports", "worker", "--concurrency=2"]
+    worker = ServerProcess(command, tmp_path)
+    worker.start()
+    try:
+        with blocking.connect() as zk:
+
+            def are_released():
+                assert worker.running, worker.output
+                return not any(zk.describe_lock(f"/exports/{each}").holders for each in (2, 9))
+
+            wait_for(are_released, "both tasks have ended")
+            zk.sync()
+            assert [zk.counter(f"/attempts/{each}").get() for each in (2, 9)] == [3, 4]
+            assert zk.get_children("/exported") == ["2"]
+    finally:
+        worker.terminate()
