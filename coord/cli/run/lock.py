@@ -79,7 +79,9 @@ def _hold(what: Literal["lock", "lead"], options: dict[str, Any]) -> None:
 @click.command(cls=WithChild)
 @duration_option(
     "--at-least",
-    help="Keep PATH taken this long after COMMAND's start, even if it ends or this host dies.",
+    help="Keep PATH taken this long after COMMAND's start, even if it ends or this host dies."
+    " Stay well below cron's period, such as 4m for a job every 5 minutes: with the full period,"
+    " every second run is skipped.",
 )
 @_options
 def lock(**options: Any) -> None:
