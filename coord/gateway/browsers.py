@@ -15,6 +15,8 @@ from coord.gateway.problems import Problem
 
 _PORT: Final = re.compile(r":\d*$")
 _PRIVATE: Final = re.compile(r"[\d.]+|\[.*\]|[^.]*|.*\.(localhost|internal|svc|cluster\.local)")
+_SERVICE: Final = re.compile(r"[a-z0-9-]{1,63}\.[a-z0-9-]{1,63}")
+"""Kubernetes' SERVICE.NAMESPACE, which cannot be told from a public name such as shop.dev."""
 
 
 def refuse_pages(headers: Headers, hosts: Collection[str]) -> None:
@@ -27,8 +29,9 @@ def refuse_pages(headers: Headers, hosts: Collection[str]) -> None:
         )
     host = _PORT.sub("", headers.get("host", "").lower()).removesuffix(".")
     if not (host in hosts or "*" in hosts or _PRIVATE.fullmatch(host)):
+        in_cluster = f". In Kubernetes, call {host}.svc" if _SERVICE.fullmatch(host) else ""
         raise Problem(
             "forbidden",
             f"a web page could own the name {host[:255]!r}: call the gateway by its IP address,"
-            " or start `coord http` with --allow-host and that name",
+            f" or start `coord http` with --allow-host and that name{in_cluster}",
         )

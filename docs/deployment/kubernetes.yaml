@@ -211,6 +211,10 @@ spec:
             - --log-format=json
           ports:
             - {name: http, containerPort: 4181}
+          # The Service still sends new connections for a moment after a pod's deletion begins.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           # A restart does not help a gateway that reaches no quorum.
           livenessProbe:
             httpGet: {path: /v1/openapi.json, port: http}

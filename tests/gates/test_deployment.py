@@ -157,6 +157,14 @@ def test_kubernetes_understands_every_field_of_the_pods(kind, tmp_path):
 
 
 @needs("kubectl")
+def test_a_gateways_pod_keeps_serving_while_the_service_removes_it():
+    pod = objects(MANIFEST, "label", "checked=yes")["Deployment"]["spec"]["template"]["spec"]
+    program, seconds = pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
+    assert program == "sleep"
+    assert 0 < int(seconds) < pod.get("terminationGracePeriodSeconds", 30) / 2
+
+
+@needs("kubectl")
 def test_each_pod_makes_a_configuration_of_its_own(tmp_path):
     made = objects(MANIFEST, "label", "checked=yes")
     (tmp_path / "given.toml").write_text(made["ConfigMap"]["data"]["coord.toml"])

@@ -11,6 +11,12 @@ def test_what_a_page_sends_is_refused(start):
         assert http("GET data/", host=host, sec_fetch_mode="cors").status == 200  # as Node sends
 
 
+def test_the_refusal_of_a_short_kubernetes_name_gives_the_form_that_works(http):
+    assert "call coord-http.shop.svc" in http("GET data/", host="coord-http.shop:1").json["detail"]
+    assert http("GET data/", host="coord-http.shop.svc:1").status == 200
+    assert ".svc" not in http("GET data/", host="www.page.example").json["detail"]
+
+
 def test_a_value_is_inert(http):
     http("PUT data/a.html", b"<script></script>", content_type="text/html")
     headers = http("GET data/a.html").headers
