@@ -1,7 +1,8 @@
 """coord's gateway beside etcd's JSON API, both through `http.client` on open connections.
 
 Each replica has a gateway, as each member of etcd has one built in. etcd gets its cheapest ways:
-one lease serves all locks, and a watch stays open between changes.
+one lease serves all locks, and a watch stays open between changes. Only `EtcdHttpLeasing` takes a
+lease for each hold.
 """
 
 import json
@@ -140,6 +141,20 @@ class EtcdHttp(HttpClient):
         return str(event["kv"]["value"]).encode()
 
 
+class EtcdHttpLeasing(EtcdHttp):
+    """Each hold has its own time to live, as with coord. Revoking the lease also unlocks."""
+
+    def lock(self, name: str) -> Block:
+        @contextmanager
+        def block() -> Iterator[None]:
+            lease = self.post("lease/grant", TTL=30)["ID"]
+            self.post("lock/lock", name=name.encode(), lease=lease)
+            yield
+            self.post("lease/revoke", ID=lease)
+
+        return block
+
+
 def _json(fields: object) -> bytes:
     return json.dumps(fields, default=lambda data: b64encode(data).decode()).encode()
 
@@ -149,7 +164,8 @@ def _connected(
     stage: UseStage, addresses: Sequence[Address]
 ) -> Iterator[tuple[list[HttpClient], list[ServerProcess]]]:
     """Yield a client for each of the servers' addresses, and the gateways in between."""
-    kind = CoordHttp if stage.servers.kind == "coord" else EtcdHttp
+    kind = stage.library
+    assert issubclass(kind, HttpClient)
     with ExitStack() as stack:
         gateways = {
             (host, port): stack.enter_context(

@@ -17,7 +17,7 @@ from benchmarks.uses.libraries import (
     KazooWithTimeout,
     PeerLibrary,
 )
-from benchmarks.uses.over_http import CoordHttp, EtcdHttp
+from benchmarks.uses.over_http import CoordHttp, EtcdHttp, EtcdHttpLeasing
 from benchmarks.uses.stage import Measure
 
 PLAIN = "plain calls"
@@ -126,6 +126,12 @@ ROWS = {
     "hundred": _trips("{} tasks take and release a lock each", trips.many_locks, 6, count=100),
     "read": _trips("a read that sees every earlier write", trips.fresh_read, 1),
     "http-lock": _over_http("one HTTP client takes and releases", over_http.locks, RATE),
+    "http-lease": attrs.evolve(
+        _over_http(
+            "one HTTP client locks; etcd takes a lease for each hold", over_http.locks, RATE
+        ),
+        libraries=(CoordHttp, EtcdHttpLeasing),
+    ),
     "http-wait": _over_http(
         "a change reaches the last of {} waiting requests", over_http.last_waiter, MS, 1000
     ),

@@ -79,8 +79,8 @@ uses.over_http.WAITING = 20
 uses.ROWS["http-wait"] = attrs.evolve(uses.ROWS["http-wait"], count=5)
 """
     rows, _ = run(tmp_path, "--rows", "http", change=change)
-    assert [row["failures"] for row in rows.values()] == [{}] * 3
-    for name in ("http-lock", "http-wait"):
+    assert [row["failures"] for row in rows.values()] == [{}] * 4
+    for name in ("http-lock", "http-lease", "http-wait"):
         assert "times as fast as etcd over HTTP; wanted: 0.50" in rows[name]["verdict"]
     assert 10 < rows["http-size"]["figures"]["coord over HTTP"]["value"] < 300
 
