@@ -1,0 +1,208 @@
+"""The manual's files for nginx and HAProxy, in front of gateways of `coord init --secure`."""
+
+import re
+import shutil
+import socket
+import ssl
+from contextlib import ExitStack, chdir, contextmanager, suppress
+from pathlib import Path
+
+import attrs
+import pytest
+
+from coord.config import load
+from tests.gateway.callers import PATIENT, Answer, Caller
+from tests.support.certificates import Authority
+from tests.support.commands import ROOT, coord_after, coord_here
+from tests.support.gateways import COORD
+from tests.support.processes import ServerProcess, reserve_ports, wait_for
+
+FILES = {"nginx": "nginx.conf", "haproxy": "haproxy.cfg"}
+COMMANDS = {
+    "nginx": ("nginx", "-e", "stderr", "-g", "daemon off; master_process off;", "-c"),
+    "haproxy": ("haproxy", "-db", "-n", "100", "-f"),
+}
+
+
+@attrs.frozen
+class Site:
+    folder: Path
+    login: str
+    gateways: dict[int, ServerProcess]
+
+    def caller(self, port):
+        return Caller(port, ssl.create_default_context(cafile=self.folder / "http-authority.pem"))
+
+    def start_gateways(self):
+        for each in self.gateways.values():
+            if not each.running:
+                each.start()
+        for port in self.gateways:
+            wait_for(lambda port=port: self.is_serving(port), "a gateway serves")
+
+    def is_serving(self, port):
+        with suppress(OSError), self.caller(port) as http:
+            return http("GET data/", login=self.login).status == 200
+
+
+@pytest.fixture(scope="module")
+def secure_site(tmp_path_factory):
+    root = tmp_path_factory.mktemp("site")
+    folder = root / "coord-ensemble"
+    hosts = f"127.0.0.1:{reserve_ports(1)[0]}"
+    with chdir(root):
+        coord_here("init", "--secure", "--http", hosts, f"--data-dir={root}/data")
+        assert coord_here("certificates", "127.0.0.1", "--also", "coord-http").returncode == 0
+    [file] = folder.glob("localhost/*.toml")
+    for place in (load(file).own.peer, load(file).admin_address):
+        free = f'"127.0.0.1:{reserve_ports(1)[0]}"'
+        file.write_text(file.read_text().replace(f'"{place}"', free))
+    replica = ServerProcess([*COORD, "serve", str(file)], root / "replica")
+    certificate = folder / "localhost/coord-http.pem"
+    command = [*coord_after(PATIENT), "http", f"--hosts={hosts}", f"--certificate={certificate}"]
+    trust = {"COORD_TLS_CA": str(folder / "authority.pem")}
+    gateways = {
+        port: ServerProcess([*command, f"--listen=127.0.0.1:{port}"], root / str(port), trust)
+        for port in reserve_ports(2)
+    }
+    [login] = re.findall("COORD_AUTH=digest:(.*)", (folder / "super.env").read_text())
+    with ExitStack() as stack:
+        for each in (replica, *gateways.values()):
+            stack.callback(each.kill)
+            each.start()
+        yield Site(folder, login, gateways)
+
+
+@pytest.fixture
+def site(secure_site):
+    secure_site.start_gateways()
+    return secure_site
+
+
+@pytest.fixture(params=FILES)
+def proxy(request):
+    if shutil.which(request.param) is None:
+        pytest.skip(f"{request.param} is not installed")
+    return request.param
+
+
+def documented(proxy):
+    return (ROOT / "docs/deployment" / FILES[proxy]).read_text()
+
+
+def localized(text, site, folder, port):
+    """Change only addresses, paths, and what needs root."""
+    first, second = site.gateways
+    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    for pattern, local in {
+        r"^ *(user|group|worker_rlimit_nofile) .*|.*10\.0\.0\.3.*": "",
+        ":?4443": f"127.0.0.1:{port}",
+        "10.0.0.1:4181": f"127.0.0.1:{first}",
+        "10.0.0.2:4181": f"127.0.0.1:{second}",
+        " /var/log/nginx/| /run/": f" {folder}/",
+        "/etc/coord-proxy.pem": f"{site.folder}/localhost/coord-http.pem",
+        "/etc/coord-http-authority.pem": f"{site.folder}/http-authority.pem",
+        "^http {": "http {" + "".join(f"{kind}_temp_path {folder}/{kind};" for kind in kinds),
+    }.items():
+        text = re.sub(pattern, local, text, flags=re.MULTILINE)
+    return text
+
+
+@contextmanager
+def running(proxy, text, site, folder):
+    [port] = reserve_ports(1)
+    file = folder / FILES[proxy]
+    file.write_text(localized(text, site, folder, port))
+    process = ServerProcess([*COMMANDS[proxy], str(file)], folder)
+
+    def listens():
+        assert process.running, process.output
+        with socket.socket() as trial:
+            return trial.connect_ex(("127.0.0.1", port)) == 0
+
+    with site.caller(port) as http:
+        http.callback(process.kill)
+        process.start()
+        wait_for(listens, "the proxy listens")
+        yield http
+
+
+@pytest.fixture
+def http(proxy, site, tmp_path):
+    patient = re.sub("(connect|connect_timeout) 2s", r"\1 60s", documented(proxy))
+    patient = patient.replace("timeout check 5s", "timeout check 60s")
+    with running(proxy, patient, site, tmp_path) as caller:
+        yield caller
+
+
+def await_waiters(site, lock, count):
+    """Ask a gateway directly, which does not move the proxy's round robin."""
+    with site.caller(min(site.gateways)) as http:
+        wait_for(
+            lambda: len(http(f"GET {lock}", login=site.login).json["waiters"]) == count,
+            f"{count} callers wait",
+        )
+
+
+def logged(folder):
+    return "".join(each.read_text() for each in (folder / "output", *folder.glob("*.log")))
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_the_timeout_exceeds_the_longest_wait(name):
+    [minutes] = re.findall(r"(?:proxy_read_timeout|timeout server) (\d+)m\b", documented(name))
+    assert int(minutes) > 10
+
+
+def test_the_largest_value_at_a_long_path_keeps_its_strong_etag(proxy, site, http):
+    target = f"data/{proxy}%3F/{'%E2%82%AC' * 1000}"
+    assert http(f"PUT {target}", bytes(1_000_000), login=site.login).status == 201
+    read = http(f"GET {target}", login=site.login, accept_encoding="gzip")
+    assert read.body == bytes(1_000_000)
+    assert http(f"PUT {target}", login=site.login, if_match=read.tag).status == 204
+
+
+def test_a_waiter_that_hangs_up_leaves_the_queue(proxy, site, http):
+    lock = f"locks/{proxy}/departed"
+    assert http(f"PUT {lock}?holder=a&ttl=1h", login=site.login).status == 200
+    with http.begin(f"PUT {lock}?holder=b&ttl=1h&wait=10m", login=site.login):
+        await_waiters(site, lock, 1)
+    await_waiters(site, lock, 0)
+
+
+def test_a_gateway_of_another_authority_gets_no_request(proxy, site, tmp_path):
+    [authority] = Authority(tmp_path, "other").context().get_ca_certs(binary_form=True)
+    trusted = tmp_path / "trusted.pem"
+    trusted.write_text(ssl.DER_cert_to_PEM_cert(authority))
+    text = documented(proxy).replace("/etc/coord-http-authority.pem", str(trusted))
+    with running(proxy, text, site, tmp_path) as http:
+        assert http("GET health").status in (502, 503)
+
+
+def test_a_request_that_was_sent_is_neither_repeated_nor_logged_with_its_id(
+    proxy, site, http, tmp_path
+):
+    lock = f"locks/{proxy}/killed"
+    first, second = site.gateways
+    with site.caller(second) as direct:
+        token = direct(f"PUT {lock}?holder=SECRET1&ttl=1h", login=site.login).json["token"]
+    waiting = http.begin(f"PUT {lock}?holder=SECRET2&ttl=1h&wait=10m", login=site.login)
+    await_waiters(site, lock, 1)
+    site.gateways[first].kill()
+    assert Answer(waiting).status == 502
+
+    hold = f"{lock}?holder=SECRET1&token={token}"
+    assert Answer(http.raw(f"PUT /v1/{hold} malformed\r\n\r\n".encode())).status == 400
+    assert http(f"PUT {hold}", login=site.login).status == 200
+    assert http(f"DELETE {hold}", login=site.login).status == 204
+    wait_for(lambda: f"DELETE /v1/{lock}" in logged(tmp_path), "the release is logged")
+    assert "SECRET" not in logged(tmp_path)
+    assert site.login.partition(":")[2] not in logged(tmp_path)
+
+
+def test_a_write_that_finds_a_gateway_dead_goes_to_another(proxy, site, http):
+    next(iter(site.gateways.values())).kill()
+    for number in range(4):
+        target = f"data/{proxy}/written%3F{number}"
+        assert http(f"PUT {target}", b"value", login=site.login).status == 201
+        assert http(f"GET {target}", login=site.login).body == b"value"
