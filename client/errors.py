@@ -392,13 +392,18 @@ def fault_of_path(path: str) -> str:
     return ""
 
 
+class AnonymousRefused(AuthFailed):
+    """The server has refused the scheme "anonymous". No password is at fault."""
+
+
 def refused_identity(scheme: str, credential: bytes = b"") -> AuthFailed:
     """Return the error for an identity that a server has refused.
 
     An unknown scheme is not shown: if the user left the scheme out, that text is part of the
     secret.
     """
-    error = AuthFailed("the server refused a login of this client")
+    kind = AnonymousRefused if scheme == "anonymous" else AuthFailed
+    error = kind("the server refused a login of this client")
     error.reason = (
         f"check the {scheme} credential in COORD_AUTH, auth or add_auth"
         if scheme in _SCHEMES

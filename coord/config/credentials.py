@@ -17,14 +17,13 @@ import contextlib
 import ipaddress
 import ssl
 from collections.abc import Iterator, Mapping
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
 import attrs
 
 from coord.frozen import frozen
-from coord.host.pem import authorities_in, load_identity, pem_faults, reason_of
+from coord.host.pem import authorities_in, expiry_warning, load_identity, pem_faults, reason_of
 
 CLIENT_AUTH = {
     "none": ssl.CERT_NONE,
@@ -32,9 +31,6 @@ CLIENT_AUTH = {
     "need": ssl.CERT_REQUIRED,
 }
 """Whether clients must show a certificate, in the words of ZooKeeper's ssl.clientAuth."""
-SOON_S: Final = 30 * 86400
-"""The warning begins this long before the expiry, or in the last fifth of the lifetime if that is
-shorter. Tools that renew short-lived certificates act earlier than that."""
 HINTS: Final = {
     "unable to get local issuer certificate": ": its issuer is neither in this file nor in"
     " tls_authority; add the issuer's certificate to one of them",
@@ -121,12 +117,8 @@ def trouble(files: CredentialFiles, now_s: float, host: str = "") -> str:
         began_s, end_s = (
             ssl.cert_time_to_seconds(certificate[name]) for name in ("notBefore", "notAfter")
         )
-        if end_s - now_s < min(SOON_S, (end_s - began_s) / 5):
-            end = f"{datetime.fromtimestamp(end_s, UTC):%Y-%m-%d %H:%M} UTC"
-            return (
-                f"{key} = {path} ends at {end}; after that, no new TLS connection succeeds: renew"
-                " it"
-            )
+        if warning := expiry_warning(began_s, end_s, now_s):
+            return f"{key} = {path} {warning}"
     return ""
 
 

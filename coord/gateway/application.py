@@ -1,11 +1,9 @@
 """The way of a request: its body, its checks, its login, its operation and its response."""
 
 import asyncio
-import logging
 import socket
-import ssl
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Collection
 from contextlib import ExitStack, asynccontextmanager
 from time import monotonic
 from typing import Final
@@ -14,30 +12,47 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from coord.client import AuthFailed, ClientClosed, SessionClosedRequireSaslAuth, ZooKeeperError
+from coord.client import (
+    AuthFailed,
+    ClientClosed,
+    NoAuth,
+    SessionClosedRequireSaslAuth,
+    ZooKeeperError,
+)
 from coord.gateway.browsers import refuse_pages
+from coord.gateway.certificate import Certificate
 from coord.gateway.connections import Connection, Server
 from coord.gateway.limits import BODY_BYTES_MAX, SMALL_BYTES, Limits, Shares
 from coord.gateway.logins import Login, Logins, interrupt
+from coord.gateway.logs import Exchange, log_access, log_bug
+from coord.gateway.metrics import CONTENT_TYPE, Metrics
 from coord.gateway.operations import ROUTES, Operation, description
 from coord.gateway.parameters import Call, credential_in, path_in, query_in, tags_in
-from coord.gateway.problems import Problem, refusal, respond
+from coord.gateway.problems import Problem, code_of, refusal, respond
 from coord.gateway.topics import Topics
 from coord.host.clock import boottime
 
 DESCRIPTION: Final = "/v1/openapi.json"
+METRICS: Final = "/metrics"
+PAGES: Final = {DESCRIPTION: "getDescription", METRICS: "getMetrics"}
+"""The paths that need neither a login nor the servers, and their names in the metrics."""
 PIECE_BYTES: Final = 32 << 10
 """A response is written in such pieces, since a transport copies what it cannot send."""
 LAST_S: Final = 1.0
 """The time for requests to end at a stop."""
 
-_log = logging.getLogger("coord.http")
-
 
 class Gateway:
     """The ASGI application."""
 
-    def __init__(self, logins: Logins, limits: Limits, hosts: Collection[str] = ()) -> None:
+    def __init__(
+        self,
+        logins: Logins,
+        limits: Limits,
+        hosts: Collection[str] = (),
+        *,
+        access_log: bool = False,
+    ) -> None:
         """hosts: the public names by which callers may reach it; see `browsers`."""
         self._logins, self._limits, self._hosts = logins, limits, hosts
         self._requests = Shares(limits.connections * 3 // 4, "open requests of this login")
@@ -47,16 +62,20 @@ class Gateway:
         """How many callers are reading each large response. Its memory counts once."""
         self._description = respond(200, description())
         self._is_stopping = False
+        self._metrics = Metrics()
+        self._has_access_log = access_log
 
     @asynccontextmanager
     async def serving(
-        self, listener: socket.socket, tls: Callable[[], ssl.SSLContext] | None = None
+        self, listener: socket.socket, tls: Certificate | None = None
     ) -> AsyncIterator[Server]:
         """Serve while a block runs. At its end, requests that wait get a 503."""
-        server = Server(self, self._limits, tls)
+        server = Server(self, self._limits, tls, self._record_bad_head)
         tasks = [
             asyncio.create_task(each) for each in (server.keep_time(), server.accept(listener))
         ]
+        if tls is not None:
+            tasks.append(asyncio.create_task(tls.watch()))
         try:
             yield server
         finally:
@@ -93,26 +112,60 @@ class Gateway:
 
     async def _serve(self, request: Request, caller: Connection, send: Send) -> None:
         """Raises Problem only if the caller is still sending its body."""
-        arrived, path = boottime(), request.scope["path"]
+        exchange = Exchange(caller.address, boottime(), request.method)
+        route = _route_of(request, exchange)
         with ExitStack() as held:
             try:
                 body = await self._body(request, caller, held)
                 caller.await_gateway()
-                response = await self._answer(request, body, arrived, held)
+                response = await self._answer(request, route, body, exchange, held)
             except ClientDisconnect:
+                self._record(exchange, None)
                 return
             except Problem as problem:
-                if not caller.heads.is_owed:
-                    raise
                 response = problem.response
-            except Exception:  # noqa: BLE001  (other callers go on)
-                _log.exception("%s %r has failed: report this bug", request.method, path)
+                if response.status_code == 401 and "authorization" in request.headers:
+                    self._metrics.failed_logins += 1
+                    self._logins.wrong_passwords.note(caller.address)
+                if not caller.heads.is_owed:
+                    self._record(exchange, response)
+                    raise
+            except Exception as error:  # noqa: BLE001  (other callers go on)
+                log_bug(f"the operation {exchange.operation}", error)
                 response = Problem("bug", "the gateway has failed: report its log").response
+            # A waiter that hangs up ends with a 503, which must not look like an outage.
+            has_left = caller.is_lost and exchange.may_wait and response.status_code == 503
+            self._record(exchange, None if has_left else response)
             caller.await_caller()
             if response.body and request.method != "HEAD":
                 caller.expect_body()
             await _send(response, caller, send)
             caller.note_answered()
+
+    def _record(self, exchange: Exchange, response: Response | None) -> None:
+        """Count and log a request. It has no response if its caller has hung up."""
+        if response is not None:
+            exchange.code = code_of(response)
+            exchange.status = response.status_code
+            exchange.body_bytes = 0 if exchange.method == "HEAD" else len(response.body)
+        seconds = boottime() - exchange.arrived
+        self._metrics.count(exchange, seconds)
+        if self._has_access_log:
+            log_access(exchange, seconds)
+
+    def _record_bad_head(self, caller: Connection, problem: Problem) -> None:
+        self._record(Exchange(caller.address, boottime()), problem.response)
+
+    def _metrics_page(self, server: Server) -> Response:
+        gauges = {
+            "coord_http_open_requests": server.running - 1,  # without this one
+            "coord_http_connections": len(server.connections),
+            "coord_http_connections_max": self._limits.connections,
+            "coord_http_logins": self._logins.count,
+            "coord_http_logins_max": self._limits.logins,
+            **({} if server.tls is None else server.tls.gauges()),
+        }
+        return respond(200, self._metrics.page(gauges).encode(), {"content-type": CONTENT_TYPE})
 
     async def _body(self, request: Request, caller: Connection, held: ExitStack) -> bytes:
         """Read the body as it is, whatever its type: `curl -d` calls everything a form."""
@@ -125,7 +178,7 @@ class Gateway:
             async for piece in request.stream():
                 if len(body) <= SMALL_BYTES < len(body) + len(piece):
                     size = declared or BODY_BYTES_MAX
-                    held.enter_context(self._memory.taken(_address(request), size))
+                    held.enter_context(self._memory.taken(caller.address, size))
                 body += piece
                 if len(body) > BODY_BYTES_MAX:
                     break
@@ -134,23 +187,27 @@ class Gateway:
         raise Problem("too-large", f"a body may have {BODY_BYTES_MAX} bytes: split the value")
 
     async def _answer(
-        self, request: Request, body: bytes, arrived: float, held: ExitStack
+        self, request: Request, route: str, body: bytes, exchange: Exchange, held: ExitStack
     ) -> Response:
         refuse_pages(request.headers, self._hosts)
-        if request.scope["path"] == DESCRIPTION:
+        caller: Connection = request.state.connection
+        if route in PAGES:
             _method_among({"GET"}, request)
-            return self._description
-        operation, call = _parsed(request, body, arrived)
+            return self._metrics_page(caller.server) if route == METRICS else self._description
+        operation, call = _parsed(request, route, body, exchange.arrived)
+        exchange.may_wait = bool(call.wait)
         if self._is_stopping:
             raise Problem("unavailable", "the gateway is stopping: retry, or use another")
         credential = credential_in(request.headers.getlist("authorization"))
-        login = self._logins.get(credential, _address(request))
+        login = self._logins.get(credential, caller.address)
         try:
-            response = await self._perform(operation, call, login, request.state.connection)
+            response = await self._perform(operation, call, login, caller)
         except Exception as error:
             cause: Exception = error
             if isinstance(login.error, SessionClosedRequireSaslAuth) and not call.may_have_written:
                 cause = login.error
+            if credential and isinstance(cause, NoAuth | SessionClosedRequireSaslAuth):
+                self._logins.without_rights.note(caller.address)  # an unknown name ends here
             if problem := refusal(cause, has_login=bool(credential)):
                 raise problem from None
             if isinstance(error, TimeoutError | ClientClosed | ZooKeeperError):
@@ -207,8 +264,19 @@ class Gateway:
             del self._readers[response]
 
 
-def _address(request: Request) -> str:
-    return request.client.host if request.client else ""
+def _route_of(request: Request, exchange: Exchange) -> str:
+    """Return a request's route. If the route exists, name it in the exchange."""
+    path: str = request.scope["path"]
+    route = "/".join([*path.split("/", 3)[:3], "{path}"])
+    route = route if route in ROUTES else path
+    if route in ROUTES:
+        exchange.path = path
+        if operation := ROUTES[route].get("GET" if request.method == "HEAD" else request.method):
+            exchange.operation = operation.name
+    elif route in PAGES:
+        exchange.path = path
+        exchange.operation = PAGES[route]
+    return route
 
 
 def _method_among(methods: Collection[str], request: Request) -> str:
@@ -220,10 +288,8 @@ def _method_among(methods: Collection[str], request: Request) -> str:
     return method
 
 
-def _parsed(request: Request, body: bytes, arrived: float) -> tuple[Operation, Call]:
+def _parsed(request: Request, route: str, body: bytes, arrived: float) -> tuple[Operation, Call]:
     scope = request.scope
-    route = "/".join([*scope["path"].split("/", 3)[:3], "{path}"])
-    route = route if route in ROUTES else scope["path"]
     try:
         path = path_in(scope["raw_path"])
         if route not in ROUTES:

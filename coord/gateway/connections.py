@@ -6,7 +6,6 @@
 
 import asyncio
 import socket
-import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from email.utils import formatdate
@@ -19,6 +18,7 @@ from uvicorn import Config
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
+from coord.gateway.certificate import Certificate
 from coord.gateway.heads import Heads
 from coord.gateway.limits import SMALL_BYTES, Limits
 from coord.gateway.problems import Problem
@@ -41,8 +41,10 @@ def _probe(sock: socket.socket, idle_s: int, probes: int) -> None:
 class Connection(asyncio.BufferedProtocol):
     """Stands between a socket and uvicorn's protocol. A request finds it in its state."""
 
-    def __init__(self, server: "Server", sock: socket.socket) -> None:
+    def __init__(self, server: "Server", sock: socket.socket, host: str) -> None:
         self.server, self._socket = server, sock
+        self.address = host.removeprefix("::ffff:") if "." in host else host
+        """The caller's IP address. A listener at [::] gets an IPv4 address with that prefix."""
         self._transport: Joining
         self.heads = Heads()
         self._http = HttpToolsProtocol(server.config, server.state, {"connection": self})
@@ -92,7 +94,7 @@ class Connection(asyncio.BufferedProtocol):
         """Begin."""
         plain, tls = cast("asyncio.Transport", transport), self.server.tls
         plain.set_write_buffer_limits(SMALL_BYTES)
-        self._transport = Joining(plain) if tls is None else Encrypting(plain, tls())
+        self._transport = Joining(plain) if tls is None else Encrypting(plain, tls.context())
         self._http.connection_made(cast("asyncio.Transport", self._transport))
         self.server.connections.add(self)
         self.await_caller()
@@ -111,6 +113,7 @@ class Connection(asyncio.BufferedProtocol):
         try:
             self._http.data_received(self.heads.checked(data))
         except Problem as problem:
+            self.server.on_bad_head(self, problem)
             if is_pipelined:  # a refusal would pass as the answer to an earlier request
                 self.abort()
             else:
@@ -148,9 +151,15 @@ class Server:
     """The connections of one listening socket."""
 
     def __init__(
-        self, application: ASGIApp, limits: Limits, tls: Callable[[], ssl.SSLContext] | None
+        self,
+        application: ASGIApp,
+        limits: Limits,
+        tls: Certificate | None,
+        on_bad_head: Callable[[Connection, Problem], None],
     ) -> None:
         self.limits, self.tls = limits, tls
+        self.on_bad_head = on_bad_head
+        """Is told of a request that is refused before it reaches the application."""
         self.config = Config(
             application,
             interface="asgi3",
@@ -179,20 +188,20 @@ class Server:
             while True:
                 for _ in range(64):  # an accept that need not wait lets nothing else run
                     try:
-                        sock, _address = await asyncio.get_running_loop().sock_accept(listener)
+                        sock, address = await asyncio.get_running_loop().sock_accept(listener)
                     except OSError:  # such as a lack of descriptors, which passes
                         await asyncio.sleep(0.01)
                     else:
-                        opening.create_task(self._open(sock))
+                        opening.create_task(self._open(sock, address[0]))
                 await asyncio.sleep(0)
 
-    async def _open(self, sock: socket.socket) -> None:
+    async def _open(self, sock: socket.socket, host: str) -> None:
         _probe(sock, *SILENCE_S)
         with suppress(OSError):
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         loop = asyncio.get_running_loop()
         try:
-            await loop.connect_accepted_socket(lambda: Connection(self, sock), sock)
+            await loop.connect_accepted_socket(lambda: Connection(self, sock, host), sock)
         except OSError:
             sock.close()
         if len(self.connections) > self.limits.connections and self.deadlines:

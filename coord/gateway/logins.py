@@ -11,7 +11,6 @@
 """
 
 import asyncio
-import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, ExitStack
@@ -24,7 +23,9 @@ import attrs
 
 from coord.client import Auth, AuthFailed, Client, ClientConfig, ZooKeeperError
 from coord.client._flavours.asyncio_tasks import ASYNCIO
+from coord.client.errors import AnonymousRefused
 from coord.gateway.limits import Limits, Shares
+from coord.gateway.logs import FailedLogins, log_bug
 from coord.gateway.problems import Problem
 
 Result = TypeVar("Result")
@@ -40,8 +41,6 @@ READS_AT_ONCE: Final = 16
 TREES_AT_ONCE: Final = 4
 """The same for subtrees. They may be slow, and must not hold up other reads."""
 NO_QUORUM: Final = "the gateway reaches no replica with a quorum (see `coord status`)"
-
-_log = logging.getLogger("coord.http")
 
 
 def interrupt(limit: asyncio.Timeout) -> None:
@@ -94,6 +93,17 @@ class Logins:
         self._tasks: dict[Login, asyncio.Task[None]] = {}
         self._served: dict[bytes, None] = {}
         self._unjudged = Shares(limits.logins // 2, "new logins from this address")
+        self.wrong_passwords = FailedLogins(
+            "wrong password, or malformed Authorization. Correct that program's login"
+        )
+        self.without_rights = FailedLogins(
+            "no such user, or no right to this request. Check its name, password and grants"
+        )
+
+    @property
+    def count(self) -> int:
+        """How many logins are in use."""
+        return len(self._open)
 
     def get(self, credential: bytes, address: str) -> Login:
         """Return the login, which may still be connecting. Raises Problem."""
@@ -160,16 +170,18 @@ class Logins:
                 self._drop(login)
         except ZooKeeperError as error:
             self.note_failure(login, error)
-        except Exception:  # noqa: BLE001  (other callers go on)
-            _log.exception("a client of the gateway has failed: report this bug")
+        except Exception as error:  # noqa: BLE001  (other callers go on)
+            log_bug("a client of the gateway", error)
         finally:
             self._drop(login)
 
     def note_failure(self, login: Login, error: ZooKeeperError) -> None:
         """Give up a login whose client cannot go on. The next request starts anew."""
         login.error = error
-        login.is_refused = isinstance(error, AuthFailed) and error.reason.startswith("the password")
+        login.is_refused = isinstance(error, AuthFailed) and not isinstance(error, AnonymousRefused)
         if login.is_refused:
+            if not login.judged.is_set():  # its caller may have left before this verdict
+                self.wrong_passwords.note(login.origin[0])
             self._served.pop(login.key, None)
         self._drop(login, error.reason or str(error))
 

@@ -92,6 +92,11 @@ class Problem(Exception):  # noqa: N818  (the RFC's word)
         self.response = respond(status, {**told, "detail": detail, **members}, headers, PROBLEM)
 
 
+def code_of(response: Response) -> str:
+    """Return the code of a problem's response; "" for any other response."""
+    return json.loads(bytes(response.body))["code"] if response.media_type == PROBLEM else ""
+
+
 def refusal(error: Exception, *, has_login: bool) -> Problem | None:
     """Return the problem for an error of the client; None if the servers have refused nothing."""
     if isinstance(error, client.NoAuth) and has_login:

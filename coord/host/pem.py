@@ -12,6 +12,7 @@ import os
 import ssl
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final, Generic, TypeVar
 from weakref import WeakSet
@@ -24,6 +25,9 @@ _ENCRYPTED: Final = b"ENCRYPTED"
 TRY_AGAIN_S: Final = 1.0
 """Unusable files are read again after this long even if unchanged: a new certificate may be refused
 only because this host's clock is behind."""
+SOON_S: Final = 30 * 86400
+"""The warning begins this long before the expiry, or in the last fifth of the lifetime if that is
+shorter. Tools that renew short-lived certificates act earlier than that."""
 _NOT_ASCII: Final = bytes([0, *range(128, 256)])
 
 
@@ -106,6 +110,14 @@ def pem_faults(
     if certificate is not None and is_pair_readable:
         with suppress(OSError):  # a file is being replaced
             yield from _pair_faults(certificate, key or certificate)
+
+
+def expiry_warning(began_s: float, end_s: float, now_s: float) -> str:
+    """Return what to say after a certificate's name if it expires soon; "" otherwise."""
+    if end_s - now_s >= min(SOON_S, (end_s - began_s) / 5):
+        return ""
+    end = f"{datetime.fromtimestamp(end_s, UTC):%Y-%m-%d %H:%M} UTC"
+    return f"ends at {end}; after that, no new TLS connection succeeds: renew it"
 
 
 _SAID: Final = {
@@ -198,7 +210,8 @@ def _stamp(path: Path) -> tuple[int, ...]:
     return (found.st_mtime_ns, found.st_ino, found.st_mode, found.st_uid, found.st_gid)
 
 
-def _content(path: Path) -> bytes:
+def read_pem(path: Path) -> bytes:
+    """Return a PEM file as OpenSSL gets it. Raises OSError."""
     return _as_ascii(path) or path.read_bytes()
 
 
@@ -207,7 +220,7 @@ def _file_fault(path: Path, *, is_key: bool) -> str:
         if is_key:
             return (
                 ""
-                if _KEY in _content(path)
+                if _KEY in read_pem(path)
                 else (
                     "the file holds no key in PEM format; name a file with a line BEGIN PRIVATE KEY"
                 )
@@ -231,7 +244,7 @@ def _pair_faults(certificate: Path, key: Path) -> Iterator[tuple[str, Path, str]
         is_piped = getattr(error, "errno", None) == errno.ESPIPE
         if not (is_piped or isinstance(error, ssl.SSLError | ValueError)):
             raise
-        reason, content = getattr(error, "reason", None), _content(key)
+        reason, content = getattr(error, "reason", None), read_pem(key)
         is_usable = _KEY in content and _ENCRYPTED not in content
         if reason == "KEY_VALUES_MISMATCH" or (is_piped and is_usable):
             yield (

@@ -58,7 +58,7 @@ class Caller(ExitStack):
             headers["authorization"] = f"Basic {b64encode(login.encode()).decode()}"
         connection = HTTPConnection("127.0.0.1", self.port)
         connection.sock = self.raw()
-        connection.request(method, f"/v1/{target}", body, headers)
+        connection.request(method, target if target[0] == "/" else f"/v1/{target}", body, headers)
         return connection.sock
 
     def __call__(self, line, body=None, **headers):

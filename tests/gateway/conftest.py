@@ -32,7 +32,7 @@ class Running(Caller):
 
         kit, self._stop = servers._target, Future()
         self.logins = Logins(client.ClientConfig.of(config), connect, limits)
-        self.gateway = Gateway(self.logins, limits, hosts)
+        self.gateway = Gateway(self.logins, limits, hosts, access_log=True)
         self._ended = self.enter_context(ThreadPoolExecutor(1)).submit(asyncio.run, serve())
         self.callback(self.stop)
 

@@ -3,7 +3,8 @@
 import attrs
 import pytest
 
-from coord.client import ClientConfig
+from coord.client import AuthFailed, ClientConfig
+from coord.client.errors import refused_identity
 from coord.gateway.logins import UNJUDGED_OF_A_NAME
 from coord.wire.numbers import OpCode
 from tests.gateway.callers import Answer
@@ -27,6 +28,22 @@ def test_a_caller_that_require_auth_refuses_is_told_how_to_log_in(http, servers)
     assert refused.problem == (401, "login")
     assert "Authorization: Basic" in refused.json["detail"]
     assert http("GET data/", login="a:b").status == 200
+
+
+@pytest.mark.parametrize(
+    ("error", "problem"),
+    [
+        (refused_identity("digest", b"ann:wrong"), (401, "login")),
+        (AuthFailed("in any other words"), (401, "login")),
+        (refused_identity("anonymous"), (503, "unavailable")),
+    ],
+)
+def test_the_type_of_an_error_tells_a_wrong_password_from_old_servers(http, error, problem):
+    def refuse(_config):
+        raise error
+
+    http.logins._connect = refuse
+    assert http("GET data/", login="ann:wrong").problem == problem
 
 
 def test_a_login_has_one_session_until_it_is_idle(start, servers):

@@ -23,6 +23,7 @@ from coord.lazy import lasting_imports
     multiple=True,
     help="A public DNS name by which callers reach it without TLS. Repeatable; * allows all.",
 )
+@option("--access-log", is_flag=True, help="Log each request, without its query and its login.")
 @log_options
 def http(  # noqa: PLR0913
     *,
@@ -31,6 +32,7 @@ def http(  # noqa: PLR0913
     certificate: Path | None,
     key: Path | None,
     allow_host: tuple[str, ...],
+    access_log: bool,
     log_level: str,
     log_format: str,
 ) -> None:
@@ -42,7 +44,7 @@ def http(  # noqa: PLR0913
       curl localhost:4181/v1/openapi.json
 
     Any number of gateways may run. Each caller logs in for itself, as by `curl -u`; COORD_AUTH is
-    not used. Renewed certificates need no restart.
+    not used. Renewed certificates need no restart. /metrics has metrics for Prometheus.
 
     Exit status: 0 after a signal; 2 the address, a file or a setting cannot be used.
     """
@@ -52,6 +54,7 @@ def http(  # noqa: PLR0913
         import asyncio  # noqa: TID251  (uvicorn needs it)
 
         from coord.gateway import process
+        from coord.gateway.certificate import Certificate
         from coord.host.pem import read_anew
         from coord.wire.address import Address
 
@@ -62,7 +65,7 @@ def http(  # noqa: PLR0913
             config, address = client_config(hosts), Address.parse(listen)
             if config.tls is not None:
                 config.tls.context()
-            tls = None if certificate is None else process.tls_of(certificate, key)
+            tls = None if certificate is None else Certificate(certificate, key)
             listener = process.listen(address)
         except ValueError as error:
             give_up(str(error), 2)
@@ -70,4 +73,4 @@ def http(  # noqa: PLR0913
             give_up(f"cannot listen at {listen}: {error.strerror}. Choose another --listen", 2)
         names = (*allow_host, address.host, socket.gethostname())
         allowed = {each.lower().partition(":")[0].rstrip(".") for each in names}
-        asyncio.run(process.serve(config, listener, tls, allowed))
+        asyncio.run(process.serve(config, listener, tls, allowed, access_log=access_log))

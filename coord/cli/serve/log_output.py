@@ -72,6 +72,8 @@ def logging_to_stderr(level: str, form: str) -> Iterator[None]:
 
 def printable(text: str) -> str:
     """Return the text in one line, without control characters, and not too long."""
+    if len(text) <= CHARACTERS_MAX and text.isprintable():
+        return text
     shown = "".join(
         letter if letter.isprintable() else letter.encode("unicode_escape").decode()
         for letter in text[:CHARACTERS_MAX]
@@ -94,6 +96,8 @@ class JsonLine(logging.Formatter):
         if (audit := getattr(record, "audit", None)) is not None:
             return json.dumps(fields | {"audit": audit})
         fields["message"] = printable(record.getMessage())
+        if (access := getattr(record, "access", None)) is not None:
+            fields["access"] = access | {"path": printable(access["path"])}
         if record.exc_info:
             fields["traceback"] = self.formatException(record.exc_info)
         return json.dumps(fields, ensure_ascii=False)

@@ -1,5 +1,6 @@
 """`coord http` as a process, before a real replica with users."""
 
+import json
 import re
 import shutil
 import ssl
@@ -15,7 +16,7 @@ from coord.host import unix
 from coord.host.descriptors import take_descriptors
 from tests.ensemble.security.teams import SUPER, closed_ensemble, operate
 from tests.gateway.callers import PATIENT, Answer, Caller
-from tests.support.certificates import Authority
+from tests.support.certificates import LATER, Authority
 from tests.support.commands import ROOT, coord_after, run, run_coord
 from tests.support.processes import ServerProcess, reserve_ports, wait_for
 from tests.support.servers import kazoo
@@ -28,10 +29,10 @@ def hosts(tmp_path_factory):
 
 
 @contextmanager
-def gateway(folder, hosts, *options, **environment):
+def gateway(folder, hosts, *options, prelude="", host="127.0.0.1", **environment):
     [port] = reserve_ports(1)
-    words = ["http", "--hosts", hosts, "--listen", f"127.0.0.1:{port}", *map(str, options)]
-    process = ServerProcess([*coord_after(PATIENT), *words], folder, environment)
+    words = ["http", "--hosts", hosts, "--listen", f"{host}:{port}", *map(str, options)]
+    process = ServerProcess([*coord_after(PATIENT + prelude), *words], folder, environment)
     process.start()
     try:
         wait_for(lambda: "serving" in process.output or not process.running, "the gateway")
@@ -111,6 +112,62 @@ def test_tls_carries_refusals_and_outlasts_a_caller_without_it(tmp_path, hosts):
             last.suppress_ragged_eofs = False
             assert last.recv(1) == b""
             assert http.raw().unwrap().recv(1) == b""
+
+
+def test_a_certificate_that_ends_soon_is_in_the_log_and_the_metrics(tmp_path, hosts):
+    authority = Authority(tmp_path, "own")
+    certificate, key = authority.sign("gateway", not_after=LATER)
+    with gateway(tmp_path, hosts, "--certificate", certificate, "--key", key) as http:
+        wait_for(lambda: f"{certificate} ends at" in http.process.output, "the warning")
+        http.tls = authority.context()
+        assert b"\ncoord_http_certificate_expiring 1\n" in http("GET /metrics").body
+
+
+def test_many_wrong_passwords_make_one_line_with_the_address(tmp_path, hosts):
+    team(hosts, "guessed")
+    with gateway(tmp_path, hosts) as http:
+        for number in range(3):
+            assert http("GET data/guessed", login=f"guessed:{number}").status == 401
+            assert http("GET data/guessed", login=f"nobody:{number}").status == 403
+        assert b"\ncoord_http_failed_logins_total 3\n" in http("GET /metrics").body
+    _serving, *lines = http.process.output.partition("serving")[2].splitlines()
+    assert len(lines) == 2, http.process.output
+    assert "WARNING refused the login of the caller at 127.0.0.1: wrong password" in lines[0]
+    assert "WARNING refused the login of the caller at 127.0.0.1: no such user" in lines[1]
+
+
+def test_the_fullest_log_is_json_without_a_holder_id_or_a_password(tmp_path, hosts):
+    login = team(hosts, "logged")
+    with gateway(tmp_path, hosts, "--access-log", "--log-format=json", "--log-level=debug") as http:
+        take = "PUT locks/logged/a?holder=hidden&ttl=1m"
+        token = http(take, login=login).json["token"]
+        http(f"DELETE locks/logged/a?holder=hidden&token={token}", login=login)
+        http(take, login="logged:hidden")
+        http(take, login="hidden:logged")
+    output = http.process.output
+    requests = [line["access"] for line in map(json.loads, output.splitlines()) if "access" in line]
+    assert [each["status"] for each in requests] == [200, 204, 401, 403]
+    assert {each["path"] for each in requests} == {"/v1/locks/logged/a"}
+    assert "hidden" not in output
+    assert login.partition(":")[2] not in output
+
+
+WITHOUT_IPV6 = """
+import errno, socket, sys
+
+def refuse_ipv6(event, arguments):
+    if event == "socket.__new__" and arguments[1] == socket.AF_INET6:
+        raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
+
+sys.addaudithook(refuse_ipv6)
+"""
+
+
+@pytest.mark.parametrize("kernel", ["", WITHOUT_IPV6], ids=["this kernel", "without IPv6"])
+def test_the_wildcard_of_ipv6_serves_callers_of_ipv4(tmp_path, hosts, kernel):
+    with gateway(tmp_path, hosts, "--access-log", prelude=kernel, host="[::]") as http:
+        assert http("GET health").status == 200
+    assert " INFO 127.0.0.1 GET '/v1/health' 200 " in http.process.output
 
 
 def test_a_start_that_fails_names_the_cause(tmp_path, hosts):

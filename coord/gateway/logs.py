@@ -1,0 +1,85 @@
+"""What the gateway logs about its callers: requests, failed logins and bugs.
+
+No line has a query, a header or a body, because these carry holder IDs and passwords. No line has a
+user's name either: a caller that mixes up its settings sends its password as the name.
+"""
+
+import logging
+import math
+import re
+from collections.abc import Callable
+from time import monotonic
+from typing import Final
+
+from coord.frozen import define
+
+HUNG_UP: Final = 499
+"""The status of a request whose caller left before the answer, as in nginx's log."""
+PERIOD_S: Final = 60
+LINES_IN_A_PERIOD: Final = 50
+_MISPLACED_QUERY: Final = re.compile(r"([?&;#%]|holder=).*", re.DOTALL)
+"""A caller that escapes or mistypes the "?" puts its holder ID into the path."""
+
+_log = logging.getLogger("coord.http")
+_access_log = logging.getLogger("coord.http.access")
+_access_log.setLevel(logging.INFO)  # --access-log works at every --log-level
+
+
+@define
+class Exchange:
+    """What the log and the metrics know about a request and its answer."""
+
+    address: str
+    arrived: float
+    method: str = "-"
+    path: str = "-"
+    """Known only for a route of the gateway. Any other text could be a secret."""
+    operation: str = "other"
+    may_wait: bool = False
+    status: int = HUNG_UP
+    code: str = ""
+    """The code of the problem, if the answer is one."""
+    body_bytes: int = 0
+
+
+def log_access(exchange: Exchange, seconds: float) -> None:
+    """Write a line of the access log."""
+    fields = {
+        "address": exchange.address,
+        "method": exchange.method,
+        "path": _MISPLACED_QUERY.sub(r"\1...", exchange.path),
+        "status": exchange.status,
+        "code": exchange.code or "-",
+        "bytes": exchange.body_bytes,
+        "ms": round(seconds * 1000, 1),
+    }
+    line = "%(address)s %(method)s %(path)r %(status)d %(code)s %(bytes)d B %(ms).1f ms"
+    _access_log.info(line, fields, extra={"access": fields})
+
+
+def log_bug(what: str, error: Exception) -> None:
+    """Log an error's type and traceback. Its text is left out, since it may quote a secret."""
+    without_text = Exception(type(error).__name__).with_traceback(error.__traceback__)
+    _log.error("%s has failed: report this bug", what, exc_info=without_text)
+
+
+class FailedLogins:
+    """Logs one cause of failed logins: once a minute for each address, up to a limit."""
+
+    def __init__(self, cause: str, now_s: Callable[[], float] = monotonic) -> None:
+        self._cause = cause
+        self._now_s = now_s
+        self._period_end_s = -math.inf
+        self._addresses: set[str] = set()
+
+    def note(self, address: str) -> None:
+        """Log a failure, unless this period has a line for the address, or too many lines."""
+        if (now_s := self._now_s()) >= self._period_end_s:
+            self._period_end_s = now_s + PERIOD_S
+            self._addresses.clear()
+        if address in self._addresses or len(self._addresses) >= LINES_IN_A_PERIOD:
+            return
+        self._addresses.add(address)
+        is_last = len(self._addresses) == LINES_IN_A_PERIOD
+        more = ". Further addresses are not logged for up to a minute" if is_last else ""
+        _log.warning("refused the login of the caller at %s: %s%s", address, self._cause, more)

@@ -1,0 +1,55 @@
+"""The log names callers at a bounded rate, and never their secrets."""
+
+import pytest
+
+from coord.gateway.logs import LINES_IN_A_PERIOD, PERIOD_S, FailedLogins, log_bug
+
+
+@pytest.mark.parametrize(
+    ("target", "path"),
+    [
+        ("locks/a?holder=hidden&ttl=1s", "/v1/locks/a"),
+        ("locks/a?hidden", "/v1/locks/a"),
+        ("locks/a%3Fholder=hidden", "/v1/locks/a?..."),
+        ("locks/a%253Fholder%253Dhidden", "/v1/locks/a%..."),
+        ("locks/a&ttl=1s%0A&holder=hidden", "/v1/locks/a&..."),
+        ("locks/a/holder=hidden", "/v1/locks/a/holder=..."),
+        ("/ann:hidden@host/v1/health", "-"),
+    ],
+)
+def test_the_access_log_omits_even_a_misplaced_secret(http, caplog, target, path):
+    http(f"PUT {target}", b"hidden", login="ann:hidden")
+    assert [each.access["path"] for each in caplog.records if hasattr(each, "access")] == [path]
+    assert "hidden" not in caplog.text
+
+
+def test_a_malformed_login_is_logged_without_its_text(http, caplog):
+    assert http("GET data/", authorization="Bearer hidden").status == 401
+    assert "refused the login of the caller at 127.0.0.1" in caplog.text
+    assert "hidden" not in caplog.text
+
+
+def test_an_address_that_keeps_failing_gets_one_line_in_each_period(caplog):
+    seconds = range(3 * PERIOD_S)
+    failures = FailedLogins("wrong", iter(seconds).__next__)
+    for _ in seconds:
+        failures.note("192.0.2.1")
+    assert len(caplog.messages) == 3
+
+
+def test_many_addresses_get_a_bounded_number_of_lines(caplog):
+    failures = FailedLogins("wrong", lambda: 0)
+    for number in range(250):
+        failures.note(f"192.0.2.{number}")
+    assert len(caplog.messages) == LINES_IN_A_PERIOD
+    assert "Further addresses are not logged" in caplog.messages[-1]
+
+
+def test_a_bug_is_logged_with_its_type_and_place_but_not_its_text(caplog):
+    holder = "hidden"
+    with pytest.raises(ValueError, match=holder) as caught:
+        int(holder)
+    log_bug("a request", caught.value)
+    assert "ValueError" in caplog.text
+    assert "int(holder)" in caplog.text
+    assert holder not in caplog.text
