@@ -87,3 +87,36 @@ groups:
         expr: increase(coord_leaderless_seconds_count[15m]) > 3
         annotations:
           summary: "{{ $labels.instance }} loses its leader again and again: look at the network and at stalls (coord_round_seconds)"
+  # `coord-http` is the name of the job that scrapes the gateways.
+  - name: coord-http
+    rules:
+      - alert: CoordGatewayDown
+        expr: up{job="coord-http"} == 0
+        for: 1m
+        annotations:
+          summary: "the gateway {{ $labels.instance }} does not answer: read the last line of its log, and restart it"
+      - alert: CoordGatewayUnavailable
+        # `for` is longer than the range, so that one election raises no alert.
+        expr: sum by (job, instance) (rate(coord_http_problems_total{code=~"unavailable|outcome-unknown"}[3m])) > 0
+        for: 4m
+        annotations:
+          summary: "the gateway {{ $labels.instance }} keeps answering with 503: run `coord status`, and check that the gateway reaches the replicas"
+      - alert: CoordGatewayBusy
+        expr: rate(coord_http_problems_total{code="busy"}[3m]) > 0
+        for: 5m
+        annotations:
+          summary: "the gateway {{ $labels.instance }} keeps refusing requests with 429: find the caller with --access-log, or add a gateway"
+      - alert: CoordGatewayLoginsFail
+        expr: rate(coord_http_failed_logins_total[5m]) > 0
+        for: 10m
+        annotations:
+          summary: "logins keep failing at the gateway {{ $labels.instance }}: its log has the callers' addresses"
+      - alert: CoordGatewayCertificate
+        expr: coord_http_certificate_expiry_seconds and coord_http_certificate_expiring == 1
+        for: 10m
+        annotations:
+          summary: "the certificate of the gateway {{ $labels.instance }} ends at {{ $value | humanizeTimestamp }}: renew it"
+      - alert: CoordGatewayBug
+        expr: increase(coord_http_problems_total{code="bug"}[15m]) > 0
+        annotations:
+          summary: "the gateway {{ $labels.instance }} has answered with 500: report the traceback in its log"

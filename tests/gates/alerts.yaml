@@ -70,3 +70,28 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 31m
         exp_samples: [{labels: '{alertname="CoordBackupBehind"}', value: 1}]
+  - name: gateway 1 is down, 2 has lasting troubles, and 3 only passing ones
+    interval: 1m
+    input_series:
+      - {series: 'up{job="coord-http", instance="1"}', values: 0x20}
+      - {series: 'coord_http_problems_total{instance="2", code="unavailable"}', values: 0+6x20}
+      - {series: 'coord_http_problems_total{instance="2", code="busy"}', values: 0+6x20}
+      - {series: 'coord_http_problems_total{instance="2", code="bug"}', values: 0x9 1x10}
+      - {series: 'coord_http_failed_logins_total{instance="2"}', values: 0+1x20}
+      - {series: 'coord_http_certificate_expiry_seconds{instance="2"}', values: 9000x20}
+      - {series: 'coord_http_certificate_expiring{instance="2"}', values: 1x20}
+      - {series: 'coord_http_problems_total{instance="3", code="unavailable"}', values: 0x12 500x7}
+      - {series: 'coord_http_problems_total{instance="3", code="held"}', values: 0+60x20}
+      - {series: 'coord_http_failed_logins_total{instance="3"}', values: 0x10 3x9}
+      - {series: 'coord_http_certificate_expiry_seconds{instance="3"}', values: 9000x20}
+      - {series: 'coord_http_certificate_expiring{instance="3"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="CoordGatewayDown", instance="1"}', value: 1}
+          - {labels: '{alertname="CoordGatewayUnavailable", instance="2"}', value: 1}
+          - {labels: '{alertname="CoordGatewayBusy", instance="2"}', value: 1}
+          - {labels: '{alertname="CoordGatewayBug", instance="2"}', value: 1}
+          - {labels: '{alertname="CoordGatewayLoginsFail", instance="2"}', value: 1}
+          - {labels: '{alertname="CoordGatewayCertificate", instance="2"}', value: 1}

@@ -13,6 +13,7 @@ import trio
 from coord.backups.rehearsal import SCRATCH
 from coord.config import load
 from coord.driver.admin.http_server import Admin
+from coord.gateway.metrics import METRICS
 from coord.status.admin_pages import Page
 from coord.status.metrics import metrics
 from coord.status.status import Status
@@ -76,7 +77,7 @@ def test_alerts_and_board_ask_for_metrics_that_there_are(name):
     ensemble = ServedEnsemble.led(3)
     page = metrics(Status(ensemble[ensemble.leader].replica))
     there = {"histogram_quantile", "max_over_time", "clamp_max", "clamp_min", "group_right"}
-    there |= set(re.findall(r"^(\w+)", page, re.MULTILINE))
+    there |= set(re.findall(r"^(\w+)", page, re.MULTILINE)) | set(METRICS)
     named = set(re.findall(r"(?<![$_\w])[a-z]+(?:_[a-z]+)+", " ".join(expressions(name))))
     assert len(named) > 5
     assert named - there == set()
