@@ -1,4 +1,4 @@
-"""The examples of the page "Other languages" run as written, before a real gateway."""
+"""The page "Other languages" and the clients in docs/examples work with real gateways."""
 
 import json
 import os
@@ -6,21 +6,32 @@ import re
 import shutil
 import signal
 import subprocess
-from contextlib import ExitStack, contextmanager
+import threading
+from contextlib import ExitStack, contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import count
+from pathlib import Path
 
 import pytest
 
 from coord import client
-from tests.gateway.callers import PATIENT
+from tests.ensemble.security import test_secure_ensemble as secure
+from tests.gateway.callers import PATIENT, Caller
 from tests.support.commands import coord_after
 from tests.support.gateways import COORD, GatewayProcess
-from tests.support.pages import blocks, page
+from tests.support.pages import ROOT, blocks, page
 from tests.support.processes import PATIENCE_S, ServerProcess, stretched, wait_for
 from tests.support.servers import CoordEnsemble
 
 PAGE = page("guide/other-languages")
-LEADER, SETTINGS = "/shop/leader", "/shop/settings"
+GO = ROOT / "docs/examples/go"
+NODE = ROOT / "docs/examples/node"
+HERE = Path(__file__).parent
+LEADER = "/shop/leader"
+SETTINGS = "/shop/settings"
 TTL_S = 15
+
+serve = secure.serve
 
 
 def require(*programs):
@@ -29,17 +40,29 @@ def require(*programs):
             pytest.skip(f"{program} is missing")
 
 
-@pytest.fixture(scope="module", params=["node", "go"])
-def shop(request, tmp_path_factory):
-    """The command of the page's program."""
-    require(request.param)
-    folder = tmp_path_factory.mktemp(request.param)
-    if request.param == "node":
-        (folder / "shop.mjs").write_text(*blocks(PAGE, "js"))
-        return ["node", str(folder / "shop.mjs"), "anna"]
-    (folder / "shop.go").write_text(*blocks(PAGE, "go"))
-    subprocess.run(["go", "build", "shop.go"], cwd=folder, check=True)
-    return [str(folder / "shop"), "anna"]
+def built(source, folder):
+    """Compile a Go program with the race detector, and return its path."""
+    require("go", "gcc")
+    program = str(folder / source.stem)
+    subprocess.run(["go", "build", "-race", "-o", program, source], cwd=GO, check=True)
+    return program
+
+
+@pytest.fixture(scope="module")
+def go_shop(tmp_path_factory):
+    return [built(GO / "main.go", tmp_path_factory.mktemp("go")), "anna"]
+
+
+@pytest.fixture
+def node_shop():
+    require("node")
+    return ["node", str(NODE / "shop.mjs"), "anna"]
+
+
+@pytest.fixture(params=["node_shop", "go_shop"])
+def shop(request):
+    """The command of each example program."""
+    return request.getfixturevalue(request.param)
 
 
 @pytest.fixture
@@ -62,17 +85,82 @@ def gateway(servers, request):
 
 
 @pytest.fixture
-def start(gateway, tmp_path):
-    def started(command):
-        environment = {"COORD_HTTP": gateway.url, "no_proxy": "127.0.0.1"}
-        process = ServerProcess(command, tmp_path, environment)
-        stack.callback(lambda: print(process.output))
-        stack.callback(process.kill)
+def secure_gateways(serve, tmp_path, monkeypatch):
+    """Three gateways with TLS before `init --secure`. COORD_AUTH is the login of a team."""
+    serve(1, 2, 3)
+    secure.await_health()
+    password = secure.succeeds("user", "add", "shop").strip().rpartition(":")[2]
+    secure.succeeds("user", "grant", "shop", "--write", "/shop")
+    monkeypatch.setenv("COORD_AUTH", f"digest:shop:{password}")
+    monkeypatch.setenv("COORD_TLS_CA", str(tmp_path / "coord-ensemble/authority.pem"))
+    pem = str(tmp_path / secure.HOST / "coord-http.pem")
+    with ExitStack() as stack:
+        gateways = []
+        for _ in range(3):
+            gateway = GatewayProcess(tmp_path, os.environ["COORD_HOSTS"], coord_after(PATIENT))
+            gateway.command = [*gateway.command, "--certificate", pem, "--key", pem]
+            gateway.url = gateway.url.replace("http:", "https:")
+            gateways.append(stack.enter_context(gateway))
+        yield gateways
+
+
+@pytest.fixture
+def launch(tmp_path):
+    """Start programs. None may report a data race, or print a holder ID or a password."""
+    numbers = count()
+
+    def launched(command, urls, folder=None, **variables):
+        variables |= {"COORD_HTTP": ",".join(urls), "no_proxy": "127.0.0.1"}
+        process = ServerProcess(command, folder or tmp_path / f"program.{next(numbers)}", variables)
+        stack.callback(finish, process)
         process.start()
         return process
 
+    def finish(process):
+        process.kill()
+        print(process.output)
+        assert not re.search("DATA RACE|Warning|holder=|hunter2", process.output)
+
     with ExitStack() as stack:
-        yield started
+        yield launched
+
+
+@pytest.fixture
+def start(gateway, launch, tmp_path):
+    return lambda command: launch(command, [gateway.url], tmp_path)
+
+
+@contextmanager
+def web_server(answer):
+    """Yield the URL of a server that sends the status and text of `answer(method, target)`."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            status, text = answer(self.command, self.path)
+            with suppress(ConnectionError):
+                self.send_response_only(status)
+                self.end_headers()
+                self.wfile.write(text.encode())
+
+        def do_PUT(self):
+            self.do_GET()
+
+        def do_DELETE(self):
+            self.do_GET()
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+def await_waiters(zk, number):
+    wait_for(lambda: len(zk.describe_lock(LEADER).waiting) == number, f"{number} waiters")
 
 
 def printed(process, pattern, times=1, seconds=PATIENCE_S):
@@ -126,18 +214,19 @@ def test_curl_runs_its_job_only_under_the_lock(start, zk, tmp_path):
 def test_a_program_follows_settings_and_leads_in_its_turn(shop, start, zk):
     with zk.lead(LEADER, b"python") as term:
         program = start(shop)
-        printed(program, "settings null")
+        printed(program, r"settings: \(none\)")
         zk.put(SETTINGS, b"4")
-        printed(program, "settings 4")
-        election = json.loads(printed(program, "election (.*anna.*)\n"))
-        assert election["holder"]["data"] == "python"
+        printed(program, "settings: 4")
+        printed(program, "leader: python")
+        await_waiters(zk, 1)
         assert "migrating" in program.output
         assert not zk.describe_lock("/shop/migration").holders
         assert "leading" not in program.output
     assert int(printed(program, r"leading (\d+)")) > term.token
-    printed(program, r'"holder": ?\{[^}]*anna')
+    printed(program, "leader: anna")
     assert next(iter(zk.observe(LEADER))).data == b"anna"
-    assert program.output.count("settings") == 2
+    assert program.output.count("settings: 4") == 1
+    assert program.output.count("leader: python") == 1
 
 
 def test_a_program_stops_at_the_renewal_of_a_broken_lock_and_stands_again(shop, start, zk):
@@ -145,7 +234,7 @@ def test_a_program_stops_at_the_renewal_of_a_broken_lock_and_stands_again(shop, 
     token = printed(program, r"leading (\d+)")
     zk.delete(f"{LEADER}/{zk.get_children(LEADER)[0]}")
     steps = program.output.count("leading")
-    assert int(printed(program, r"(?s)lost\n.*?leading (\d+)")) > int(token)
+    assert int(printed(program, r"(?s)lock lost.*?leading (\d+)")) > int(token)
     assert program.output.count(f"leading {token}") - steps < stretched(TTL_S / 2)
 
 
@@ -157,9 +246,9 @@ def test_a_program_retries_after_503_and_renews_past_its_ttl(shop, start, server
     servers.restart(1)
     token = printed(program, r"leading (\d+)")
     with paused(gateway):
-        printed(program, "(?i)retrying.*timeout")
+        printed(program, "retrying PUT.*leader.*deadline exceeded")
     printed(program, f"leading {token}", times=TTL_S + 3)
-    assert "lost\n" not in program.output
+    assert "stopped" not in program.output
 
 
 def test_a_program_whose_renewals_hang_stops_before_the_next_holder(shop, start, zk, gateway):
@@ -167,7 +256,7 @@ def test_a_program_whose_renewals_hang_stops_before_the_next_holder(shop, start,
     printed(program, "leading")
     with paused(gateway), zk.lock(LEADER):
         steps = program.output.count("leading")
-        printed(program, "lost\n", seconds=stretched(TTL_S))
+        printed(program, "stopped", seconds=stretched(TTL_S))
         assert program.output.count("leading") == steps
 
 
@@ -175,9 +264,175 @@ def test_a_program_does_no_work_on_a_grant_that_it_reads_too_late(shop, start, z
     with ExitStack() as hold:
         hold.enter_context(zk.lock(LEADER))
         program = start(shop)
-        printed(program, "election .*anna")
+        await_waiters(zk, 1)
         with paused(program):
             hold.close()
             hold.enter_context(zk.lock(LEADER))
         wait_for(lambda: zk.describe_lock(LEADER).waiting, "the program stands again")
         assert "leading" not in program.output
+
+
+def test_a_waiter_leaves_the_queue_at_sigterm(shop, start, zk):
+    with zk.lock(LEADER):
+        program = start(shop)
+        await_waiters(zk, 1)
+        assert program.terminate() == 0
+        assert not zk.describe_lock(LEADER).waiting
+
+
+def test_a_waiter_releases_a_lock_whose_grant_a_proxy_has_dropped(shop, launch, gateway, zk):
+    def answer(method, target):
+        if method == "GET" or (method == "PUT" and dropped.is_set()):
+            return 504, ""
+        with Caller(gateway.port) as http:
+            response = http(f"{method} {target.removeprefix('/v1/')}")
+        dropped.set()
+        return (504, "") if method == "PUT" else (response.status, response.body.decode())
+
+    dropped = threading.Event()
+    with web_server(answer) as proxy:
+        program = launch(shop, [proxy])
+        wait_for(dropped.is_set, "the grant")
+        assert zk.describe_lock("/shop/migration").holders
+        assert program.terminate() == 0
+    assert not zk.describe_lock("/shop/migration").holders
+
+
+@pytest.mark.parametrize("status", [502, 504])
+def test_a_program_passes_over_a_failing_proxy(shop, launch, gateway, status):
+    with web_server(lambda _, target: (status, f"<h1>{target} failed</h1>")) as proxy:
+        program = launch(shop, [proxy, gateway.url])
+        for line in (f"retrying.*HTTP {status}", "leading", "leader: anna", r"settings: \(none"):
+            printed(program, line)
+
+
+@pytest.mark.parametrize("status", [200, 404])
+def test_the_page_of_another_server_is_neither_a_grant_nor_a_setting(shop, launch, status):
+    with web_server(lambda _, target: (status, f"<h1>{target}</h1>")) as url:
+        program = launch(shop, [url])
+        assert wait_for(lambda: program.status, "the program fails") == 1
+    assert "not from a coord gateway" in program.output
+    assert not re.search("(?m)^(migrating|settings|leader)", program.output)
+
+
+def test_a_login_in_an_address_is_refused_and_not_printed(shop, launch, gateway):
+    program = launch(shop, [gateway.url.replace("//", "//shop:hunter2@")])
+    printed(program, "gateway 1 must be .* without a login")
+
+
+def test_holds_waits_and_watches_outlast_a_gateway_that_hangs(shop, launch, servers, gateway, zk):
+    with GatewayProcess(servers.folder, servers.hosts, coord_after(PATIENT)) as spare:
+        leader = launch(shop, [gateway.url, spare.url])
+        token = printed(leader, r"leading (\d+)")
+        waiter = launch(shop, [gateway.url, spare.url])
+        await_waiters(zk, 1)
+        with paused(gateway):
+            zk.put(SETTINGS, b"4")
+            printed(leader, f"leading {token}", times=leader.output.count("leading") + TTL_S + 1)
+            printed(leader, "settings: 4")
+            assert "leading" not in waiter.output
+            assert leader.terminate() == 0
+            printed(waiter, "leading")
+
+
+def test_a_wrong_password_and_an_unknown_authority_are_reported(shop, launch, secure_gateways):
+    urls = [each.url for each in secure_gateways]
+    refused = launch(shop, urls, COORD_AUTH="shop:hunter2")
+    assert wait_for(lambda: refused.status, "the program fails") == 1
+    assert "HTTP 401" in refused.output
+    distrustful = launch(shop, urls, COORD_TLS_CA="")
+    printed(distrustful, "retrying PUT.*certificate", times=len(urls))
+    assert "migrating" not in distrustful.output
+
+
+def test_a_leader_outlasts_its_gateway_and_hands_over_within_a_second_of_sigterm(
+    go_shop, node_shop, launch, secure_gateways
+):
+    urls = [each.url for each in secure_gateways]
+    leader = launch(go_shop, urls)
+    with client.blocking.connect() as zk:
+        for command, gateway in zip((node_shop, go_shop), secure_gateways[:2], strict=True):
+            token = printed(leader, r"leading (\d+)")
+            successor = launch(command, urls)
+            await_waiters(zk, 1)
+            gateway.kill()
+            printed(leader, f"leading {token}", times=leader.output.count("leading") + TTL_S + 1)
+            assert "stopped" not in leader.output
+            assert "leading" not in successor.output
+            leader.signal(signal.SIGTERM)
+            printed(successor, "leading", seconds=stretched(1))
+            assert f"stopped {token}" in leader.output
+            assert os.environ["COORD_AUTH"].rpartition(":")[2] not in leader.output
+            leader = successor
+
+
+def test_go_node_and_python_share_a_lock_while_gateways_are_killed(
+    launch, secure_gateways, tmp_path
+):
+    require("node")
+    path = "/shop/50% off? #ü"
+    journal = tmp_path / "journal"
+    journal.touch()
+    urls = [each.url for each in secure_gateways]
+    trust = dict.fromkeys(("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"), os.environ["COORD_TLS_CA"])
+    commands = [built(HERE / "contender.go", tmp_path)], ["node", str(HERE / "contender.mjs")]
+    programs = [launch([*command, str(journal), path], urls, **trust) for command in commands]
+
+    def turns():
+        return min(journal.read_text().count(f"leave {name}") for name in ("go", "node", "python"))
+
+    def contend(goal):
+        while turns() < goal:
+            assert all(program.running for program in programs), "a hold was lost"
+            with zk.lock(path) as held, journal.open("a", buffering=1) as file:
+                file.write(f"enter python {held.token}\n")
+                zk.put(SETTINGS, b"work")
+                file.write(f"leave python {held.token}\n")
+
+    with client.blocking.connect() as zk:
+        contend(10)
+        for gateway in secure_gateways[:2]:
+            gateway.kill()
+            contend(turns() + 10)
+    assert [program.terminate() for program in programs] == [0, 0]
+    lines = journal.read_text().splitlines()
+    assert [line.replace("enter", "leave") for line in lines[::2]] == lines[1::2]
+    tokens = [int(line.split()[2]) for line in lines[::2]]
+    assert tokens == sorted(set(tokens))
+
+
+def test_the_go_files_pass_gofmt_and_go_vet():
+    require("go", "gofmt")
+    assert subprocess.check_output(["gofmt", "-l", GO], text=True) == ""
+    subprocess.run(["go", "vet", "./..."], cwd=GO, check=True)
+
+
+def test_the_node_files_pass_prettier():
+    require("prettier")
+    subprocess.run(["prettier", "--check", NODE], check=True)
+
+
+@pytest.mark.parametrize(
+    ("language", "file"), [("go", GO / "main.go"), ("js", NODE / "shop.mjs")], ids=["go", "js"]
+)
+def test_the_page_quotes_the_programs(language, file):
+    source = file.read_text()
+    lines = "".join(blocks(PAGE, language)).splitlines()
+    assert lines
+    assert [line for line in lines if line.strip() not in source] == []
+
+
+def test_the_page_shows_real_responses(gateway):
+    def without_numbers(fields):
+        return re.sub(r"\b(?!4\d\d,)\d+", "N", json.dumps(fields, sort_keys=True))
+
+    lock = "locks/shop/report?holder="
+    with Caller(gateway.port) as http:
+        granted = http(f"PUT {lock}a&ttl=60s", b"anna").json
+        refused = http(f"PUT {lock}b&ttl=60s").json
+        leader = http("GET locks/shop/report").json
+        assert http(f"DELETE {lock}a&token={granted['token']}").status == 204
+    print(granted, refused, leader)
+    shown = [json.loads(text) for text in re.findall(r"(?s)```json\n(.*?)```", PAGE)]
+    excerpt = {key: refused[key] for key in ("status", "code", "holder")}
+    assert [*map(without_numbers, shown)] == [*map(without_numbers, (granted, excerpt, leader))]
