@@ -47,7 +47,7 @@ func newClient() (*coord.Client, error) {
 	config := coord.Config{Gateways: strings.Split(os.Getenv("COORD_HTTP"), ",")}
 	login := strings.TrimPrefix(os.Getenv("COORD_AUTH"), "digest:")
 	config.User, config.Password, _ = strings.Cut(login, ":")
-	if file := os.Getenv("COORD_TLS_CA"); file != "" {
+	if file := os.Getenv("COORD_HTTP_CA"); file != "" {
 		pem, err := os.ReadFile(file)
 		if err != nil {
 			return nil, err

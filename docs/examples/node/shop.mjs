@@ -10,11 +10,11 @@ if (!name) {
   process.exit(1);
 }
 
-const { COORD_HTTP = "", COORD_AUTH, COORD_TLS_CA } = process.env;
+const { COORD_HTTP = "", COORD_AUTH, COORD_HTTP_CA } = process.env;
 const client = new Client({
   gateways: COORD_HTTP.split(","),
   auth: COORD_AUTH?.replace(/^digest:/, ""),
-  tls: COORD_TLS_CA ? { ca: readFileSync(COORD_TLS_CA) } : {},
+  tls: COORD_HTTP_CA ? { ca: readFileSync(COORD_HTTP_CA) } : {},
 });
 
 const shutdown = new AbortController();

@@ -92,7 +92,7 @@ def secure_gateways(serve, tmp_path, monkeypatch):
     password = secure.succeeds("user", "add", "shop").strip().rpartition(":")[2]
     secure.succeeds("user", "grant", "shop", "--write", "/shop")
     monkeypatch.setenv("COORD_AUTH", f"digest:shop:{password}")
-    monkeypatch.setenv("COORD_TLS_CA", str(tmp_path / "coord-ensemble/authority.pem"))
+    monkeypatch.setenv("COORD_HTTP_CA", str(tmp_path / "coord-ensemble/http-authority.pem"))
     pem = str(tmp_path / secure.HOST / "coord-http.pem")
     with ExitStack() as stack:
         gateways = []
@@ -340,7 +340,7 @@ def test_a_wrong_password_and_an_unknown_authority_are_reported(shop, launch, se
     refused = launch(shop, urls, COORD_AUTH="shop:hunter2")
     assert wait_for(lambda: refused.status, "the program fails") == 1
     assert "HTTP 401" in refused.output
-    distrustful = launch(shop, urls, COORD_TLS_CA="")
+    distrustful = launch(shop, urls, COORD_HTTP_CA="")
     printed(distrustful, "retrying PUT.*certificate", times=len(urls))
     assert "migrating" not in distrustful.output
 
@@ -374,7 +374,7 @@ def test_go_node_and_python_share_a_lock_while_gateways_are_killed(
     journal = tmp_path / "journal"
     journal.touch()
     urls = [each.url for each in secure_gateways]
-    trust = dict.fromkeys(("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"), os.environ["COORD_TLS_CA"])
+    trust = dict.fromkeys(("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS"), os.environ["COORD_HTTP_CA"])
     commands = [built(HERE / "contender.go", tmp_path)], ["node", str(HERE / "contender.mjs")]
     programs = [launch([*command, str(journal), path], urls, **trust) for command in commands]
 

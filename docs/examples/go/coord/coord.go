@@ -125,7 +125,8 @@ func (c *Client) Lead(ctx context.Context, path, name string, work Work) error {
 }
 
 // WatchLeader calls changed with the leader's name, or "" if nobody leads,
-// and again when the name changes. It returns as Watch does.
+// and again when the name changes. A holder without a name also gives "".
+// It returns as Watch does.
 func (c *Client) WatchLeader(ctx context.Context, path string, changed func(name string)) error {
 	var last *string
 	return c.poll(ctx, resource("locks", path), func(res *response) error {
