@@ -117,6 +117,7 @@ def launch(tmp_path):
         return process
 
     def finish(process):
+        print("exit status:", process.status)
         process.kill()
         print(process.output)
         assert not re.search("DATA RACE|Warning|holder=|hunter2", process.output)
