@@ -122,7 +122,7 @@ class Client(Operations):
         self._janitor = janitor
         self._lines = Lines()
         self._queues = Queues(calls, nursery, janitor)
-        self._reservations = Reservations(calls)
+        self._reservations = Reservations(calls, nursery)
         self._members: set[str] = set()
 
     @property

@@ -114,7 +114,9 @@ async def _hold(zk: Client, call: Call) -> Granted | None:
         return await zk._reservations.renew(path, call.holder, call.token, call.ttl)
     if call.ttl is None:
         raise ValueError("add the parameter ttl to the URL, such as ttl=30s: how long to hold")
-    return await zk._reservations.take(path, call.holder, call.ttl, call.body, wait=call.wait)
+    return await zk._reservations.take_for_caller(
+        path, call.holder, call.ttl, call.body, wait=call.wait
+    )
 
 
 async def delete(call: Call, login: Login, _topics: Topics) -> Response:

@@ -14,6 +14,8 @@ Rules
    contenders of all libraries, waits for its turn, and renews a short time until then.
 6. While a *block* is inside and its time runs, no other may enter, and only it may release. Each
    block that enters raises the version of the first znode, so the guards of earlier blocks fail.
+7. A waiter counts how often it has asked. A WITHDRAW names that count, so it fails if the waiter
+   has been granted, or has asked again through any client.
 """
 
 from typing import Final
@@ -24,6 +26,7 @@ from coord.operations.context import Caller, Change, Context, ReadView
 from coord.operations.queries import readable
 from coord.operations.request_fields import BODY_AT, Fields, RequestLayout
 from coord.state import record as znode
+from coord.state.genesis import WITHDRAWAL_LEVEL
 from coord.state.paths import ROOT, is_path
 from coord.state.record import STAT_SIZE, NodeKind, new_head
 from coord.state.reservations import DUE, PENDING, ReservationRow, ReservationTable
@@ -73,13 +76,26 @@ def reserve(context: Context, needs: int, fields: Fields) -> bytes:
         stage = Stage.HELD if is_first else Stage.WAITING
         row = ReservationRow(path, seal, tree.zxid, number, stage, time_ms)
         _create(context, needs, row, data, acl)
+        _count_ask(context, row)
         table.add(row, time_ms if is_first else wait_ms)
     elif row.seal != seal or row.stage == Stage.OVER:
         return _OVER
     else:
         row.time_ms = time_ms
+        _count_ask(context, row)
         table.extend(row, time_ms if row.stage == Stage.HELD else wait_ms)
     return _reply(tree, row)
+
+
+def _count_ask(context: Context, row: ReservationRow) -> None:
+    if row.stage == Stage.WAITING and context.settings.format_level >= WITHDRAWAL_LEVEL:
+        row.count_ask()
+
+
+def _is_act(context: Context, act: int) -> bool:
+    if act == Act.WITHDRAW:
+        return context.settings.format_level >= WITHDRAWAL_LEVEL
+    return act in _ACTS
 
 
 def _are_times(one_ms: int, other_ms: int) -> bool:
@@ -106,12 +122,14 @@ def _create(context: Context, needs: int, row: ReservationRow, data: bytes, acl:
 def change(context: Context, _needs: int, fields: Fields) -> bytes:
     """Do an `Act`. The key stands in for a permission, as a session does for its znodes."""
     path, key, token, act, time_ms, block, block_ms = fields
-    if act not in _ACTS or not _are_times(time_ms, block_ms):
+    if not _is_act(context, act) or not _are_times(time_ms, block_ms):
         raise BadArguments
     tree, table, seal = context.tree, ReservationTable(context.tree), seal_of(path, key)
     row = table.get(owner_of(seal))
     if row is None or (row.seal, row.path) != (seal, path) or not _lives(row, token):
         return _OVER
+    if act == Act.WITHDRAW:
+        return _release(context, table, row, 0) if _may_withdraw(row, block) else _REFUSED
     if (block or act == Act.RELEASE) and _keeps_out(table, row, block):
         return _REFUSED
     is_held = row.stage == Stage.HELD
@@ -136,6 +154,11 @@ def change(context: Context, _needs: int, fields: Fields) -> bytes:
 def _lives(row: ReservationRow, token: int) -> bool:
     """Rule 3."""
     return row.stage != Stage.OVER and token in (0, row.token)
+
+
+def _may_withdraw(row: ReservationRow, asks: int) -> bool:
+    """Rule 7."""
+    return row.stage == Stage.WAITING and row.asks == asks
 
 
 def _keeps_out(table: ReservationTable, row: ReservationRow, block: int) -> bool:
@@ -220,7 +243,7 @@ def get(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
 
 def _reply(tree: DataTree, row: ReservationRow) -> bytes:
     record = tree.node(row.paths[0]) if row.block else None
-    version = 0 if record is None else znode.version_of(record)
+    version = row.asks if record is None else znode.version_of(record)
     left_ms = ReservationTable(tree).left_ms(row)
     reply = ReservationReply(row.stage, row.token, row.number, version, row.time_ms, left_ms)
     return jute.encode(reply)

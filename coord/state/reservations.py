@@ -19,6 +19,7 @@ from coord.wire.reservations import Stage, names_of, owner_of
 PENDING: Final = b"p"
 DUE: Final = b"d"
 ALL: Final = 1 << 61
+_ASKS_MAX: Final = (1 << 31) - 1
 _CLOCK_KEY: Final = b"elapsed"
 
 
@@ -57,6 +58,16 @@ class ReservationRow:
     """0 unless a time is pending."""
     block: Long = 0
     block_ms: Int = 0
+    """No block enters a waiter, so a waiter stores `asks` here, and all rows have one format."""
+
+    @property
+    def asks(self) -> int:
+        """How often a waiter has asked for the lock; 0 for any other reservation."""
+        return self.block_ms if self.stage == Stage.WAITING else 0
+
+    def count_ask(self) -> None:
+        """Count one more request of a waiter."""
+        self.block_ms = self.block_ms % _ASKS_MAX + 1
 
     @property
     def paths(self) -> list[bytes]:

@@ -55,7 +55,8 @@ class Stage(enum.IntEnum):
     WAITING = 1
     HELD = 2
     REFUSED = 3
-    """Only in a reply: the queue is not empty, or another block is inside. Nothing has changed."""
+    """Only in a reply: the queue is not empty, another block is inside, or a WITHDRAW came too
+    late. Nothing has changed."""
 
 
 class Act(enum.IntEnum):
@@ -71,6 +72,8 @@ class Act(enum.IntEnum):
     """End a waiter. A holder stays; with `block`, that block steps out of it."""
     RELEASE = 5
     """End a waiter or a holder. Its znodes block the queue for `time_ms` more."""
+    WITHDRAW = 6
+    """End a waiter that has asked exactly `block` times. Any other reservation stays."""
 
 
 @frozen
@@ -119,7 +122,9 @@ class ReservationReply:
     number: Long = 0
     """The sequence number of its first znode."""
     version: Int = 0
-    """Of that znode. It rises with each block that enters."""
+    """Of that znode. It rises with each block that enters.
+
+    For a waiter, the number of its `ReserveRequest`s instead; 0 if the servers know no WITHDRAW."""
     time_ms: Int = 0
     """The time last asked for."""
     left_ms: Long = 0

@@ -154,3 +154,13 @@ def test_an_incomplete_request_takes_nothing(http):
     assert http("PUT locks/?holder=a&ttl=1h").problem == (400, "bad-request")
     assert http("PUT locks/l?holder=a&ttl=1h", bytes(16385)).problem == (413, "too-large")
     assert http("GET locks/l").json["holder"] is None
+
+
+def test_callers_that_were_refused_or_hung_up_do_not_block_a_free_lock(http, zk, monkeypatch):
+    monkeypatch.setattr("coord.client.recipes._locking.reserving.WAIT_SECONDS", 3600)
+    with zk.lock("/l"):
+        assert http("PUT locks/l?holder=a&ttl=1h&wait=10ms").status == 409
+        with http.begin("PUT locks/l?holder=b&ttl=1h&wait=5m"):
+            queued(http, 2)
+        wait_for(lambda: not http.gateway._requests._used, "the end of the request")
+    assert http("PUT locks/l?holder=c&ttl=1h&wait=5m").status == 200

@@ -15,7 +15,7 @@ from coord.operations.reservations import BYTES_AT_ONCE, ENDED_AT_ONCE, STARTED_
 from coord.operations.sessions import ElapseRequest, Internal
 from coord.state.store import Table
 from coord.state.tree import recompute_digest
-from coord.wire.errors import NoAuth, QuotaExceeded, Unimplemented, ZooKeeperError
+from coord.wire.errors import BadArguments, NoAuth, QuotaExceeded, Unimplemented, ZooKeeperError
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
 from coord.wire.records import Acl, Id
@@ -250,3 +250,37 @@ def test_no_odd_or_damaged_request_breaks_the_state_or_makes_one_last_for_ever(s
         server.elapse(10**9)
     assert not [*store.rows(Table.RESERVATIONS), *store.rows(Table.TIMERS)]
     assert (server.machine.ephemeral_count, recompute_digest(store)) == (0, server.machine.digest)
+
+
+def withdraw(server, waiter):
+    request = ChangeReservationRequest("/x", b"a", waiter.token, Act.WITHDRAW, 0, waiter.version)
+    return server.client.ask(OpCode.CHANGE_RESERVATION, request).stage
+
+
+def test_only_the_latest_request_of_a_waiter_can_withdraw_it(server):
+    server.reserve(key=b"holder")
+    names = server.names
+    first, second = server.reserve(), server.reserve()
+    server.change(Act.WAIT, 5000)
+    assert withdraw(server, first) == Stage.REFUSED
+    assert withdraw(server, second) == Stage.WAITING
+    assert server.names == names
+
+
+def test_a_waiter_that_was_granted_cannot_be_withdrawn(server):
+    server.reserve(key=b"holder")
+    waiter = server.reserve()
+    server.change(Act.RELEASE, key=b"holder")
+    server.change(Act.GRANT, 1000)
+    assert withdraw(server, waiter) == Stage.REFUSED
+    server.elapse(0)
+    server.assert_ends_after(1000)
+
+
+def test_level_12_neither_counts_requests_nor_withdraws():
+    server = Reserving(attrs.evolve(SETTINGS, format_level=12))
+    server.reserve(key=b"holder")
+    waiter = server.reserve()
+    assert waiter.version == 0
+    with pytest.raises(BadArguments):
+        withdraw(server, waiter)

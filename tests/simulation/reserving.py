@@ -9,6 +9,7 @@ ticket count as two holders, but share their token. Besides:
 83. No renewal succeeds after its end.
 84. One write creates all its znodes, and one deletes them all.
 85. A block never counts on more time than its reservation was given.
+86. A withdrawal ends no holder, and no waiter that has asked again since the request that departed.
 """
 
 import random
@@ -48,6 +49,7 @@ class Promised:
     stage: int
     earliest: int = 0
     latest: int = 0
+    asks: int = 0
 
 
 class Witness(Audience):
@@ -105,16 +107,26 @@ class Witness(Audience):
 
     def _answered(self, request, reply: ReservationReply) -> None:
         token, is_held = reply.token, reply.stage == Stage.HELD
-        if reply.stage == Stage.REFUSED:
+        if getattr(request, "act", None) == Act.WITHDRAW:
+            self._withdrawn(request, reply)
+        elif reply.stage == Stage.REFUSED:
             self._world.counts["a second block is refused"] += hasattr(request, "block")
         elif isinstance(request, ReserveRequest):
             self._promise(token, reply.stage, request.time_ms if is_held else request.wait_ms)
+            self.living[token].asks += 1
         elif token not in self.living:
             self._require(reply.stage == Stage.OVER, f"83: a request has revived {token}")
         elif request.act == Act.RELEASE or (request.act == Act.LEAVE and not is_held):
             del self.living[token]
         elif request.act != Act.LEAVE:
             self._promise(token, reply.stage, request.time_ms or reply.time_ms)
+
+    def _withdrawn(self, request, reply: ReservationReply) -> None:
+        self._world.counts["a withdrawal is refused"] += reply.stage == Stage.REFUSED
+        if reply.stage in (Stage.WAITING, Stage.HELD):
+            ended = self.living.pop(reply.token)
+            has_departed = ended.stage == Stage.WAITING and ended.asks == request.block
+            self._require(has_departed, f"86: {reply.token} was withdrawn after it came back")
 
     def _promise(self, token: int, stage: int, time_ms: int) -> None:
         promised, now = self.living.get(token), self._world.timeline.now
@@ -153,13 +165,25 @@ class Reserving(Locking):
         super().__init__(rng, counts)
         self._witness = witness
         self._ticket: client.Ticket | None = None
+        self._callers = 0
 
     async def step(self, user, zk: client.Client) -> None:
         with suppress(TimeoutError):
-            if self.rng.random() < 0.15:
+            if (draw := self.rng.random()) < 0.15:
                 await self._reserve(zk)
+            elif draw < 0.4 and isinstance(zk, client.Client):
+                for _ in range(3):
+                    await self._serve_caller(zk)
             else:
                 await super().step(user, zk)
+
+    async def _serve_caller(self, zk: client.Client) -> None:
+        """Act as a gateway. The caller may time out or hang up, and may have asked at another."""
+        self._callers += self.rng.random() < 0.4
+        holder = f"caller {self._callers - self.rng.randrange(2)}"
+        wait = self.rng.choice((0, 0.02, 0.1, 0.5))
+        with trio.move_on_after(self.rng.choice((0.001, 0.05, 2))):
+            await zk._reservations.take_for_caller(LOCK, holder, 1, b"", wait=wait)
 
     async def _reserve(self, zk: client.Client) -> None:
         seconds, timeout = self.rng.choice((1, 1, 3, 4)), self.rng.choice((0, 0.3, None, None))

@@ -6,11 +6,12 @@ The servers keep their time, by the rules of `coord.operations.reservations`. Th
 2. A waiter lasts a few seconds at a time, so one that vanishes does not block the queue for long.
 3. Of the client's waiters at one path, only the first lists the queue and watches its blocker.
 4. A holder counts its time from the moment before it sent the request.
+5. A gateway withdraws the waiters of departed callers from a free lock: see `departures`.
 
 Each request names the reservation by its id, and may be repeated by any client in any session.
 """
 
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
@@ -20,8 +21,10 @@ import trio
 from coord.client._requests.calls import Calls, once_permitted, until_answered
 from coord.client._requests.watch_registry import Waiter
 from coord.client._runtime.proofs import DRIFT, MARGIN
-from coord.client.errors import WouldBlock
+from coord.client._runtime.spawning import spawn
+from coord.client.errors import ClientClosed, WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
+from coord.client.recipes._locking.departures import Departed, Departures
 from coord.client.recipes._locking.layouts import Contender, contender_named
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
@@ -94,6 +97,10 @@ class ReservationKey:
         self.reply, self.sent_at = ReservationReply(Stage.OVER), 0.0
         self.attempts = 0
         """How often the latest write was sent."""
+        self.asks = 0
+        """The waiter's count of requests, as of this key's own `reserve`."""
+        self.has_departed = False
+        """Whether its caller has gone, so that nothing may be reserved for it any more."""
 
     @property
     def paths(self) -> list[str]:
@@ -114,7 +121,9 @@ class ReservationKey:
         request = ReserveRequest(self.path, data, acl, self._key, time_ms, wait_ms)
         while True:
             with suppress(NoNode):
-                return await self._write(OpCode.RESERVE, request)
+                stage = await self._write(OpCode.RESERVE, request)
+                self.asks = self.reply.version
+                return stage
             await self.calls.ensure(self.path, container=True)
 
     async def change(self, act: Act, time_ms: int = 0, block: int = 0, block_ms: int = 0) -> int:
@@ -128,6 +137,8 @@ class ReservationKey:
         async def attempt() -> None:
             self.attempts += 1
             await self.calls.loop.attached()  # an outage must not count against the hold
+            if self.has_departed and opcode == OpCode.RESERVE:
+                return
             sent_at = self.calls.loop.clock()
             self.reply, self.sent_at = await self.calls.write(opcode, request), sent_at
 
@@ -148,8 +159,10 @@ async def read_reservation(calls: Calls, path: str, owner: int) -> ReservationRe
 class Reservations:
     """The reservations of one client. Paths include the chroot."""
 
-    def __init__(self, calls: Calls) -> None:
+    def __init__(self, calls: Calls, nursery: trio.Nursery) -> None:
         self._calls = calls
+        self._nursery = nursery
+        self._departures: dict[str, Departures] = {}
         self._are_known = False
         """Whether the servers have said that they keep reservations."""
         self._lines: dict[str, dict[trio.Event, int]] = {}
@@ -180,15 +193,93 @@ class Reservations:
         The waiter outlasts this call by a few seconds, so another call keeps its place. A call that
         does not wait leaves no new waiter behind.
         """
-        time_ms, until = ms_of(seconds), trio.current_time() + wait
+        time_ms = ms_of(seconds)
         refuse_long_data(data)
-        key, wait_ms = await self.key(path, secret), self._wait_ms()
-        is_try = await key.reserve(data, time_ms, wait_ms if wait > 0 else 0) == Stage.REFUSED
+        key = await self.key(path, secret)
+        return await self._take(key, partial(key.reserve, data, time_ms), time_ms, wait)
+
+    async def take_for_caller(
+        self, path: str, secret: str, seconds: float, data: bytes, *, wait: float
+    ) -> Granted | None:
+        """Like `take`, for a caller that may never come back to leave the queue (rule 5)."""
+        time_ms = ms_of(seconds)
+        refuse_long_data(data)
+        key = await self.key(path, secret)
+        try:
+            return await self._take(key, partial(self._ask, key, data, time_ms), time_ms, wait)
+        finally:
+            key.has_departed = True
+            self._note_departure(key)
+
+    async def _ask(self, key: ReservationKey, data: bytes, time_ms: int, wait_ms: int) -> int:
+        """Reserve in a task that outlives a hang-up, because a withdrawal needs the reply."""
+        if not wait_ms:  # no hang-up cancels a request that does not wait
+            return await key.reserve(data, time_ms, 0)
+        done = trio.Event()
+        failure: Exception | None = ClientClosed("the client was closed during this request")
+
+        async def reserve() -> None:
+            nonlocal failure
+            try:
+                await key.reserve(data, time_ms, wait_ms)
+                failure = None
+            except Exception as error:  # noqa: BLE001  (the caller's task raises it)
+                failure = error
+            finally:
+                done.set()
+            if key.has_departed:
+                self._note_departure(key)
+            elif failure is None and key.path in self._departures:
+                self._departures[key.path].discard(key.paths[0])
+
+        await self._calls.loop.attached()
+        spawn(self._nursery, reserve)
+        await done.wait()
+        if failure is not None:
+            raise failure
+        return key.reply.stage
+
+    def _note_departure(self, key: ReservationKey) -> None:
+        if key.reply.stage != Stage.WAITING or not key.asks:
+            return
+        path = key.path
+        if path not in self._departures:
+            try:
+                spawn(self._nursery, self._watch_departures, path)
+            except RuntimeError:  # the client is closed, so the waiter just expires
+                return
+            self._departures[path] = Departures(
+                self._calls,
+                path,
+                partial(self._listing, path),
+                lambda: self._lines.get(path, {}).values(),
+            )
+        withdraw = partial(key.change, Act.WITHDRAW, block=key.asks)
+        waiter = Departed(key.token, key.asks, trio.current_time(), withdraw)
+        self._departures[path].add(key.paths[0], waiter)
+
+    async def _watch_departures(self, path: str) -> None:
+        try:
+            await self._departures[path].run()
+        finally:
+            del self._departures[path]
+
+    async def _take(
+        self,
+        key: ReservationKey,
+        reserve: Callable[[int], Awaitable[int]],
+        time_ms: int,
+        wait: float,
+    ) -> Granted | None:
+        """reserve: sends the `ReserveRequest` with a `wait_ms`."""
+        until = trio.current_time() + wait
+        wait_ms = self._wait_ms()
+        is_try = await reserve(wait_ms if wait > 0 else 0) == Stage.REFUSED
         if is_try:
-            listing = await self._listing(path)
+            listing = await self._listing(key.path)
             if len(listing.queue) > len(go_strays.suspects(listing)):
                 return None
-            await key.reserve(data, time_ms, wait_ms)
+            await reserve(wait_ms)
         if key.reply.stage == Stage.WAITING:
             with self._in_line(key) as first:
                 await self._wait(key, first, time_ms, until)

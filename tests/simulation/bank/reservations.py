@@ -65,5 +65,9 @@ def a_waiter_asks_for_the_hold_at_once(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Reservations, "_blocker", blocker)
 
 
+def a_withdrawal_ends_a_waiter_that_came_back(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(reservations, "_may_withdraw", lambda *_: True)
+
+
 def a_block_keeps_no_margin(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Reservation, "_deadline", lambda it: it._sent_at + it._lasts)
