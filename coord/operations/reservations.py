@@ -139,8 +139,7 @@ def change(context: Context, _needs: int, fields: Fields) -> bytes:
     if act == Act.RELEASE or (act == Act.LEAVE and not is_held):
         return _release(context, table, row, time_ms)
     if is_held and act in (Act.GRANT, Act.RENEW):
-        if block:
-            _enter(context, row, block, block_ms)
+        _enter(context, row, block, block_ms)
         row.time_ms = time_ms or row.time_ms
         table.extend(row, row.time_ms)
     elif not is_held and act == Act.GRANT:
@@ -169,6 +168,8 @@ def _keeps_out(table: ReservationTable, row: ReservationRow, block: int) -> bool
 
 
 def _enter(context: Context, row: ReservationRow, block: int, block_ms: int) -> None:
+    if not block:
+        return
     if block != row.block:
         path = row.paths[0]
         old = context.tree.node(path)

@@ -56,6 +56,8 @@ def test_asking_again_keeps_the_place(http, zk):
         assert http("PUT locks/l?holder=a&ttl=1h&wait=10ms").status == 409
         [place] = http("GET locks/l").json["waiters"]
         again = http.begin("PUT locks/l?holder=a&ttl=1h&wait=5m")
+        [login] = http.logins._open.values()
+        wait_for(lambda: login.zk._target._reservations._waiters, "the second request")
     assert Answer(again).json["token"] == place["token"]
 
 
