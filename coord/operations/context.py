@@ -94,6 +94,8 @@ class Caller:
     """The known name for which its last login had a wrong password."""
     rights: Rights | None = None
     """A cache for `grant_checks.rights_of`."""
+    count_hidden: Callable[[], int] | None = None
+    """Returns how many creates and deletes ACLs have hidden from its watches."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

@@ -49,6 +49,8 @@ def place(context: Context, _needs: int, fields: Fields) -> bytes:
     head = HEAD.pack(old[KIND_AT], 0, creates, len(acl)) + acl
     new = sealed(path, head + data + STAT.pack(*counted))
     tree.replace(path, old, new)
+    if acl != znode.acl_of(old):
+        tree.acl_changes += 1
     more_bytes = len(data) - 4 - znode.data_length_of(old)
     tree.data_bytes += more_bytes
     if tree.quotas:

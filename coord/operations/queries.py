@@ -33,7 +33,14 @@ from coord.state.store import Listing, Store
 from coord.state.watches import WatchKind
 from coord.wire import reservations
 from coord.wire.errors import BadArguments, MarshallingError, NoNode
-from coord.wire.numbers import ABILITIES, ABILITIES_PATH, ACCESS, NEWER_ABILITIES, OpCode
+from coord.wire.numbers import (
+    ABILITIES,
+    ABILITIES_PATH,
+    ACCESS,
+    NEWER_ABILITIES,
+    PERMISSIONS_VERSION,
+    OpCode,
+)
 from coord.wire.requests import (
     GetAllChildrenNumberRequest,
     GetDataRequest,
@@ -99,7 +106,7 @@ def get_data(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     record = view.store.get(path) if path[:1] == ROOT else view.tree.node(path or ROOT)
     if record is None:
         if path == _ABILITIES_PATH:
-            return _abilities(view)
+            return _abilities(view, caller)
         raise NoNode
     if record[ACL_LENGTH_AT:OPEN_BODY_AT] == OPEN_ACL_PREFIXED:
         body = record[OPEN_BODY_AT:]
@@ -111,14 +118,23 @@ def get_data(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     return body
 
 
-def _abilities(view: ReadView) -> bytes:
+def _abilities(view: ReadView, caller: Caller) -> bytes:
     words = [*ABILITIES]
     if view.settings.format_level >= ACCESS_LEVEL:
         words += [*NEWER_ABILITIES, ACCESS + view.access_table.mode]
+        words.append(_permissions_version(view, caller))
     if view.settings.format_level >= RESERVATIONS_LEVEL:
         words.append(reservations.ABILITY)
     text = " ".join(words).encode()
     return len(text).to_bytes(4, "big") + text + bytes(STAT_SIZE)
+
+
+def _permissions_version(view: ReadView, caller: Caller) -> str:
+    """Count what changes a connection's view of the tree without an event."""
+    hidden = 0 if caller.count_hidden is None else caller.count_hidden()
+    # A connection's password is proven a moment after the change of the user, so it counts too.
+    counts = [view.tree.acl_changes, view.access_table.version, len(caller.unproven), hidden]
+    return PERMISSIONS_VERSION + ".".join(map(str, counts))
 
 
 def whereabouts(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:

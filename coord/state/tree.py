@@ -99,6 +99,8 @@ class DataTree:
         # The latest of these changes stays outside the dict: the next usually has its grandparent.
         self._grandparent = b""
         self._grandchildren = 0
+        self.acl_changes = 0
+        """How often this object has replaced an ACL. It is neither stored nor replicated."""
         self.deferred = 0
         """The number of creates and deletes that their parent's record does not count yet."""
         self._deferred_deletes = 0  # the deletes among them
@@ -263,6 +265,7 @@ class DataTree:
         """Replace a znode's ACL; return its Stat."""
         new = znode.with_acl(old, path, acl)
         self.replace(path, old, new)
+        self.acl_changes += 1
         return new[-STAT_SIZE:]
 
     def make_persistent(self, path: bytes, old: bytes) -> None:

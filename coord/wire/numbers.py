@@ -63,6 +63,9 @@ ABILITIES = ("changes", "history")
 NEWER_ABILITIES = ("whereabouts", "forget", "users")
 """It names these too once all members know them, and then ACCESS with its mode: "access=open"."""
 ACCESS = "access="
+PERMISSIONS_VERSION = "permissions="
+"""Begins another such word. The word changes with any ACL, user or grant, and whenever an ACL hides
+a create or a delete from the connection's watches. Compare it only within one connection."""
 AS_WRITTEN = "//mzxid="
 """A check of PATH + this + a decimal number also demands that mzxid, since format level 12."""
 

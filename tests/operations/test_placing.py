@@ -45,6 +45,13 @@ def test_a_placed_znode_has_the_sources_data_and_stat(shell):
     assert shell.run("get /zookeeper-like") == "here"
 
 
+def test_placing_another_acl_changes_the_permissions_version(shell):
+    place(shell, "/a")
+    before = shell.run("get /zookeeper/abilities/")
+    place(shell, "/a", acl=(Acl(31, Id("digest", "ann:hash")),))
+    assert shell.run("get /zookeeper/abilities/") != before
+
+
 def test_sequence_numbers_and_zxids_go_on(shell):
     place(shell, "/a")
     assert shell.run("create2:2 /a/n-") == f"/a/n-0000000005 {0x201}"

@@ -226,3 +226,14 @@ def test_no_write_is_proposed_that_an_older_member_cannot_apply(opcode, request_
     with pytest.raises(Unimplemented):
         shell.server.machine.check(opcode, bytes(8) + jute.encode(request_))
     assert shell.run("get /zookeeper/abilities/") == "changes history"
+
+
+@pytest.mark.parametrize("change", [NEW, "user grant shop r:/b", "access closed"])
+def test_a_change_of_users_or_grants_changes_the_permissions_version(change):
+    def version_after(commands):
+        return shell.run(f"{commands}; get /zookeeper/abilities/").split("permissions=")[1]
+
+    shell = MachineShell()
+    before = version_after(SHOP)
+    assert version_after("create /a; set /a x") == before
+    assert version_after(change) != before

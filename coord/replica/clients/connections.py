@@ -121,6 +121,7 @@ class Connection(Outbox):
 
     def _have_no_session(self, identities: tuple[Id, ...]) -> None:
         self.caller = Caller(0, identities, watcher=self, deliver=self.deliver)
+        self.caller.count_hidden = self.count_hidden
         self.session_id = self.attachment = self.timeout_ms = 0
         self.resumed_id = self.resumed_zxid = 0
         """The session that the client resumes, and the newest zxid that it has seen in it."""
@@ -426,6 +427,7 @@ class Connection(Outbox):
         self.transport, self._woken = NOWHERE, NOWHERE.woken
         self.caller.watcher = None
         self.caller.deliver = _unheard
+        self.caller.count_hidden = None
 
 
 class SessionActivity:

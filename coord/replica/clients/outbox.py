@@ -22,6 +22,7 @@ from coord.state.permissions import may_read
 from coord.state.record import OPEN_ACL
 from coord.wire.errors import ZooKeeperError
 from coord.wire.frames import encode_notification, encode_reply, encode_reply_header
+from coord.wire.numbers import EventType
 from coord.wire.records import Id
 
 OUTBOX_BYTES_MAX: Final = 32 << 20
@@ -99,11 +100,12 @@ class WatchEvent:
     """The notification of one change, and the ACL that says who may get it."""
 
     def __init__(
-        self, number: int, frame: bytes, acl: bytes, grant: NeededGrant | None = None
+        self, number: int, kind: int, frame: bytes, acl: bytes, grant: NeededGrant | None = None
     ) -> None:
         self.grant = grant
         """None while there are no users and grants."""
         self.number = number
+        self.kind = kind
         self.frame = frame
         self.acl = acl
 
@@ -129,6 +131,7 @@ class Outbox:
         """Each feed with events for this client, and the position of the first one."""
         self.notified = 0
         """The number of the last event taken."""
+        self._hidden_count = 0
         self.sent_count = 0
         self.outbox: list[bytes] = []
         self.outbox_bytes = 0
@@ -191,6 +194,13 @@ class Outbox:
                 return
             if event.acl == OPEN_ACL or may_read(event.acl, self.identities):
                 self.write(event.frame)
+            elif event.kind in (EventType.NODE_CREATED, EventType.NODE_DELETED):
+                self._hidden_count += 1
+
+    def count_hidden(self) -> int:
+        """Return how many creates and deletes ACLs have hidden from the client's watches."""
+        self.catch_up()
+        return self._hidden_count
 
     def keeps_right(self, grant: NeededGrant) -> bool:  # noqa: ARG002
         """Tell whether the client may still get an event. Without a session it has no watches."""

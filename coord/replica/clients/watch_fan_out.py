@@ -53,7 +53,7 @@ class FanOut:
     ) -> None:
         """Notify each watcher in these groups once, if the ACL and its grants let it read."""
         self._numbered += 1
-        told = WatchEvent(self._numbered, encode_notification(event, path, zxid), acl, grant)
+        told = WatchEvent(self._numbered, event, encode_notification(event, path, zxid), acl, grant)
         for group in groups:
             if group.is_large:
                 self._add(group, told)

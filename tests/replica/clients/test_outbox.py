@@ -9,6 +9,7 @@ from coord.replica.clients import outbox
 from coord.replica.clients.connections import Connection
 from coord.replica.clients.outbox import FINISH_MS, NOWHERE, SlicedReplies
 from coord.state.permissions import OPEN_ACL
+from coord.wire.numbers import EventType
 
 TIMEOUT_MS = 3000
 
@@ -94,7 +95,7 @@ def test_a_long_reply_waits_for_the_one_before_it(connection):
 def test_nothing_overtakes_the_events_that_wait_in_a_feed(connection, write):
     feed = outbox.EventFeed()
     connection.follow(feed)
-    feed.events.append(outbox.WatchEvent(1, b"event", OPEN_ACL))
+    feed.events.append(outbox.WatchEvent(1, EventType.NODE_CREATED, b"event", OPEN_ACL))
     write(connection)
     first, _second = connection.take_output()
     assert first == b"event"

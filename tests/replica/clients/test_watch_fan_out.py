@@ -60,6 +60,14 @@ def test_a_watcher_that_asks_before_its_turn_gets_its_events_first(served, clien
     assert (reader.xids(), pinger.xids()) == ([-1, -1, xid], [-1, -1, -2])
 
 
+def test_a_hidden_create_is_counted_before_the_watchers_turn(served, client):
+    *_, last = [watch_all(served.attached()) for _ in range(20)]
+    unreadable = (Acl(30, Id("world", "anyone")),)
+    client.send(OpCode.CREATE, r.CreateRequest("/a", b"", unreadable, 0))
+    served.commit()
+    assert last.connection.caller.count_hidden() == 1
+
+
 def test_entries_wait_while_too_many_events_do():
     ensemble = ServedEnsemble.led(3, log_kept=1000)
     late, writer = ensemble.followers[1], ensemble.client(ensemble.leader)
