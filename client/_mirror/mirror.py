@@ -130,6 +130,8 @@ class Mirror:
         """The caller's record of the znodes below the root that the client may not read."""
         self.passes = 0
         """How many passes have ended."""
+        self.relists = sight.relists
+        """A caller clears this once it has another way to learn of new unreadable znodes."""
         self._sight = sight
         self._generation = 0  # odd while the published state changes
         self._is_deep = is_deep
@@ -423,7 +425,7 @@ class Mirror:
             self.begin()
 
     def _relist(self, changed: str) -> None:
-        if self._census is None or self._is_relisted or is_sequential(changed):
+        if self._census is None or not self.relists or self._is_relisted or is_sequential(changed):
             return
         self._is_relisted = True
         if len(self._census.folders) <= FEW_FOLDERS:

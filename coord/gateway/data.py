@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from hashlib import blake2b
 from typing import ClassVar, Final
 
@@ -16,31 +17,29 @@ from coord.client import (
     NodeExists,
     NoNode,
     Stat,
-    Tree,
     Unimplemented,
+    Znode,
 )
-from coord.client._mirror.feed import Feed
-from coord.client._mirror.mirror import Sight, ZnodeRead, is_sequential
 from coord.client._requests.calls import Calls
 from coord.client.errors import MultiFailed
-from coord.client.releases import is_report, release_of
+from coord.client.releases import release_of
 from coord.client.transactions import commit
 from coord.client.znodes import is_mark, parent_of, stat_of
+from coord.gateway.copies import SIGHT, TreeCopy
+from coord.gateway.limits import Limits
 from coord.gateway.locks import before_write, guard_of
 from coord.gateway.logins import Login
 from coord.gateway.parameters import MISSING, Call
 from coord.gateway.problems import Problem, respond, shown
 from coord.gateway.topics import Source, Topics, View, changed, missing
-from coord.wire.connection import Reply
 from coord.wire.multi import MultiOperation
 from coord.wire.numbers import AS_WRITTEN, CreateFlag, OpCode, WatcherType
 from coord.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetDataRequest
 
-_SIGHT: Final = Sight(
-    hides=lambda below: is_mark(below) or is_report(below),
-    may_omit=lambda below, _is_alone: is_sequential(below),
-    relists=True,
-)
+ZNODE_BYTES: Final = 1 << 10
+"""The memory of a znode in a copy, beside its path and data."""
+COPY_BYTES: Final = 32 << 10
+"""The memory of an empty copy, with its topic and its watch."""
 
 
 def tag_of(stat: Stat | None) -> str:
@@ -83,44 +82,56 @@ class Children(Source):
         return _view_of({"children": sorted(name for name in names if not is_mark(name))})
 
 
-class _MeteredFeed(Feed):
-    received_bytes = 0
-
-    def _find(self, read: ZnodeRead, reply: Reply) -> None:
-        self.received_bytes += len(reply.body)
-        super()._find(read, reply)
-
-
 class Subtree(Source):
-    """A subtree at one moment. It keeps no copy, because no event tells of a changed ACL."""
+    """A subtree at one moment. While it has a valid copy, it reads only what has changed."""
 
     is_tree: ClassVar = True
 
+    def __init__(self, path: str, limits: Limits) -> None:
+        super().__init__(path, limits)
+        self._copy: TreeCopy | None = None
+        self._views: dict[int, View] = {}
+        """The latest view, under the number of the copy's state that it shows."""
+
     async def read(self, zk: Client) -> View:
-        """Count the znodes, then read them."""
-        self._refuse_above(1 + await zk.get_all_children_number(self.path, sync=True), 0)
-        feed = _MeteredFeed(zk._calls, zk._full(self.path), _SIGHT)
-        try:
-            while not feed.mirror.is_visited:
-                await feed.work()
-                self._refuse_above(0, feed.received_bytes // 2)  # it may read a znode again
-            return self._rendered(feed.mirror.tree(), sorted(feed.unreadable))
-        finally:
-            feed.leave()
+        """Sync and count the znodes. Then update the copy, or read everything."""
+        count = 1 + await zk.get_all_children_number(self.path, sync=True)
+        self._refuse_above(count, 0)
+        copy = self._copy
+        if copy is None or not await copy.update():
+            self.drop_copy()
+            copy = self._copy = TreeCopy(zk, self.path, partial(self._refuse_above, 0))
+            await copy.fill()
+        if (view := self._views.get(copy.mirror.published)) is None:
+            view = self._rendered(copy)
+            self._views = {copy.mirror.published: view}
+            content = _size_of(copy.mirror.nodes.znodes) + len(view.response.body)
+            self.copy_bytes = COPY_BYTES + count * ZNODE_BYTES + content
+        if not copy.is_reusable:
+            self.drop_copy()
+        return view
+
+    def drop_copy(self) -> None:
+        """Free the copy and its watch."""
+        if (copy := self._copy) is not None:
+            copy.leave()
+        self._copy = None
+        self._views = {}
+        self.copy_bytes = 0
 
     async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
         """Watch all znodes that the view shows."""
         root = self.path.rstrip("/")
         async with zk.events(self.path, recursive=True) as events:
             async for event in events:
-                if not (isinstance(event, Event) and _SIGHT.hides(event.path.removeprefix(root))):
+                if not (isinstance(event, Event) and SIGHT.hides(event.path.removeprefix(root))):
                     changed()
 
-    def _rendered(self, tree: Tree, unreadable: list[str]) -> View:
+    def _rendered(self, copy: TreeCopy) -> View:
+        tree, unreadable = copy.visible()
         if not tree:
             raise NoNode(self.path)
-        size = sum(len(path) + len(each.data) for path, each in tree.items())
-        self._refuse_above(len(tree), size)
+        self._refuse_above(len(tree), _size_of(tree))
         znodes = {path: {**shown(data), "etag": tag_of(at)} for path, (data, at) in tree.items()}
         release = release_of(tree, unreadable=unreadable).digest
         return _view_of({"release": release, "znodes": znodes, "unreadable": unreadable})
@@ -132,6 +143,10 @@ class Subtree(Source):
                 f"the subtree {self.path} has over {self.limits.tree_znodes} znodes or"
                 f" {self.limits.tree_bytes} bytes: read it in parts, or use `coord config fetch`",
             )
+
+
+def _size_of(znodes: dict[str, Znode]) -> int:
+    return sum(len(path) + len(each.data) for path, each in znodes.items())
 
 
 async def get(call: Call, login: Login, topics: Topics) -> Response:
@@ -169,7 +184,7 @@ async def _write(zk: Client, call: Call, data: bytes | None) -> Stat | None:
         checks = [*(await guard_of(zk, call))]
         stat = await zk.exists(call.path, sync=True)
         if not call.expects(tag := tag_of(stat)) or call.knows(tag):
-            raise changed(tag)
+            raise changed(tag, call)
         if stat is None and data is None:
             raise missing(call.path)
         full = zk._full(call.path)

@@ -29,6 +29,10 @@ class Limits:
     """For bodies that are being received or sent."""
     tree_znodes: int = 10_000
     tree_bytes: int = 8 << 20
+    copies_bytes: int = 256 << 20
+    """For the copies of followed subtrees."""
+    copy_s: float = 30.0
+    """A copy outlives its last request by this long, so that a caller can apply a change."""
     idle_s: float = 120.0
     """For connections and logins. Go keeps a connection for 90 s, and should close it first."""
     transfer_s: float = 30.0

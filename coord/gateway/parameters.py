@@ -99,9 +99,12 @@ def _path(text: str) -> str:
 
 
 def _flag(text: str) -> bool:
-    if text not in ("", "true", "false"):
-        raise ValueError("write it without a value, or with true or false")
-    return text != "false"
+    """Accept a boolean as HTTP libraries write it: Python's send "True", and PHP's "1"."""
+    if text.lower() in ("", "true", "1"):
+        return True
+    if text.lower() in ("false", "0"):
+        return False
+    raise ValueError("write it without a value, or with true, false, 1 or 0")
 
 
 @lru_cache

@@ -6,6 +6,8 @@
 3. While requests wait, one watch starts a read after each change. All get the same response.
 4. A request may begin to wait without a read if it knows the latest tag of a watched topic. A 304
    still follows rule 2, because a watch does not tell of a changed ACL.
+5. A source may keep a copy between reads, but only while callers follow the topic, and only within
+   the login's share of the memory for copies. Without a copy it reads everything each time.
 """
 
 import asyncio
@@ -17,7 +19,7 @@ from typing import ClassVar, Final, NamedTuple
 from starlette.responses import Response
 
 from coord.client import Client, NoNode, WatcherType
-from coord.gateway.limits import Limits
+from coord.gateway.limits import Limits, Shares
 from coord.gateway.logins import Login
 from coord.gateway.parameters import MISSING, Call
 from coord.gateway.problems import Problem, respond
@@ -26,6 +28,8 @@ LINGER_S: Final = 2.0
 """A watch outlives its last request by this long, since most callers ask again at once."""
 LONG_WAIT_S: Final = 5.0
 """Such waits for a subtree end on a full second, so that they share the read for their 304."""
+_ENCODING_SUFFIXES: Final = ('-gzip"', '-br"', '-zstd"', '-deflate"')
+"""Some proxies append one of these to the ETag of a compressed response."""
 
 
 class View(NamedTuple):
@@ -36,7 +40,7 @@ class View(NamedTuple):
 
 
 class Source:
-    """Reads one form of a path. Its methods run in the Trio thread."""
+    """Reads one form of a path. Its async methods run in the Trio thread."""
 
     watches: ClassVar[WatcherType] = WatcherType.DATA
     is_tree: ClassVar = False
@@ -44,6 +48,11 @@ class Source:
     def __init__(self, path: str, limits: Limits) -> None:
         self.path = path
         self.limits = limits
+        self.copy_bytes = 0
+        """The memory that it keeps for the next read."""
+
+    def drop_copy(self) -> None:
+        """Free that memory. The topic calls this between reads."""
 
     async def read(self, zk: Client) -> View:
         """Return a view with every write that has ended before this call."""
@@ -81,8 +90,12 @@ class Source:
 class Topic:
     """The requests for one source."""
 
-    def __init__(self, login: Login, source: Source) -> None:
+    def __init__(self, login: Login, source: Source, copies: Shares) -> None:
         self._login, self._source = login, source
+        self._copies = copies
+        self._copy_share = ExitStack()
+        self._is_followed = False
+        """Whether a caller has sent `wait` or If-None-Match, and so is likely to ask again."""
         self._loop = asyncio.get_running_loop()
         self._asking: list[asyncio.Future[View | Exception]] = []
         """Those that take the next view that is begun."""
@@ -98,6 +111,8 @@ class Topic:
     async def view(self, call: Call | None) -> View:
         """Return a fresh view. A call waits up to its `wait` for one that it does not know."""
         self._users += 1
+        if call is not None and (call.wait or call.if_none_match):
+            self._is_followed = True
         if self._linger is not None:
             self._linger.cancel()
             self._linger = None
@@ -114,10 +129,20 @@ class Topic:
             return await self._other(call, until)
         finally:
             self._users -= 1
-            if not self._users and self._watch:
-                self._linger = self._loop.call_later(LINGER_S, self._due.set)
-            elif not self._users:
-                self._due.set()
+            if not self._users:
+                self._begin_lingering()
+
+    def _begin_lingering(self) -> None:
+        if self._source.copy_bytes:
+            self._linger = self._loop.call_later(self._source.limits.copy_s, self._end_lingering)
+        elif self._watch:
+            self._linger = self._loop.call_later(LINGER_S, self._end_lingering)
+        else:
+            self._end_lingering()
+
+    def _end_lingering(self) -> None:
+        self._linger = None
+        self._due.set()
 
     def _ask(self, future: asyncio.Future[View | Exception]) -> None:
         self._asking.append(future)
@@ -151,7 +176,7 @@ class Topic:
     async def serve(self, forget: Callable[[], object]) -> None:
         """Read whenever that is due, until nobody asks any more."""
         try:
-            while self._users or (self._watch and self._tag):
+            while self._users or (self._linger and (self._tag or self._source.copy_bytes)):
                 await self._due.wait()
                 self._due.clear()
                 if self._users:
@@ -163,6 +188,7 @@ class Topic:
                     self._tag = ""
         finally:
             forget()
+            self._drop_copy()
             if (watch := self._watch) is not None:
                 watch.cancel()
                 await asyncio.wait([watch])
@@ -173,11 +199,30 @@ class Topic:
             async with turn, asyncio.timeout(self._source.limits.work_s):
                 if not self._users:  # all have given up before its turn
                     return TimeoutError()
-                return await self._login.run(self._source.read)
+                view = await self._login.run(self._source.read)
         except NoNode:
+            self._drop_copy()
             return View(MISSING, missing(self._source.path).response)
         except Exception as error:  # noqa: BLE001  (the requests raise it)
+            self._drop_copy()
             return error
+        if self._source.copy_bytes and self._is_followed:
+            self._keep_copy()
+        else:
+            self._drop_copy()
+        return view
+
+    def _keep_copy(self) -> None:
+        """Charge the copy to the login, or drop it if the login's share is used up."""
+        self._copy_share.close()
+        try:
+            self._copy_share.enter_context(self._copies.taken(self._login, self._source.copy_bytes))
+        except Problem:
+            self._drop_copy()
+
+    def _drop_copy(self) -> None:
+        self._source.drop_copy()
+        self._copy_share.close()
 
     def _publish(
         self, news: View | Exception, asking: list[asyncio.Future[View | Exception]]
@@ -200,6 +245,7 @@ class Topics:
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
+        self._copies = Shares(limits.copies_bytes, "copies of subtrees")
         self._open: dict[tuple[Login, type[Source], str], Topic] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -207,7 +253,7 @@ class Topics:
         """Return a topic, which must be used at once."""
         key = login, form, path
         if (topic := self._open.get(key)) is None:
-            topic = self._open[key] = Topic(login, form(path, self._limits))
+            topic = self._open[key] = Topic(login, form(path, self._limits), self._copies)
             self._tasks.add(task := asyncio.create_task(topic.serve(lambda: self._open.pop(key))))
             task.add_done_callback(self._tasks.discard)
         return topic
@@ -216,7 +262,7 @@ class Topics:
         """Answer a GET."""
         tag, response = await self.of(login, form, call.path).view(call)
         if not call.expects(tag):
-            raise changed(tag)
+            raise changed(tag, call)
         return respond(304, None, {"etag": tag}) if call.knows(tag) else response
 
     async def close(self) -> None:
@@ -226,9 +272,25 @@ class Topics:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
 
-def changed(tag: str) -> Problem:
+def changed(tag: str, call: Call) -> Problem:
     """Return the problem for a precondition that has failed."""
-    text = f"the present ETag, {tag}, fails If-Match or If-None-Match: read again, then retry"
+    unmatched = [] if call.expects(tag) else call.if_match or []
+    if unmatched and tag.startswith("W/"):
+        text = "a lock's ETag is always weak, and If-Match accepts no weak ETag: use If-None-Match"
+    elif any(each.startswith("W/") for each in unmatched):
+        text = (
+            "If-Match has a weak ETag (W/), which never matches. A proxy weakens the ETag when it"
+            " compresses a response: turn off its compression, or read again with"
+            " `Accept-Encoding: identity`"
+        )
+    elif any(each.endswith(_ENCODING_SUFFIXES) for each in unmatched):
+        text = (
+            "If-Match has an ETag to which a proxy has added the name of its compression, so it"
+            " never matches: turn off that compression, or read again with"
+            " `Accept-Encoding: identity`"
+        )
+    else:
+        text = f"the present ETag, {tag}, fails If-Match or If-None-Match: read again, then retry"
     return Problem("changed", text, {"etag": tag})
 
 

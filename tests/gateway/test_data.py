@@ -36,6 +36,20 @@ def test_a_write_obeys_its_conditions(http):
     assert http("PUT data/a/b", b"4", if_match='"missing"').status == 201
 
 
+@pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
+def test_the_refusal_of_a_tag_that_a_proxy_has_changed_names_compression(http, method):
+    tag = http("PUT data/a", b"1").tag
+    for header in (f"W/{tag}", '"other", W/"older"', f'{tag[:-1]}-gzip"'):
+        refused = http(f"{method} data/a", if_match=header)
+        assert (refused.problem, refused.tag) == ((412, "changed"), tag)
+        assert "compression" in refused.json["detail"]
+    assert "compression" not in http(f"{method} data/a", if_match='"other"').json["detail"]
+
+
+def test_no_proxy_is_blamed_for_the_weak_tag_of_a_lock(http):
+    assert "always weak" in http("GET locks/l", if_match=http("GET locks/l").tag).json["detail"]
+
+
 def test_a_znode_that_is_created_again_has_another_tag(http):
     tag = http("PUT data/a", b"1").tag
     http("DELETE data/a")

@@ -46,6 +46,15 @@ def test_each_described_duration_is_within_its_bounds(name, least, most, data):
     assert least <= seconds_of(text) <= most
 
 
+@pytest.mark.parametrize("flag", ["tree", "children"])
+def test_a_flag_is_accepted_as_http_libraries_write_it(http, flag):
+    for text in ("true", "True", "TRUE", "1"):
+        assert http(f"GET data/?{flag}={text}").json == http(f"GET data/?{flag}").json
+    for text in ("false", "False", "0"):
+        assert http(f"GET data/?{flag}={text}").tag == http("GET data/").tag
+    assert http(f"GET data/?{flag}=2").problem == (400, "bad-request")
+
+
 def test_a_path_is_decoded_once(http, zk):
     paths = {"a%2Fb": "/a/b", "a%252Fb": "/a%2Fb", "q%3F%23": "/q?#", "%C3%A4%20+": "/ä +"}
     for written, path in paths.items():

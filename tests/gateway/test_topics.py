@@ -47,7 +47,8 @@ def test_waiters_share_one_watch_and_one_read(http, servers, zk):
     assert servers.requests[OpCode.EXISTS] == looks + 2  # each sets the watch
 
 
-def test_all_forms_of_one_path_are_watched_side_by_side(http, servers, zk):
+def test_all_forms_of_one_path_are_watched_side_by_side(start, servers, zk):
+    http = start(copy_s=0.1)
     zk.create("/a")
     lines = [f"GET data/a?{form}wait=5m" for form in FORMS]
     value, children, tree = (http.begin(each, if_none_match=http(each).tag) for each in lines)
