@@ -71,6 +71,14 @@ def test_a_caller_gets_no_right_from_the_gateway(tmp_path, hosts):
         assert "secret" not in http.process.output
 
 
+def test_the_copy_of_a_subtree_is_not_served_after_its_grant_is_revoked(tmp_path, hosts):
+    login = team(hosts, "copied")
+    with gateway(tmp_path, hosts) as http:
+        assert http("GET data/copied?tree&wait=1s", login=login).status == 200
+        operate(hosts, "user", "revoke", "copied", "--write", "/copied")
+        assert http("GET data/copied?tree&wait=1s", login=login).problem == (403, "forbidden")
+
+
 @pytest.mark.parametrize(("name", "status"), [("removed", 403), ("dropped", 401)])
 def test_a_login_that_is_taken_away_ends_its_waits(tmp_path, hosts, name, status):
     login = team(hosts, name)
