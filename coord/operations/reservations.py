@@ -26,7 +26,7 @@ from coord.operations.context import Caller, Change, Context, ReadView
 from coord.operations.queries import readable
 from coord.operations.request_fields import BODY_AT, Fields, RequestLayout
 from coord.state import record as znode
-from coord.state.genesis import WITHDRAWAL_LEVEL
+from coord.state.genesis import GRANT_EVENTS_LEVEL, WITHDRAWAL_LEVEL
 from coord.state.paths import ROOT, is_path
 from coord.state.record import STAT_SIZE, NodeKind, new_head
 from coord.state.reservations import DUE, PENDING, ReservationRow, ReservationTable
@@ -145,6 +145,7 @@ def change(context: Context, _needs: int, fields: Fields) -> bytes:
     elif not is_held and act == Act.GRANT:
         row.time_ms = time_ms
         table.advance(row, Stage.HELD, time_ms)
+        _announce_grant(context, row)
     elif not is_held and act == Act.WAIT:
         table.extend(row, time_ms)
     return _reply(tree, row)
@@ -171,12 +172,23 @@ def _enter(context: Context, row: ReservationRow, block: int, block_ms: int) -> 
     if not block:
         return
     if block != row.block:
-        path = row.paths[0]
-        old = context.tree.node(path)
-        assert old is not None, "rule 1"
-        new, _stat = context.tree.set_data(path, old, znode.body_of(old)[:-STAT_SIZE])
-        context.changed(int(EventType.NODE_DATA_CHANGED), path, znode.acl_of(old), old, new)
+        _touch(context, row)
     row.block, row.block_ms = block, block_ms
+
+
+def _announce_grant(context: Context, row: ReservationRow) -> None:
+    """Wake observers. Only the guards of blocks check the version, and no block has entered yet."""
+    if context.settings.format_level >= GRANT_EVENTS_LEVEL:
+        _touch(context, row)
+
+
+def _touch(context: Context, row: ReservationRow) -> None:
+    """Raise the version of the first znode, and fire its data watches."""
+    path = row.paths[0]
+    old = context.tree.node(path)
+    assert old is not None, "rule 1"
+    new, _stat = context.tree.set_data(path, old, znode.body_of(old)[:-STAT_SIZE])
+    context.changed(int(EventType.NODE_DATA_CHANGED), path, znode.acl_of(old), old, new)
 
 
 def _release(context: Context, table: ReservationTable, row: ReservationRow, time_ms: int) -> bytes:

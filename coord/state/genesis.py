@@ -90,6 +90,8 @@ BOUNDED_REPORTS_LEVEL: Final = 13
 WITHDRAWAL_LEVEL: Final = 13
 """A waiting reservation counts its requests, and can be withdrawn: see
 `coord.operations.reservations`."""
+GRANT_EVENTS_LEVEL: Final = 13
+"""The grant of a waiting reservation rewrites its first znode, which fires its data watches."""
 
 OPEN: Final = "open"
 WARN: Final = "warn"
