@@ -40,7 +40,7 @@ from coord.wire.requests import (
     WhereaboutsReply,
     WhereaboutsRequest,
 )
-from coord.wire.reservations import ABILITY, OWNERS, SIGN, GetReservationRequest, ReservationReply
+from coord.wire.reservations import ABILITY, GetReservationRequest, ReservationReply
 
 
 async def alter(zk: Operations, wanted: ReconfigRequest, *, is_trial: bool = False) -> AlterReply:
@@ -71,11 +71,6 @@ async def whereabouts(zk: Operations, paths: Sequence[str]) -> dict[str, Whereab
     """Return where the owners of ephemeral znodes run, as far as the server knows and tells."""
     requests = {path: WhereaboutsRequest(zk._full(path)) for path in paths}  # noqa: SLF001
     return await _ask_if_able(zk, WHEREABOUTS, OpCode.WHEREABOUTS, requests)
-
-
-def is_reserved(path: str, owner: int) -> bool:
-    """Whether a znode is a reservation's. In ZooKeeper, a session may have such an id."""
-    return owner in OWNERS and path.rpartition("/")[2].startswith(SIGN)
 
 
 async def reservations(zk: Operations, owners: Mapping[str, int]) -> dict[str, ReservationReply]:

@@ -2,12 +2,13 @@
 
 import datetime
 import json
-from collections.abc import Iterable
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
 import attrs
 
+from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls, until_answered
 from coord.client.recipes._locking import go_strays, kazoo_lease, rivals
 from coord.client.recipes._locking.layouts import (
@@ -19,12 +20,14 @@ from coord.client.recipes._locking.layouts import (
 )
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.order import holder_count
-from coord.client.recipes._locking.reserving import read_reservation
-from coord.client.znodes import Stat
+from coord.client.znodes import Stat, read_znode
 from coord.frozen import frozen
 from coord.host.clock import time_of_day
 from coord.wire.errors import NoAuth, NoNode, NotReadOnly, QuotaExceeded
-from coord.wire.reservations import OWNERS, SIGN
+from coord.wire.holders import has_left, holds_when_first, is_reserved
+from coord.wire.numbers import OpCode
+from coord.wire.requests import GetDataRequest
+from coord.wire.reservations import GetReservationRequest
 
 
 @frozen
@@ -105,29 +108,57 @@ def _without_tokens(waiting: list[Contending]) -> list[Contending]:
     return [attrs.evolve(each, token=0) for each in waiting]
 
 
-async def _read(calls: Calls, parent: str, queue: Iterable[Contender]) -> list[Contending]:
-    return [
-        await _timed(calls, parent, _contending(each.name, each.kind, *znode))
+async def _read(calls: Calls, parent: str, queue: Sequence[Contender]) -> list[Contending]:
+    """Read the znodes of contenders in one round trip."""
+    reads = [
+        Pending(OpCode.GET_DATA, GetDataRequest(f"{parent}/{each.name}", watch=False))
         for each in queue
-        if (znode := await calls.find(f"{parent}/{each.name}"))
+    ]
+    await calls.read_all(reads)
+    return [
+        _contending(each.name, each.kind, *read_znode(read.reply.body))
+        for each, read in zip(queue, reads, strict=True)
+        if not read.error
     ]
 
 
-async def _timed(calls: Calls, parent: str, one: Contending) -> Contending:
-    if not (one.name.startswith(SIGN) and one.session_id in OWNERS):
-        return one
-    left_ms = (await read_reservation(calls, parent, one.session_id)).left_ms
-    return attrs.evolve(one, session_id=0, seconds_left=left_ms / 1000)
+async def _with_reservations(
+    calls: Calls, parent: str, queue: list[Contending]
+) -> list[tuple[Contending, bool]]:
+    """Read the reservations among contenders in one round trip.
+
+    Return each contender that is still there, and whether it holds the lock when it is first.
+    """
+    reads = {
+        each.name: Pending(OpCode.GET_RESERVATION, GetReservationRequest(parent, each.session_id))
+        for each in queue
+        if is_reserved(each.name, each.session_id)
+    }
+    await calls.read_all([*reads.values()])
+    found = []
+    for each in queue:
+        if (read := reads.get(each.name)) is None:
+            found.append((each, True))
+        elif not read.error:
+            reply = read.decoded(None, calls.user_path)
+            if not has_left(reply, each.token):
+                timed = attrs.evolve(each, session_id=0, seconds_left=reply.left_ms / 1000)
+                found.append((timed, holds_when_first(reply.stage)))
+    return found
 
 
 async def _lock(queue: LockQueue, names: list[str], most: int | None) -> _Sides:
     calls, contenders = queue.calls, await queue.contenders_among(names)
     found: dict[str, Contending] = {}
+    may_hold: dict[str, bool] = {}
     while True:  # contenders move up in place of those that have left since the listing
         end = len(contenders) if most is None else holder_count(contenders) + most
         if not (unread := contenders[len(found) : end]):
             break
-        found |= {each.name: each for each in await _read(calls, queue.parent, unread)}
+        present = await _read(calls, queue.parent, unread)
+        for each, holds in await _with_reservations(calls, queue.parent, present):
+            found[each.name] = each
+            may_hold[each.name] = holds
         contenders = [each for each in contenders[:end] if each.name in found] + contenders[end:]
     shield = None
     if go_strays.SHIELD in names:
@@ -138,9 +169,9 @@ async def _lock(queue: LockQueue, names: list[str], most: int | None) -> _Sides:
         None if shield is None else shield.data,
         lambda name: found[name].session_id if name in found else 0,
     )
-    heads = {each.name for each in contenders[: holder_count(contenders)]}
+    heads = {each.name for each in contenders[: holder_count(contenders)] if may_hold[each.name]}
     real = [each for each in found.values() if each.name not in failed]
-    return [e for e in real if e.name in heads], [e for e in real if e.name not in heads]
+    return [e for e in real if e.name in heads], [e for e in real if e.name not in heads][:most]
 
 
 async def _semaphore(calls: Calls, root: str, layout: SemaphoreLayout) -> _Sides:
@@ -148,7 +179,7 @@ async def _semaphore(calls: Calls, root: str, layout: SemaphoreLayout) -> _Sides
     names = await calls.names(parent)
     if parent == root:
         names = [*filter(BARE_KAZOO.fullmatch, names)]
-    holders = await _read(calls, parent, (Contender(0, name, "write") for name in names))
+    holders = await _read(calls, parent, [Contender(0, name, "write") for name in names])
     holders.sort(key=lambda each: each.token)
     waiting = await _read(calls, door, layout.door_layout.contenders(await calls.names(door)))
     if layout.library == "curator" and holders and waiting:

@@ -21,6 +21,7 @@ from coord.client._requests.calls import until_answered
 from coord.client.errors import DELETED, ClientClosed, LockLost, MultiFailed, ReplyLost, TimedOut
 from coord.client.recipes._locking.layouts import ELECTIONS
 from coord.client.recipes._locking.lock_queue import LockQueue
+from coord.client.recipes._locking.queue_head import head_holds, until_event_or_poll
 from coord.client.recipes._writes import multi
 from coord.client.recipes.locks import Held
 from coord.client.watches import ZnodeWatch
@@ -207,8 +208,8 @@ class Leader:
 class Observation(ZnodeWatch[Leader]):
     """Yields the leader after each change; None while there is none.
 
-    It watches one znode at a time: the leader's, or the parent while the queue is empty. Contenders
-    that join or leave further back therefore wake nobody.
+    It watches one znode at a time: the first contender's, or the parent while the queue is empty.
+    Contenders that join or leave further back therefore wake nobody.
     """
 
     _kind = WatcherType.CHILDREN
@@ -217,12 +218,24 @@ class Observation(ZnodeWatch[Leader]):
         super().__init__(queue.calls, queue.parent)
         self._queue = queue
         self._node: str | None = None
+        self._awaits_grant = False
+
+    async def _until_changed(self) -> None:
+        if self._awaits_grant:
+            await until_event_or_poll(self._waiter)
+        else:
+            await super()._until_changed()
 
     async def _read(self) -> tuple[Leader | None, object]:
+        self._awaits_grant = False
         while True:
             if self._node and (znode := await self._calls.find(self._node, watch=True)):
-                leader = Leader(znode.data, znode.stat.czxid)
-                return leader, leader
+                if await head_holds(self._calls, self._node, znode.stat):
+                    leader = Leader(znode.data, znode.stat.czxid)
+                    return leader, leader
+                if await self._calls.exists(self._node):  # otherwise the next one may lead
+                    self._awaits_grant = True
+                    return None, ()
             self._node = None
             if contenders := await self._queue.contenders():
                 self._node = f"{self._path}/{contenders[0].name}"

@@ -23,8 +23,10 @@ from coord.console.tree import first_names
 from coord.operations.queries import next_slice
 from coord.state import record as znode
 from coord.state.paths import child_of
+from coord.state.reservations import ReservationTable
 from coord.state.store import Store
-from coord.wire.reservations import SIGN
+from coord.wire.holders import holds_when_first
+from coord.wire.reservations import OWNERS, SIGN
 
 _OURS: Final = rb"[0-9a-f]{32}-[0-9a-f]{16}"
 _OUR_NAME: Final = re.compile(rb"(%b)(-|-read-|-upgrade-)(\d{10,19})" % _OURS)
@@ -226,6 +228,23 @@ def queue_at(
     return RecipeQueue(
         parent, what, holders, waiters, parent, parent, is_complete, unlisted, failed
     )
+
+
+def awaits_grant(reservations: ReservationTable, owner: int) -> bool:
+    """Whether the owner of a znode is a reservation that does not hold, even if it is first."""
+    row = reservations.get(owner) if owner in OWNERS else None
+    return row is not None and not holds_when_first(row.stage)
+
+
+def as_granted(queue: RecipeQueue, store: Store, reservations: ReservationTable) -> RecipeQueue:
+    """Move the first contender to the waiters if it is a reservation that still waits."""
+    if len(queue.holders) != 1:
+        return queue
+    first = queue.holders[0].znode
+    record = store.get(child_of(queue.holders_at, first.name))
+    if record is None or not awaits_grant(reservations, znode.owner_of(record)):
+        return queue
+    return attrs.evolve(queue, holders=[], waiters=[first, *queue.waiters])
 
 
 def _sorted(names: Sequence[bytes]) -> list[QueuedZnode]:

@@ -14,6 +14,7 @@ from coord.console.contenders import (
     QueueHead,
     QueueHolder,
     RecipeQueue,
+    as_granted,
     contender,
     queue_at,
 )
@@ -89,7 +90,8 @@ class HoldDates:
     def queue_at(self, parent: bytes, term: bytes, head: QueueHead | None) -> RecipeQueue:
         """Read the queue that has znodes below a parent; see `contenders.queue_at`."""
         self.collect()
-        return queue_at(self._machine.store, parent, self._departures, term, head)
+        queue = queue_at(self._machine.store, parent, self._departures, term, head)
+        return as_granted(queue, self._machine.store, self._machine.reservations)
 
     def began(
         self, queue: RecipeQueue, holder: QueueHolder, record: bytes

@@ -1,7 +1,8 @@
 """Counts the holders and waiters of all locks, elections, semaphores and leases, in short steps.
 
 Most queues have one holder, so the number of their contenders says it all, and a scan of the
-ephemeral znodes gives that number. Only shared locks, semaphores and leases are read from the tree.
+ephemeral znodes gives that number. Only shared locks, semaphores, leases and the locks for which a
+reservation waits are read from the tree.
 """
 
 from collections.abc import Generator, Sequence
@@ -11,6 +12,7 @@ import attrs
 
 from coord.console.contenders import (
     RecipeQueue,
+    awaits_grant,
     contender,
     head_of,
     is_kazoos_permit,
@@ -23,6 +25,7 @@ from coord.console.held_since import HoldDates
 from coord.console.leases import running_term
 from coord.console.scans import NAMES_AT_ONCE, scan
 from coord.state.paths import ROOT, child_of
+from coord.state.reservations import ReservationTable
 from coord.state.store import Store
 from coord.status.status import Status
 
@@ -66,13 +69,15 @@ class Census:
 class _Names:
     """What the names of the ephemeral znodes say about their parents."""
 
-    def __init__(self) -> None:
+    def __init__(self, reservations: ReservationTable) -> None:
+        self._reservations = reservations
+        self.with_waiting_reservation: set[bytes] = set()
         self.contenders: dict[bytes, int] = {}
         self.shared: set[bytes] = set()
         self.elections: set[bytes] = set()
         self.with_go: set[bytes] = set()
 
-    def visit(self, _session: int, paths: Sequence[bytes]) -> None:
+    def visit(self, owner: int, paths: Sequence[bytes]) -> None:
         for path in paths:
             parent, _, name = path.rpartition(b"/")
             parent = parent or ROOT
@@ -86,13 +91,17 @@ class _Names:
                         self.shared.add(parent)
                     elif may_be_go(name):
                         self.with_go.add(parent)
+                    elif awaits_grant(self._reservations, owner):
+                        self.with_waiting_reservation.add(parent)
                 if is_latch(name):
                     self.elections.add(parent)
 
 
 def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]:
     """Count all queues. The tree may change between two steps, so this is no snapshot."""
-    names, store, leases = _Names(), reader.store, reader.dates.leases
+    names = _Names(status.replica.machine.reservations)
+    store = reader.store
+    leases = reader.dates.leases
     is_complete = yield from scan(status, names.visit)
     reader.dates.collect()
     yield from leases.search_on(store, reader.now_ms)
@@ -102,7 +111,7 @@ def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]
         count = names.contenders.get(parent, 0)
         has_strays = parent in names.with_go and store.get(child_of(parent, SHIELD)) is not None
         is_plain = not (has_strays or parent in names.shared or may_be_semaphore(parent))
-        if parent in leases.paths or not is_plain:
+        if parent in leases.paths or parent in names.with_waiting_reservation or not is_plain:
             if parent in leases.paths:
                 leases.check(store, parent)
             semaphore = semaphore_of(store, parent)

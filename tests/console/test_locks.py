@@ -9,7 +9,7 @@ from coord.operations.machine import StateMachine
 from coord.status.admin_pages import AdminRequest
 from coord.wire.opcodes import OpCode
 from coord.wire.requests import CreateRequest, IntroduceRequest, SetAclRequest
-from coord.wire.reservations import ReserveRequest
+from coord.wire.reservations import Act, ChangeReservationRequest, ReserveRequest
 from tests.console.queues import HEX, READER, UUID, WRITER, QueueStage
 from tests.console.steps import ended
 from tests.console.visitors import BOBS
@@ -173,3 +173,20 @@ def test_reservations_are_a_plain_lock_with_a_time_and_no_sessions(stage, monkey
     assert (stage.queue()["what"], holder["session"], waiter["left_ms"]) == ("lock", "", None)
     assert 50_000 <= holder["left_ms"] <= 52_000
     assert len(stage.visitor.told("sessions")["sessions"]) == 1
+
+
+def test_a_reservation_is_the_holder_from_its_grant_until_it_stops_blocking(stage):
+    def holders_after(key, act, time_ms):
+        request = ChangeReservationRequest("/q", key, 0, act, time_ms)
+        stage.client.send(OpCode.CHANGE_RESERVATION, request)
+        stage.wait(10)
+        told = stage.visitor.told("locks")
+        [shown] = stage.queue()["contenders"]
+        assert (told["holders"], told["waiting"]) == ((1, 0) if shown["holds"] else (0, 1))
+        return told["holders"]
+
+    for key in (b"a", b"b"):
+        stage.client.send(OpCode.RESERVE, ReserveRequest("/q", key, OPEN, key, 60_000, 60_000))
+    assert holders_after(b"a", Act.RELEASE, 0) == 0
+    assert holders_after(b"b", Act.GRANT, 60_000) == 1
+    assert holders_after(b"b", Act.RELEASE, 60_000) == 1

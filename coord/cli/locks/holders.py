@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from coord.cli.output import shown_time
 from coord.client import Answer, Batch, Client, NoAuth, NoNode, Znode
-from coord.client._ensemble.admin_requests import is_reserved, reservations, whereabouts
+from coord.client._ensemble.admin_requests import reservations, whereabouts
 from coord.client.recipes._locking import go_strays, kazoo_lease
 from coord.client.recipes._locking.layouts import (
     Contender,
@@ -25,8 +25,9 @@ from coord.client.recipes._locking.rivals import TERM
 from coord.console.semaphores import ENDINGS, PERMITS, SemaphorePlace, guesses, limit_in
 from coord.text.difference import visible
 from coord.text.duration import duration_text
+from coord.wire.holders import has_left, holds_when_first, is_reserved
 from coord.wire.requests import WhereaboutsReply
-from coord.wire.reservations import SIGN, ReservationReply, Stage
+from coord.wire.reservations import SIGN, ReservationReply
 
 AT_ONCE: Final = 500
 SHOWN_MAX: Final = 60
@@ -57,10 +58,15 @@ class Party(NamedTuple):
         return 0 if is_reserved(self.path, owner) else owner % 2**64
 
     @property
+    def awaits_grant(self) -> bool:
+        """Whether it is a reservation that does not hold, even if it is first in the queue."""
+        return self.reservation is not None and not holds_when_first(self.reservation.stage)
+
+    @property
     def left_ms(self) -> int | None:
         """How long a reservation that does not wait any more keeps others out."""
         told = self.reservation
-        return None if told is None or told.stage == Stage.WAITING else told.left_ms
+        return None if told is None or self.awaits_grant else told.left_ms
 
     @property
     def token(self) -> int | None:
@@ -125,6 +131,11 @@ class Lock(NamedTuple):
     def parties(self) -> list[Party]:
         """All clients that have a znode in it."""
         return [*self.holders, *self.waiting, *self.failed]
+
+    @property
+    def awaits_grant(self) -> bool:
+        """Whether nobody holds it, and the next in the queue is a reservation."""
+        return not self.holders and any(each.awaits_grant for each in self.waiting[:1])
 
 
 def is_queued(name: str) -> bool:
@@ -205,7 +216,11 @@ class Survey:
         await self._fetch(Batch.get, paths, self._znodes)
         owners = {path: owner for path in paths if (owner := self._owner(path))}
         reserved = {path: owner for path, owner in owners.items() if is_reserved(path, owner)}
-        self._reservations |= await reservations(self._zk, reserved)
+        for path, reply in (await reservations(self._zk, reserved)).items():
+            if has_left(reply, self._znodes[path].stat.czxid):
+                del self._znodes[path]
+            else:
+                self._reservations[path] = reply
         asked = {owner: path for path, owner in owners.items() if path not in reserved}
         for path, known in (await whereabouts(self._zk, [*asked.values()])).items():
             self._whereabouts[self._owner(path)] = known
@@ -277,6 +292,8 @@ class Survey:
         count = holder_count(queue)
         if len(queue) > 1 and queue[0].number == queue[1].number:
             count = 2  # a writer of Curator that also reads uses one number twice
+        if parties and parties[0].awaits_grant:
+            count = 0
         kind = "election" if any(map(_LATCH.search, self._names.get(path, ()))) else "lock"
         if any(each.kind != "write" for each in queue):
             kind = "read/write lock"

@@ -1,5 +1,6 @@
 """Prints the holders and waiters for `coord locks`: once, or after each change."""
 
+import math
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ from coord.cli.znodes.put_get import catch_up
 from coord.client import Client, Event, NoAuth
 from coord.client.znodes import parent_of
 from coord.host.clock import time_of_day
+from coord.wire.holders import GRANT_POLL_SECONDS
 
 HEADINGS: Final = ("PATH", "KIND", "STATE", "TOKEN", "SINCE", "WHO")
 PAUSE_S: Final = 0.1
@@ -57,8 +59,16 @@ class LockReport:
                 changed, self._changed, self._news = self._changed, set(), trio.Event()
                 found = await (self._read_all(zk) if changed is None else Survey(zk).at(changed))
                 self._print(self._differences(found, changed))
-                await self._news.wait()
+                await self._until_changed()
                 await trio.sleep(PAUSE_S)
+
+    async def _until_changed(self) -> None:
+        """Wait for an event, or until it is time to look for a grant that has fired none."""
+        polled = {path for path, lock in self._shown.items() if lock.awaits_grant}
+        with trio.move_on_after(GRANT_POLL_SECONDS if polled else math.inf):
+            await self._news.wait()
+        if self._changed is not None:
+            self._changed |= polled
 
     async def _read_all(self, zk: Client) -> list[Lock]:
         await catch_up(zk)

@@ -8,6 +8,9 @@ import trio
 
 from coord.cli.shell.output import Output
 from coord.cli.znodes.lock_report import LockReport
+from coord.client import testing
+from coord.wire.reservations import Act
+from tests.support.reservations import HOUR_MS, first_and_waiting, stay_at_level
 
 
 def report(path, *, as_json):
@@ -101,3 +104,20 @@ async def test_a_reservation_shows_its_time_and_no_session(servers, autojump_clo
     [lock] = json.loads(capfd.readouterr().out)
     assert (lock["holders"][0]["session"], lock["waiting"][0]["left_ms"]) == (None, None)
     assert lock["holders"][0]["left_ms"] == pytest.approx(3_676_000, abs=1000)
+
+
+@pytest.mark.parametrize("level", [12, 13])
+async def test_watch_shows_a_reservation_as_waiting_until_its_grant(
+    autojump_clock, capfd, monkeypatch, level
+):
+    stay_at_level(monkeypatch, level)
+    async with testing.ensemble() as servers, servers.connect() as zk:
+        key = await first_and_waiting(zk, "/job", "a")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(report("/", as_json=True).follow, zk)
+            await trio.sleep(2)
+            await key.change(Act.GRANT, HOUR_MS)
+            await trio.sleep(1)
+            nursery.cancel_scope.cancel()
+    states = [json.loads(line) for line in capfd.readouterr().out.splitlines()]
+    assert [(len(each["holders"]), len(each["waiting"])) for each in states] == [(0, 1), (1, 0)]

@@ -1,0 +1,24 @@
+"""Reservations that stay in the queue until a test grants them."""
+
+from coord.wire.reservations import Stage
+
+HOUR_MS = 3_600_000
+
+
+async def waiting_reservation(zk, path, name):
+    """Join a queue that is not empty; return the `ReservationKey`."""
+    key = await zk._reservations.key(path, name)
+    assert await key.reserve(name.encode(), HOUR_MS, HOUR_MS) == Stage.WAITING
+    return key
+
+
+async def first_and_waiting(zk, path, name):
+    """Return the key of a reservation that is first in its queue, and not granted."""
+    async with zk.lock(path):
+        return await waiting_reservation(zk, path, name)
+
+
+def stay_at_level(monkeypatch, level):
+    """Make the test kit's ensembles start at a format level, and never raise it."""
+    for module in ("client.testing.servers", "replica.peers.reconfiguration", "replica.replica"):
+        monkeypatch.setattr(f"coord.{module}.FORMAT_LEVEL", level)
