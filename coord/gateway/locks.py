@@ -1,61 +1,22 @@
-"""/v1/locks: reservations, and who holds or waits. No hold depends on a connection."""
+"""/v1/locks: takes, renews and releases reservations. No hold depends on a connection."""
 
 import json
-from hashlib import blake2b
-from typing import ClassVar, Final
+from typing import Final
 
 from starlette.responses import Response
 
-from coord.client import Client, Contending, WatcherType
-from coord.client.recipes._locking.layouts import SEEN
+from coord.client import Client
 from coord.client.recipes._locking.reserving import Granted
-from coord.client.recipes.description import describe
+from coord.gateway.contenders import Holder
 from coord.gateway.logins import Login
 from coord.gateway.parameters import Call
-from coord.gateway.problems import Problem, respond, shown
-from coord.gateway.topics import Source, Topics, View
+from coord.gateway.problems import Problem, respond
+from coord.gateway.topics import Topics
 from coord.wire.multi import MultiOperation
 from coord.wire.reservations import DATA_BYTES_MAX
 
 CLOCK_RATE: Final = 0.99
 """The caller's clock may be this much slower than the gateway's."""
-
-
-class Contenders(Source):
-    """The holder of a lock and its waiters."""
-
-    watches: ClassVar[WatcherType] = WatcherType.CHILDREN
-    waiters_max: ClassVar = 100
-
-    async def read(self, zk: Client) -> View:
-        """Describe the lock. The tag leaves out the time left, so renewals wake nobody."""
-        queue = zk._queue(self.path, SEEN["coord"], b"", None)
-        lock = await describe(queue, self.path, self.waiters_max)
-        names = [
-            [(each.name, each.token, each.data) for each in side]
-            for side in (lock.holders, lock.waiting)
-        ]
-        tag = f'W/"{blake2b(repr(names).encode(), digest_size=12).hexdigest()}"'
-        holders, waiters = [*map(_told, lock.holders)], [*map(_told, lock.waiting)]
-        told = {"holder": holders[0] if holders else None, "waiters": waiters}
-        sharing = {"other_holders": holders[1:]} if holders[1:] else {}
-        return View(tag, respond(200, {**told, **sharing}, {"etag": tag}))
-
-    async def followed_child(self, zk: Client, names: list[str], /) -> str:
-        """Return the holder's znode: a leader may update its data."""
-        queue = await zk._queue(self.path, SEEN["coord"], b"", None).contenders_among(names)
-        return queue[0].name if queue else ""
-
-
-class Holder(Contenders):
-    """Only the holder. A waiter must hear of its refusal soon, to keep its place."""
-
-    waiters_max: ClassVar = 0
-
-
-def _told(each: Contending) -> dict[str, object]:
-    left = {} if each.seconds_left is None else {"left_ms": int(each.seconds_left * 1000)}
-    return {"token": each.token, **shown(each.data), **left}
 
 
 def _lost(path: str, token: int) -> Problem:
@@ -82,11 +43,6 @@ async def guard_of(zk: Client, call: Call) -> tuple[MultiOperation, ...]:
     if guard is None:
         raise _lost(call.lock, call.token)
     return guard.checks
-
-
-async def get(call: Call, login: Login, topics: Topics) -> Response:
-    """Show who holds a lock and who waits, or wait until that changes."""
-    return await topics.get(login, Contenders, call)
 
 
 async def put(call: Call, login: Login, topics: Topics) -> Response:

@@ -8,7 +8,7 @@ from starlette.responses import Response
 
 from coord import __version__
 from coord.client import Client
-from coord.gateway import data, locks
+from coord.gateway import contenders, data, locks
 from coord.gateway.limits import PATH_LENGTH_MAX
 from coord.gateway.logins import Login
 from coord.gateway.parameters import QUERY, Call
@@ -47,7 +47,7 @@ ROUTES: Final = {
         "DELETE": Operation("deleteData", data.delete, (204, 409, 410, 412), _GUARD),
     },
     "/v1/locks/{path}": {
-        "GET": Operation("getLock", locks.get, (200, 304, 412), ("wait",)),
+        "GET": Operation("getLock", contenders.get, (200, 304, 412), ("wait",)),
         "PUT": Operation(
             "putLock", locks.put, (200, 409, 410, 507), _TAKE, ("holder",), is_conditional=False
         ),

@@ -1,0 +1,59 @@
+"""GET /v1/locks: who holds a lock, and who waits for it."""
+
+from collections.abc import Callable
+from hashlib import blake2b
+from typing import ClassVar
+
+from starlette.responses import Response
+
+from coord.client import Client, Contending
+from coord.client.recipes._locking.layouts import SEEN
+from coord.client.recipes._locking.lock_queue import LockQueue
+from coord.client.recipes._locking.queue_head import watch_queue
+from coord.client.recipes.description import describe
+from coord.gateway.logins import Login
+from coord.gateway.parameters import Call
+from coord.gateway.problems import respond, shown
+from coord.gateway.topics import Source, Topics, View
+
+
+class Contenders(Source):
+    """The holder of a lock and its waiters."""
+
+    waiters_max: ClassVar = 100
+
+    async def read(self, zk: Client) -> View:
+        """Describe the lock. The tag leaves out the time left, so renewals wake nobody."""
+        lock = await describe(self._queue(zk), self.path, self.waiters_max)
+        names = [
+            [(each.name, each.token, each.data) for each in side]
+            for side in (lock.holders, lock.waiting)
+        ]
+        tag = f'W/"{blake2b(repr(names).encode(), digest_size=12).hexdigest()}"'
+        holders, waiters = [*map(_told, lock.holders)], [*map(_told, lock.waiting)]
+        told = {"holder": holders[0] if holders else None, "waiters": waiters}
+        sharing = {"other_holders": holders[1:]} if holders[1:] else {}
+        return View(tag, respond(200, {**told, **sharing}, {"etag": tag}))
+
+    async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
+        """Call `changed` once the watches are set, and whenever the view may have changed."""
+        await watch_queue(self._queue(zk), changed)
+
+    def _queue(self, zk: Client) -> LockQueue:
+        return zk._queue(self.path, SEEN["coord"], b"", None)
+
+
+class Holder(Contenders):
+    """Only the holder. A waiter must hear of its refusal soon, to keep its place."""
+
+    waiters_max: ClassVar = 0
+
+
+def _told(each: Contending) -> dict[str, object]:
+    left = {} if each.seconds_left is None else {"left_ms": int(each.seconds_left * 1000)}
+    return {"token": each.token, **shown(each.data), **left}
+
+
+async def get(call: Call, login: Login, topics: Topics) -> Response:
+    """Show who holds a lock and who waits, or wait until that changes."""
+    return await topics.get(login, Contenders, call)
