@@ -12,7 +12,7 @@
 
 import asyncio
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from math import ceil
 from typing import ClassVar, Final, NamedTuple
 
@@ -66,25 +66,13 @@ class Source:
         try:
             while True:
                 waiter.lower_flag()
-                child = ""
                 if await calls.exists(path, watch=True) and self.watches == WatcherType.CHILDREN:
                     with suppress(NoNode):  # then the first watch has fired
-                        names, _ = await calls.children(path, watch=True)
-                        child = await self.followed_child(zk, names)
-                with ExitStack() as stack:
-                    if child:
-                        inner = calls.watches.wait_for(f"{path}/{child}", WatcherType.DATA)
-                        stack.callback(calls.watches.leave, inner)
-                        inner.then = waiter.raise_flag
-                        await calls.find(inner.path, watch=True)
-                    changed()
-                    await waiter.wait()
+                        await calls.children(path, watch=True)
+                changed()
+                await waiter.wait()
         finally:
             calls.watches.leave(waiter)
-
-    async def followed_child(self, _zk: Client, _names: list[str], /) -> str:
-        """Return the name of a child whose data must be watched too; "" for none."""
-        return ""
 
 
 class Topic:
