@@ -12,7 +12,7 @@
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from math import ceil
 from typing import ClassVar, Final, NamedTuple
 
