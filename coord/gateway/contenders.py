@@ -7,10 +7,8 @@ from typing import ClassVar
 from starlette.responses import Response
 
 from coord.client import Client, Contending
-from coord.client.recipes._locking.layouts import SEEN
-from coord.client.recipes._locking.lock_queue import LockQueue
-from coord.client.recipes._locking.queue_head import watch_queue
 from coord.client.recipes.description import describe
+from coord.gateway.client_internals import lock_queue, watch_queue
 from coord.gateway.logins import Login
 from coord.gateway.parameters import Call
 from coord.gateway.problems import respond, shown
@@ -24,7 +22,7 @@ class Contenders(Source):
 
     async def read(self, zk: Client) -> View:
         """Describe the lock. The tag leaves out the time left, so renewals wake nobody."""
-        lock = await describe(self._queue(zk), self.path, self.waiters_max)
+        lock = await describe(lock_queue(zk, self.path), self.path, self.waiters_max)
         names = [
             [(each.name, each.token, each.data) for each in side]
             for side in (lock.holders, lock.waiting)
@@ -37,10 +35,7 @@ class Contenders(Source):
 
     async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
         """Call `changed` once the watches are set, and whenever the view may have changed."""
-        await watch_queue(self._queue(zk), changed)
-
-    def _queue(self, zk: Client) -> LockQueue:
-        return zk._queue(self.path, SEEN["coord"], b"", None)
+        await watch_queue(lock_queue(zk, self.path), changed)
 
 
 class Holder(Contenders):

@@ -12,12 +12,16 @@ from collections.abc import Callable
 from typing import Final
 
 from coord.client import Client, Znode
-from coord.client._mirror.feed import RESERVED, Feed
-from coord.client._mirror.mirror import Sight, ZnodeRead, is_sequential
-from coord.client._requests.listeners import Change
 from coord.client.releases import is_report
 from coord.client.znodes import is_mark, parent_of
-from coord.wire.connection import Reply
+from coord.gateway.client_internals import (
+    RESERVED,
+    Change,
+    CountingFeed,
+    Sight,
+    calls_of,
+    is_sequential,
+)
 from coord.wire.numbers import ABILITIES_PATH, PERMISSIONS_VERSION, EventType
 
 SIGHT: Final = Sight(
@@ -30,14 +34,14 @@ SPARE_CREATES: Final = 100
 its memory between two reads, and reading everything then costs little more than an update."""
 
 
-class TreeCopy(Feed):
+class TreeCopy(CountingFeed):
     """The znodes that one login sees below a path. After an error, call `leave` and drop it."""
 
     def __init__(self, zk: Client, path: str, check_size: Callable[[int], None]) -> None:
         """check_size: gets the bytes that a read has fetched so far, and raises to stop it."""
-        super().__init__(zk._calls, zk._full(path), SIGHT)
+        super().__init__(zk, path, SIGHT)
+        self._zk = zk
         self._check_size = check_size
-        self._received_bytes = 0
         self._version: str | None = None
         self._era = 0
         self._unread_creates = 0
@@ -64,7 +68,7 @@ class TreeCopy(Feed):
         """Read the changed znodes; return whether the copy is valid. The caller syncs first."""
         mirror = self.mirror
         heard = mirror.heard
-        self._received_bytes = 0
+        self.received_bytes = 0
         self._unread_creates = 0
         while self.is_reusable and not mirror.is_current and mirror.included < heard:
             await self._read_more()
@@ -91,14 +95,10 @@ class TreeCopy(Feed):
 
     async def _read_more(self) -> None:
         await self.work()
-        self._check_size(self._received_bytes // 2)  # it may read a znode again
+        self._check_size(self.received_bytes // 2)  # it may read a znode again
 
     async def _permissions_version(self) -> str | None:
         """Return None if the server has no such version, as ZooKeeper and coord 0.5."""
-        abilities = await self._calls.find(ABILITIES_PATH)
+        abilities = await calls_of(self._zk).find(ABILITIES_PATH)
         words = [] if abilities is None else abilities.data.decode().split()
         return next((word for word in words if word.startswith(PERMISSIONS_VERSION)), None)
-
-    def _find(self, read: ZnodeRead, reply: Reply) -> None:
-        self._received_bytes += len(reply.body)
-        super()._find(read, reply)

@@ -20,11 +20,11 @@ from coord.client import (
     Unimplemented,
     Znode,
 )
-from coord.client._requests.calls import Calls
 from coord.client.errors import MultiFailed
 from coord.client.releases import release_of
 from coord.client.transactions import commit
 from coord.client.znodes import is_mark, parent_of, stat_of
+from coord.gateway.client_internals import Calls, calls_of, full_path
 from coord.gateway.copies import SIGHT, TreeCopy
 from coord.gateway.limits import Limits
 from coord.gateway.locks import before_write, guard_of
@@ -63,7 +63,9 @@ class Value(Source):
     async def read(self, zk: Client) -> View:
         """Read them."""
         data, stat = await zk.get(self.path, sync=True)
-        is_own = zk._full(self.path).startswith("/zookeeper/")  # these change without their Stat
+        is_own = full_path(zk, self.path).startswith(
+            "/zookeeper/"
+        )  # these change without their Stat
         tag = _digest(data) if is_own else tag_of(stat)
         return View(tag, respond(200, data, {"etag": tag}))
 
@@ -187,15 +189,15 @@ async def _write(zk: Client, call: Call, data: bytes | None) -> Stat | None:
             raise changed(tag, call)
         if stat is None and data is None:
             raise missing(call.path)
-        full = zk._full(call.path)
+        full = full_path(zk, call.path)
         if stat is not None and is_conditional:
             # A version would also fit a znode that was deleted and created again meanwhile.
             written = CheckRequest(f"{full}{AS_WRITTEN}{stat.mzxid}", -1)
             checks.append(MultiOperation(OpCode.CHECK, written))
-        writes = await _writes(zk._calls, full, data, exists=stat is not None)
+        writes = await _writes(calls_of(zk), full, data, exists=stat is not None)
         call.may_have_written = True
         try:
-            replies = await commit(zk._calls, *checks, *writes)
+            replies = await commit(calls_of(zk), *checks, *writes)
         except MultiFailed as failed:
             if isinstance(failed.error, BadArguments) and failed.place < len(checks):
                 raise Unimplemented from None

@@ -6,7 +6,13 @@ from typing import Final
 from starlette.responses import Response
 
 from coord.client import Client
-from coord.client.recipes._locking.reserving import Granted
+from coord.gateway.client_internals import (
+    Granted,
+    calls_of,
+    full_lock_path,
+    full_path,
+    reservations_of,
+)
 from coord.gateway.contenders import Holder
 from coord.gateway.logins import Login
 from coord.gateway.parameters import Call
@@ -29,7 +35,7 @@ def _lost(path: str, token: int) -> Problem:
 
 async def before_write(zk: Client, call: Call) -> None:
     """Wait for a connection. A request that fails before it has one has changed nothing."""
-    await zk._calls.loop.room()
+    await calls_of(zk).loop.room()
     call.may_have_written = True
 
 
@@ -39,7 +45,7 @@ async def guard_of(zk: Client, call: Call) -> tuple[MultiOperation, ...]:
         return ()
     if not all(named):
         raise ValueError("to name a hold, give all three parameters: lock, holder and token")
-    guard = await zk._reservations.guard(zk._full(call.lock), call.holder, call.token)
+    guard = await reservations_of(zk).guard(full_path(zk, call.lock), call.holder, call.token)
     if guard is None:
         raise _lost(call.lock, call.token)
     return guard.checks
@@ -64,13 +70,13 @@ async def put(call: Call, login: Login, topics: Topics) -> Response:
 
 
 async def _hold(zk: Client, call: Call) -> Granted | None:
-    path = zk._below_root(call.path)
+    path = full_lock_path(zk, call.path)
     await before_write(zk, call)
     if call.token:
-        return await zk._reservations.renew(path, call.holder, call.token, call.ttl)
+        return await reservations_of(zk).renew(path, call.holder, call.token, call.ttl)
     if call.ttl is None:
         raise ValueError("add the parameter ttl to the URL, such as ttl=30s: how long to hold")
-    return await zk._reservations.take_for_caller(
+    return await reservations_of(zk).take_for_caller(
         path, call.holder, call.ttl, call.body, wait=call.wait
     )
 
@@ -82,11 +88,11 @@ async def delete(call: Call, login: Login, _topics: Topics) -> Response:
 
 
 async def _give_up(zk: Client, call: Call) -> None:
-    path = zk._below_root(call.path)
+    path = full_lock_path(zk, call.path)
     await before_write(zk, call)
     if call.token:
-        if not await zk._reservations.release(path, call.holder, call.token):
+        if not await reservations_of(zk).release(path, call.holder, call.token):
             raise _lost(call.path, call.token)
-    elif token := await zk._reservations.leave(path, call.holder):
+    elif token := await reservations_of(zk).leave(path, call.holder):
         text = f"this holder holds {call.path}: to release it, repeat with &token={token}"
         raise Problem("conflict", text, token=token)

@@ -14,7 +14,6 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, ExitStack
-from functools import partial
 from hashlib import sha256
 from time import monotonic
 from typing import Any, Final, TypeVar
@@ -22,8 +21,8 @@ from typing import Any, Final, TypeVar
 import attrs
 
 from coord.client import Auth, AuthFailed, Client, ClientConfig, ZooKeeperError
-from coord.client._flavours.asyncio_tasks import ASYNCIO
 from coord.client.errors import AnonymousRefused
+from coord.gateway.client_internals import calls_of, run_in_trio, trio_client
 from coord.gateway.limits import Limits, Shares
 from coord.gateway.logs import FailedLogins, log_bug
 from coord.gateway.problems import Problem
@@ -70,8 +69,7 @@ class Login:
 
     async def run(self, work: Callable[..., Awaitable[Result]], *arguments: object) -> Result:
         """Run `work(zk, *arguments)` in the Trio thread, with the client for Trio."""
-        result: Result = await ASYNCIO.call(self.zk, partial(work, self.zk._target, *arguments))
-        return result
+        return await run_in_trio(self.zk, work, *arguments)
 
     def fail(self, trouble: str) -> None:
         """End the present requests, and refuse new ones."""
@@ -195,7 +193,8 @@ class Logins:
 
     async def _fail_in_silence(self, login: Login) -> None:
         """Count looks, not seconds: a stall of this process says nothing about the servers."""
-        loop, silent = login.zk._target._calls.loop, 0
+        loop = calls_of(trio_client(login.zk)).loop
+        silent = 0
         while silent < SILENT_LOOKS:
             zxid = loop.zxid
             await asyncio.sleep(self._limits.quorum_s / SILENT_LOOKS)
@@ -204,4 +203,4 @@ class Logins:
 
 
 async def _sync(zk: Client) -> None:
-    await zk._calls.sync()
+    await calls_of(zk).sync()

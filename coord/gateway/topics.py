@@ -19,6 +19,7 @@ from typing import ClassVar, Final, NamedTuple
 from starlette.responses import Response
 
 from coord.client import Client, NoNode, WatcherType
+from coord.gateway.client_internals import calls_of, full_path
 from coord.gateway.limits import Limits, Shares
 from coord.gateway.logins import Login
 from coord.gateway.parameters import MISSING, Call
@@ -61,7 +62,7 @@ class Source:
     async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
         """Call `changed` once the watch is set, and whenever the view may have changed."""
         # One-time watches: a client cannot have a persistent one beside that of a subtree.
-        calls, path = zk._calls, zk._full(self.path)
+        calls, path = calls_of(zk), full_path(zk, self.path)
         waiter = calls.watches.wait_for(path, self.watches)
         try:
             while True:

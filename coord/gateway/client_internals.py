@@ -1,0 +1,91 @@
+"""The only module of the gateway that names the client's private members and modules.
+
+Check it, and the users of what it returns, when you change the client's inner parts.
+"""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, TypeVar
+
+from coord.client import Client
+from coord.client._flavours.asyncio_tasks import ASYNCIO
+from coord.client._mirror.feed import RESERVED, Feed
+from coord.client._mirror.mirror import Sight, ZnodeRead, is_sequential
+from coord.client._requests.calls import Calls
+from coord.client._requests.listeners import Change
+from coord.client.recipes._locking.layouts import SEEN
+from coord.client.recipes._locking.lock_queue import LockQueue
+from coord.client.recipes._locking.queue_head import watch_queue
+from coord.client.recipes._locking.reserving import Granted, Reservations
+from coord.wire.connection import Reply
+
+__all__ = [
+    "RESERVED",
+    "Calls",
+    "Change",
+    "CountingFeed",
+    "Granted",
+    "Sight",
+    "calls_of",
+    "full_lock_path",
+    "full_path",
+    "is_sequential",
+    "lock_queue",
+    "reservations_of",
+    "run_in_trio",
+    "trio_client",
+    "watch_queue",
+]
+
+Result = TypeVar("Result")
+
+
+def trio_client(proxy: Any) -> Client:
+    """Return the client for Trio behind a client for asyncio."""
+    zk: Client = proxy._target
+    return zk
+
+
+async def run_in_trio(
+    proxy: Any, work: Callable[..., Awaitable[Result]], *arguments: object
+) -> Result:
+    """Run `work(zk, *arguments)` in the Trio thread of a client for asyncio."""
+    result: Result = await ASYNCIO.call(proxy, partial(work, trio_client(proxy), *arguments))
+    return result
+
+
+def calls_of(zk: Client) -> Calls:
+    """Return the client's request layer, which takes full paths."""
+    return zk._calls
+
+
+def reservations_of(zk: Client) -> Reservations:
+    """Return the client's operations on reservations, which take full paths."""
+    return zk._reservations
+
+
+def full_path(zk: Client, path: str) -> str:
+    """Return the path as the servers know it, with the client's chroot."""
+    return zk._full(path)
+
+
+def full_lock_path(zk: Client, path: str) -> str:
+    """Return the full path of a lock, which must not be the root."""
+    return zk._below_root(path)
+
+
+def lock_queue(zk: Client, path: str) -> LockQueue:
+    """Return a lock's queue, for reading and watching."""
+    return zk._queue(path, SEEN["coord"], b"", None)
+
+
+class CountingFeed(Feed):
+    """Reads a subtree into a mirror, and counts the bytes of the replies."""
+
+    def __init__(self, zk: Client, path: str, sight: Sight) -> None:
+        super().__init__(zk._calls, zk._full(path), sight)
+        self.received_bytes = 0
+
+    def _find(self, read: ZnodeRead, reply: Reply) -> None:
+        self.received_bytes += len(reply.body)
+        super()._find(read, reply)
