@@ -76,7 +76,7 @@ def full_lock_path(zk: Client, path: str) -> str:
 
 def lock_queue(zk: Client, path: str) -> LockQueue:
     """Return a lock's queue, for reading and watching."""
-    return zk._queue(path, SEEN["coord"], b"", None)
+    return zk._observed_queue(path, SEEN["coord"])
 
 
 class CountingFeed(Feed):

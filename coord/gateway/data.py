@@ -63,9 +63,8 @@ class Value(Source):
     async def read(self, zk: Client) -> View:
         """Read them."""
         data, stat = await zk.get(self.path, sync=True)
-        is_own = full_path(zk, self.path).startswith(
-            "/zookeeper/"
-        )  # these change without their Stat
+        # The servers' own znodes change without their Stat.
+        is_own = full_path(zk, self.path).startswith("/zookeeper/")
         tag = _digest(data) if is_own else tag_of(stat)
         return View(tag, respond(200, data, {"etag": tag}))
 
