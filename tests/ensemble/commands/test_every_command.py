@@ -42,6 +42,7 @@ OWN_WORDS = {
     "user grant": "anyone --read {base}",
     "user revoke": "anyone --read {base}",
     "watch": "--once {base}",
+    "user passwd": WORDS["name"],
 }
 
 
