@@ -23,6 +23,8 @@ _MISPLACED_QUERY: Final = re.compile(r"([?&;#%]|holder=).*", re.DOTALL)
 _log = logging.getLogger("coord.http")
 _access_log = logging.getLogger("coord.http.access")
 _access_log.setLevel(logging.INFO)  # --access-log works at every --log-level
+_login_log = logging.getLogger("coord.http.logins")
+_login_log.setLevel(logging.WARNING)  # failed logins are logged at every --log-level too
 
 
 @define
@@ -82,4 +84,6 @@ class FailedLogins:
         self._addresses.add(address)
         is_last = len(self._addresses) == LINES_IN_A_PERIOD
         more = ". Further addresses are not logged for up to a minute" if is_last else ""
-        _log.warning("refused the login of the caller at %s: %s%s", address, self._cause, more)
+        _login_log.warning(
+            "refused the login of the caller at %s: %s%s", address, self._cause, more
+        )
