@@ -7,6 +7,8 @@ import trio
 
 from coord.client import testing
 from coord.client.recipes._locking.reserving import Reservations
+from coord.state.genesis import WITHDRAWAL_LEVEL
+from tests.support.reservations import stay_at_level
 
 
 @pytest.fixture
@@ -93,10 +95,10 @@ async def test_a_caller_that_asks_again_keeps_its_place_while_others_lose_theirs
     assert await zk._reservations.leave("/x", "back")
 
 
-async def test_servers_that_cannot_withdraw_let_the_waiter_expire(gateways, monkeypatch):
-    monkeypatch.setattr("coord.operations.reservations.WITHDRAWAL_LEVEL", 1000)
-    zk = gateways[0]
-    async with zk.lock("/x"):
-        await ask(zk, "gone", 0.1)
-    assert not zk._reservations._departures
-    assert await ask(zk, "next", 7)
+async def test_servers_that_cannot_withdraw_let_the_waiter_expire(autojump_clock, monkeypatch):
+    stay_at_level(monkeypatch, WITHDRAWAL_LEVEL - 1)
+    async with testing.ensemble() as servers, servers.connect() as zk:
+        async with zk.lock("/x"):
+            await ask(zk, "gone", 0.1)
+        assert not zk._reservations._departures
+        assert await ask(zk, "next", 7)
