@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support import frames as f
-from tests.support.probe import Probe, RefusedError
+from tests.support.probe import ClosedError, Probe, RefusedError
 
 PATIENCE_S = 200.0
 LONG_MS = 600_000
@@ -47,7 +47,12 @@ def test_a_client_that_learns_of_a_sessions_end_finds_none_of_its_znodes(ensembl
 
             assert watcher.reply_to(gone).error == f.NO_NODE
             assert sum(each.type == f.DELETED for each in watcher.take_events()) == count
-            assert successor.reply_to(claim).error == owner.reply_to(close).error == 0
+            assert successor.reply_to(claim).error == 0
+            try:
+                assert owner.reply_to(close).error == 0
+            except ClosedError:
+                # ZooKeeper may drop the owner's connection when the session is resumed above.
+                assert ensemble.kind == "zookeeper"
             assert successor.get(last)[0] == b"new"
     with connected(leader) as housekeeper:
         housekeeper.delete(base)
