@@ -87,6 +87,8 @@ CHECKED_MZXID_LEVEL: Final = 12
 BOUNDED_REPORTS_LEVEL: Final = 13
 """A grant to read allows reports only beside lasting znodes, and they count for no quota: see
 `coord.operations.grant_checks`."""
+STOPPING_LEVEL: Final = 13
+"""Replicas understand a peer's announcement that it is stopping."""
 WITHDRAWAL_LEVEL: Final = 13
 """A waiting reservation counts its requests, and can be withdrawn: see
 `coord.operations.reservations`."""
