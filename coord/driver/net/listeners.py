@@ -131,16 +131,23 @@ class Listeners:
         self._nursery = nursery
         self._mesh = Mesh(config, poller, replica, warn, nursery, self._contexts)
         self._hears_peers = False
+        self._client_listeners: list[Listener] = []
         with_tls = partial(self._start_handshake, self._shake_hands_with_client)
         for key, place in config.places.items():
             if key in ("client", "client_address", "tls_client_address"):
                 admit = with_tls if key.startswith("tls") else self._admit_client
                 for sock in listen(key, place):
-                    Listener(poller, sock, admit, self._complain, client_descriptors())
+                    listener = Listener(poller, sock, admit, self._complain, client_descriptors())
+                    self._client_listeners.append(listener)
         if not config.is_alone:
             self._listen_to_peers()
         self.follow_members()
         nursery.start_soon(self._check_own_name, warn)
+
+    def close_client_ports(self) -> None:
+        """Accept no more clients. Existing connections and the peer port stay open."""
+        while self._client_listeners:
+            self._client_listeners.pop().close()
 
     def _listen_to_peers(self) -> None:
         with_tls = partial(self._start_handshake, self._shake_hands_with_peer)
