@@ -183,7 +183,7 @@ class Server:
             self.warn(line)
         disk_space = resources.DiskSpace(self._storage, self.replica.disk_reserve)
         disk_space.measure()
-        nursery.start_soon(self._end_on_signal, signals)
+        nursery.start_soon(self._end_on_signal, signals, listeners)
         for task in (lifecycle.warm_up, self._create_write_ahead_file, reporter.watch_certificates):
             nursery.start_soon(task)
         chores = Chores(
@@ -267,10 +267,17 @@ class Server:
                     await trio.to_thread.run_sync(self._storage.write_ahead)
                     return
 
-    async def _end_on_signal(self, signals: AsyncIterator[int]) -> None:
+    async def _end_on_signal(self, signals: AsyncIterator[int], listeners: Listeners) -> None:
         self._monitoring.reporter.end(f"ending: {signal.Signals(await anext(signals)).name}")
-        await lifecycle.hand_over(self.replica, self.loop.hurry, self.tell, signals)
+        await lifecycle.prepare_stop(
+            self.replica, listeners.close_client_ports, self._hurry, self.tell, signals
+        )
         self.loop.stop()
+
+    def _hurry(self) -> None:
+        """Carry out what another task has asked of the replica, although its loop may sleep."""
+        self.send()
+        self.loop.hurry()
 
     def _end_writes(self) -> None:
         for writer in self._log_writers:

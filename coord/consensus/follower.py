@@ -12,7 +12,8 @@ F4. While the promised epoch's owner is a candidate, the log stays as the promis
     a repair or a snapshot that was already under way may change it.
 F5. A follower refuses a pre-vote while it hears a leader, and stands only after it has won one.
 F6. A follower does not stand while its tree or its log is damaged (`repair`). Neither does a voter
-    with a new disk, until it knows that a configuration with that disk is committed.
+    with a new disk, until it knows that a configuration with that disk is committed. A replica that
+    is stopping does not stand either.
 F7. The leader announces how much of the log its own disk has stored (`Ack`). If that disk and the
     follower's are a replication quorum, the follower commits by itself once the leader is
     established. Its clients then wait for two messages between replicas instead of four.

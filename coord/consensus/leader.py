@@ -524,6 +524,7 @@ class LeaderRole(Role):
             for disk in self._stored
             if disk != self._node.disk
             and self._heir in (0, disk[0])
+            and disk[0] not in self._node.stopping
             and self._node.membership.counts(*disk)
             and self._contact_ms.get(disk, -1) > since_ms
         ]

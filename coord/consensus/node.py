@@ -380,6 +380,7 @@ class Node:
 
     def disconnected(self, peer: int) -> None:
         """Note that the connection with a peer is gone. If the peer leads, an election begins."""
+        self._state.stopping -= {peer}
         self._change(self._role.disconnected(peer))
         if self._fast is not None:
             self._fast.disconnected()
@@ -457,6 +458,18 @@ class Node:
         The replica still promises, stores and acknowledges: that depends only on its log.
         """
         self._state.abstains = abstains
+
+    def note_stopping(self, replica: int) -> None:
+        """Note that this replica or a connected peer is about to stop, and must not become leader.
+
+        The note about a peer lasts as long as its connection.
+        """
+        self._state.stopping |= {replica}
+
+    @property
+    def stopping(self) -> frozenset[int]:
+        """The replicas that are about to stop: connected peers, and possibly this one."""
+        return self._state.stopping
 
     def reapply_after(self, snapshot: InstalledSnapshot) -> None:
         """Hand out the entries after a snapshot again, because it has replaced the tree.

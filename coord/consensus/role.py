@@ -119,6 +119,8 @@ class NodeState:
         self.now_ms = now_ms
         self.seen_epoch = 0
         self.abstains = False
+        self.stopping: frozenset[int] = frozenset()
+        """The replicas that are about to stop, possibly this one. They vote, but do not stand."""
         self.counting: set[int] = set()
         """The peers that, as followers, commit without waiting for a Commit (F7 in `follower`)."""
         self.has_met_ensemble = False
@@ -143,6 +145,8 @@ class NodeState:
         """Whether this replica may stand for election (F6 in `follower`, C5 in `candidate`)."""
         membership = self.membership
         if membership.is_founding and not membership.other_voters and self.has_met_ensemble:
+            return False
+        if self.settings.id in self.stopping:
             return False
         return membership.may_stand and not self.abstains and self.journal.owed is None
 

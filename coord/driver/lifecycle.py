@@ -15,6 +15,7 @@ import trio
 from coord import frozen, jute
 from coord.config import Config
 from coord.driver.disk.folder_chores import stored_addresses
+from coord.driver.draining import Drain, others_can_serve, should_drain
 from coord.driver.monitoring import NOT_COMPILED
 from coord.driver.net.sockets import await_places
 from coord.driver.net.tls import await_certificate
@@ -115,26 +116,77 @@ async def before_a_signal(
     return await _until_signal(signals, wait, extend_timeout)
 
 
-async def hand_over(
+async def prepare_stop(
+    replica: Replica,
+    close_client_ports: Callable[[], None],
+    hurry: Callable[[], None],
+    tell: Callable[[Line], None],
+    signals: AsyncIterator[int],
+) -> None:
+    """Announce the stop, hand over if this replica leads, and drain its clients if it has many."""
+    replica.announce_stop()
+    hurry()
+    drains = should_drain(replica)
+    if drains:
+        close_client_ports()
+    if await hand_over(replica, hurry, tell, signals) and drains:
+        await _drain(replica, hurry, tell, signals)
+
+
+async def _drain(
     replica: Replica,
     hurry: Callable[[], None],
     tell: Callable[[Line], None],
     signals: AsyncIterator[int],
 ) -> None:
-    """Have a leader resign and wait for a successor, if another voter is connected."""
+    def now_ms() -> int:
+        return int(trio.current_time() * 1000)
+
+    async def close_connections() -> str:
+        drain = Drain(replica, now_ms())
+        while not drain.is_over(now_ms()):
+            drain.step(now_ms())
+            hurry()
+            await trio.sleep(POLL_S)
+        if others_can_serve(replica):
+            return "the drain is over"
+        return "the other replicas cannot serve without this one"
+
+    connections = replica.clients.connections
+    text = f"draining: this replica closes its {len(connections)} client connections within 5 s"
+    tell(Line(Level.INFO, text))
+    reason = await _until_signal(signals, close_connections) or "a second signal came"
+    text = f"{reason}: this replica stops now (client connections left: {len(connections)})"
+    tell(Line(Level.INFO, text))
+
+
+async def hand_over(
+    replica: Replica,
+    hurry: Callable[[], None],
+    tell: Callable[[Line], None],
+    signals: AsyncIterator[int],
+) -> bool:
+    """Have a leader resign, and wait for a successor while a connected voter is not stopping.
+
+    Return False if the replica must stop at once: it still leads, or a second signal came.
+    """
     node = replica.node
 
     def leads() -> bool:
         return node.established and node.leader == replica.id
 
+    def awaits_successor() -> bool:
+        staying = replica.links.ready.keys() - node.stopping
+        return leads() and not staying.isdisjoint(node.membership.other_voters)
+
     async def has_successor() -> bool:
         with trio.move_on_after(HAND_OVER_S):
-            while leads():  # noqa: ASYNC110 - the node has no event to wait for
+            while awaits_successor():  # noqa: ASYNC110 - the node has no event to wait for
                 await trio.sleep(POLL_S)
         return not leads()
 
-    if not leads() or replica.links.ready.keys().isdisjoint(node.membership.other_voters):
-        return
+    if not awaits_successor():
+        return not leads()
     node.resign()
     hurry()
     found = await _until_signal(signals, has_successor)
@@ -146,7 +198,7 @@ async def hand_over(
                 " take over as leader",
             )
         )
-    elif not found:
+    elif not found and awaits_successor():
         tell(
             Line(
                 Level.WARNING,
@@ -154,6 +206,7 @@ async def hand_over(
                 " stops now; the others elect a new leader by themselves, if enough of them run",
             )
         )
+    return bool(found)
 
 
 async def _until_signal(

@@ -225,6 +225,13 @@ class Pong:
     TAG = 143
 
 
+@record
+class Stopping:
+    """Replica to all peers: the sender stops within seconds. Since format level 13."""
+
+    TAG = 144
+
+
 _OF_ANY_VERSION: Final = (Hello, LinkRefusal)
 """Decoded whatever the peer's version, so that both sides can log why they cannot talk."""
 _LACKING: Final = bytes(32)

@@ -52,6 +52,7 @@ from coord.replica.messages import (
     Ping,
     Pong,
     Report,
+    Stopping,
     decode,
     encode,
 )
@@ -64,7 +65,7 @@ from coord.replica.session_reports import SessionTracker
 from coord.replica.writes.forwarding import decode_forward
 from coord.replica.writes.long_steps import LongSteps
 from coord.replica.writes.write_path import WritePath
-from coord.state.genesis import COUNTED_COMMITS_LEVEL, FAST_PATH_LEVEL, FORMAT_LEVEL
+from coord.state.genesis import COUNTED_COMMITS_LEVEL, FAST_PATH_LEVEL, FORMAT_LEVEL, STOPPING_LEVEL
 from coord.state.store import Store
 from coord.state.watches import WatchTable
 
@@ -164,6 +165,7 @@ class Replica:
             MemberAddresses: self.changes.placed,
             Ping: self._silence.pinged,
             Pong: lambda _peer, _pong: None,  # `Link.hear` has noted it
+            Stopping: lambda peer, _stopping: self.node.note_stopping(peer),
             **self.transfers.receivers,
         }
 
@@ -315,6 +317,23 @@ class Replica:
         counts = link.level >= COUNTED_COMMITS_LEVEL
         self.node.connected(link.peer, link.disk_id, counts=counts, belongs=link.belongs)
         self.transfers.peer_linked(link.peer)
+        if self.is_stopping:
+            self._send_stopping(link)
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether this replica has announced its stop."""
+        return self.id in self.node.stopping
+
+    def announce_stop(self) -> None:
+        """Stand for no more elections, and tell the peers. The replica still votes and serves."""
+        self.node.note_stopping(self.id)
+        for link in list(self.links.ready.values()):
+            self._send_stopping(link)
+
+    def _send_stopping(self, link: Link) -> None:
+        if link.level >= STOPPING_LEVEL:  # an older release would close the link
+            self._tell(link.peer, Stopping())
 
     def unlinked(self, link: Link) -> None:
         """Forget a link whose socket is closed."""

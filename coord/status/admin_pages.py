@@ -79,7 +79,8 @@ def page(path: str, status: Status) -> Page:
         health = {"serving": status.serving, "mode": status.mode, "missing": status.missing}
         is_well = status.serving
         if path == "/ready":
-            health["ready"] = is_well = is_well and has_its_role(status.replica)
+            is_well = is_well and has_its_role(status.replica) and not status.replica.is_stopping
+            health["ready"] = is_well
         return Page(200 if is_well else 503, JSON, _json({**health, "warnings": status.warnings}))
     return Page(
         404,

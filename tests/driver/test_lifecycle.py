@@ -55,6 +55,7 @@ async def test_a_leader_waits_for_a_successor_that_can_come(
 
     node = SimpleNamespace(established=True, leader=1, resign=lambda: nursery.start_soon(elect))
     node.membership = SimpleNamespace(other_voters=(2,))
+    node.stopping = {1}
     replica = SimpleNamespace(id=1, node=node, links=SimpleNamespace(ready=dict.fromkeys(linked)))
     lines, begun, received = [], trio.current_time(), signals()
     await hand_over(replica, lambda: None, lines.append, received)
@@ -92,6 +93,7 @@ def test_a_start_names_an_empty_folder_and_a_failed_compilation(
 async def test_a_follower_has_nothing_to_hand_over():
     node = SimpleNamespace(established=True, leader=2, resign=pytest.fail)
     node.membership = SimpleNamespace(other_voters=(2,))
+    node.stopping = {1}
     replica = SimpleNamespace(id=1, node=node, links=SimpleNamespace(ready={2: None}))
     await hand_over(replica, pytest.fail, pytest.fail, trio.open_memory_channel(0)[1])
 

@@ -243,6 +243,11 @@ class Changes:
             raise _RefusedError(
                 BadArguments, f"replica {heir} is not a voter, so it cannot lead: choose a voter"
             )
+        if heir in self._node.stopping:
+            raise _RefusedError(
+                NewConfigNoQuorum,
+                f"replica {heir} is stopping, so it cannot lead: choose another voter",
+            )
         disk_id = self._disks().get(heir, 0)
         if not membership.counts(heir, disk_id):
             raise _RefusedError(

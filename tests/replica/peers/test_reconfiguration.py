@@ -483,3 +483,10 @@ def test_a_reconfig_waits_for_the_previous_change_for_one_election_timeout(serve
     changes.ask(2, ChangeRequest(1, OpCode.RECONFIG, request), 0)
     for now_ms, errors in (999, []), (1000, [ReconfigInProgress.code]):
         assert [reply.error for _, reply in changes.answers(served.machine, 2, now_ms)] == errors
+
+
+def test_the_lead_is_not_handed_to_a_replica_that_is_stopping(ensemble):
+    heir = ensemble.followers[0]
+    ensemble[heir].replica.announce_stop()
+    client = superuser(ensemble, ensemble.leader)
+    assert "is stopping" in alter(ensemble, client, f"leader={heir}").refusal

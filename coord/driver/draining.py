@@ -1,0 +1,106 @@
+"""Closes a stopping replica's client connections gradually, so that not all reconnect at once.
+
+Rules:
+
+1. A replica drains only if it has at least CLIENTS_MIN connections, and only while the other
+   replicas can serve without it. Replicas that are stopping too do not count, so an ensemble that
+   is stopped as a whole does not wait.
+2. Owners of ephemeral znodes move first: they may hold locks, and the other replicas are not yet
+   busy. Local sessions move last, because they cannot be resumed elsewhere.
+3. A client is served as usual until its turn. Then the replica stops reading from it, answers the
+   requests that it has already read, and closes the connection. It waits REPLIES_MS at most.
+4. Clients move only while another replica leads, because resuming a session is a write. If this
+   replica wins an election that began before the signal, it resigns.
+5. A drain ends no session. The replica closes the whole socket, so it never sees the client's own
+   close, which `release_on_crash` would take for a crash.
+"""
+
+from collections import deque
+from typing import Final
+
+from coord.replica.clients.connections import Connection
+from coord.replica.replica import Replica
+from coord.state.rows import number_key
+from coord.state.store import Store, Table
+from coord.status.quorums import counted_voters, needed
+
+CLIENTS_MIN: Final = 100
+"""Fewer clients can all reconnect at once, even with TLS."""
+DRAIN_MS: Final = 4900
+"""With the hand-over's 2 s, this leaves 3 s before Docker kills a container that it stops."""
+REPLIES_MS: Final = 400
+GAP_MS_MAX: Final = 5
+"""The longest time between two clients' turns, so that a small drain is short."""
+
+
+def should_drain(replica: Replica) -> bool:
+    """Whether a replica that has announced its stop should drain its clients (rule 1)."""
+    return len(replica.clients.connections) >= CLIENTS_MIN and others_can_serve(replica)
+
+
+def others_can_serve(replica: Replica) -> bool:
+    """Whether the voters that are not stopping can commit, and have a leader or can get one."""
+    if replica.clients.admission.is_read_only:
+        return False  # no leader has confirmed this replica for seconds, whatever its links show
+    node = replica.node
+    system = needed(node.membership)
+    voting = counted_voters(replica).counting
+    staying = voting - node.stopping
+    can_be_led = node.leader in staying or system.is_election_quorum(voting)
+    return can_be_led and system.is_replication_quorum(staying)
+
+
+class Drain:
+    """The connections that a stopping replica has yet to close. The caller passes the time."""
+
+    def __init__(self, replica: Replica, now_ms: int) -> None:
+        self._replica = replica
+        store = replica.machine.store
+        self._waiting = deque(
+            sorted(replica.clients.connections, key=lambda each: _place_in_line(each, store))
+        )
+        self._closing: dict[Connection, int] = {}
+        """The connections whose turn has come, and when each is cut off."""
+        self._turn_ms = float(now_ms)
+        self._deadline_ms = now_ms + DRAIN_MS
+
+    def is_over(self, now_ms: int) -> bool:
+        """Whether all connections are closed, or waiting longer would not help their clients."""
+        has_clients = bool(self._waiting or self._closing)
+        return not has_clients or now_ms >= self._deadline_ms or not others_can_serve(self._replica)
+
+    def step(self, now_ms: int) -> None:
+        """Close the connections that are due. The caller then flushes the sockets."""
+        node = self._replica.node
+        if node.established and node.leader != self._replica.id:
+            self._take_turns(now_ms)
+        else:  # rule 4
+            node.resign()
+            self._turn_ms = now_ms
+        for connection, cut_ms in list(self._closing.items()):
+            if connection.closed:
+                del self._closing[connection]
+            elif now_ms >= cut_ms:
+                connection.abort()
+            elif not (connection.queue or connection.parked or connection.ending):
+                connection.finish()
+
+    def _take_turns(self, now_ms: int) -> None:
+        """Stop reading from the clients that are due; spread the rest over the remaining time."""
+        while self._waiting and self._turn_ms <= now_ms:
+            left_ms = self._deadline_ms - REPLIES_MS - self._turn_ms
+            gap_ms = min(GAP_MS_MAX, left_ms / len(self._waiting))
+            connection = self._waiting.popleft()
+            if not connection.closed:
+                connection.stop()
+                self._replica.clients.back_pressure.check(connection)
+                connection.wake()
+                self._closing[connection] = now_ms + REPLIES_MS
+                self._turn_ms += gap_ms
+
+
+def _place_in_line(connection: Connection, store: Store) -> tuple[bool, bool, int]:
+    """Return the sort key for rule 2."""
+    session_id = connection.session_id
+    owns_nothing = next(store.rows(Table.EPHEMERALS, number_key(session_id), b""), None) is None
+    return owns_nothing, connection.is_local, session_id

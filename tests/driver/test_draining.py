@@ -1,0 +1,258 @@
+"""A planned stop of real replicas, in virtual time."""
+
+from collections import Counter
+
+import pytest
+import trio
+
+from coord.driver.draining import CLIENTS_MIN, REPLIES_MS, Drain
+from coord.driver.lifecycle import prepare_stop
+from coord.state.genesis import STOPPING_LEVEL
+from coord.status.admin_pages import page
+from coord.status.status import Status
+from coord.wire.numbers import CreateFlag
+from tests.replica.ensemble import ServedEnsemble, WakingClient
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+STEP_MS = 10
+
+
+def led(voters=3, quorums="majority", **plan):
+    """Return an ensemble whose sessions last 20 s, because these clients send no pings."""
+    return ServedEnsemble.led(voters, quorums, **{"tick_ms": 10_000} | plan)
+
+
+class Stop:
+    """One replica with its clients, and a record of what happens after its SIGTERM."""
+
+    def __init__(self, ensemble, number, clients=CLIENTS_MIN):
+        self.ensemble = ensemble
+        self.number = number
+        self.replica = ensemble[number].replica
+        self.clients = [WakingClient(ensemble[number]) for _ in range(clients)]
+        for client in self.clients:
+            client.connect()
+        ensemble.until(lambda: all(each.connection.session_id for each in self.clients))
+        for client in self.clients:
+            client.welcome()
+        self.signal, self._signals = trio.open_memory_channel(1)
+        self.accepts = True
+        self.closed_ms = {}
+        self.replies = {}
+        self.lines = []
+        self.took_ms = None
+
+    async def run(self):
+        self._begun_ms = self.ensemble.now_ms
+        await prepare_stop(
+            self.replica, self._close_ports, self._flush, self.lines.append, self._signals
+        )
+        self.took_ms = self.ensemble.now_ms - self._begun_ms
+        self.ensemble.stop(self.number)
+
+    def _close_ports(self):
+        self.accepts = False
+
+    def _flush(self):
+        for client in self.clients:
+            if client.is_cut and not client.connection.closed:
+                self.closed_ms[client] = self.ensemble.now_ms - self._begun_ms
+                self.replies[client] = client.xids()
+                self.replica.clients.closed(client.connection)
+        self.ensemble.hosts[self.number].wake_after(0)
+
+
+async def terminate(*stops, after_200_ms=lambda: None):
+    """Signal these replicas together, and run their ensemble until all of them have ended."""
+    async with trio.open_nursery() as nursery:
+        for stop in stops:
+            nursery.start_soon(stop.run)
+        await trio.sleep(STEP_MS / 2000)  # so that the ensemble and the drains take turns
+        passed_ms = 0
+        while any(stop.took_ms is None for stop in stops):
+            stops[0].ensemble.run(STEP_MS)
+            passed_ms += STEP_MS
+            if passed_ms == 200:
+                after_200_ms()
+            await trio.sleep(STEP_MS / 1000)
+
+
+@pytest.mark.parametrize(("clients", "spread_ms"), [(CLIENTS_MIN, 500), (1200, 4500)])
+async def test_connections_close_evenly_within_five_seconds(clients, spread_ms):
+    ensemble = led()
+    stop = Stop(ensemble, ensemble.followers[0], clients)
+    await terminate(stop)
+    assert not stop.accepts
+    assert len(stop.closed_ms) == clients
+    assert stop.took_ms == pytest.approx(spread_ms, abs=50)
+    fifths = Counter(5 * at_ms // spread_ms for at_ms in stop.closed_ms.values())
+    assert max(fifths.values()) < clients / 4
+    assert ensemble[ensemble.leader].replica.machine.session_count == clients
+
+
+@pytest.mark.parametrize("has_local_sessions", [False, True])
+async def test_owners_of_ephemeral_znodes_move_first(has_local_sessions):
+    ensemble = led(has_local_sessions=has_local_sessions)
+    stop = Stop(ensemble, ensemble.followers[0])
+    owners = stop.clients[9::10]
+    for number, owner in enumerate(owners):
+        owner.create(f"/lock{number}", flags=CreateFlag.EPHEMERAL)
+    ensemble.run(200)
+    await terminate(stop)
+    last_owner_ms = max(stop.closed_ms.pop(owner) for owner in owners)
+    assert last_owner_ms <= min(stop.closed_ms.values())
+
+
+async def test_a_leader_hands_over_and_keeps_voting_while_it_drains():
+    ensemble = led(3, "simple L=3 R=1")  # the election needs its vote
+    stop = Stop(ensemble, ensemble.leader)
+
+    def check():
+        assert ensemble.leader not in (None, stop.number)
+        assert stop.replica.serves
+
+    await terminate(stop, after_200_ms=check)
+    assert len(stop.closed_ms) == CLIENTS_MIN
+
+
+async def test_an_observer_drains():
+    stop = Stop(led(observers=1), 4)
+    await terminate(stop)
+    assert len(stop.closed_ms) == CLIENTS_MIN
+
+
+async def test_requests_that_were_read_are_answered_before_the_close():
+    ensemble = led()
+    stop = Stop(ensemble, ensemble.followers[0])
+    first = stop.clients[0]
+    xids = [first.create("/a"), first.sync(), first.set("/a", b"parked"), first.get("/a")]
+    await terminate(stop)
+    assert stop.replies[first] == xids
+
+
+async def test_a_request_that_is_never_answered_does_not_delay_the_stop():
+    ensemble = led()
+    stop = Stop(ensemble, ensemble.followers[0])
+    ensemble.pause(ensemble.leader)
+    stop.clients[0].create("/a")
+    await terminate(stop)
+    assert stop.closed_ms[stop.clients[0]] == pytest.approx(REPLIES_MS, abs=2 * STEP_MS)
+
+
+@pytest.mark.parametrize(
+    ("voters", "quorums", "down", "clients"),
+    [
+        (3, "majority", 0, CLIENTS_MIN - 1),
+        (3, "majority", 1, CLIENTS_MIN),
+        (3, "simple L=1 R=3", 0, CLIENTS_MIN),
+        (1, "majority", 0, CLIENTS_MIN),
+    ],
+)
+async def test_a_replica_with_few_clients_or_a_needed_vote_stops_at_once(
+    voters, quorums, down, clients
+):
+    ensemble = led(voters, quorums)
+    ensemble.stop(*ensemble.followers[:down])
+    stop = Stop(ensemble, [*ensemble.followers, ensemble.leader][0], clients)
+    ensemble.run(100)
+    await terminate(stop)
+    assert (stop.took_ms, stop.lines) == (0, [])
+
+
+async def test_a_second_signal_ends_the_drain():
+    ensemble = led()
+    stop = Stop(ensemble, ensemble.followers[0])
+    await terminate(stop, after_200_ms=lambda: stop.signal.send_nowait(15))
+    assert stop.took_ms < 250
+    assert stop.lines[-1].text.startswith("a second signal came")
+
+
+async def test_a_second_signal_during_the_hand_over_skips_the_drain():
+    ensemble = led()
+    stop = Stop(ensemble, ensemble.leader)
+    stop.signal.send_nowait(15)
+    await terminate(stop)
+    assert (stop.took_ms, stop.closed_ms) == (0, {})
+
+
+async def test_the_drain_ends_when_the_others_lose_their_quorum():
+    ensemble = led()
+    own, other = ensemble.followers
+    stop = Stop(ensemble, own)
+    await terminate(stop, after_200_ms=lambda: ensemble.stop(other))
+    assert stop.took_ms < 250
+    assert stop.lines[-1].text.startswith("the other replicas cannot serve")
+
+
+async def test_an_ensemble_that_is_stopped_as_a_whole_does_not_wait():
+    ensemble = led(observers=1)
+    stops = [Stop(ensemble, number) for number in (1, 2, 3, 4)]
+    await terminate(*stops)
+    assert max(stop.took_ms for stop in stops) < 50
+
+
+@pytest.mark.parametrize("place", range(4))
+async def test_a_leader_does_not_hand_over_to_a_replica_that_drains(place):
+    ensemble = led(5)
+    stops = [Stop(ensemble, ensemble.leader), Stop(ensemble, ensemble.followers[place])]
+    await terminate(*stops)
+    assert [len(stop.closed_ms) for stop in stops] == [CLIENTS_MIN, CLIENTS_MIN]
+    assert max(stop.took_ms for stop in stops) < 1000
+
+
+async def test_a_stopping_replica_votes_but_does_not_stand():
+    ensemble = led()
+    leader = ensemble.leader
+    for number in ensemble.followers:
+        ensemble[number].replica.announce_stop()
+    ensemble.stop(leader)
+    assert ensemble.stays_without_leader()
+    ensemble.start(leader)
+    assert ensemble.await_leader() == leader
+
+
+async def test_two_stopping_replicas_do_not_count_on_each_other():
+    ensemble = led()
+    stops = [Stop(ensemble, number) for number in ensemble.followers]
+    await terminate(*stops)
+    assert max(stop.took_ms for stop in stops) < 50
+
+
+async def test_a_replica_that_finds_itself_leading_during_a_drain_resigns_first():
+    ensemble = led()
+    stop = Stop(ensemble, ensemble.leader)
+    stop.replica.announce_stop()
+    Drain(stop.replica, 0).step(100)
+    assert not any(client.is_cut for client in stop.clients)
+    ensemble.await_leader(other_than=stop.number)
+
+
+async def test_a_stop_is_announced_on_new_links_and_forgotten_after_the_restart():
+    ensemble = led()
+    own, other = ensemble.followers
+    ensemble.stop(other)
+    ensemble[own].replica.announce_stop()
+    ensemble.start(other)
+    ensemble.until(lambda: ensemble.node(other).stopping == {own})
+    ensemble.stop(own)
+    ensemble.start(own)
+    ensemble.run(1000)
+    assert not any(ensemble.node(number).stopping for number in (1, 2, 3))
+
+
+async def test_a_stop_is_not_announced_to_an_older_release():
+    ensemble = led()
+    own, older = ensemble.followers
+    ensemble[own].replica.links.ready[older].level = STOPPING_LEVEL - 1
+    ensemble[own].replica.announce_stop()
+    ensemble.run(200)
+    assert ensemble.node(ensemble.leader).stopping == {own}
+    assert not ensemble.node(older).stopping
+
+
+async def test_a_stopping_replica_is_healthy_but_not_ready():
+    replica = led()[1].replica
+    assert page("/ready", Status(replica)).status == 200
+    replica.announce_stop()
+    assert page("/ready", Status(replica)).status == 503
+    assert page("/health", Status(replica)).status == 200

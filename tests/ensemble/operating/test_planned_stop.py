@@ -1,0 +1,47 @@
+"""SIGTERM to a real replica that has many clients."""
+
+import signal
+from contextlib import ExitStack
+
+import pytest
+
+from coord import client
+from coord.driver.draining import CLIENTS_MIN
+from tests.support.probe import FrameConnection, Probe
+from tests.support.processes import wait_for
+from tests.support.servers import CoordEnsemble
+
+
+def hold_locks_until_one_is_at(replica, ensemble, stack):
+    """Return the holds by their clients. Each client picks its replica at random."""
+    holds = {}
+    while "sid=" not in ensemble.ask(replica, "cons"):
+        zk = stack.enter_context(client.blocking.connect(ensemble.hosts, release_on_crash=True))
+        holds[zk] = stack.enter_context(zk.lock(f"/locks/{len(holds)}"))
+    return holds
+
+
+def test_a_leader_drains_its_clients_and_they_keep_their_sessions_and_locks(tmp_path):
+    with CoordEnsemble(tmp_path) as ensemble, ExitStack() as stack:
+        leader = ensemble.leader()
+        other = ensemble.followers()[0]
+        process = ensemble.processes[leader]
+        holds = hold_locks_until_one_is_at(leader, ensemble, stack)
+        assert holds
+        probes = [stack.enter_context(Probe(ensemble.address(leader))) for _ in range(CLIENTS_MIN)]
+
+        process.signal(signal.SIGTERM)
+        assert probes[0].is_closed_by_server()
+        with pytest.raises(ConnectionRefusedError):
+            FrameConnection(ensemble.address(leader))
+        for probe in probes:
+            assert probe.is_closed_by_server()
+            stack.enter_context(Probe(ensemble.address(other), session=probe.session))
+        wait_for(lambda: not process.running, "the replica has ended")
+
+        assert process.status == 0
+        # On a stalled machine the hand-over can run out of time, and then there is no drain.
+        assert "the drain is over" in process.output or "no successor" in process.output
+        for zk, hold in holds.items():
+            zk.sync()
+            hold.check()
