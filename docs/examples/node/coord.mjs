@@ -13,12 +13,13 @@ const RELEASE_TIMEOUT_MS = 8_000;
 const RETRY_PAUSE_MS = 500;
 const TRANSIENT_STATUSES = new Set([408, 429, 500, 502, 503, 504]);
 
-/** A lock ended before its work did. */
+/** The lock at `path` ended before its work did. */
 export class LockLostError extends Error {
   name = "LockLostError";
 
   constructor(path, cause) {
     super(`lock lost: ${path}: ${cause.message}`, { cause });
+    this.path = path;
   }
 }
 
@@ -120,7 +121,10 @@ export class Client {
       try {
         return await this.withLock(path, work, { signal, name });
       } catch (error) {
-        if (!(error instanceof LockLostError)) throw error;
+        // `work` may have lost another lock, which is an error like any other.
+        if (!(error instanceof LockLostError && error.path === path)) {
+          throw error;
+        }
         this.#log(`coord: ${error.message}; standing for election again`);
       }
     }

@@ -261,7 +261,27 @@ def test_a_program_whose_renewals_hang_stops_before_the_next_holder(shop, start,
         assert program.output.count("leading") == steps
 
 
-def test_a_program_does_no_work_on_a_grant_that_it_reads_too_late(shop, start, zk):
+@pytest.mark.parametrize("file", ["nested.go", "nested.mjs"])
+def test_a_leader_that_loses_another_lock_gets_the_error(file, start, zk, tmp_path):
+    require("node")
+    source = HERE / file
+    program = start([built(source, tmp_path)] if source.suffix == ".go" else ["node", str(source)])
+    printed(program, "working")
+    zk.delete(f"/shop/job/{zk.get_children('/shop/job')[0]}")
+    assert printed(program, "(.*): lock lost: /shop/job").startswith("lead ended")
+    assert not zk.describe_lock(LEADER).holders
+
+
+def test_a_program_does_no_work_on_a_grant_that_has_expired_when_it_arrives(shop, launch):
+    def answer(method, _target):
+        return (200, json.dumps(grants.pop(0))) if method == "PUT" and grants else (504, "")
+
+    grants = [{"token": 1, "valid_ms": 1}, {"token": 2, "valid_ms": TTL_S * 1000}]
+    with web_server(answer) as url:
+        assert printed(launch(shop, [url]), r"migrating (\d+)") == "2"
+
+
+def test_a_waiter_that_is_paused_through_its_turn_stands_again(shop, start, zk):
     with ExitStack() as hold:
         hold.enter_context(zk.lock(LEADER))
         program = start(shop)

@@ -116,7 +116,15 @@ func (c *Client) WithLock(ctx context.Context, path string, work Work) error {
 // behaves like WithLock.
 func (c *Client) Lead(ctx context.Context, path, name string, work Work) error {
 	for {
-		err := c.withLock(ctx, path, name, work)
+		// Work's error is kept apart, because it may be the loss of another lock.
+		var workErr error
+		err := c.withLock(ctx, path, name, func(ctx context.Context, token int64) error {
+			workErr = work(ctx, token)
+			return nil
+		})
+		if err == nil {
+			return workErr
+		}
 		if !errors.Is(err, ErrLockLost) {
 			return err
 		}
