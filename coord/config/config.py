@@ -124,7 +124,9 @@ class Config:
     require_auth: tuple[str, ...] = ()
     local_sessions: str = attrs.field(default=MODES[0], validator=_one_of(MODES))
     read_only_mode: bool = attrs.field(default=True, kw_only=True)
-    outstanding_max: int = attrs.field(default=0, validator=_between(0, 1_000_000_000))
+    outstanding_max: int | None = attrs.field(
+        default=None, validator=attrs.validators.optional(_between(0, 1_000_000_000))
+    )
     request_bytes_max: int = attrs.field(
         default=FRAME_BYTES_MAX, validator=_between(FRAME_BYTES_MAX, REQUEST_BYTES_MAX)
     )

@@ -70,6 +70,10 @@ KEEP_ONE: Final = (
     " the replicas of the other now. Move their data folders aside, because those may hold writes"
     " that exist nowhere else, and start them with empty folders"
 )
+TOO_MANY_WRITES: Final = (
+    "clients send them faster than the ensemble commits them. Run `coord top` to see who writes"
+    " most"
+)
 READS_WITHOUT_LEADER: Final = (
     "without a leader, reads work for a few more seconds, and then only for clients that allow"
     " read-only connections"
@@ -124,6 +128,8 @@ def diagnose(rows: Sequence[Row]) -> Diagnosis:
     if left_out := _left_out(rows):
         findings.append(left_out)
     findings += _disk_troubles(told)
+    if holding := _flagged(told, "coord_writes_held_back"):
+        findings.append(f"writes are being held back at {named(holding)}: {TOO_MANY_WRITES}")
     if foreign := _listed(told, "coord_foreign"):
         findings.append(
             f"in another ensemble: {named(sorted(foreign))}. Run `coord status` with the addresses"

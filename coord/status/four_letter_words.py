@@ -304,6 +304,7 @@ def _own_figures(status: Status) -> Figures:
         ("coord_disk_filling", int(room.data.is_filling)),
         ("coord_log_disk_filling", int(room.log.is_filling)),
         ("coord_writes_refused", int(room.is_refused)),
+        ("coord_writes_held_back", int(status.holds_writes)),
         ("coord_refusals_total", status.total.refused),
         ("coord_backup_until_seconds", server.followed_until_s),
         ("coord_backup_rehearsed_seconds", server.rehearsed_s),

@@ -243,6 +243,7 @@ FIGURES: Final[dict[str, tuple[Kind, str]]] = {
     "coord_log_disk_short": ("gauge", "1 while the log's own volume is nearly full."),
     "coord_disk_filling": ("gauge", "1 while the data folder's volume has little room left."),
     "coord_log_disk_filling": ("gauge", "1 while the log's own volume has little room left."),
+    "coord_writes_held_back": ("gauge", "1 while clients wait because many writes are pending."),
     "coord_writes_refused": (
         "gauge",
         "1 while a full disk makes this replica refuse writes that need space.",

@@ -72,6 +72,7 @@ class Status:
         """Who asks. The lists below name only the paths that it may know."""
         self.connections = tuple(clients.connections)
         self.outstanding = len(clients.origin.pending)
+        self.holds_writes = clients.back_pressure.has_held_writes(replica.now_ms)
         self.watchers = clients.watches.watcher_count
         self.watched_paths = clients.watches.path_count
         self.watches = clients.watches.count

@@ -88,6 +88,14 @@ def test_read_only_mode_is_on_unless_the_file_turns_it_off(read, caplog, line, i
     assert "readonlymode" not in caplog.text
 
 
+@pytest.mark.parametrize(
+    ("line", "limit"),
+    [("", None), ("globalOutstandingLimit=-1", None), ("globalOutstandingLimit=0", 0)],
+)
+def test_the_write_queue_has_its_default_bound_unless_the_file_sets_one(read, line, limit):
+    assert read(CLASSIC + line).outstanding_max == limit
+
+
 def test_hard_quotas_are_always_enforced(read, caplog):
     read(f"{CLASSIC}enforceQuota=true")
     assert "enforceQuota" not in caplog.text

@@ -67,6 +67,8 @@ STOPPED = "writes stop: start replica 2 or 3 ("
         ),
         ([LEADER, replica(2), replica(3, disk_hangs="1")], VOTER_LOST, "disk hangs at replica 3"),
         ([replica(1, "leader", "1 2")], VOTER_LOST, "not answering: replica 3. Start the"),
+        ([LEADER, replica(2, writes_held_back="1"), replica(3)], WELL, "held back at replica 2"),
+        ([replica(1, "leader", writes_held_back="1")], WELL, "Run `coord top`"),
         ([LEADER, replica(2, writes_refused="1"), replica(3)], DISK_FULL, "replica 2: delete"),
         ([replica(2, writes_refused="1", log_disk_short="1")], DISK_FULL, "log's own volume"),
         ([LEADER, replica(2, "looking"), replica(3)], NOT_SERVING, "without a leader: replica 2."),

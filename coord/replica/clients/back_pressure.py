@@ -16,6 +16,9 @@ replica's loop, the waiting clients get a *turn*. A *long reply* is built over s
 5. While too many writes are pending, a client with a pending write may not begin another. Each
    client may have one, so none stalls because of the others, unless the disks lack the room.
 6. A client that has read nothing for its session timeout, and for at least 10 s, is cut off.
+7. Every write waits behind all pending ones. So unless `outstanding_max` is set, the writers share
+   a load of LOAD_MAX. A *bulk writer* has used up its equal share of a full queue. While there are
+   several, each waits at its share. A lone one does not: on a slow link it needs a long pipeline.
 """
 
 from typing import Final
@@ -56,6 +59,11 @@ TOUCHED_BYTES_MAX: Final = 16 << 20
 """Size of the znodes that one client's pending deletes and setACLs name: 5 ms to read them."""
 RESERVATION_BYTES: Final = TOUCHED_BYTES_MAX // 128
 """What a write to a reservation counts, besides its lock: it may create or delete five znodes."""
+LOAD_MAX: Final = 1000
+"""The `Origin.load` of a full queue (rule 7): one log entry of small writes."""
+RECENT_MS: Final = 2000
+"""How long a bulk writer, or a write that was held back, is remembered. One commit can empty the
+queue, and the first writer to fill it again must not pass for a lone one."""
 STEP_MS: Final = 1000
 """A tick counts as this long at most: a stall of this process must not cut clients off."""
 READS_NOTHING: Final = (
@@ -82,7 +90,11 @@ class BackPressure:
         disk_reserve: DiskReserve,
     ) -> None:
         self._disk_reserve = disk_reserve
-        self._outstanding_max = limits.outstanding_max
+        self._outstanding_max = limits.outstanding_max or 0
+        self._shares_queue = limits.outstanding_max is None
+        self._bulk_writers: dict[Connection, int] = {}
+        """When each of them last used up its share (rule 7)."""
+        self._held_until_ms = 0
         self._busy_ms = limits.busy_ms
         self._origin = origin
         self._watches = watches
@@ -109,7 +121,7 @@ class BackPressure:
 
     def may_write(self, request: InFlightRequest, frame: bytes, machine: StateMachine) -> bool:
         """Whether a write may queue behind unanswered requests; sets `request.reads_bytes`."""
-        if self._has_many_writes:
+        if self._holds_writes_of(request.connection):
             return False
         connection, opcode = request.connection, request.opcode
         if type(connection.queue[-1]) is bytes:
@@ -138,7 +150,7 @@ class BackPressure:
             not connection.is_full(self.portion)
             and connection.sync is None
             and connection not in self.await_sweep
-            and not (connection.queue and self._has_many_writes)
+            and not (connection.queue and self._holds_writes_of(connection))
             and not (self._lacks_memory and connection in self._await_memory)
             and not self._awaits_disk(connection)
         )
@@ -156,6 +168,7 @@ class BackPressure:
     def forget(self, connection: Connection) -> None:
         """Forget a connection that is closed."""
         self.waiting.pop(connection, None)
+        self._bulk_writers.pop(connection, None)
         self.await_sweep.discard(connection)
         self.await_disk.pop(connection, None)
         self._await_memory.discard(connection)
@@ -169,9 +182,34 @@ class BackPressure:
         is_at_limit = 0 < self._outstanding_max <= len(self._origin.pending)
         return is_at_limit or self._origin.pending_bytes > self._pending_bytes_max  # rule 5
 
+    def _holds_writes_of(self, connection: Connection) -> bool:
+        """Decide whether a client with unanswered requests must wait (rules 5 and 7)."""
+        if self._has_many_writes or (self._shares_queue and self._waits_at_share(connection)):
+            self._held_until_ms = self._ticked_ms + RECENT_MS
+            return True
+        return False
+
+    def _waits_at_share(self, connection: Connection) -> bool:
+        """Note whether a client is a bulk writer, and return whether it must wait (rule 7)."""
+        shares = len(self._bulk_writers)
+        if self._origin.load >= LOAD_MAX:
+            shares = max(shares, self._origin.writers)
+        if connection.load * shares < LOAD_MAX:
+            return False
+        self._bulk_writers[connection] = self._ticked_ms
+        return len(self._bulk_writers) > 1
+
+    def has_held_writes(self, now_ms: int) -> bool:
+        """Whether a client has had to wait within RECENT_MS because of too many pending writes."""
+        return now_ms < self._held_until_ms
+
     def _must_pause(self, connection: Connection) -> bool:
         """Whether a client is over its own limits, or adds to a total that is over its limit."""
-        if connection.over_budget or (connection.queue and self._has_many_writes):
+        if connection.over_budget:
+            if connection.load >= LOAD_MAX:
+                self._held_until_ms = self._ticked_ms + RECENT_MS
+            return True
+        if connection.queue and self._holds_writes_of(connection):
             return True
         return connection.parking and self._parked_bytes > PARKED_BYTES_MAX
 
@@ -314,6 +352,9 @@ class BackPressure:
         self._pending_bytes_max = pending_bytes_max
         passed_ms = min(now_ms - self._ticked_ms, STEP_MS)
         self._ticked_ms = now_ms
+        for writer, seen_ms in list(self._bulk_writers.items()):
+            if now_ms - seen_ms > RECENT_MS:
+                del self._bulk_writers[writer]
         self._parked_bytes = sum([connection.queue_bytes for connection in self.waiting])
         has_room = self._parked_bytes < PARKED_BYTES_MAX
         heard = []

@@ -96,6 +96,8 @@ class Connection(Outbox):
         self.queue: deque[InFlightRequest | bytes] = deque()
         self.queue_bytes = 0
         self.owed_bytes = 0
+        self.load = 0
+        """Its part of `Origin.load`."""
         self.longest_write = 0
         """The longest queued write: a read behind it may find that much data."""
         self.sync: InFlightRequest | None = None
@@ -232,6 +234,10 @@ class Connection(Outbox):
         self.owed_bytes += request.reads_bytes
         if request.opcode == CLOSE_SESSION:
             self.ending = True
+
+    def add_load(self, load: int) -> None:
+        """Count a pending write, or with a negative `load` one that was applied."""
+        self.load += load
 
     def add_read(self, frame: bytes) -> None:
         """Queue a read behind an unanswered request."""

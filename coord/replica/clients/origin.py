@@ -14,6 +14,7 @@ from typing import Final
 from coord import jute
 from coord.operations.batch import encode_bundle, encode_operation, encode_request, operation_head
 from coord.replica.clients.connections import InFlightRequest
+from coord.wire.numbers import OpCode
 
 OPERATIONS_MAX: Final = 1000
 """Writes in one bundle, and in one entry: applying an entry must not block the loop for long."""
@@ -25,6 +26,11 @@ PENDING_BYTES_MAX: Final = 64 << 20
 lowers the limit on a small volume."""
 REQUEST_BYTES_MAX: Final = 16 << 20
 """The greatest value of the setting `request_bytes_max`: half of what a client may leave unread."""
+LOAD_BYTES: Final = 4096
+"""A write has a *load* of 1, and 1 more for each time that it holds this many bytes."""
+MULTI_LOAD_BYTES: Final = 128
+"""The same for a multi, whose bytes may be many small operations."""
+_MULTI: Final = int(OpCode.MULTI)
 _NO_SESSION: Final = operation_head(0, 0, ())
 
 
@@ -51,6 +57,10 @@ class Origin:
         self.start = start
         self.pending: deque[tuple[bytes, InFlightRequest | None]] = deque()
         self.pending_bytes = 0
+        self.load = 0
+        """An estimate of the work in the clients' pending writes; a small write counts 1."""
+        self.writers = 0
+        """How many connections have a pending write."""
         self.first_pending = 1
         """The number of the oldest write that is not applied."""
         self.unsent = 0
@@ -66,6 +76,12 @@ class Origin:
         self.pending.append((operation, request))
         self.pending_bytes += len(operation)
         self.unsent += 1
+        if request is not None:
+            if not request.connection.load:
+                self.writers += 1
+            load = _load_of(request)
+            self.load += load
+            request.connection.add_load(load)
 
     def submit(self, opcode: int, request: object) -> int:
         """Take a write of the replica itself, which gets no reply; return its number."""
@@ -80,6 +96,12 @@ class Origin:
         self.first_pending += 1
         self.pending_bytes -= len(operation)
         self.unsent = min(self.unsent, len(self.pending))
+        if request is not None:
+            load = _load_of(request)
+            self.load -= load
+            request.connection.add_load(-load)
+            if not request.connection.load:
+                self.writers -= 1
         return request
 
     def compare(self, start: int, last: int) -> None:
@@ -121,6 +143,12 @@ class Origin:
             operations.append(operation)
         self.unsent -= len(operations)
         return encode_bundle(self.replica, self.start, self.first_pending + begin, operations)
+
+
+def _load_of(request: InFlightRequest) -> int:
+    if request.opcode == _MULTI:
+        return 1 + request.size // MULTI_LOAD_BYTES
+    return 1 + request.size // LOAD_BYTES
 
 
 def internal_operation(opcode: int, request: object) -> bytes:

@@ -107,6 +107,73 @@ def test_beyond_the_greatest_number_of_writes_each_client_may_have_one(served):
     assert (greedy.xids(), modest.xids()) == (list(range(8)), [0, 1])
 
 
+def flood(served: Served, writers: int, frames: list[bytes]) -> list[ServedClient]:
+    """Let several clients send the same requests, and commit the writes that began at once."""
+    clients = [served.attached() for _ in range(writers)]
+    for client in clients:
+        client.ask(frames)
+    served.commit()
+    served.clients.go_on()
+    return clients
+
+
+def multi(xid: int) -> bytes:
+    operation = pack(">i?i", OpCode.SET_DATA, False, -1) + put(0, b"1")[8:]
+    return pack(">ii", xid, OpCode.MULTI) + operation * 112 + pack(">i?i", -1, True, -1)
+
+
+@pytest.mark.parametrize(
+    ("frame", "share"),
+    [(put(1, b"1"), 250), (put(1, bytes(LARGE)), 10), (multi(1), 10)],
+    ids=["small", "large", "multi"],
+)
+def test_bulk_writers_get_equal_shares_of_the_queue(served, frame, share):
+    writers = flood(served, 4, [frame] * share * 6)
+    served.commit()
+    for writer in writers:
+        writer.ask([frame] * share * 2)
+    served.clients.go_on()
+    assert [len(writer.connection.queue) for writer in writers] == [share] * 4
+
+
+def test_a_modest_client_is_not_held_back_beside_bulk_writers(served, client):
+    flood(served, 4, [put(1, b"1")] * 1500)
+    client.ask([put(1, b"1"), put(2, b"2"), get(3, "/small")])
+    served.commit()
+    assert client.xids() == [1, 2, 3]
+
+
+def test_a_lone_bulk_writer_keeps_its_pipeline_beside_modest_clients(served, client, other):
+    for _ in range(3):
+        client.ask([put(1, b"1")] * 1300)
+        other.ask([put(1, b"1")] * 5)
+    assert len(client.connection.queue) == 3900
+    assert not served.clients.back_pressure.has_held_writes(0)
+
+
+def test_a_flood_is_answered_in_order_and_then_forgotten(served):
+    pressure, origin = served.clients.back_pressure, served.clients.origin
+    writers = flood(served, 2, [put(xid, b"1") for xid in range(1500)])
+    assert pressure.has_held_writes(0)
+    while origin.pending:
+        served.commit()
+        served.clients.go_on()
+    assert [writer.take() for writer in writers] == [list(range(1500))] * 2
+    assert origin.load == origin.writers == 0
+    later_ms = served.clients.now_ms + back_pressure.RECENT_MS + 1
+    pressure.tick(later_ms, 1 << 30)
+    writers[0].ask([put(1, b"1")] * 2000)
+    assert len(origin.pending) == 2000
+    assert not pressure.has_held_writes(later_ms)
+
+
+@limited(outstanding_max=0)
+def test_an_explicit_zero_leaves_the_number_of_writes_unlimited(served, client, other):
+    for writer in (client, other):
+        writer.ask([put(1, b"1")] * 1500)
+    assert len(served.clients.origin.pending) == 3000
+
+
 def test_writes_between_short_reads_are_all_on_their_way_at_once(served, client):
     client.ask([put(xid, b"1") if xid % 10 == 0 else get(xid, "/small") for xid in range(100)])
     served.commit()
