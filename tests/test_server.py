@@ -348,6 +348,7 @@ def test_the_metrics_address_has_only_metrics(built):
 def test_each_key_of_the_file_reaches_its_setting(tmp_path):
     limits = {
         "outstanding_max": 11,
+        "write_shares": False,
         "request_bytes_max": 2 << 20,
         "connects_max": 12,
         "connects_per_s": 13,

@@ -124,9 +124,8 @@ class Config:
     require_auth: tuple[str, ...] = ()
     local_sessions: str = attrs.field(default=MODES[0], validator=_one_of(MODES))
     read_only_mode: bool = attrs.field(default=True, kw_only=True)
-    outstanding_max: int | None = attrs.field(
-        default=None, validator=attrs.validators.optional(_between(0, 1_000_000_000))
-    )
+    outstanding_max: int = attrs.field(default=0, validator=_between(0, 1_000_000_000))
+    write_shares: bool = attrs.field(default=True, kw_only=True)
     request_bytes_max: int = attrs.field(
         default=FRAME_BYTES_MAX, validator=_between(FRAME_BYTES_MAX, REQUEST_BYTES_MAX)
     )
@@ -452,6 +451,8 @@ def _translated(found: ZooCfg) -> Config:
 def structure(raw: dict[str, Any]) -> Config:
     """Build a `Config` from parsed TOML; raises ConfigError with every fault found."""
     faults: list[str] = []
+    if "outstanding_max" in raw:  # an operator's own limit, even 0, replaces the default bound
+        raw = {"write_shares": False, **raw}
     config: Config = _record(Config, raw, "", faults)
     faults = faults or list(_contradictions(config))
     if faults:

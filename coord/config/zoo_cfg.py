@@ -157,7 +157,7 @@ class ZooCfg:
             "tick_ms": self._take("tickTime", "3000"),
             "session_min_ms": self._number("minSessionTimeout"),
             "session_max_ms": self._number("maxSessionTimeout"),
-            "outstanding_max": self._outstanding_max(),
+            **self._outstanding_max(),
             "request_bytes_max": self._request_bytes_max(),
             "connections_per_host": self._number("maxClientCnxns"),
             "connects_max": self._number("connection_throttle_tokens"),
@@ -183,9 +183,9 @@ class ZooCfg:
             self._take("enforceQuota")  # coord always enforces quotas
         return found
 
-    def _outstanding_max(self) -> int | None:
+    def _outstanding_max(self) -> dict[str, int]:
         limit = self._number("globalOutstandingLimit", "-1")
-        return None if limit == -1 else limit
+        return {} if limit == -1 else {"outstanding_max": limit}
 
     def _is_true(self, key: str) -> bool:
         return self._take(key).lower() == "true"

@@ -31,8 +31,10 @@ class ClientLimits:
     """One of `coord.replica.clients.local_sessions.MODES`."""
     read_only_mode: bool = True
     """Whether a replica without a lease serves the clients that accept read-only service."""
-    outstanding_max: int | None = None
-    """Pending writes of all clients; 0: no limit. None: rule 7 of `back_pressure` applies."""
+    outstanding_max: int = 0
+    """Pending writes of all clients."""
+    write_shares: bool = True
+    """Whether bulk writers share a short queue (rule 7 of `back_pressure`)."""
     request_bytes_max: int = FRAME_BYTES_MAX
     """A client that sends a longer request is cut off."""
     connects_max: int = 0

@@ -89,11 +89,11 @@ def test_read_only_mode_is_on_unless_the_file_turns_it_off(read, caplog, line, i
 
 
 @pytest.mark.parametrize(
-    ("line", "limit"),
-    [("", None), ("globalOutstandingLimit=-1", None), ("globalOutstandingLimit=0", 0)],
+    ("line", "is_on"),
+    [("", True), ("globalOutstandingLimit=-1", True), ("globalOutstandingLimit=0", False)],
 )
-def test_the_write_queue_has_its_default_bound_unless_the_file_sets_one(read, line, limit):
-    assert read(CLASSIC + line).outstanding_max == limit
+def test_the_write_queue_has_its_default_bound_unless_the_file_sets_one(read, line, is_on):
+    assert read(CLASSIC + line).write_shares == is_on
 
 
 def test_hard_quotas_are_always_enforced(read, caplog):

@@ -16,7 +16,7 @@ replica's loop, the waiting clients get a *turn*. A *long reply* is built over s
 5. While too many writes are pending, a client with a pending write may not begin another. Each
    client may have one, so none stalls because of the others, unless the disks lack the room.
 6. A client that has read nothing for its session timeout, and for at least 10 s, is cut off.
-7. Every write waits behind all pending ones. So unless `outstanding_max` is set, the writers share
+7. Every write waits behind all pending ones. So unless `write_shares` is off, the writers share
    a load of LOAD_MAX. A *bulk writer* has used up its equal share of a full queue. While there are
    several, each waits at its share. A lone one does not: on a slow link it needs a long pipeline.
 """
@@ -90,8 +90,8 @@ class BackPressure:
         disk_reserve: DiskReserve,
     ) -> None:
         self._disk_reserve = disk_reserve
-        self._outstanding_max = limits.outstanding_max or 0
-        self._shares_queue = limits.outstanding_max is None
+        self._outstanding_max = limits.outstanding_max
+        self._shares_queue = limits.write_shares
         self._bulk_writers: dict[Connection, int] = {}
         """When each of them last used up its share (rule 7)."""
         self._held_until_ms = 0

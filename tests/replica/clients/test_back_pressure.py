@@ -167,8 +167,8 @@ def test_a_flood_is_answered_in_order_and_then_forgotten(served):
     assert not pressure.has_held_writes(later_ms)
 
 
-@limited(outstanding_max=0)
-def test_an_explicit_zero_leaves_the_number_of_writes_unlimited(served, client, other):
+@limited(write_shares=False)
+def test_without_shares_the_number_of_writes_is_unlimited(served, client, other):
     for writer in (client, other):
         writer.ask([put(1, b"1")] * 1500)
     assert len(served.clients.origin.pending) == 3000
