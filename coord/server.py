@@ -476,6 +476,7 @@ def _settings_of(config: Config, disk_id: int, wall_ms: int) -> ReplicaSettings:
             local_sessions=config.local_sessions,
             read_only_mode=config.read_only_mode,
             outstanding_max=config.outstanding_max,
+            write_shares=config.write_shares,
             request_bytes_max=config.request_bytes_max,
             connects_max=config.connects_max,
             connects_per_s=config.connects_per_s,
