@@ -9,6 +9,7 @@ import os
 import random
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import time
@@ -106,9 +107,17 @@ def is_reserved(port: int) -> bool:
     return True
 
 
-def four_letter_word(address: tuple[str, int], word: str, seconds: float = ANSWER_S) -> str:
+def four_letter_word(
+    address: tuple[str, int],
+    word: str,
+    seconds: float = ANSWER_S,
+    tls: ssl.SSLContext | None = None,
+) -> str:
     """Send a four-letter word, return the whole answer; OSError when nobody answers."""
-    with socket.create_connection(address, timeout=seconds) as connection:
+    with (
+        socket.create_connection(address, timeout=seconds) as plain,
+        tls.wrap_socket(plain, server_hostname=address[0]) if tls else plain as connection,
+    ):
         connection.sendall(word.encode())
         answer = bytearray()
         while piece := connection.recv(65536):

@@ -146,8 +146,12 @@ class ProcessEnsemble(ABC):
         """The answer to a four-letter word; empty when nobody answers."""
         with contextlib.suppress(OSError):
             if not self.processes[replica].is_stopped:
-                return processes.four_letter_word(self.address(replica), word, seconds)
+                return self.send_word(replica, word, seconds)
         return ""
+
+    def send_word(self, replica: int, word: str, seconds: float) -> str:
+        """The answer to a four-letter word; OSError when nobody answers."""
+        return processes.four_letter_word(self.address(replica), word, seconds)
 
     def mode(self, replica: int) -> str | None:
         """The role that srvr tells (standalone, leader, follower, observer); None when none."""
@@ -227,6 +231,7 @@ class ZooKeeperEnsemble(ProcessEnsemble):
 
     kind = "zookeeper"
     mode_s = ANSWER_S
+    jars: Sequence[Path] = (ZOOKEEPER_JAR, ZOOKEEPER_JAR.with_name("servlet-api.jar"))
 
     def __init__(
         self,
@@ -277,7 +282,7 @@ class ZooKeeperEnsemble(ProcessEnsemble):
             lines += [f"server.{i}=127.0.0.1:{ports[i]}:{self.spare_ports[i]}" for i in self.ids]
         (folder / "zoo.cfg").write_text("\n".join(lines) + "\n")
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        jars = f"{ZOOKEEPER_JAR}:{ZOOKEEPER_JAR.with_name('servlet-api.jar')}"
+        jars = ":".join(map(str, self.jars))
         return ["java", *self.jvm, "-cp", jars, main, str(folder / "zoo.cfg")]
 
 
