@@ -1,6 +1,7 @@
 """What an ensemble on loopback does: throughput, latency, processor time and log syncs.
 
     python -m benchmarks ensemble --replicas 3 --against zookeeper etcd --json out.json
+    python -m benchmarks ensemble --secure --against zookeeper
 
 All ensembles stand from the beginning; after a warm-up the rounds alternate between them, so that
 what else the machine does meets each. Every figure is the median of the rounds.
@@ -19,11 +20,13 @@ import attrs
 
 from benchmarks import etcd, plot, workloads
 from benchmarks.load import Load, LoadSession, LoadSource, Measurement, Pipeline, close, pipeline
+from benchmarks.login import login_at
 from benchmarks.machine import NotCompiled, slow_disk, slow_links
 from benchmarks.workloads import EncodedRequests
 from coord.text.duration import seconds_of
 from tests.support.processes import reserve_ports
 from tests.support.runs import print_version
+from tests.support.secure_servers import SecureCoordEnsemble, SecureZooKeeperEnsemble
 from tests.support.servers import (
     JVM_BENCHMARK,
     CoordEnsemble,
@@ -106,7 +109,7 @@ def addresses(ensemble: ProcessEnsemble, count: int) -> list[tuple[str, int]]:
 
 def connect(ensemble: ProcessEnsemble, count: int) -> list[LoadSession]:
     """Open sessions, spread over the replicas."""
-    return [LoadSession(address) for address in addresses(ensemble, count)]
+    return [LoadSession(address, login_at(ensemble)) for address in addresses(ensemble, count)]
 
 
 def run_out(
@@ -122,8 +125,9 @@ def prepare(ensemble: ProcessEnsemble) -> None:
     if ensemble.kind == "etcd":
         etcd.prepare(ensemble)
         return
-    connection = LoadSession(ensemble.address(ensemble.leader()))
-    run_out([connection], [workloads.keys()])
+    connection = LoadSession(ensemble.address(ensemble.leader()), login_at(ensemble))
+    has_parent = isinstance(ensemble, SecureCoordEnsemble)  # the user's grant has created it
+    run_out([connection], [workloads.keys(has_parent=has_parent)])
     close([connection])
 
 
@@ -281,6 +285,8 @@ def run(
     rows = [Row(load, *SHAPES[shape]) for load in loads for shape in chosen(SHAPES, options.rows)]
     for ensemble in ensembles:
         prepare(ensemble)
+        if not options.warm_up:
+            continue
         for load in loads:
             measure(ensemble, Row(load, 8, 100), warm_up=0, seconds=options.warm_up / len(loads))
     print(HEADINGS)
@@ -319,6 +325,10 @@ SLOWER = {
     "--jitter-ms": "and a random time, now short, now long, which is this on average",
 }
 """What makes the machine a slower one."""
+SECURE_HELP = (
+    "run coord as `coord init --secure` sets it up, and ZooKeeper with TLS; clients use TLS and log"
+    " in as an ordinary user"
+)
 
 
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
@@ -332,6 +342,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--quorums", default="majority", metavar="TEXT")
     parser.add_argument("--servers", choices=("coord", *OTHERS), default="coord")
     parser.add_argument("--against", nargs="+", choices=OTHERS, help="measure these beside it")
+    parser.add_argument("--secure", action="store_true", help=SECURE_HELP)
     parser.add_argument(
         "--rows",
         nargs="+",
@@ -360,6 +371,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     options.against = " ".join(against) or None
     if options.disk_ms and "etcd" in options.kinds:
         parser.error("--disk-ms cannot slow etcd: Go flushes without the C library")
+    if options.secure and "etcd" in options.kinds:
+        parser.error("--secure does not set up TLS for etcd: leave out etcd, or --secure")
     if options.plot and plot.MISSING:
         parser.error(plot.MISSING)
     for file in filter(None, (options.json, options.plot)):
@@ -370,6 +383,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
 
 def ensemble_of(kind: str, folder: Path, options: argparse.Namespace) -> ProcessEnsemble:
     """Describe an ensemble that is not started yet."""
+    if kind == "coord" and options.secure:
+        return SecureCoordEnsemble(folder / kind, options.replicas, quorums=options.quorums)
     if kind == "coord":
         return CoordEnsemble(
             folder / kind, options.replicas, tick_ms=TICK_MS, quorums=options.quorums
@@ -379,6 +394,8 @@ def ensemble_of(kind: str, folder: Path, options: argparse.Namespace) -> Process
         sys.exit(missing)
     if kind == "etcd":
         return etcd.EtcdEnsemble(folder / kind, options.replicas, tick_ms=TICK_MS)
+    if options.secure:
+        return SecureZooKeeperEnsemble(folder / kind, options.replicas)
     return ZooKeeperEnsemble(folder / kind, options.replicas, tick_ms=TICK_MS, jvm=JVM_BENCHMARK)
 
 
@@ -404,6 +421,8 @@ def standing(ensemble: ProcessEnsemble, options: argparse.Namespace) -> Iterator
 def title(options: argparse.Namespace) -> str:
     """Say what the servers ran on."""
     words = [f"Ensembles of {options.replicas} on one machine"]
+    if options.secure:
+        words.append("with TLS and logins")
     if options.disk_ms:
         words.append(f"a flush takes {options.disk_ms:g} ms longer")
     if options.delay_ms:

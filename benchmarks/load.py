@@ -20,13 +20,17 @@ from typing import Protocol
 
 import attrs
 
-from benchmarks.workloads import EncodedRequests
+from benchmarks.login import BenchmarkLogin
+from benchmarks.workloads import EncodedRequests, text
 
 RECEIVE_BYTES = 1 << 15
+"""More than a TLS record holds: epoll would not report the unread rest of a record."""
 REPLY_BYTES_MAX = 1 << 12
 SECONDS_WITHOUT_REPLY_MAX = 30.0
 SESSION_TIMEOUT_MS = 30_000
 SYNC, CLOSE_SESSION = 9, -11
+AUTH = 100
+AUTH_XID = -4
 HEADER = struct.Struct(">iiqi")
 
 
@@ -85,13 +89,20 @@ def open_socket(address: tuple[str, int]) -> socket.socket:
 class LoadSession:
     """A session that keeps so many requests in flight."""
 
-    def __init__(self, address: tuple[str, int]) -> None:
+    def __init__(self, address: tuple[str, int], login: BenchmarkLogin | None = None) -> None:
         self.socket = open_socket(address)
+        if login:
+            # A TLS socket retries for ever after the kernel's timeout, so it needs Python's.
+            self.socket.settimeout(SECONDS_WITHOUT_REPLY_MAX)
+            self.socket = login.tls.wrap_socket(self.socket, server_hostname=address[0])
         greeting = struct.pack(">iqiqi16s?", 0, 0, SESSION_TIMEOUT_MS, 0, 16, b"", 0)
         self.socket.sendall(struct.pack(">i", len(greeting)) + greeting)
         response = self.receive_frame()
         if struct.unpack_from(">i", response, 4)[0] <= 0:
             raise ConnectionError(f"{address} opened no session")
+        if login:
+            body = bytes(4) + text(b"digest") + text(login.credential.encode())
+            self.call(AUTH, body, xid=AUTH_XID)
         # What the setup wrote through another replica must be there before the first read.
         self.call(SYNC, b"\0\0\0\1/")
 
@@ -101,7 +112,7 @@ class LoadSession:
         while len(data) < 4 or len(data) < 4 + struct.unpack_from(">i", data)[0]:
             try:
                 piece = self.socket.recv(4096)
-            except BlockingIOError:
+            except (BlockingIOError, TimeoutError):
                 raise WrongReply(
                     f"no reply within {SECONDS_WITHOUT_REPLY_MAX:.0f} s. ZooKeeper 3.6.0 to 3.8.0"
                     " forget one now and then (ZOOKEEPER-4537): run it again"

@@ -111,9 +111,10 @@ def create_want(path: bytes) -> Want:
     return Want(HEADER_BYTES + 4 + len(path), 24, path)
 
 
-def keys() -> Iterator[EncodedRequests]:
-    """Create the parent and the keys."""
-    paths = [(b"/benchmark", b""), *((key(n), value(n)) for n in range(KEYS))]
+def keys(*, has_parent: bool = False) -> Iterator[EncodedRequests]:
+    """Create the keys, and their parent unless it exists."""
+    paths = [] if has_parent else [(b"/benchmark", b"")]
+    paths += [(key(n), value(n)) for n in range(KEYS)]
     requests = [create_request(xid, *pair) for xid, pair in enumerate(paths, 1)]
     yield batch(requests, [create_want(path) for path, _ in paths])
 

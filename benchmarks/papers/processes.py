@@ -39,6 +39,7 @@ def both(
             options = argparse.Namespace(
                 replicas=replicas,
                 quorums=quorums,
+                secure=False,
                 disk_ms=0.0,
                 delay_ms=delay_ms,
                 jitter_ms=jitter_ms,

@@ -3,11 +3,12 @@
     python -m benchmarks uses
     python -m benchmarks uses --rows one two --peers zookeeper --seconds 1
     python -m benchmarks uses --rows http
+    python -m benchmarks uses --secure
 
 coord, ZooKeeper and etcd have three servers each. One PostgreSQL and one Redis, which replicate
 nothing, are there for orientation. A peer that is not installed is skipped. The rounds of a rate
 alternate between plain calls and the peers, and each figure is their median. The exit status is 1
-when a measurement fails or coord misses a goal.
+when a measurement fails or coord misses a goal. --secure skips etcd, PostgreSQL, Redis and HTTP.
 """
 
 import argparse
@@ -45,6 +46,8 @@ Standing = Mapping[str, ProcessEnsemble]
 
 def why_skipped(library: type[PeerLibrary], options: argparse.Namespace) -> str | None:
     """Say why a peer cannot be measured; None if it can."""
+    if options.secure and not library.can_log_in:
+        return "--secure does not set up TLS for it"
     if library.server == "etcd" and options.disk_ms:
         return "--disk-ms cannot slow etcd: Go flushes without the C library"
     try:
@@ -163,6 +166,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     add = parser.add_argument
     add("--rows", nargs="+", choices=[*ROWS, *GROUPS], default=[*ROWS], metavar="ROW")
     add("--peers", nargs="*", choices=[*MISSING], default=[*MISSING], help="only these, or none")
+    add("--secure", action="store_true", help=ensemble.SECURE_HELP)
     add("--rounds", type=int, default=3, metavar="N", help="of each rate")
     add("--seconds", type=float, default=2.0, help="of each round")
     add("--samples", type=int, default=5, metavar="N", help="of the other rows")
@@ -199,7 +203,8 @@ def main(arguments: Sequence[str]) -> int:
             warm_up(standing["zookeeper"], options.warm_up)
         for name in options.rows:
             found = measure(ROWS[name], standing, options)
-            table.append(reported(name, count_of(ROWS[name], options), found))
+            if found:  # else all libraries of the row are skipped
+                table.append(reported(name, count_of(ROWS[name], options), found))
     if options.json:
         options.json.write_text(json.dumps({"options": vars(options), "table": table}, default=str))
     return int(any(row["failures"] or not row["met"] for row in table))

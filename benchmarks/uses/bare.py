@@ -13,9 +13,10 @@ from benchmarks.uses.libraries import PeerLibrary
 from coord import client, jute
 from coord.wire.connection import ClientConnection, ClientEvent, Notification, Reply
 from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
-from coord.wire.numbers import CreateFlag, OpCode
+from coord.wire.numbers import CreateFlag, OpCode, Xid
 from coord.wire.records import ConnectRequest
 from coord.wire.requests import (
+    AuthRequest,
     CreateReply,
     CreateRequest,
     DeleteRequest,
@@ -38,9 +39,16 @@ class BareLock:
         address = library.host, library.port
         self._socket = library.stack.enter_context(socket.create_connection(address))
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if login := library.login:
+            encrypted = login.tls.wrap_socket(self._socket, server_hostname=library.host)
+            self._socket = library.stack.enter_context(encrypted)
         hello = ConnectRequest(0, 0, 1000 * library.session_s, 0, bytes(16), read_only=False)
         self._socket.sendall(self._wire.connect_frame(hello))
         self._next()
+        if login:
+            auth = AuthRequest(0, "digest", login.credential.encode())
+            self._socket.sendall(self._wire.encode_request(Xid.AUTH, OpCode.AUTH, auth))
+            self._next()
         flag, acl = CreateFlag.EPHEMERAL_SEQUENTIAL, tuple(client.OPEN_ACL)
         creates = [CreateRequest(f"{name}/{0:049}{each}", b"", acl, flag) for each in ENDINGS]
         join = MultiRequest(tuple(MultiOperation(OpCode.CREATE, each) for each in creates))

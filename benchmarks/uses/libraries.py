@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from typing import Any, ClassVar, Self
 
+from benchmarks.login import BenchmarkLogin, coord_options, kazoo_options
 from coord import client
 from tests.support.servers import kazoo
 
@@ -30,8 +31,13 @@ class PeerLibrary(ABC):
     label: ClassVar[str]
     module: ClassVar[str]
     """What must be installed."""
+    can_log_in: ClassVar[bool] = False
+    """Whether `connect` uses `login`, so that --secure can measure this library."""
 
-    def __init__(self, address: Address, ttl_s: int = LASTING_S) -> None:
+    def __init__(
+        self, address: Address, ttl_s: int = LASTING_S, login: BenchmarkLogin | None = None
+    ) -> None:
+        self.login = login
         self.host, self.port = address
         self.ttl_s, self.session_s = ttl_s, min(ttl_s, SESSION_S_MAX)
         self.stack = ExitStack()
@@ -76,11 +82,13 @@ def _in_background(values: Callable[[], Iterator[bytes]], heard: Heard) -> None:
 
 class Coord(PeerLibrary):
     server, label, module = "coord", "coord", "coord.client.blocking"
+    can_log_in = True
     options: ClassVar[dict[str, Any]] = {}
 
     def connect(self, module: Any) -> Any:
         hosts = f"{self.host}:{self.port}"
-        connecting = module.connect(hosts, session_timeout=self.session_s, **self.options)
+        options = self.options | coord_options(self.login)
+        connecting = module.connect(hosts, session_timeout=self.session_s, **options)
         return self.stack.enter_context(connecting)
 
     def lock(self, name: str) -> Block:
@@ -109,9 +117,12 @@ class CoordWithTimeout(Coord):
 
 class Kazoo(PeerLibrary):
     server, label, module = "zookeeper", "kazoo on ZooKeeper", "kazoo"
+    can_log_in = True
 
     def connect(self, _module: Any) -> Any:
-        return self.stack.enter_context(kazoo(f"{self.host}:{self.port}", timeout=self.session_s))
+        hosts = f"{self.host}:{self.port}"
+        connecting = kazoo(hosts, timeout=self.session_s, **kazoo_options(self.login))
+        return self.stack.enter_context(connecting)
 
     def lock(self, name: str) -> Block:
         lock = self.handle.Lock(name)  # a new one would first make sure of its path

@@ -220,7 +220,7 @@ def _threads(
         return spans
 
     def part(report: Report) -> None:
-        with stage.library(address) as library, ThreadPoolExecutor(len(names)) as threads:
+        with stage.connect(address) as library, ThreadPoolExecutor(len(names)) as threads:
             steps = [step_of(library, name) for name in names]
             first = list(threads.map(lambda step: step(False), steps))  # noqa: FBT003
             running = [threads.submit(repeat, step) for step in steps]
@@ -242,7 +242,7 @@ def _tasks(stage: UseStage, tasks: int, step: TaskStep) -> Part:
             spans.append((now(), now()))
 
     async def main(report: Report) -> None:
-        async with client.connect(f"{host}:{port}") as zk:
+        async with stage.connect_trio(f"{host}:{port}") as zk:
             async with zk.batch() as batch:
                 for name in names:
                     batch.create(name, b"")

@@ -7,10 +7,9 @@ from functools import partial
 import trio
 
 from benchmarks.uses.crew import Failed, Report, crew_of
-from benchmarks.uses.libraries import SESSION_S_MAX, Address, Coord
+from benchmarks.uses.libraries import SESSION_S_MAX, Address
 from benchmarks.uses.stage import Figure, Measure, UseStage
 from benchmarks.uses.waits import REST_S, figure_of, now
-from coord import client
 from tests.support.processes import PATIENCE_S
 
 PROCESSES = 4
@@ -40,7 +39,7 @@ def of_files(files: int) -> Measure:
 
 def _publish(stage: UseStage, address: Address, files: int, report: Report) -> None:
     paths = [f"{stage.name}/file-{number}.json" for number in range(files)]
-    with Coord(address) as library:
+    with stage.connect(address) as library:
         library.handle.put_many(dict.fromkeys(paths, b"%-100d" % 0))
         began = 0.0
         while number := report(began):
@@ -59,7 +58,7 @@ async def _read(stage: UseStage, files: int, addresses: Sequence[Address], repor
 
     async def read(host: str, port: int) -> None:
         async with (
-            client.connect(f"{host}:{port}", session_timeout=SESSION_S_MAX) as zk,
+            stage.connect_trio(f"{host}:{port}", session_timeout=SESSION_S_MAX) as zk,
             zk.config(stage.name, dict[str, int]) as config,
         ):
             await zk.sync()

@@ -2,11 +2,15 @@
 
 import uuid
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from typing import Any
 
 import attrs
 
 from benchmarks.ensemble import addresses
-from benchmarks.uses.libraries import Address, PeerLibrary
+from benchmarks.login import SUBTREE, BenchmarkLogin, coord_options, login_at
+from benchmarks.uses.libraries import LASTING_S, Address, PeerLibrary
+from coord import client
 from tests.support.servers import ProcessEnsemble
 
 
@@ -20,8 +24,29 @@ class UseStage:
     """How long a rate is counted."""
     samples: int
     """How often a single event is timed."""
-    name: str = attrs.field(factory=lambda: f"/{uuid.uuid4().hex[:8]}")
+    login: BenchmarkLogin | None = attrs.field(init=False)
+    name: str = attrs.field(init=False)
     """A path that no other measurement has used."""
+
+    @login.default
+    def _login(self) -> BenchmarkLogin | None:
+        # The user must be added before the clients' processes are forked.
+        return login_at(self.servers)
+
+    @name.default
+    def _name(self) -> str:
+        parent = SUBTREE if self.login else ""
+        return f"{parent}/{uuid.uuid4().hex[:8]}"
+
+    def connect(self, address: Address, ttl_s: int = LASTING_S) -> PeerLibrary:
+        """Connect a client of the library."""
+        return self.library(address, ttl_s, self.login)
+
+    def connect_trio(
+        self, hosts: str, **options: Any
+    ) -> AbstractAsyncContextManager[client.Client]:
+        """Connect coord's client for Trio."""
+        return client.connect(hosts, **options, **coord_options(self.login))
 
     def addresses(self, count: int) -> list[Address]:
         """Spread clients evenly over the servers; a single one is at a follower."""

@@ -11,7 +11,6 @@ import trio
 from benchmarks.machine import slow_links
 from benchmarks.uses.crew import Report, crew_of
 from benchmarks.uses.stage import Figure, Measure, UseStage
-from coord import client
 from coord.client import Client
 from tests.support.processes import reserve_ports
 
@@ -31,7 +30,7 @@ def in_trips(timed: Timed) -> Measure:
     """Return the measurement of a step. Its first run does not count."""
 
     async def sample(stage: UseStage, count: int, hosts: str) -> float:
-        async with client.connect(hosts) as zk, client.connect(hosts) as other:
+        async with stage.connect_trio(hosts) as zk, stage.connect_trio(hosts) as other:
             await zk.create(stage.name, b"")
             medians = []
             for step in (timed, _one_set):

@@ -38,7 +38,7 @@ def last_watcher(stage: UseStage, watchers: int) -> Figure:
 
 
 def _change(stage: UseStage, address: Address, report: Report) -> None:
-    with stage.library(address) as library:
+    with stage.connect(address) as library:
         library.create(stage.name)
         began = 0.0
         while value := report(began):
@@ -62,7 +62,7 @@ def _watch(stage: UseStage, addresses: Sequence[Address], report: Report) -> Non
 
     with ExitStack() as stack:
         for watcher, address in enumerate(addresses):
-            stack.enter_context(stage.library(address)).watch(stage.name, partial(heard, watcher))
+            stack.enter_context(stage.connect(address)).watch(stage.name, partial(heard, watcher))
         last = 0.0
         while value := report(last):
             with complete:
@@ -94,12 +94,12 @@ def after_a_kill(stage: UseStage, _count: int) -> Figure:
 
 
 def _hold(stage: UseStage, name: str, address: Address, report: Report) -> None:
-    with stage.library(address, TIMEOUT_S) as library, library.lock(name)():
+    with stage.connect(address, TIMEOUT_S) as library, library.lock(name)():
         report(None)
 
 
 def _wait(stage: UseStage, name: str, address: Address, report: Report) -> None:
-    with stage.library(address, TIMEOUT_S) as library:
+    with stage.connect(address, TIMEOUT_S) as library:
         block = library.lock(name)
         report(None)
         with block():

@@ -71,6 +71,24 @@ def test_tasks_and_round_trips_need_no_peer(tmp_path):
     assert "wanted: at most 1" in rows["pass"]["verdict"]
 
 
+@needs_compiler
+def test_every_kind_of_client_logs_in_to_a_secure_ensemble(tmp_path):
+    change = 'uses.ROWS["release"] = attrs.evolve(uses.ROWS["release"], count=2)'
+    names = ["two", "tasks", "release", "enter"]
+    rows, _ = run(tmp_path, "--secure", "--rows", *names, "--peers", change=change)
+    assert [row["failures"] for row in rows.values()] == [{}] * len(names)
+
+
+def test_a_secure_run_measures_zookeeper_and_names_what_it_skips(tmp_path):
+    if reason := uses.MISSING["zookeeper"]():
+        pytest.skip(reason)
+    rows, printed = run(tmp_path, "--secure", "--rows", "watchers", "http-lock")
+    assert list(rows) == ["watchers"]
+    assert list(rows["watchers"]["figures"]) == [Coord.label, Kazoo.label]
+    for label in ("etcd", "one PostgreSQL", "one Redis", "coord over HTTP"):
+        assert f"{label} is skipped: --secure does not set up TLS" in printed
+
+
 def test_the_gateway_is_measured_beside_etcds_http_api(tmp_path):
     if reason := uses.MISSING["etcd"]():
         pytest.skip(reason)

@@ -1,0 +1,39 @@
+"""`benchmarks ensemble --secure` measures over TLS, as an ordinary user under closed access."""
+
+import json
+
+import pytest
+from kazoo.exceptions import NoAuthError
+
+from benchmarks.ensemble import ensemble_of, main, parse
+from benchmarks.login import SUBTREE, kazoo_options, login_at
+from tests.ensemble.benchmarks.test_slower_machine import needs_compiler
+from tests.support.servers import kazoo, zookeeper_missing
+
+
+def test_the_user_may_write_only_its_subtree(tmp_path):
+    with (
+        ensemble_of("coord", tmp_path, parse(["--secure", "--replicas=1"])) as ensemble,
+        kazoo(ensemble.hosts, **kazoo_options(login_at(ensemble))) as zk,
+    ):
+        zk.create(f"{SUBTREE}/own")
+        with pytest.raises(NoAuthError):
+            zk.create("/other")
+
+
+@needs_compiler
+@pytest.mark.parametrize("kind", ["coord", "zookeeper"])
+def test_secure_servers_are_measured_with_delayed_links(tmp_path, kind):
+    if kind == "zookeeper" and (reason := zookeeper_missing()):
+        pytest.skip(reason)
+    output = tmp_path / "table.json"
+    short = ["--rounds=1", "--seconds=0.1", "--warm-up=0", "--settle=0", "--rows", "set", "1x1"]
+    assert main(["--secure", f"--servers={kind}", "--delay-ms=10", f"--json={output}", *short]) == 0
+    [row] = json.loads(output.read_text())["table"]
+    assert row[kind]["p50_ms"] >= 20
+
+
+def test_etcd_without_tls_is_not_compared_with_secure_servers(capsys):
+    with pytest.raises(SystemExit):
+        parse(["--secure", "--against", "etcd"])
+    assert "--secure does not set up TLS for etcd" in capsys.readouterr().err
