@@ -5,6 +5,7 @@ import os
 import ssl
 import time
 from pathlib import Path
+from typing import Any
 
 import trustme
 
@@ -20,12 +21,14 @@ class Authority:
     def __init__(self, folder: Path, name: str = "authority", above: "Authority | None" = None):
         """`above`: who signs its own certificate; None: itself."""
         self._folder = folder
-        self._trustme = trustme.CA() if above is None else above._trustme.create_child_ca()
+        self._trustme: trustme.CA = (
+            trustme.CA() if above is None else above._trustme.create_child_ca()
+        )
         self.path = folder / f"{name}.pem"
         self._trustme.cert_pem.write_to_path(self.path)
 
     def sign(
-        self, name: str, *hosts: str, person: str | None = None, **times: datetime.datetime
+        self, name: str, *hosts: str, person: str | None = None, **times: Any
     ) -> tuple[Path, Path]:
         """Files of a new certificate for hosts or addresses, and of its key."""
         made = self._trustme.issue_cert(

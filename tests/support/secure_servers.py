@@ -107,7 +107,7 @@ class SecureZooKeeperEnsemble(ZooKeeperEnsemble):
     It has no closed access. Its plain port is used only for four-letter words.
     """
 
-    jars = (
+    jars: Sequence[Path] = (
         *ZooKeeperEnsemble.jars,
         *(ZOOKEEPER_JAR.with_name(f"netty-{part}.jar") for part in NETTY_PARTS),
     )
