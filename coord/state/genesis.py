@@ -89,6 +89,8 @@ BOUNDED_REPORTS_LEVEL: Final = 13
 `coord.operations.grant_checks`."""
 STOPPING_LEVEL: Final = 13
 """Replicas understand a peer's announcement that it is stopping."""
+LOAD_REPORTS_LEVEL: Final = 13
+"""A replica that knows this level answers a peer's `LoadRequest`."""
 WITHDRAWAL_LEVEL: Final = 13
 """A waiting reservation counts its requests, and can be withdrawn: see
 `coord.operations.reservations`."""
