@@ -37,6 +37,8 @@ from coord.wire.requests import (
     HistoryRequest,
     ReconfigRequest,
     SyncRequest,
+    TopReply,
+    TopRequest,
     WhereaboutsReply,
     WhereaboutsRequest,
 )
@@ -80,6 +82,12 @@ async def reservations(zk: Operations, owners: Mapping[str, int]) -> dict[str, R
         for path, owner in owners.items()
     }
     return await _ask_if_able(zk, ABILITY, OpCode.GET_RESERVATION, requests)
+
+
+async def top(zk: Operations, survey: int) -> TopReply | None:
+    """Ask for the ensemble's load; None if the server cannot tell it."""
+    replies = await _ask_if_able(zk, "top", OpCode.TOP, {"": TopRequest(survey)})
+    return replies.get("")
 
 
 async def _ask_if_able(

@@ -38,6 +38,7 @@ GROUPS = {
         "serve": ("serve.serve", "Run one replica."),
         "http": ("serve.http", "Serve data, watches and locks over HTTP."),
         "status": ("ensemble.status", "Show every replica, and say what is wrong."),
+        "top": ("ensemble.top", "Show the busiest users, hosts and subtrees."),
         "member": ("ensemble.member", "List or change the ensemble's members."),
         "leader": ("ensemble.settings_and_leader", "Make another replica the ensemble's leader."),
         "settings": (

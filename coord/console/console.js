@@ -7,10 +7,11 @@ import * as locks from "/console/locks.js";
 import * as readers from "/console/readers.js";
 import * as sessions from "/console/sessions.js";
 import * as simulator from "/console/simulator.js";
+import * as top from "/console/top.js";
 import * as tree from "/console/tree.js";
 import * as users from "/console/users.js";
 
-const VIEWS = { ensemble, tree, locks, readers, sessions, users, simulator };
+const VIEWS = { ensemble, tree, locks, readers, sessions, top, users, simulator };
 const RETRY_MS = 2000;
 const OLD_AFTER_MS = 3500; // beyond a view's interval; a replica waits up to 2 s for the others
 const RETURN_MS = 1000; // a hidden page asks nothing, so on its return the replica gets this long to answer

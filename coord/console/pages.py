@@ -20,7 +20,7 @@ from coord.console.locks import LockView
 from coord.console.readers import Reports, find_reports, readers
 from coord.console.scans import ReusedScan
 from coord.console.search import TreeSearch
-from coord.console.sessions import Possessions, Whereabouts, possessions, sessions
+from coord.console.sessions import Possessions, SessionLoads, Whereabouts, possessions, sessions
 from coord.console.simulation import Draw
 from coord.console.simulator import Simulator
 from coord.console.timeline import ReplicaTimeline
@@ -44,6 +44,7 @@ SCRIPTS: Final = [
     "simulator",
     "stage",
     "timeline",
+    "top",
     "tree",
     "users",
 ]
@@ -121,6 +122,7 @@ class Console:
             "/readers": lambda _query, who: self._while_loaded(self._readers(self.tree(who))),
             "/sessions": self._sessions,
             "/timeline": lambda _query, _who: self._timeline.samples(),
+            "/top": self._top,
             "/simulator": lambda query, _who: self._simulator.answer(query),
             "/users": lambda _query, who: self._admitted(who).users(),
         }
@@ -207,11 +209,29 @@ class Console:
 
     def _sessions(self, _query: Query, authorization: bytes) -> Steps:
         status, visitor = self._status(), self.visitor(authorization)
-        steps = possessions(status, self._reader(), visitor)
+        clients = self._clients(status)
+        loads = SessionLoads(self._replica, visitor if self._is_admitted(visitor) else None)
+        self._measure_for(visitor)
+        steps = possessions(status, self._reader(), visitor, loads, loads.busiest(clients))
         steps = self._possessions.result(steps, visitor.outlook)
         owned = yield from self._while_loaded(steps)
-        found = sessions(status, owned, self._clients(status), self._timeout_ms)
+        found = sessions(status, owned, clients, self._timeout_ms, loads)
         return found | {"unlisted": self._others.unlisted}
+
+    def _top(self, _query: Query, authorization: bytes) -> dict[str, Any]:
+        visitor = self._admitted(authorization)
+        if not self._measure_for(visitor):
+            raise NotShownError(403, "access is closed: sign in to see the load of your clients")
+        surveys = self._replica.surveys
+        return surveys.tables(visitor.rights) | {"is_measured": surveys.latest is not None}
+
+    def _measure_for(self, visitor: ConsoleVisitor) -> bool:
+        """Ask for the next survey if this visitor may see any of it; tell whether it may."""
+        is_stranger = visitor.is_confined and not visitor.rights.grantees
+        if is_stranger or not self._is_admitted(visitor):
+            return False
+        self._replica.surveys.ask()
+        return True
 
     def _clients(self, status: Status) -> dict[int, Whereabouts]:
         own = {
@@ -256,12 +276,16 @@ class Console:
         visitor = self._admitted(authorization)
         return VisibleTree(self._replica.machine.store, visitor.rights.identities, visitor)
 
+    def _is_admitted(self, visitor: ConsoleVisitor) -> bool:
+        demanded = self._replica.settings.limits.require_auth
+        return not demanded or any(each.scheme in demanded for each in visitor.rights.identities)
+
     def _admitted(self, authorization: bytes) -> ConsoleVisitor:
         """Return a visitor who may read the state. `require_auth` applies as it does to clients."""
         if self._replica.reload.is_needed:
             raise NotShownError(503, RELOADING)
         visitor, demanded = self.visitor(authorization), self._replica.settings.limits.require_auth
-        if demanded and not any(each.scheme in demanded for each in visitor.rights.identities):
+        if not self._is_admitted(visitor):
             schemes = " or ".join(sorted(demanded))
             raise NotShownError(
                 401, f"this replica requires a login by {schemes} (require_auth): sign in"

@@ -26,13 +26,15 @@ def scan(
     sessions_max: int = SCANNED_MAX,
     *,
     of_reservations: bool = True,
+    first: Sequence[int] = (),
 ) -> Generator[None, None, bool]:
     """Give `visit` each owner's ephemeral paths, some at a time. Return False if cut off.
 
     These are the paths of all teams, so check a visitor's grants before you show one.
     """
     left, work, sessions = SCANNED_MAX, 0, set[int]()
-    with closing(status.replica.machine.ephemerals(of_reservations=of_reservations)) as listing:
+    listing = status.replica.machine.ephemerals(of_reservations=of_reservations, first=first)
+    with closing(listing):
         for session, paths in listing:
             sessions.add(session)
             for start in range(0, len(paths) or 1, NAMES_AT_ONCE):

@@ -1,4 +1,4 @@
-// Sessions: where each is connected, what it holds, and the ephemeral znodes that end with it.
+// Sessions, busiest first: their users, where each is connected, what it holds, and the ephemeral znodes that end with it.
 
 import { ask, count, counted, duration, el, show, table } from "/console/drawing.js";
 import { link } from "/console/tree.js";
@@ -16,10 +16,11 @@ export async function draw(root) {
       el("p", { class: "note" }, `The clients of replica ${told.replica} have ${counted(told.watches, "watch", "watches")} on ${counted(told.watched_paths, "path")}.`)),
     unlisted(told),
     told.sessions.length > 0 && el("section", { class: "card" },
-      table(["Session", "Client", "Timeout#", "Requests#", "Owns"], told.sessions.map((each) => [{ "data-key": each.id },
-        el("span", { class: "path" }, each.id), client(each, told),
-        each.timeout_ms && duration(each.timeout_ms), each.requests && count(each.requests), owned(each)]))),
-    rest > 0 && el("p", { class: "note" }, `and ${counted(rest, "more session")}`),
+      table(["Session", "Client", "Timeout#", "Requests#", "Reads/s#", "Writes/s#", "Owns"], told.sessions.map((each) => [{ "data-key": each.id },
+        el("span", { class: "path" }, each.id), el("span", {}, each.user && [el("strong", {}, each.user), " from "], client(each, told)),
+        each.timeout_ms && duration(each.timeout_ms), each.requests && count(each.requests),
+        each.reads && count(each.reads), each.writes && count(each.writes), owned(each)]))),
+    rest > 0 && el("p", { class: "note" }, `and ${counted(rest, "more session")}; the busiest come first`),
     told.is_cut_off && el("p", { class: "note" }, "The console has not read all sessions and ephemeral znodes, so some are missing here."));
 }
 

@@ -10,6 +10,9 @@ from coord.console.contenders import contender, is_kazoos_permit, is_twin, semap
 from coord.console.lock_counts import QueueReader
 from coord.console.scans import SCANNED_MAX, scan
 from coord.console.tree import text_of
+from coord.operations.sessions import in_force
+from coord.replica.clients.load_sample import NO_LOGIN, Load, user_of
+from coord.replica.replica import Replica
 from coord.state.access import TO_READ
 from coord.state.paths import ROOT, child_of
 from coord.status.status import Status
@@ -50,12 +53,49 @@ def whereabouts(clients: Mapping[int, Whereabouts], session: int) -> dict[str, A
     return clients.get(session, Whereabouts(None, "", None))._asdict()
 
 
+class SessionLoads:
+    """The users and rates of sessions, as far as one visitor may see them."""
+
+    def __init__(self, replica: Replica, viewer: Viewer | None) -> None:
+        """A viewer of None lacks the login that the replica requires, and sees neither."""
+        self._replica = replica
+        self._viewer = viewer
+        self._rows = replica.surveys.sessions(viewer.rights) if viewer else {}
+
+    def busiest(self, clients: Mapping[int, Whereabouts]) -> list[int]:
+        """Order sessions by their present load, then by their requests since they connected."""
+        measured = sorted(self._rows, key=lambda each: self._load(each).rank(), reverse=True)
+        others = sorted(clients, key=lambda each: clients[each].requests or 0, reverse=True)
+        return [*dict.fromkeys([*measured, *others])]
+
+    def described(self, session: int) -> dict[str, Any]:
+        """Return a session's user and rates; None for what is hidden or not measured."""
+        if row := self._rows.get(session):
+            user = None if row.user == NO_LOGIN else row.user
+            return {"user": user, "reads": row.reads, "writes": row.writes}
+        return {"user": self._user(session), "reads": None, "writes": None}
+
+    def _user(self, session: int) -> str | None:
+        replica = self._replica
+        if connection := replica.clients.activity.connections.get(session):
+            user = user_of(connection.identities)
+        else:
+            user = user_of(in_force(replica.machine.session_table.logins(session)))
+        is_shown = self._viewer is not None and replica.surveys.shows(self._viewer.rights, user)
+        return user if is_shown and user != NO_LOGIN else None
+
+    def _load(self, session: int) -> Load:
+        load = Load()
+        load.add(self._rows[session])
+        return load
+
+
 def possessions(
-    status: Status, reader: QueueReader, viewer: Viewer
+    status: Status, reader: QueueReader, viewer: Viewer, loads: SessionLoads, busiest: Sequence[int]
 ) -> Generator[None, None, Possessions]:
     """Sort the ephemeral znodes of the first sessions into places in queues, twins and others.
 
-    A confined viewer gets only the znodes that it may read, and only their sessions.
+    A confined viewer gets only the znodes that it may read, their sessions, and its own.
     """
     owned: dict[int, tuple[_FirstPaths, _FirstPaths, _FirstPaths]] = {}
 
@@ -68,7 +108,8 @@ def possessions(
     def visit(session: int, paths: Sequence[bytes]) -> None:
         if viewer.is_confined:
             paths = [path for path in paths if viewer.may(path, TO_READ)]
-            if not paths or (session not in owned and len(owned) >= SESSIONS_MAX):
+            is_shown = paths or loads.described(session)["user"]
+            if not is_shown or (session not in owned and len(owned) >= SESSIONS_MAX):
                 return
         every, queued, others = owned.setdefault(
             session, (_FirstPaths(), _FirstPaths(), _FirstPaths())
@@ -83,10 +124,18 @@ def possessions(
         visit,
         SCANNED_MAX if viewer.is_confined else SESSIONS_MAX,
         of_reservations=False,
+        first=busiest,
     )
     states = yield from _states(
         reader, {p for _, queued, _ in owned.values() for p in queued.paths}
     )
+    return Possessions(_described(owned, states), is_complete)
+
+
+def _described(
+    owned: Mapping[int, tuple[_FirstPaths, _FirstPaths, _FirstPaths]],
+    states: Mapping[bytes, dict[str, Any]],
+) -> dict[int, dict[str, Any]]:
     described = {}
     for session, (every, queued, others) in owned.items():
         places = [states[path] for path in queued.paths if path in states]
@@ -98,7 +147,7 @@ def possessions(
             "other_count": others.count,
             "others": [*map(text_of, others.paths)],
         }
-    return Possessions(described, is_complete)
+    return described
 
 
 def _states(
@@ -132,8 +181,9 @@ def sessions(
     owned: Possessions,
     clients: Mapping[int, Whereabouts],
     timeout_ms: Callable[[int], int | None],
+    loads: SessionLoads,
 ) -> dict[str, Any]:
-    """Describe the first sessions."""
+    """Describe the busiest sessions."""
     counted = sum(each["count"] for each in owned.by_session.values())
     return {
         "count": status.session_count,
@@ -147,6 +197,7 @@ def sessions(
                 "id": in_hex(session),
                 "timeout_ms": timeout_ms(session),
                 **whereabouts(clients, session),
+                **loads.described(session),
                 **described,
             }
             for session, described in owned.by_session.items()

@@ -24,6 +24,7 @@ from coord.wire.requests import (
     HistoryRequest,
     ReconfigRequest,
     SyncRequest,
+    TopRequest,
 )
 
 _SYNC: Final = RequestLayout(SyncRequest)
@@ -36,6 +37,12 @@ def sync(_view: ReadView, _caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Echo the path. The replica has already applied all that was committed before the request."""
     path: bytes = _SYNC.fields(frame, BODY_AT)[0]
     return path
+
+
+def top(_view: ReadView, _caller: Caller, _needs: int, frame: bytes) -> bytes:
+    """Only check the request. The replica answers it: see `coord.replica.load_survey`."""
+    decoded(TopRequest, frame)
+    return b""
 
 
 def ping(_view: ReadView, _caller: Caller, _needs: int, _frame: bytes) -> bytes:

@@ -16,7 +16,7 @@ Rules
    znodes.
 """
 
-from collections.abc import Generator, Iterator, KeysView
+from collections.abc import Generator, Iterator, KeysView, Sequence
 from itertools import chain
 from struct import Struct
 from typing import Final
@@ -383,15 +383,17 @@ class StateMachine:
         return self._sessions.get(session_id)
 
     def ephemerals(
-        self, *, of_reservations: bool = True
+        self, *, of_reservations: bool = True, first: Sequence[int] = ()
     ) -> Generator[tuple[int, list[bytes]], None, None]:
         """Yield each session, and then each reservation, with the paths of its ephemeral znodes.
 
         Each session comes at least once, a large one in several slices. Entries may be applied
-        between steps. The caller must close the generator.
+        between steps. The sessions in `first` come first. The caller must close the generator.
         """
+        living = set(self._sessions.living())
+        ahead = [each for each in first if each in living]
         reserved = reserved_owners(self.store) if of_reservations else ()
-        for session_id in chain(sorted(self._sessions.living()), reserved):
+        for session_id in chain(ahead, sorted(living.difference(ahead)), reserved):
             listing = self._sessions.ephemeral_listing(session_id)
             try:
                 yield session_id, [path_in(row) for row in next_slice(listing)]

@@ -121,6 +121,7 @@ READS: Final = (
     Read(OpCode.CHANGES, Grant.READ, READ, recent_changes.changes),
     Read(OpCode.SYNC, Grant.NONE, NOTHING, ensemble.sync),
     Read(OpCode.PING, Grant.NONE, NOTHING, ensemble.ping),
+    Read(OpCode.TOP, Grant.NONE, NOTHING, ensemble.top),
     Read(OpCode.RECONFIG, Grant.ENSEMBLE, WRITE, ensemble.reconfig),
     Read(OpCode.ALTER, Grant.ENSEMBLE, WRITE, ensemble.alter),
     Read(OpCode.BACKUP, Grant.SUPER, READ | ADMIN, ensemble.backup),

@@ -229,7 +229,39 @@ class Pong:
 class Stopping:
     """Replica to all peers: the sender stops within seconds. Since format level 13."""
 
+    TAG = 146
+
+
+@record
+class LoadRequest:
+    """Asks a peer to sample its clients' requests. Since format level 13."""
+
     TAG = 144
+
+
+@record
+class LoadRow:
+    """One user's part of the load on `name`. Reads, writes and bytes are per second."""
+
+    user: jute.Name
+    name: jute.Name
+    reads: jute.Long
+    writes: jute.Long
+    bytes: jute.Long
+    sessions: jute.Long
+    watches: jute.Long
+
+
+@record
+class LoadReport:
+    """Answers a LoadRequest with the sender's busiest rows."""
+
+    TAG = 145
+    users: jute.Items[LoadRow]
+    hosts: jute.Items[LoadRow]
+    subtrees: jute.Items[LoadRow]
+    sessions: jute.Items[LoadRow]
+    """Named by their decimal ids."""
 
 
 _OF_ANY_VERSION: Final = (Hello, LinkRefusal)
@@ -237,7 +269,9 @@ _OF_ANY_VERSION: Final = (Hello, LinkRefusal)
 _LACKING: Final = bytes(32)
 """Padding for the shorter messages of older versions, whose missing fields are read as 0. A refusal
 of version 3 then has a meaningless `ground`, but its reason is still logged."""
-_BY_TAG: Final = {cls.TAG: cls for cls in list(globals().values()) if hasattr(cls, "TAG")}
+_MESSAGES: Final = [cls for cls in list(globals().values()) if hasattr(cls, "TAG")]
+_BY_TAG: Final = {cls.TAG: cls for cls in _MESSAGES}
+assert len(_BY_TAG) == len(_MESSAGES), "a bug in coord: two messages have the same tag"
 
 
 encode = consensus_messages.encode

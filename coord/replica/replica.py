@@ -38,6 +38,7 @@ from coord.replica.clients.requests import Clients
 from coord.replica.disk_reserve import COUNTED_BYTES, DiskReserve
 from coord.replica.driver_interface import Driver, RecoveredState, ReplicaSettings
 from coord.replica.idle import Idleness
+from coord.replica.load_survey import LoadSurveys
 from coord.replica.measurements import Measurements
 from coord.replica.messages import (
     BarrierReply,
@@ -47,6 +48,8 @@ from coord.replica.messages import (
     Echo,
     Forward,
     LinkRefusal,
+    LoadReport,
+    LoadRequest,
     MemberAddresses,
     PeerMessageError,
     Ping,
@@ -132,7 +135,12 @@ class Replica:
         self.writes = WritePath(node, origin, links, self.sessions, driver)
         self.changes = Changes(node, links, settings, driver.warn)
         self._long_steps = LongSteps(origin)
+        self._init_surveys()
         self._init_rounds()
+
+    def _init_surveys(self) -> None:
+        self.surveys = LoadSurveys(self.node, self.links, self.clients, self._tell)
+        self.clients.answer_top = self.surveys.answer
 
     def _init_rounds(self) -> None:
         self._receivers = self._receivers_by_type()
@@ -163,6 +171,8 @@ class Replica:
             ChangeRequest: self._change_asked,
             ChangeReply: self._change_answered,
             MemberAddresses: self.changes.placed,
+            LoadRequest: self.surveys.requested,
+            LoadReport: self.surveys.reported,
             Ping: self._silence.pinged,
             Pong: lambda _peer, _pong: None,  # `Link.hear` has noted it
             Stopping: lambda peer, _stopping: self.node.note_stopping(peer),
@@ -238,6 +248,8 @@ class Replica:
             self._apply_some()
             self._pass_barriers()
         self._advance()
+        if self.clients.is_surveyed and now_ms >= self.clients.survey_due_ms:
+            self.surveys.go_on(now_ms)
         self._has_applied, self._has_started = False, True
         self.idleness.end_round(now_ms, has_requests=self.clients.have_work)
         if self.clients.commands.waiting:

@@ -54,11 +54,12 @@ class OpCode(enum.IntEnum):
     RESERVE = 1011
     CHANGE_RESERVATION = 1012
     GET_RESERVATION = 1013
+    TOP = 1014
 
 
 ABILITIES_PATH = "/zookeeper/abilities/"
 """A replica answers a getData of this path with ABILITIES. No znode can have the path."""
-ABILITIES = ("changes", "history")
+ABILITIES = ("changes", "history", "top")
 """What a replica can do beyond ZooKeeper and the releases that answer NoNode there."""
 NEWER_ABILITIES = ("whereabouts", "forget", "users")
 """It names these too once all members know them, and then ACCESS with its mode: "access=open"."""

@@ -56,6 +56,7 @@ EXCHANGES: dict[OpCode, tuple[type[Any], type[Any] | None]] = {
     OpCode.WHEREABOUTS: (r.WhereaboutsRequest, r.WhereaboutsReply),
     OpCode.CHANGE_USER: (r.ChangeUserRequest, r.ChangeUserReply),
     OpCode.USERS: (r.UsersRequest, r.UsersReply),
+    OpCode.TOP: (r.TopRequest, r.TopReply),
     OpCode.FORGET: (r.ForgetRequest, r.ForgetReply),
     OpCode.RESERVE: (ReserveRequest, ReservationReply),
     OpCode.CHANGE_RESERVATION: (ChangeReservationRequest, ReservationReply),

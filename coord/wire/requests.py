@@ -541,6 +541,23 @@ class HistoryRequest:
 
 
 @frozen
+class TopRequest:
+    """Ask a replica of coord for the busiest users, hosts and subtrees of the ensemble."""
+
+    survey: Long
+    """0 asks for a new measurement. Then repeat the request with the number of the last reply."""
+
+
+@frozen
+class TopReply:
+    """Answers `TopRequest`."""
+
+    survey: Long
+    tables: Buffer
+    """The JSON that `coord top --json` prints; null: not ready yet, ask again soon."""
+
+
+@frozen
 class ForgetRequest:
     """Remove the past values of a znode or a subtree from all replicas."""
 

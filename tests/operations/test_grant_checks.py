@@ -219,6 +219,7 @@ ON_THE_SECRET = {
 OF_THE_OWN_SESSION = {
     OpCode.AUTH, OpCode.SASL, OpCode.WHO_AM_I, OpCode.PING, OpCode.SYNC, OpCode.CLOSE_SESSION,
     OpCode.INTRODUCE, OpCode.GET_EPHEMERALS, OpCode.CHECK_WATCHES, OpCode.REMOVE_WATCHES,
+    OpCode.TOP,
 }  # fmt: skip
 PARTS = {
     OpCode.MULTI: [row.opcode for row in table.IN_MULTI],

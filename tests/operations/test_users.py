@@ -225,7 +225,7 @@ def test_no_write_is_proposed_that_an_older_member_cannot_apply(opcode, request_
     shell = MachineShell(attrs.evolve(SETTINGS, format_level=ACCESS_LEVEL - 1))
     with pytest.raises(Unimplemented):
         shell.server.machine.check(opcode, bytes(8) + jute.encode(request_))
-    assert shell.run("get /zookeeper/abilities/") == "changes history"
+    assert shell.run("get /zookeeper/abilities/") == "changes history top"
 
 
 @pytest.mark.parametrize("change", [NEW, "user grant shop r:/b", "access closed"])

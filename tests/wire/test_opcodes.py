@@ -13,7 +13,7 @@ def test_the_recorded_exchanges_are_those_of_the_table_and_have_all_that_a_clien
     only_in_multi = {OpCode.CHECK}
     only_in_coord = {OpCode.ALTER, OpCode.BACKUP, OpCode.ENTRIES, OpCode.PLACE}
     only_in_coord |= {OpCode.CHANGES, OpCode.HISTORY, OpCode.INTRODUCE, OpCode.WHEREABOUTS}
-    only_in_coord |= {OpCode.CHANGE_USER, OpCode.USERS, OpCode.FORGET}
+    only_in_coord |= {OpCode.CHANGE_USER, OpCode.USERS, OpCode.FORGET, OpCode.TOP}
     only_in_coord |= {OpCode.RESERVE, OpCode.CHANGE_RESERVATION, OpCode.GET_RESERVATION}
     recorded = {each.opcode for each in RECORDED}
     assert recorded | only_in_multi | only_in_coord | INTERNAL == set(OpCode)

@@ -30,6 +30,7 @@ from librt.strings import read_i32_be
 
 from coord import jute
 from coord.operations.batch import encode_operation
+from coord.operations.context import Caller
 from coord.operations.machine import StateMachine
 from coord.operations.slices import Slices
 from coord.operations.table import ANSWERS, LAYOUTS, takes_room, wants_owner
@@ -40,6 +41,7 @@ from coord.replica.clients.back_pressure import PORTION_BYTES, BackPressure
 from coord.replica.clients.barring import Barring
 from coord.replica.clients.connections import Connection, InFlightRequest, SessionActivity, host_of
 from coord.replica.clients.leases import ReadBarriers, ReplicaLease
+from coord.replica.clients.load_sample import LoadSample
 from coord.replica.clients.logins import Logins
 from coord.replica.clients.memory_budget import (
     GROWTH,
@@ -80,6 +82,7 @@ PING: Final = int(OpCode.PING)
 SYNC: Final = int(OpCode.SYNC)
 RECONFIG: Final = int(OpCode.RECONFIG)
 ALTER: Final = int(OpCode.ALTER)
+TOP: Final = int(OpCode.TOP)
 GET_DATA: Final = int(OpCode.GET_DATA)
 EXISTS: Final = int(OpCode.EXISTS)
 AUTH: Final = int(OpCode.AUTH)
@@ -159,6 +162,29 @@ class Clients:
         self.latency = Latency()
         self._received_count = self._sent_count = 0
         """Requests and replies of closed connections, and from before a reset of the counts."""
+        self._init_sampling()
+
+    def _init_sampling(self) -> None:
+        self.sample: LoadSample | None = None
+        self._until_record = 1
+        # `load_survey` sets these. They stand here because compiled code reads them at no cost.
+        self.is_surveyed = False
+        self.survey_due_ms = 0
+        self.answer_top: Callable[[Caller, bytes], bytes] | None = None
+
+    def sample_into(self, sample: LoadSample | None) -> None:
+        """Begin or end the sampling of requests."""
+        self.sample = sample
+        self._until_record = 1
+
+    def _count(self, connection: Connection, opcode: int, frame: bytes, reply_bytes: int) -> None:
+        sample = self.sample
+        if sample is None or opcode == TOP:
+            return
+        self._until_record -= 1
+        if not self._until_record:
+            sample.record(connection, opcode, frame, reply_bytes)
+            self._until_record = sample.gap
 
     def opened(self, transport: Transport, address: str, shown: tuple[Id, ...] = ()) -> Connection:
         """Accept a client at `address` (host:port); `shown` is what its certificate names."""
@@ -292,12 +318,17 @@ class Clients:
             else:
                 body = self._read_timed(connection, opcode, frame)
         except ZooKeeperError as error:
+            self._count(connection, opcode, frame, 0)
             self._log_misuse(connection, opcode, frame, error)
             self._reply_error(connection, xid, opcode, error.code)
             if opcode in SET_WATCHES:
                 _close_without_watches(connection, error)
             return
+        if self.sample is not None:
+            self._count(connection, opcode, frame, len(body) if isinstance(body, bytes) else 0)
         if not isinstance(body, bytes):
+            if self.sample is not None:
+                body = self.sample.measured(connection, opcode, frame, body)
             if opcode in SET_WATCHES:
                 body = _closing_if_refused(connection, body)
             self.back_pressure.answer_in_slices(connection, frame, reply_of(body, xid, zxid))
@@ -311,7 +342,10 @@ class Clients:
         """Answer a read that may cost much more than the length of its reply suggests."""
         begun_ms = self._clock()
         try:
-            return self.machine.answer(connection.caller, opcode, frame)
+            body = self.machine.answer(connection.caller, opcode, frame)
+            if opcode == TOP and self.answer_top is not None:
+                return self.answer_top(connection.caller, frame)
+            return body
         finally:
             self.back_pressure.spent(connection, self._clock() - begun_ms, self.now_ms)
 
@@ -321,6 +355,8 @@ class Clients:
         if queue and not self.back_pressure.may_write(request, frame, self.machine):
             self.back_pressure.park(connection, frame)
             return
+        if self.sample is not None:
+            self._count(connection, opcode, frame, 0)
         try:
             self.machine.check(opcode, frame)
             if not self._disks_take(request, frame):
@@ -370,6 +406,7 @@ class Clients:
     def _ask_leader(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
         """Begin a sync or a change of the ensemble; the connection's later requests wait for it."""
         request = InFlightRequest(connection, xid, opcode, self.now_ms, len(frame))
+        self._count(connection, opcode, frame, 0)
         if opcode != SYNC:
             request.audited = _with_author(connection, frame)
         try:
@@ -542,6 +579,8 @@ class Clients:
     @property
     def have_work(self) -> bool:
         """Whether this round had a request other than a ping, or an earlier one is unanswered."""
+        if self.sample is not None:
+            return True  # an idle replica would end the sample late
         return self._asked_ms == self.now_ms or bool(self.origin.pending) or self.are_waiting
 
     def tick(self) -> None:

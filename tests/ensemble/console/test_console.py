@@ -482,7 +482,12 @@ def roles(tab):
 
 
 def visit_the_other_views(tab, name, banner):
-    for view, text in (("tree", "zookeeper"), ("locks", "hold"), ("sessions", "ephemeral")):
+    for view, text in (
+        ("tree", "zookeeper"),
+        ("locks", "hold"),
+        ("sessions", "ephemeral"),
+        ("top", "Subtree"),
+    ):
         tab.run(f"location.hash = '{view}'")
         tab.shows(f".view.{view}", text)
         wait_for(lambda: tab.texts("#old") == banner, f"the banner {banner}")

@@ -1,0 +1,185 @@
+"""Measures what the clients of one replica ask for, while somebody looks at `coord top`.
+
+The first requests of a measurement are all recorded. After that the gap between two recorded
+requests grows, and each stands for its gap. So time and memory grow only with the square root of
+the load.
+"""
+
+import heapq
+from binascii import crc32
+from collections import defaultdict
+from collections.abc import Generator, Iterable, Mapping
+from typing import Final
+
+import attrs
+
+from coord.operations.grant_checks import Grant
+from coord.operations.machine import StateMachine
+from coord.operations.request_fields import BODY_AT, first_path
+from coord.operations.slices import Slices
+from coord.operations.table import GRANTS, LAYOUTS
+from coord.replica.clients.connections import Connection, host_of
+from coord.replica.messages import LoadReport, LoadRow
+from coord.state.access import PATH_BYTES_MAX, AccessTable, grantee_of
+from coord.state.passwords import proven_in
+from coord.state.paths import ROOT
+from coord.state.permissions import SUPER
+from coord.wire.errors import MarshallingError
+from coord.wire.numbers import OpCode
+from coord.wire.records import Id
+
+RECORDS_PER_GAP: Final = 64
+"""The mean gap grows by one after this many records: 3,600 records for 100,000 requests."""
+REPORTED_ROWS_MAX: Final = 500
+"""For each table of one replica's report."""
+WATCHES_READ_MAX: Final = 20
+"""The subtrees of a connection with more watches are estimated from this many."""
+STEP_WORK: Final = 1000
+"""Connections and paths that are counted before the replica serves its clients again."""
+NO_LOGIN: Final = "(no login)"
+_NAME_LENGTH_MAX: Final = 128
+_MULTI_HEADER_BYTES: Final = 9
+_ON_A_PATH: Final = (Grant.EXIST, Grant.READ, Grant.WRITE)
+
+
+@attrs.define
+class Load:
+    """The figures of one row."""
+
+    reads: int = 0
+    writes: int = 0
+    bytes: int = 0
+    sessions: int = 0
+    watches: int = 0
+
+    def add(self, other: "Load | LoadRow") -> None:
+        """Add the figures of another row."""
+        self.reads += other.reads
+        self.writes += other.writes
+        self.bytes += other.bytes
+        self.sessions += other.sessions
+        self.watches += other.watches
+
+    def rank(self) -> tuple[int, ...]:
+        """Return the key for sorting. A write counts as ten reads: every replica stores it."""
+        return self.reads + 10 * self.writes, self.bytes, self.sessions, self.watches
+
+
+_Table = defaultdict[tuple[str, str], Load]
+"""By user and name."""
+
+
+def user_of(identities: Iterable[Id]) -> str:
+    """Name a client by its most specific login; teams may share a certificate."""
+    logins = list(identities)
+    if SUPER in logins:
+        return "super"
+    proven = [proven_in(each)[0] for each in logins]
+    # The prefix keeps a client with a wrong password out of that user's figures.
+    claimed = [
+        "digest:" + (each.id or "").partition(":")[0][:_NAME_LENGTH_MAX]
+        for each in logins
+        if each.scheme == "digest"
+    ]
+    return next(filter(None, [*proven, *map(grantee_of, logins), *claimed]), NO_LOGIN)
+
+
+class LoadSample:
+    """One measurement at one replica."""
+
+    def __init__(self, began_ms: int) -> None:
+        self.began_ms = began_ms
+        self._records = 0
+        self._by_connection: dict[Connection, defaultdict[bytes, Load]] = {}
+        self.gap = 1
+        """How many requests the next record stands for."""
+
+    def record(self, connection: Connection, opcode: int, frame: bytes, reply_bytes: int) -> None:
+        """Record a request, which may be malformed."""
+        load = self._load_of(connection, opcode, frame)
+        if opcode in LAYOUTS:
+            load.writes += self.gap
+        else:
+            load.reads += self.gap
+        load.bytes += self.gap * (len(frame) + reply_bytes)
+        self._records += 1
+        # With even gaps, a client that alternates two requests would show only one of them.
+        spread = 1 + 2 * (self._records // RECORDS_PER_GAP)
+        self.gap = 1 + crc32(b"%d" % self._records) % spread
+
+    def measured(self, connection: Connection, opcode: int, frame: bytes, reply: Slices) -> Slices:
+        """Pass a long reply on, and record its size once it is built."""
+        parts = yield from reply
+        self._load_of(connection, opcode, frame).bytes += sum(map(len, parts))
+        return parts
+
+    def _load_of(self, connection: Connection, opcode: int, frame: bytes) -> Load:
+        by_path = self._by_connection.setdefault(connection, defaultdict(Load))
+        return by_path[_path_in(opcode, frame)[:PATH_BYTES_MAX]]
+
+    def report(
+        self, connections: Iterable[Connection], machine: StateMachine, now_ms: int
+    ) -> Generator[None, None, LoadReport]:
+        """Add the sessions and watches to the recorded requests, in short steps."""
+        tables = [_Table(Load) for _ in range(4)]
+        users, hosts, subtrees, sessions = tables
+        work = 0
+        for connection in {*connections, *self._by_connection}:
+            if not (connection.session_id or connection.is_read_only):
+                continue
+            user = user_of(connection.identities)
+            requests: Mapping[bytes, Load] = self._by_connection.get(connection) or {}
+            watched = machine.watches.paths_of(connection)
+            whole = Load()
+            for subtree, load in _by_subtree(requests, watched, machine.access).items():
+                load.sessions = 1
+                whole.add(load)
+                if subtree:
+                    subtrees[user, subtree.decode(errors="replace")].add(load)
+            whole.sessions = 1
+            users[user, user].add(whole)
+            hosts[user, host_of(connection.address)].add(whole)
+            if requests:
+                sessions[user, str(connection.session_id)].add(whole)
+            work += 1 + len(requests) + min(len(watched), WATCHES_READ_MAX) + len(watched) // 500
+            if work >= STEP_WORK:
+                work = 0
+                yield
+        rows = []
+        for table in tables:
+            rows.append(_busiest(table, now_ms - self.began_ms))
+            yield
+        return LoadReport(*rows)
+
+
+def _path_in(opcode: int, frame: bytes) -> bytes:
+    """Return the first path of a request; b"" if it has none."""
+    try:
+        if opcode in (OpCode.MULTI, OpCode.MULTI_READ):
+            return first_path(frame, BODY_AT + _MULTI_HEADER_BYTES)
+        return (first_path(frame, BODY_AT) or ROOT) if GRANTS.get(opcode) in _ON_A_PATH else b""
+    except MarshallingError:
+        return b""
+
+
+def _by_subtree(
+    requests: Mapping[bytes, Load], watched: tuple[bytes, ...], access: AccessTable
+) -> dict[bytes, Load]:
+    loads = defaultdict[bytes, Load](Load)
+    for path, load in requests.items():
+        loads[path and access.subtree_of(path)].add(load)
+    gap = 1 + len(watched) // WATCHES_READ_MAX
+    for place in range(0, len(watched), gap):
+        loads[access.subtree_of(watched[place])].watches += min(gap, len(watched) - place)
+    return loads
+
+
+def _busiest(table: _Table, took_ms: int) -> tuple[LoadRow, ...]:
+    def rate(count: int) -> int:
+        return -(-count * 1000 // took_ms)  # rounded up, so that a rare request shows
+
+    busiest = heapq.nlargest(REPORTED_ROWS_MAX, table.items(), key=lambda item: item[1].rank())
+    return tuple(
+        LoadRow(*key, rate(it.reads), rate(it.writes), rate(it.bytes), it.sessions, it.watches)
+        for key, it in busiest
+    )

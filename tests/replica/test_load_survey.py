@@ -1,0 +1,120 @@
+"""Any replica tells the load of the whole ensemble, and hides one team's load from another."""
+
+import json
+
+import pytest
+
+from coord import jute
+from coord.replica.load_survey import KEPT_MS, OLDER, ROWS_MAX, SAMPLE_MS
+from coord.wire.multi import MultiOperation, MultiRequest
+from coord.wire.numbers import OpCode
+from coord.wire.requests import AuthRequest, DeleteRequest, TopReply, TopRequest
+from tests.console.teams import SUPER, TwoTeams
+from tests.replica.ensemble import ServedEnsemble
+
+
+def ask(client, survey=0):
+    client.replies()
+    client.send(OpCode.TOP, TopRequest(survey))
+    return jute.decode_all(TopReply, client.replies()[-1][2])
+
+
+def begin(ensemble, client):
+    assert ask(client).tables is None
+    ensemble.run(50)
+
+
+def finish(ensemble, client):
+    ensemble.run(SAMPLE_MS + 300)
+    return json.loads(ask(client, 1).tables)
+
+
+def names(rows):
+    return [row["name"] for row in rows]
+
+
+def logged_in(ensemble, login, replica=1):
+    client = ensemble.client(replica)
+    client.send(OpCode.AUTH, AuthRequest(0, "digest", login.encode()), xid=-4)
+    ensemble.run(50)
+    return client
+
+
+def test_a_follower_adds_up_all_replicas_and_puts_the_busiest_first():
+    ensemble = ServedEnsemble.led(3)
+    writers = [logged_in(ensemble, "batch:pw", replica) for replica in (1, 2, 3)]
+    asker = ensemble.client(ensemble.followers[0])
+    begin(ensemble, asker)
+    asker.exists("/quiet/a", watch=True)
+    delete = MultiOperation(OpCode.DELETE, DeleteRequest("/busy/b", -1))
+    for writer in writers * 5:
+        writer.set("/busy/a", b"")
+        writer.send(OpCode.MULTI, MultiRequest((delete,)))
+    load = finish(ensemble, asker)
+    assert (load["replicas"], load["missing"]) == ([1, 2, 3], [])
+    assert names(load["users"]) == ["digest:batch", "(no login)"]
+    figures = [(r["name"], r["writes"], r["sessions"], r["watches"]) for r in load["subtrees"]]
+    assert figures == [("/busy", 15, 3, 0), ("/quiet", 0, 1, 1)]
+
+
+def test_a_repeated_pattern_is_estimated_and_the_tables_are_bounded():
+    ensemble = ServedEnsemble.led(1)
+    client = ensemble.client(1)
+    begin(ensemble, client)
+    for number in range(2000):
+        client.get("/hot")
+        client.get(f"/{number}")
+    load = finish(ensemble, client)
+    assert load["users"][0]["reads"] == pytest.approx(2000, rel=0.1)
+    assert load["subtrees"][0]["reads"] == pytest.approx(1000, rel=0.2)
+    assert len(load["subtrees"]) == ROWS_MAX
+
+
+@pytest.mark.parametrize("body", [b"", b"\xff" * 20, b"\x7f" * 20, b"\0\0\0\2/\xff\0"])
+def test_malformed_requests_are_counted(body):
+    ensemble = ServedEnsemble.led(1)
+    client = ensemble.client(1)
+    begin(ensemble, client)
+    for opcode in (OpCode.GET_DATA, OpCode.MULTI, OpCode.TOP):
+        client.send_frame(bytes(4) + opcode.to_bytes(4) + body)
+    assert finish(ensemble, client)["users"][0]["reads"] == 1
+
+
+def test_an_older_replica_is_named_and_not_asked():
+    ensemble = ServedEnsemble.led(3)
+    ensemble[1].replica.links.ready[2].level = 12
+    client = ensemble.client(1)
+    begin(ensemble, client)
+    assert ensemble[2].replica.clients.sample is None
+    assert finish(ensemble, client)["missing"] == [{"replica": 2, "reason": OLDER}]
+
+
+def test_sampling_ends_when_nobody_asks():
+    ensemble = ServedEnsemble.led(3)
+    begin(ensemble, ensemble.client(1))
+    ensemble.run(2 * SAMPLE_MS + KEPT_MS)
+    for clients in (ensemble[number].replica.clients for number in (1, 2, 3)):
+        assert (clients.sample, clients.is_surveyed) == (None, False)
+
+
+def test_under_closed_access_only_a_super_user_sees_other_teams():
+    teams = TwoTeams()
+    ensemble = teams.ensemble
+    shop, bank = (logged_in(ensemble, f"{team}:pw") for team in ("shop", "bank"))
+    stranger = ensemble.client(1)
+    begin(ensemble, shop)
+    shop.get("/teams/shop/lock")
+    bank.create("/teams/bank/a")
+    bank.get("/common")
+    own = finish(ensemble, shop)
+    assert (names(own["users"]), names(own["subtrees"])) == (["shop"], ["/teams/shop"])
+    assert [(row["sessions"], row["writes"]) for row in own["hosts"]] == [(1, 0)]
+    assert b"name" not in ask(stranger, 1).tables
+    assert names(json.loads(ask(teams.client, 1).tables)["users"])[:2] == ["bank", "shop"]
+
+    assert teams.visitor.get("top")[0] == 403
+    assert teams.signed_in("shop:pw").told("top").items() >= own.items()
+    sessions = teams.signed_in("shop:pw").told("sessions")["sessions"]
+    assert [each["user"] for each in sessions] == ["shop", None]
+    sessions = teams.signed_in(SUPER).told("sessions")["sessions"]
+    assert [each["user"] for each in sessions[:2]] == ["bank", "shop"]
