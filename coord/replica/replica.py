@@ -135,14 +135,11 @@ class Replica:
         self.writes = WritePath(node, origin, links, self.sessions, driver)
         self.changes = Changes(node, links, settings, driver.warn)
         self._long_steps = LongSteps(origin)
-        self._init_surveys()
         self._init_rounds()
 
-    def _init_surveys(self) -> None:
+    def _init_rounds(self) -> None:
         self.surveys = LoadSurveys(self.node, self.links, self.clients, self._tell)
         self.clients.answer_top = self.surveys.answer
-
-    def _init_rounds(self) -> None:
         self._receivers = self._receivers_by_type()
         self._send, self._note_applied = self._driver.send, self._driver.applied  # saves look-ups
         self.now_ms = self._reported_ms = 0

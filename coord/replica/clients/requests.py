@@ -342,12 +342,15 @@ class Clients:
         """Answer a read that may cost much more than the length of its reply suggests."""
         begun_ms = self._clock()
         try:
-            body = self.machine.answer(connection.caller, opcode, frame)
-            if opcode == TOP and self.answer_top is not None:
-                return self.answer_top(connection.caller, frame)
-            return body
+            return self._answer_of(connection.caller, opcode, frame)
         finally:
             self.back_pressure.spent(connection, self._clock() - begun_ms, self.now_ms)
+
+    def _answer_of(self, caller: Caller, opcode: int, frame: bytes) -> bytes | Slices:
+        body = self.machine.answer(caller, opcode, frame)
+        if opcode == TOP and self.answer_top is not None:
+            return self.answer_top(caller, frame)
+        return body
 
     def _write(self, connection: Connection, xid: int, opcode: int, frame: bytes) -> None:
         request = InFlightRequest(connection, xid, opcode, self.now_ms, len(frame))
