@@ -81,7 +81,8 @@ class LoadSurveys:
 
     def reported(self, peer: int, report: LoadReport) -> None:
         """Take a replica's report."""
-        if self._under_way is not None and self._under_way.missing.pop(peer, None):
+        if self._under_way is not None and peer in self._under_way.missing:
+            del self._under_way.missing[peer]
             self._under_way.reports[peer] = report
 
     def _wake(self) -> None:
