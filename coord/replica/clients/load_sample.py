@@ -25,7 +25,7 @@ from coord.state.passwords import proven_in
 from coord.state.paths import ROOT
 from coord.state.permissions import SUPER
 from coord.wire.errors import MarshallingError
-from coord.wire.numbers import OpCode
+from coord.wire.numbers import ABILITIES_PATH, OpCode
 from coord.wire.records import Id
 
 RECORDS_PER_GAP: Final = 64
@@ -96,6 +96,8 @@ class LoadSample:
 
     def record(self, connection: Connection, opcode: int, frame: bytes, reply_bytes: int) -> None:
         """Record a request, which may be malformed."""
+        if _path_in(opcode, frame) == ABILITIES_PATH.encode():
+            return  # `coord top` reads it each time that it polls
         load = self._load_of(connection, opcode, frame)
         if opcode in LAYOUTS:
             load.writes += self.gap

@@ -13,6 +13,7 @@ def test_one_address_gives_the_clients_of_all_replicas(coord):
         as_text = run_coord("top", "--hosts", coord.hosts_of([3]))
     assert "digest:a\x1b[2J" in [each["name"] for each in json.loads(as_json.stdout)["users"]]
     assert r"digest:a\x1b[2J" in as_text.stdout
+    assert "/zookeeper" not in as_text.stdout, "the command counts its own polling"
 
 
 def test_it_refreshes_on_a_terminal_until_ctrl_c(coord, tmp_path):
