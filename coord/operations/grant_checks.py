@@ -83,7 +83,7 @@ def check_write(context: Context, grant: int, opcode: int, fields: Fields) -> No
         return
     path: bytes = fields[0]
     is_create = opcode in _CREATES
-    named = path + _ANY_NUMBER if is_create and fields[3] in _SEQUENTIAL else path
+    named = _created_path(fields) if is_create else path
     if rights.allow(named, grant):
         return
     is_reporting = _is_reporting(context, named, opcode, fields)
@@ -97,6 +97,26 @@ def check_write(context: Context, grant: int, opcode: int, fields: Fields) -> No
         context.refusals.lacks_grant(access, rights, path, TO_READ if is_reporting else grant)
     if access.is_closed:
         raise NodeExists if is_there else NoAuth
+
+
+def is_ungranted(tree: DataTree, rights: Rights, grant: int, opcode: int, fields: Fields) -> bool:
+    """Foresee whether closed access refuses a write with NoAuth. A reader's report may pass."""
+    if not TO_EXIST <= grant <= TO_WRITE:
+        return grant == Grant.SUPER and not rights.is_super
+    path: bytes = fields[0]
+    is_create = opcode in _CREATES
+    named = _created_path(fields) if is_create else path
+    if rights.allow(named, grant):
+        return False
+    if is_create and rights.allow(named, TO_EXIST) and tree.node(named or ROOT):
+        return False  # rule 1
+    is_report = _is_report_folder(named) or right_to_own(named) == TO_READ
+    return not (is_report and rights.allow(named, TO_READ))
+
+
+def _created_path(fields: Fields) -> bytes:
+    path: bytes = fields[0]
+    return path + _ANY_NUMBER if fields[3] in _SEQUENTIAL else path
 
 
 def _is_reporting(context: Context, path: bytes, opcode: int, fields: Fields) -> bool:

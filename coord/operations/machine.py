@@ -27,7 +27,7 @@ from coord.operations import batch, quotas
 from coord.operations.acls import knows_name
 from coord.operations.context import NO_ACCESS, Audience, Caller, Context, ReadView, ReplicaAccess
 from coord.operations.ensemble import configuration_text
-from coord.operations.grant_checks import check_read, check_write
+from coord.operations.grant_checks import check_read, check_write, is_ungranted, rights_of
 from coord.operations.nodes import DEFERRABLE
 from coord.operations.queries import foresee, next_slice
 from coord.operations.request_fields import BODY_AT, Fields, MultiLayout, PairLayout, RequestLayout
@@ -81,6 +81,7 @@ _LEVELS: Final = {
 }
 """coord's own writes, and the format level from which all members can apply each."""
 _CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
+_MULTI: Final = int(OpCode.MULTI)
 _SWEEP: Final = int(Internal.SWEEP)
 _TARGET: Final = PairLayout(DeleteRequest)
 """Reads the path of a delete, a setACL or a write to a reservation: a number follows in each."""
@@ -273,6 +274,18 @@ class StateMachine:
                         f"a multi of over {LONG_WRITE_BYTES} bytes may have {count} parts at"
                         " most: split it into smaller ones"
                     )
+
+    def lacks_grant(self, caller: Caller, opcode: int, frame: bytes) -> bool:
+        """Tell whether closed access would refuse a checked write by the present grants."""
+        rights = rights_of(self.access, caller)
+        if rights.is_super:
+            return False
+        fields = _LAYOUTS[opcode].fields(frame, BODY_AT)
+        if opcode != _MULTI:
+            return is_ungranted(self._tree, rights, _GRANTS[opcode], opcode, fields)
+        return any(
+            is_ungranted(self._tree, rights, _GRANTS[part], part, its) for part, its in fields
+        )
 
     def answer(self, caller: Caller, opcode: int, frame: bytes) -> bytes | Slices:
         """Return the body of the reply to a read, or its generator; or raise its error."""

@@ -65,6 +65,12 @@ def count_all(context: Context) -> None:
         _count_anew(context, path)
 
 
+def can_define_quota(path: bytes, data: bytes) -> bool:
+    """Tell whether a znode can be one of a quota's two, or an ancestor of them."""
+    is_related = path.startswith(QUOTA_PATH + b"/") or path in (b"/zookeeper", QUOTA_PATH)
+    return is_related and len(data) <= TEXT_BYTES_MAX
+
+
 def check(context: Context, path: bytes, nodes: int, size: int) -> None:
     """Raise QuotaExceeded if `nodes` znodes and `size` bytes more would exceed a hard limit."""
     tree = context.tree

@@ -161,6 +161,18 @@ def takes_room(opcode: int, frame: bytes) -> bool:
     return opcode in TAKE_ROOM
 
 
+def sets_quota(opcode: int, frame: bytes) -> bool:
+    """Tell whether a checked write needs disk space only for the znodes of quotas."""
+    fields = LAYOUTS[opcode].fields(frame, BODY_AT)
+    parts = fields if opcode == OpCode.MULTI else [(opcode, fields)]
+    return all(
+        part in (OpCode.CREATE, OpCode.CREATE2, OpCode.SET_DATA)
+        and quotas.can_define_quota(its[0], its[1])
+        for part, its in parts
+        if part in TAKE_ROOM
+    )
+
+
 def wants_owner(opcode: int, frame: bytes) -> bool:
     """Tell whether a checked write creates an ephemeral znode."""
     if opcode not in (OpCode.CREATE, OpCode.CREATE2, OpCode.MULTI):

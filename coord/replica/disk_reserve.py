@@ -3,6 +3,7 @@
 A disk that fills during a commit stops its replica, so a reserve is kept free. Below the reserve,
 create, setData, setACL and a multi with one of them are answered with QuotaExceeded. Reads,
 deletes, sessions, the removal of containers and TTL nodes, and changes of the configuration go on.
+A super user may also set a quota, to stop the team that fills the disk.
 
 Rules:
 

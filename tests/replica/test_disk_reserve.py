@@ -8,6 +8,7 @@ import pytest
 from coord.replica.clients.memory_budget import BACKLOG_BYTES
 from coord.replica.disk_reserve import COPIES, MIB, RESERVE_BYTES, DiskReserve, Space
 from coord.replica.messages import Report, decode, encode
+from coord.state.permissions import SUPER
 from coord.wire import requests as r
 from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
@@ -123,6 +124,44 @@ def test_writes_that_need_room_are_refused_before_they_are_proposed_and_others_p
     assert bool(client.served.clients.origin.pending) == (code == 0)
     client.served.commit()
     assert [error for _xid, error, _body in client.replies()] == [code]
+
+
+LIMITS = "/zookeeper/quota/a/zookeeper_limits"
+SET_LIMIT = r.SetDataRequest(LIMITS, b"count=-1,bytes=-1=;countHardLimit=1", -1)
+
+
+@pytest.fixture
+def operator(client) -> ServedClient:
+    operator = ServedClient(client.served, shown=(SUPER,))
+    operator.attach()
+    return operator
+
+
+def test_only_a_super_user_sets_and_changes_a_quota_from_the_reserve(client, operator):
+    for each in (client, operator):
+        each.create("/zookeeper/quota/a")
+        each.create(LIMITS, b"count=5,bytes=-1")
+        each.create("/zookeeper/quota/a/zookeeper_stats", b"count=0,bytes=0")
+        each.send(OpCode.SET_DATA, SET_LIMIT)
+        each.send(OpCode.MULTI, multi((OpCode.CHECK, CHECK), (OpCode.SET_DATA, SET_LIMIT)))
+    client.served.commit()
+    assert errors(client) == [QUOTA_EXCEEDED] * 5
+    assert errors(operator) == [0] * 5
+
+    client.served.clients.disk_reserve.measured(space(8.0))
+    client.create("/a/child")
+    client.create("/b")
+    client.served.commit()
+    assert errors(client) == [QUOTA_EXCEEDED, 0]
+
+
+def test_the_other_writes_of_a_super_user_get_nothing_of_the_reserve(operator):
+    operator.create("/new")
+    operator.create("/zookeeper/quotas")
+    operator.create("/zookeeper/quota/a", bytes(2000))
+    operator.send(OpCode.SET_ACL, r.SetAclRequest("/zookeeper/quota", OPEN, -1))
+    operator.send(OpCode.MULTI, multi((OpCode.SET_DATA, SET_LIMIT), (OpCode.CREATE, CREATE)))
+    assert errors(operator) == [QUOTA_EXCEEDED] * 5
 
 
 def test_a_refusal_keeps_its_place_and_is_marked_by_its_zxid_alone(client):

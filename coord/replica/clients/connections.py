@@ -101,7 +101,7 @@ class Connection(Outbox):
         self.longest_write = 0
         """The longest queued write: a read behind it may find that much data."""
         self.sync: InFlightRequest | None = None
-        """The unanswered sync in the queue, or a login that waits; later requests are parked."""
+        """The unanswered sync in the queue, or a delayed login or write; later ones are parked."""
         self.parking = False
         self.parked: deque[bytes] = deque()
         """The parked requests; they count in `queue_bytes`."""
@@ -255,9 +255,9 @@ class Connection(Outbox):
         request.answer = error, body
         self.sync = None
 
-    def await_login(self, login: InFlightRequest | None) -> None:
-        """Keep the parked requests parked while a login waits; None: the wait is over."""
-        self.sync = login
+    def wait_behind(self, request: InFlightRequest | None) -> None:
+        """Keep the parked requests parked while the first is delayed; None: the wait is over."""
+        self.sync = request
 
     def send_replies(self, zxid: int) -> bool:
         """Send the known replies at the head of the queue; return whether a read is next.

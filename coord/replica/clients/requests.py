@@ -33,7 +33,7 @@ from coord.operations.batch import encode_operation
 from coord.operations.context import Caller
 from coord.operations.machine import StateMachine
 from coord.operations.slices import Slices
-from coord.operations.table import ANSWERS, LAYOUTS, takes_room, wants_owner
+from coord.operations.table import ANSWERS, LAYOUTS, sets_quota, takes_room, wants_owner
 from coord.replica.access_log import access_lines
 from coord.replica.audit import Audit, AuditedRequest, entries
 from coord.replica.clients.admission import Admission
@@ -55,10 +55,12 @@ from coord.replica.clients.outbox import CommandQueue, Transport, reply_of
 from coord.replica.clients.pending_reconfigs import PendingChanges
 from coord.replica.clients.refusal_log import RefusalLog
 from coord.replica.clients.session_endings import CAUGHT, Endings
+from coord.replica.clients.ungranted_writes import SLOWED, UngrantedWrites
 from coord.replica.disk_reserve import TOO_LONG, DiskReserve
 from coord.replica.driver_interface import ClientLimits
 from coord.replica.measurements import Latency, RequestCounts
 from coord.state.genesis import CONFIG_PATH
+from coord.state.permissions import SUPER
 from coord.state.record import body_of
 from coord.wire.connection import Command, ServerEvent
 from coord.wire.errors import (
@@ -154,6 +156,7 @@ class Clients:
         self.commands = CommandQueue(self.back_pressure.sliced)
         self.pending_changes = PendingChanges()
         self.endings = Endings()
+        self.ungranted = UngrantedWrites()
         self.logins = logins = Logins(origin, warn, clock)
         self.barring = Barring(self.connections, origin, self.admission.local, logins, refusals)
 
@@ -209,6 +212,7 @@ class Clients:
         self.endings.closed(connection)
         self.admission.closed(connection, self.machine)
         self.back_pressure.forget(connection)
+        self.ungranted.forget(connection)
         self.watches.drop(connection)
         self.long_requests.take_back(connection)
         self.barriers.forget(connection)
@@ -364,6 +368,8 @@ class Clients:
             self.machine.check(opcode, frame)
             if not self._disks_take(request, frame):
                 return
+            if self.machine.access.is_closed and self._delays_ungranted(request, frame):
+                return
             if connection.is_local and wants_owner(opcode, frame):
                 self.admission.local.upgrade(connection)
                 self.logins.record(connection, self.machine)
@@ -384,6 +390,19 @@ class Clients:
             request.audited = _with_author(connection, frame)
         self.origin.add(encode_operation(connection.head, frame[4:]), request)
 
+    def _delays_ungranted(self, request: InFlightRequest, frame: bytes) -> bool:
+        """Park a checked write if its client keeps writing without a grant."""
+        connection = request.connection
+        if not self.machine.lacks_grant(connection.caller, request.opcode, frame):
+            return False
+        version = self.machine.access.version
+        if not self.ungranted.must_wait(connection, len(frame), version, self.now_ms):
+            return False
+        self.refusal_log.note(SLOWED)
+        self.back_pressure.park(connection, frame)
+        connection.wait_behind(request)
+        return True
+
     def _disks_take(self, request: InFlightRequest, frame: bytes) -> bool:
         """Whether the disks have room for a checked write; else it is parked or refused."""
         reserve, size, pending_bytes = self.disk_reserve, len(frame), self.origin.pending_bytes
@@ -393,6 +412,9 @@ class Clients:
         if not (is_tight and takes_room(request.opcode, frame)):
             return True
         connection = request.connection
+        is_super = SUPER in connection.caller.identities
+        if is_super and not is_too_long and sets_quota(request.opcode, frame):
+            return True
         if reserve.is_refused:
             self.refusal_log.count += 1
         elif must_wait:
@@ -429,7 +451,7 @@ class Clients:
         is_checked = opcode == AUTH and self.machine.access.is_used
         if is_checked and self.logins.must_wait(connection, frame, self.machine):
             self.back_pressure.park(connection, frame)
-            connection.await_login(InFlightRequest(connection, xid, opcode, self.now_ms, 0))
+            connection.wait_behind(InFlightRequest(connection, xid, opcode, self.now_ms, 0))
             return
         try:
             body = self._whole_answer(connection, opcode, frame)
@@ -593,9 +615,13 @@ class Clients:
             if self.admission.admit(connection, greeting, self.machine, now_ms):
                 self.begin(connection)
         for connection in self.logins.due():
-            connection.await_login(None)
+            connection.wait_behind(None)
             self._begin_parked(connection)
         self.logins.log_refusals(self.machine)
+        if self.ungranted.waiting:
+            for connection in self.ungranted.due(self.machine.access.version, now_ms):
+                connection.wait_behind(None)
+                self._begin_parked(connection)
         for request, body in self.pending_changes.due(now_ms):
             self._answer_sync(request, 0, body)
             if not request.connection.ending:
