@@ -24,7 +24,7 @@ from coord.replica.clients.connections import Connection
 WRITE_MS: Final = 20
 BYTES_PER_MS: Final = 256
 """A write costs WRITE_MS, and 1 ms more for each so many bytes."""
-FREE_MS: Final = 20 * WRITE_MS
+FREE_MS: Final = 10 * WRITE_MS
 """A connection waits once its writes have cost this much."""
 PAUSE_MS_MAX: Final = 5000
 FORGIVEN_MS: Final = 10_000

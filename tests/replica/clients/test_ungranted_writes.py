@@ -12,7 +12,7 @@ from tests.operations.shell import user_change
 from tests.replica.company import TIMEOUT_MS, Company
 from tests.replica.served import OPEN
 
-FREE = 20
+FREE = 10
 SET = r.SetDataRequest("/shop", b"", -1)
 CHECK_AND_SET = (
     MultiOperation(OpCode.CHECK, r.CheckRequest("/common", -1)),
