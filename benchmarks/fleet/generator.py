@@ -1,0 +1,133 @@
+"""A process that plays all clients of one team, and the benchmark's handle on it."""
+
+import gc
+import multiprocessing
+import select
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from multiprocessing.connection import Connection
+from typing import Concatenate, ParamSpec, TypeVar
+
+from benchmarks import workloads
+from benchmarks.fleet.clients import (
+    READ_XID,
+    ClientLoop,
+    JavaLikeClient,
+    RunawayWriter,
+    Tally,
+    Team,
+)
+
+READS_PER_S = 1000
+READERS = 30
+HOSTS = 200
+WRITERS_HOST = "127.0.2.1"
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class LoadGenerator:
+    """Runs the clients, and carries out the benchmark's orders in between."""
+
+    def __init__(self, team: Team, orders: Connection) -> None:
+        self._orders = orders
+        self._loop = ClientLoop(team)
+        self._loop.handlers[orders.fileno()] = self._obey
+        self._loop.poller.register(orders, select.EPOLLIN)
+        self._readers: list[JavaLikeClient] = []
+        self._read = workloads.read(READ_XID, team.path.encode())
+        self._next_read_at = 0.0
+
+    def add_clients(self, count: int) -> None:
+        for number in range(count):
+            JavaLikeClient(self._loop, f"127.0.1.{1 + number % HOSTS}")
+
+    def add_readers(self) -> None:
+        self.add_clients(READERS)
+        self._readers = self._loop.clients[-READERS:]
+        self._next_read_at = time.monotonic()
+
+    def add_writers(self, count: int) -> None:
+        for _ in range(count):
+            RunawayWriter(self._loop, WRITERS_HOST)
+
+    def reconnect_all(self) -> None:
+        for client in self._loop.clients:
+            client.reconnect()
+
+    def tally(self) -> Tally:
+        return self._loop.tally
+
+    def count_out(self) -> int:
+        return len(self._loop.clients) - self._loop.tally.connected
+
+    def cpu_seconds(self) -> float:
+        return time.process_time()
+
+    def admission_times(self) -> list[float]:
+        """When each client was first connected, without the readers."""
+        fleet = self._loop.clients[len(self._readers) :]
+        return sorted(client.admitted_at for client in fleet if client.admitted_at is not None)
+
+    def run(self) -> None:
+        while True:
+            self._loop.run_once(1 / READS_PER_S if self._readers else 0.005)
+            while self._readers and self._next_read_at <= time.monotonic():
+                self._next_read_at += 1 / READS_PER_S
+                self._send_read()
+
+    def _send_read(self) -> None:
+        for _ in range(READERS):
+            self._readers.append(self._readers.pop(0))
+            if self._readers[0].is_connected:
+                self._readers[0].send(self._read)
+                return
+
+    def _obey(self) -> None:
+        method, arguments, keywords = self._orders.recv()
+        self._orders.send(method(self, *arguments, **keywords))
+
+
+class RemoteGenerator:
+    """Calls the methods of a `LoadGenerator` in its process."""
+
+    def __init__(self, orders: Connection) -> None:
+        self._orders = orders
+
+    def call(
+        self, method: Callable[Concatenate[LoadGenerator, P], T], *args: P.args, **kwargs: P.kwargs
+    ) -> T:
+        self._orders.send((method, args, kwargs))
+        result: T = self._orders.recv()
+        return result
+
+    def wait_until_connected(self, patience_s: float) -> int:
+        """Return how many clients are still out when all are in or the time is up."""
+        deadline = time.monotonic() + patience_s
+        while (out := self.call(LoadGenerator.count_out)) and time.monotonic() < deadline:
+            time.sleep(0.1)
+        return out
+
+
+def _generate(team: Team, orders: Connection) -> None:
+    gc.disable()
+    with suppress(EOFError, KeyboardInterrupt):  # the benchmark has ended
+        LoadGenerator(team, orders).run()
+
+
+@contextmanager
+def generating(team: Team) -> Iterator[RemoteGenerator]:
+    """Run a generator during a block. At its end the clients vanish."""
+    context = multiprocessing.get_context("spawn")
+    here, there = context.Pipe()
+    process = context.Process(target=_generate, args=(team, there))
+    with there:
+        process.start()
+    try:
+        yield RemoteGenerator(here)
+    finally:
+        process.kill()
+        process.join()
+        here.close()
