@@ -1,4 +1,4 @@
-"""Accepts clients and peers, and runs their TLS handshakes.
+"""Accepts clients and peers, and passes those with TLS to `Handshakes`.
 
 A peer port can accept both plain and TLS connections, because their first bytes differ.
 """
@@ -9,20 +9,22 @@ import os
 import socket
 import ssl
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 import trio
 
 from coord.config import Config
-from coord.config.credentials import contexts
+from coord.config.credentials import Contexts, contexts
 from coord.driver.bug_containment import OWN_FAULTS, Complaints, described
 from coord.driver.net.client_connections import ClientSocket
+from coord.driver.net.handshake_log import HandshakeLog
+from coord.driver.net.handshakes import Handshakes, TlsPort
 from coord.driver.net.mesh import Mesh
 from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.sockets import ListenError, caller_text, host_of, is_hidden, listen
-from coord.driver.net.tls import HandshakeError, Handshakes, Stream, speaks_tls
+from coord.driver.net.tls import HandshakeError, Stream, TlsSocket, speaks_tls
 from coord.driver.resources import client_descriptors
 from coord.host.pem import Renewed
 from coord.replica.replica import Replica
@@ -36,8 +38,9 @@ SCARCE: Final = NO_DESCRIPTORS | {errno.ENOSPC, errno.ENOMEM, errno.ENOBUFS}
 LOOK_AGAIN_S: Final = 0.2
 SUBJECT_LENGTH_MAX: Final = 1024
 """A longer certificate subject is not used as an identity: each write would have to carry it."""
-
-Handshake = Callable[[socket.socket, str], Awaitable[None]]
+CLIENT_HANDSHAKES_MAX: Final = 10_000
+"""The limit on unfinished handshakes. More would not get their turn before they time out."""
+PEER_HANDSHAKES_MAX: Final = 500
 
 
 class Listener(Handler):
@@ -127,12 +130,14 @@ class Listeners:
         tls = config.tls
         # `Reporter` logs it if renewed certificates are unusable, so that is ignored here.
         self._contexts = Renewed(tls.paths, partial(contexts, tls), lambda _: None) if tls else None
-        self._client_handshakes = Handshakes()
+        self._handshake_log = HandshakeLog(warn)
         self._nursery = nursery
         self._mesh = Mesh(config, poller, replica, warn, nursery, self._contexts)
         self._hears_peers = False
         self._client_listeners: list[Listener] = []
-        with_tls = partial(self._start_handshake, self._shake_hands_with_client)
+        self._client_handshakes = Handshakes(poller, nursery, self._client_port())
+        self._peer_handshakes = Handshakes(poller, nursery, self._peer_port())
+        with_tls = self._client_handshakes.accept
         for key, place in config.places.items():
             if key in ("client", "client_address", "tls_client_address"):
                 admit = with_tls if key.startswith("tls") else self._admit_client
@@ -148,10 +153,10 @@ class Listeners:
         """Accept no more clients. Existing connections and the peer port stay open."""
         while self._client_listeners:
             self._client_listeners.pop().close()
+        self._client_handshakes.disconnect_all()
 
     def _listen_to_peers(self) -> None:
-        with_tls = partial(self._start_handshake, self._shake_hands_with_peer)
-        admit = with_tls if self._config.has_tls_peers else self._mesh.admit
+        admit = self._accept_peer if self._config.has_tls_peers else self._mesh.admit
         for sock in listen(*self._config.peer_place):
             Listener(self._poller, sock, admit, self._complain)
         self._hears_peers = True
@@ -164,6 +169,7 @@ class Listeners:
             except ListenError as error:
                 self._complain(str(error))
         self._mesh.follow_members()
+        self._handshake_log.summarise()
         return LOOK_AGAIN_S
 
     async def _check_own_name(self, warn: Callable[[str], None]) -> None:
@@ -175,43 +181,57 @@ class Listeners:
                 f' can reach: fix the hosts file, or set peer_address = "0.0.0.0:{name.port}"'
             )
 
-    def _start_handshake(self, shake_hands: Handshake, sock: socket.socket, address: str) -> None:
-        self._nursery.start_soon(self._contained, shake_hands, sock, address)
+    def _newest_contexts(self) -> Contexts:
+        assert self._contexts is not None
+        return self._contexts.newest
 
-    async def _contained(self, shake_hands: Handshake, sock: socket.socket, address: str) -> None:
-        """Run one handshake. An error in it closes only this connection."""
-        try:
-            await shake_hands(sock, address)
-        except (OSError, *OWN_FAULTS) as error:
-            sock.close()
-            self._complain(f"could not accept {host_of(address)}: {described(error)}")
+    def _client_port(self) -> TlsPort:
+        return TlsPort(
+            context=lambda: self._newest_contexts().client_listener,
+            admit=self._admit_tls_client,
+            refused=self._note_refused_client,
+            callers_max=CLIENT_HANDSHAKES_MAX,
+        )
+
+    def _peer_port(self) -> TlsPort:
+        return TlsPort(
+            context=lambda: self._newest_contexts().peer_listener,
+            admit=self._mesh.admit,
+            refused=self._note_refused_peer,
+            callers_max=PEER_HANDSHAKES_MAX,
+        )
 
     def _admit_client(self, sock: Stream, address: str, shown: tuple[Id, ...] = ()) -> None:
         ClientSocket(self._poller, self._replica.clients, sock, address, shown)
 
-    async def _shake_hands_with_client(self, sock: socket.socket, address: str) -> None:
-        assert self._contexts is not None
-        context = self._contexts.newest.client_listener
-        try:
-            tls = await self._client_handshakes.accept(sock, context)
-        except HandshakeError as error:
-            self._replica.clients.refusal_log.count += 1
-            self._complain(f"refused a client at {host_of(address)}: {error}")
-            return
+    def _admit_tls_client(self, tls: TlsSocket, address: str) -> None:
         named = [subject for subject in tls.subjects if len(subject) <= SUBJECT_LENGTH_MAX]
         self._admit_client(tls, address, tuple(Id("x509", subject) for subject in named))
 
-    async def _shake_hands_with_peer(self, sock: socket.socket, address: str) -> None:
-        assert self._contexts is not None
-        context = self._contexts.newest.peer_listener
-        stream: Stream = sock
-        try:
-            if not self._config.takes_plain_peers or await speaks_tls(sock):
-                stream = await self._mesh.handshakes.accept(sock, context)
-        except HandshakeError as error:
-            self._complain(f"refused a link from {host_of(address)}: {error}")
+    def _note_refused_client(self, address: str, reason: str) -> None:
+        self._replica.clients.refusal_log.count += 1
+        self._handshake_log.note(host_of(address), reason)
+
+    def _accept_peer(self, sock: socket.socket, address: str) -> None:
+        if self._config.takes_plain_peers:
+            self._nursery.start_soon(self._accept_plain_or_tls_peer, sock, address)
         else:
-            self._mesh.admit(stream, address)
+            self._peer_handshakes.accept(sock, address)
+
+    async def _accept_plain_or_tls_peer(self, sock: socket.socket, address: str) -> None:
+        try:
+            if await speaks_tls(sock):
+                self._peer_handshakes.accept(sock, address)
+            else:
+                self._mesh.admit(sock, address)
+        except HandshakeError as error:
+            self._note_refused_peer(address, str(error))
+        except (OSError, *OWN_FAULTS) as error:
+            sock.close()
+            self._complain(f"could not accept {host_of(address)}: {described(error)}")
+
+    def _note_refused_peer(self, address: str, reason: str) -> None:
+        self._complain(f"refused a link from {host_of(address)}: {reason}")
 
     def client_context(self) -> ssl.SSLContext | None:
         """Return the TLS context for the client ports of other replicas; None: they are plain.

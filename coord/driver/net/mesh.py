@@ -31,7 +31,7 @@ from coord.driver.net.sockets import (
     limit_silence,
     limit_unsent,
 )
-from coord.driver.net.tls import HandshakeError, Handshakes, MuteError, Stream, TlsSocket
+from coord.driver.net.tls import HandshakeError, MuteError, Stream, TlsSocket, shake_hands
 from coord.host import dns
 from coord.host.pem import Renewed
 from coord.replica.messages import PeerMessageError
@@ -80,8 +80,6 @@ class Mesh:
         self._complain = Complaints(warn).say
         self._nursery = nursery
         self._contexts = contexts
-        self.handshakes = Handshakes()
-        """Separate from those of clients, whose unfinished handshakes must not keep a peer out."""
         self._silence_ms = max(SILENCE_MIN_MS, 2 * config.election_ms)
         self._dialing: dict[int, trio.CancelScope] = {}
 
@@ -230,7 +228,7 @@ class Mesh:
         assert self._contexts is not None
         context = self._contexts.newest.peer_dialer
         tls = TlsSocket(sock, context, certified_name(place.host))
-        return await self.handshakes.shake_hands(tls, DIAL_TIMEOUT_S)
+        return await shake_hands(tls, DIAL_TIMEOUT_S)
 
     def _peer_socket(self, stream: Stream, address: str) -> PeerSocket:
         replica = self._replica

@@ -21,8 +21,8 @@ from coord.driver.net.tls import Stream, TlsSocket
 from coord.host import dns, tcp
 from coord.wire.address import Address
 
-BACKLOG: Final = 1024
-"""Room for a whole fleet of clients that reconnects at once."""
+BACKLOG: Final = 8192
+"""Room for a whole fleet of clients that reconnects at once. Linux caps it at `somaxconn`."""
 ATTEMPT_EVERY_S: Final = 0.2
 """The kernel waits a second before it repeats a SYN. A parallel attempt notices sooner that the
 network is back."""

@@ -7,8 +7,6 @@ Rules
 1. The handshake reads one record at a time. The bytes that follow the handshake stay in the kernel,
    and wake the poller when it takes the connection over.
 2. Afterwards, every read is decrypted completely, because epoll cannot report data that wait here.
-3. A handshake costs as much as a thousand small requests. Handshakes advance one at a time, and the
-   replica's loop runs in between. So a fleet that connects at once delays no heartbeat.
 """
 
 import contextlib
@@ -117,8 +115,8 @@ class TlsSocket:
                 return False
             if not piece:
                 raise ConnectionError(
-                    "the other side closed the connection during the TLS handshake; check its log"
-                    " and both certificates"
+                    "the other side closed the connection during the TLS handshake; it may have"
+                    " timed out or stopped: check its log"
                 )
             record += piece
             if len(record) == RECORD_HEADER_BYTES:
@@ -158,6 +156,8 @@ class TlsSocket:
             # With a buffer, `read` returns a count, whatever its type stub says.
             while piece := cast("int", self._tls.read(len(view) - size, view[size:])):
                 size += piece
+                if not self._incoming.pending:  # saves a read that would raise an exception
+                    return size, False
         except ssl.SSLWantReadError:
             return size, False
         except ssl.SSLZeroReturnError:
@@ -196,8 +196,6 @@ class TlsSocket:
 Stream = socket.socket | TlsSocket
 
 HANDSHAKE_S: Final = 10.0
-UNDER_WAY_MAX: Final = 500
-"""The limit on incoming handshakes. Each takes about 50 KiB."""
 FAREWELL_S: Final = 1.0
 """How long a refused side gets to read the reason."""
 
@@ -229,68 +227,54 @@ async def speaks_tls(sock: socket.socket) -> bool:
     )
 
 
-class Handshakes:
-    """Advances handshakes one at a time (rule 3), and limits their number."""
+async def shake_hands(tls: TlsSocket, seconds: float) -> TlsSocket:
+    """Finish the handshake of a connection that this side has dialled.
 
-    def __init__(self, under_way_max: int = UNDER_WAY_MAX) -> None:
-        self._under_way_max = under_way_max
-        self._turn = trio.Lock()
-        self._under_way = 0
-
-    async def accept(self, sock: socket.socket, context: ssl.SSLContext) -> TlsSocket:
-        """Finish an incoming handshake; raises HandshakeError."""
-        if self._under_way >= self._under_way_max:
-            sock.close()
-            raise HandshakeError(
-                "too many TLS handshakes are under way; the other side should try again later"
-            )
-        self._under_way += 1
-        try:
-            return await self.shake_hands(TlsSocket(sock, context))
-        finally:
-            self._under_way -= 1
-
-    async def shake_hands(self, tls: TlsSocket, seconds: float = HANDSHAKE_S) -> TlsSocket:
-        """Finish a handshake; raises HandshakeError. Any exception closes the socket."""
-        is_done = False
-        try:
-            with trio.fail_after(seconds):
-                while not await self._take_turn(tls):
-                    if tls.push():
-                        await trio.lowlevel.wait_readable(tls.fileno())
-                    else:
-                        await trio.lowlevel.wait_writable(tls.fileno())
-                while not tls.push():
+    Raises HandshakeError. Any exception closes the socket.
+    """
+    is_done = False
+    try:
+        with trio.fail_after(seconds):
+            while not tls.shake_hands():
+                if tls.push():
+                    await trio.lowlevel.wait_readable(tls.fileno())
+                else:
                     await trio.lowlevel.wait_writable(tls.fileno())
-            is_done = True
-        except trio.TooSlowError:
-            raise MuteError(
-                f"the other side did not finish the TLS handshake within {seconds:.0f} s, so the"
-                " connection is closed; check that it speaks TLS, and that neither it nor the"
-                " network hangs"
-            ) from None
-        except ssl.SSLError as error:
-            await _say_farewell(tls)
-            raise HandshakeError(
-                f"{reason_of(error)}. The TLS handshake has failed: check both sides' certificates"
-            ) from None
-        except OSError as error:
-            raise HandshakeError(error.strerror or str(error)) from None
-        finally:
-            if not is_done:
-                tls.close()
-        return tls
-
-    async def _take_turn(self, tls: TlsSocket) -> bool:
-        async with self._turn:
-            return tls.shake_hands()
+            while not tls.push():
+                await trio.lowlevel.wait_writable(tls.fileno())
+        is_done = True
+    except trio.TooSlowError:
+        raise MuteError(timeout_text(seconds)) from None
+    except OSError as error:
+        if isinstance(error, ssl.SSLError):
+            await say_farewell(tls.socket)
+        raise HandshakeError(failure_text(error)) from None
+    finally:
+        if not is_done:
+            tls.close()
+    return tls
 
 
-async def _say_farewell(tls: TlsSocket) -> None:
-    """Drain the socket so that the alert arrives. Closing with unread bytes would send a reset."""
-    with contextlib.suppress(OSError), trio.move_on_after(FAREWELL_S):
-        tls.socket.shutdown(socket.SHUT_WR)
+def timeout_text(seconds: float) -> str:
+    """Describe a handshake that has timed out."""
+    return (
+        f"the other side did not finish the TLS handshake within {seconds:.0f} s, so the connection"
+        " is closed; check that it speaks TLS, and that neither it nor the network hangs"
+    )
+
+
+def failure_text(error: OSError) -> str:
+    """Describe the error of a handshake."""
+    if isinstance(error, ssl.SSLError):
+        return f"{reason_of(error)}. The TLS handshake has failed: check both sides' certificates"
+    return error.strerror or str(error)
+
+
+async def say_farewell(sock: socket.socket) -> None:
+    """Drain a socket, then close it. With unread bytes, a reset would overtake the TLS alert."""
+    with sock, contextlib.suppress(OSError), trio.move_on_after(FAREWELL_S):
+        sock.shutdown(socket.SHUT_WR)
         while True:
-            await trio.lowlevel.wait_readable(tls.fileno())
-            if not tls.socket.recv(1 << 16):
+            await trio.lowlevel.wait_readable(sock)
+            if not sock.recv(1 << 16):
                 return

@@ -14,7 +14,6 @@ from coord.config.credentials import contexts
 from coord.driver.net.client_connections import ClientSocket
 from coord.driver.net.listeners import SUBJECT_LENGTH_MAX, Listener
 from coord.driver.net.poller import Poller
-from coord.driver.net.tls import Handshakes
 from coord.replica.clients.connections import Connection
 from coord.replica.clients.memory_budget import LongRequests
 from coord.storage.errors import DamagedTree
@@ -30,11 +29,11 @@ from tests.support.certificates import Authority
 from tests.support.processes import reserve_ports
 
 
-async def test_clients_that_finish_no_handshake_keep_no_replica_out(tmp_path):
+async def test_clients_that_finish_no_handshake_keep_no_replica_out(tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.driver.net.listeners.CLIENT_HANDSHAKES_MAX", 1)
     files = Authority(tmp_path).files("replica")
     tls = keys_of(files) | {"tls_client_address": f"127.0.0.1:{reserve_ports(1)[0]}"}
     async with opened(1, tmp_path, **tls) as listeners:
-        listeners.listeners._client_handshakes = Handshakes(under_way_max=1)
         address = listeners.config.tls_client_address
         clients = (address.host, address.port)
         with socket.create_connection(clients), socket.create_connection(clients):
@@ -114,13 +113,14 @@ def test_a_disk_error_ends_the_replica_in_whichever_task_it_is_raised():
 
 
 @pytest.mark.parametrize("error", [OSError("gone"), KeyError("a bug")])
-async def test_an_error_in_a_handshake_closes_only_its_connection(tmp_path, error):
-    async def shake_hands(_sock, _address):
+async def test_an_error_at_the_peer_port_closes_only_its_connection(tmp_path, monkeypatch, error):
+    async def speaks_tls(_sock):
         raise error
 
+    monkeypatch.setattr("coord.driver.net.listeners.speaks_tls", speaks_tls)
     async with opened(1, tmp_path) as served:
         with socket.socket() as sock:
-            await served.listeners._contained(shake_hands, sock, "10.0.0.1:999")
+            await served.listeners._accept_plain_or_tls_peer(sock, "10.0.0.1:999")
             assert sock.fileno() == -1
     assert served.warnings[0].startswith("could not accept 10.0.0.1: an internal error")
 
@@ -153,14 +153,11 @@ async def test_a_name_that_means_loopback_only_here_is_warned_of(
 
 
 async def test_an_overlong_certificate_subject_becomes_no_identity(tmp_path):
-    async def accept(_sock, _context):
-        return SimpleNamespace(subjects=(longest, longest + "x"))
-
     longest, admitted = "x" * SUBJECT_LENGTH_MAX, []
     async with opened(1, tmp_path, **keys_of(Authority(tmp_path).files("replica"))) as served:
-        served.listeners._client_handshakes = SimpleNamespace(accept=accept)
+        tls = SimpleNamespace(subjects=(longest, longest + "x"))
         served.listeners._admit_client = lambda _tls, _address, shown: admitted.append(shown)
-        await served.listeners._shake_hands_with_client(None, "10.0.0.1:999")
+        served.listeners._admit_tls_client(tls, "10.0.0.1:999")
     assert admitted == [(Id("x509", longest),)]
 
 

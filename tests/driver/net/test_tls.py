@@ -14,7 +14,7 @@ from coord.config.credentials import CredentialFiles, contexts
 from coord.driver.bug_containment import REMEMBERED_MAX, SAID_AGAIN_S, Complaints
 from coord.driver.net import tls
 from coord.driver.net.buffers import SEND_BYTES, SHORT_BYTES, receive, send_buffer_of
-from coord.driver.net.tls import HANDSHAKE_S, HandshakeError, Handshakes, TlsSocket, speaks_tls
+from coord.driver.net.tls import HANDSHAKE_S, HandshakeError, TlsSocket, shake_hands, speaks_tls
 from tests.support.certificates import LATER, LONG_AGO, Authority
 
 
@@ -26,12 +26,6 @@ def authority(tmp_path_factory):
 @pytest.fixture(scope="module")
 def good(authority):
     return contexts(authority.files("replica"))
-
-
-@pytest.fixture(scope="module")
-def foreign(authority, tmp_path_factory):
-    """Who believes the authority, and shows what another one has signed."""
-    return authority.context(*Authority(tmp_path_factory.mktemp("foreign")).sign("stranger"))
 
 
 @pytest.fixture
@@ -126,30 +120,26 @@ def test_plain_text_is_recognised_by_its_first_bytes(pair, good, said):
         acceptor.shake_hands()
 
 
-@pytest.mark.parametrize("accept", [Handshakes().accept, lambda sock, _context: speaks_tls(sock)])
-async def test_a_handshake_that_does_not_finish_in_time_is_cut(pair, good, autojump_clock, accept):
+async def test_a_caller_that_sends_no_first_byte_is_cut(pair, autojump_clock):
     with pytest.raises(HandshakeError, match="TLS handshake"):
-        await accept(pair[1], good.client_listener)
+        await speaks_tls(pair[1])
     assert trio.current_time() == pytest.approx(HANDSHAKE_S, abs=0.1)
     assert pair[0].recv(1) == b""
 
 
-async def test_a_refused_peer_gets_the_alert_although_its_input_was_unread(pair, good, foreign):
-    stranger = TlsSocket(pair[0], foreign, "127.0.0.1")
+async def test_a_dialled_handshake_that_does_not_finish_in_time_is_cut(pair, good, autojump_clock):
+    with pytest.raises(tls.MuteError, match="within 2 s"):
+        await shake_hands(TlsSocket(pair[0], good.peer_dialer, "127.0.0.1"), 2)
+    assert pair[0].fileno() == -1
 
-    async def dial():
-        await Handshakes().shake_hands(stranger)
-        send_buffer_of(stranger).send_all([b"hello"], 5)
-        await trio.lowlevel.wait_readable(stranger.fileno())
-        assert receive(stranger) == b""
-        stranger.close()
 
-    with trio.fail_after(60):
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(dial)
-            with pytest.raises(HandshakeError, match="unable to get local issuer"):
-                await Handshakes().accept(pair[1], good.peer_listener)
-    assert "unknown ca" in stranger.fault
+def test_one_read_decrypts_all_whole_records(pair, good):
+    dialer, acceptor = linked(pair, good)
+    records = [b"first", bytes(5000), b"last"]
+    for record in records:
+        dialer.encrypt(record)
+    assert dialer.push()
+    assert receive(acceptor) == b"".join(records)
 
 
 async def test_a_replica_waits_for_a_certificate_that_is_not_valid_yet(tmp_path, autojump_clock):
@@ -177,18 +167,6 @@ def test_a_tls_error_is_logged_once_and_again_only_after_a_long_pause():
     assert len(lines) == 2 + 3 * REMEMBERED_MAX
 
 
-async def test_a_handshake_that_has_ended_frees_its_place(good, autojump_clock):
-    handshakes = Handshakes(under_way_max=1)
-    for _ in range(2):
-        ours, theirs = socket.socketpair()
-        ours.settimeout(0)
-        with (
-            theirs,
-            pytest.raises(HandshakeError, match="TLS handshake"),
-        ):
-            await handshakes.accept(ours, good.client_listener)
-
-
 def test_an_end_in_the_middle_of_a_handshake_is_named(pair, good):
     acceptor = TlsSocket(pair[1], good.peer_listener)
     pair[0].send(b"\x16\x03")
@@ -202,7 +180,7 @@ async def test_a_handshake_waits_until_the_kernel_takes_its_bytes(pair):
     """Else both sides would wait to read."""
     done, pushed = iter([False, True]), iter([False, False, True])
     slow = SimpleNamespace(shake_hands=done.__next__, push=pushed.__next__, fileno=pair[0].fileno)
-    assert await Handshakes().shake_hands(slow, math.inf) is slow
+    assert await shake_hands(slow, math.inf) is slow
     assert list(pushed) == []
 
 
@@ -227,17 +205,3 @@ def test_a_common_name_does_not_stand_for_a_host(pair, authority, good):
 def test_no_listener_issues_session_tickets(good):
     """A resumed session would skip the check of the certificate."""
     assert (good.peer_listener.num_tickets, good.client_listener.num_tickets) == (0, 0)
-
-
-async def test_a_handshake_beyond_the_limit_is_refused(pair, good, autojump_clock):
-    with pytest.raises(HandshakeError, match="too many"):
-        await Handshakes(under_way_max=0).accept(pair[1], good.client_listener)
-
-
-async def test_a_failed_handshake_gives_its_place_back(good):
-    handshakes = Handshakes(under_way_max=1)
-    for _ in range(2):
-        ours, theirs = socket.socketpair()
-        theirs.close()
-        with pytest.raises(HandshakeError, match="closed the connection"):
-            await handshakes.accept(ours, good.client_listener)

@@ -1,0 +1,220 @@
+"""The order, the budget and the limits of incoming TLS handshakes."""
+
+import select
+import socket
+from contextlib import ExitStack, asynccontextmanager
+
+import pytest
+import trio
+
+from coord.config.credentials import contexts
+from coord.driver.net.buffers import receive, send_buffer_of
+from coord.driver.net.handshakes import (
+    LEFT,
+    LONG_WAIT_S,
+    OVERLOADED,
+    TOO_MANY,
+    TURN_S_MAX,
+    TURN_S_MIN,
+    Handshakes,
+    TlsPort,
+)
+from coord.driver.net.poller import Poller
+from coord.driver.net.tls import HANDSHAKE_S, TlsSocket, timeout_text
+from coord.host import tcp
+from tests.support.certificates import Authority
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+COST_S = 1.01 * TURN_S_MIN
+"""What the beginning of a handshake takes here, so that the smallest budget covers only one."""
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory):
+    return Authority(tmp_path_factory.mktemp("good"))
+
+
+@pytest.fixture(scope="module")
+def good(authority):
+    return contexts(authority.files("replica"))
+
+
+class Port:
+    """`Handshakes` with its callers. Their names stand for their addresses."""
+
+    def __init__(self, good, nursery, sockets, callers_max=100, begun_max=100):
+        self.good = good
+        self.sockets = sockets
+        self.now = 0.0
+        self.begun = 0
+        self.admitted = []
+        self.refused = {}
+        self.error = None
+        self.poller = Poller()
+        port = TlsPort(self.begin, self.admit, self.refused.__setitem__, callers_max)
+        self.handshakes = Handshakes(self.poller, nursery, port, lambda: self.now, begun_max)
+
+    def begin(self):
+        self.begun += 1
+        self.now += COST_S
+        return self.good.peer_listener
+
+    def admit(self, _tls, name):
+        if self.error:
+            raise self.error
+        self.admitted.append(name)
+
+    def connect(self, name, pair=None):
+        theirs, ours = pair or socket.socketpair()
+        for end in (theirs, ours):
+            self.sockets.enter_context(end).setblocking(False)
+        self.handshakes.accept(ours, name)
+        return theirs
+
+    def call(self, name, context=None, pair=None):
+        """Connect, and send the ClientHello."""
+        caller = TlsSocket(self.connect(name, pair), context or self.good.peer_dialer, "127.0.0.1")
+        caller.shake_hands()
+        return caller
+
+    def round(self):
+        self.poller.serve(self.poller.wait(0))
+
+    def settle(self):
+        while self.poller.wait(0):
+            self.round()
+
+    def finish(self, caller):
+        self.settle()
+        assert caller.shake_hands()
+        self.settle()
+
+
+@asynccontextmanager
+async def opened(good, **limits):
+    with ExitStack() as sockets:
+        async with trio.open_nursery() as nursery:
+            port = Port(good, nursery, sockets, **limits)
+            sockets.callback(port.poller.close)
+            sockets.callback(port.poller.close_sockets, kept=())
+            yield port
+            nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(
+    ("other_work_s", "budget_s"), [(0, TURN_S_MIN), (0.03, 0.03), (5, TURN_S_MAX)]
+)
+async def test_a_crowd_gets_as_much_time_as_all_other_work(good, other_work_s, budget_s):
+    async with opened(good) as port:
+        for number in range(40):
+            port.call(number)
+        port.round()
+        for _ in range(3):
+            port.now += other_work_s
+            before = port.now
+            port.round()
+            assert budget_s <= port.now - before < budget_s + COST_S
+
+
+async def test_a_begun_handshake_goes_before_the_crowd(good):
+    async with opened(good) as port:
+        first = port.call("first")
+        port.settle()
+        for number in range(10):
+            port.call(number)
+        port.round()
+        assert first.shake_hands()
+        port.round()
+        port.round()
+        assert port.admitted == ["first"]
+
+
+@pytest.mark.parametrize(("waited_s", "served"), [(0, 0), (2 * LONG_WAIT_S, 2)])
+async def test_the_last_caller_goes_first_only_once_the_wait_is_long(good, waited_s, served):
+    async with opened(good) as port:
+        callers = [port.call(number) for number in range(3)]
+        port.round()
+        await trio.sleep(waited_s)
+        port.round()
+        assert [each for each in callers if each.shake_hands()] == [callers[served]]
+
+
+@pytest.mark.parametrize(("waited_s", "reason"), [(0, LEFT), (2 * LONG_WAIT_S, OVERLOADED)])
+async def test_no_handshake_begins_for_a_caller_that_has_left(good, waited_s, reason):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        theirs = socket.create_connection(listener.getsockname())
+        ours = listener.accept()[0]
+    async with opened(good) as port:
+        port.call("gone", pair=(theirs, ours))
+        await trio.sleep(waited_s)
+        theirs.close()
+        while tcp.state_of(ours) == tcp.ESTABLISHED:
+            select.select([ours], [], [])
+        if tcp.state_of(ours):  # only Linux tells
+            port.settle()
+            assert (port.begun, port.refused) == (0, {"gone": reason})
+
+
+async def test_a_silent_caller_takes_no_place_and_is_closed_in_time(good):
+    async with opened(good, begun_max=1) as port:
+        silent = port.connect("silent")
+        port.finish(port.call("next"))
+        await trio.lowlevel.wait_readable(silent)
+        assert trio.current_time() == pytest.approx(HANDSHAKE_S)
+        assert (port.admitted, port.refused) == (["next"], {"silent": timeout_text(HANDSHAKE_S)})
+
+
+@pytest.mark.parametrize("end", ["success", "failure", "timeout"])
+async def test_a_handshake_that_has_ended_frees_its_place(good, end):
+    async with opened(good, begun_max=1) as port:
+        first = port.call("first")
+        await trio.sleep(LONG_WAIT_S / 2)
+        second = port.call("second")
+        port.settle()
+        assert port.begun == 1
+        if end == "success":
+            first.shake_hands()
+        elif end == "failure":
+            first.socket.close()
+        else:
+            await trio.sleep_until(HANDSHAKE_S + 0.1)
+        port.finish(second)
+        assert "second" in port.admitted
+
+
+async def test_a_caller_is_refused_only_while_the_limit_is_reached(good):
+    async with opened(good, callers_max=1) as port:
+        first = port.call("first")
+        assert port.connect("second").recv(1) == b""
+        port.finish(first)
+        port.finish(port.call("third"))
+        assert (port.admitted, port.refused) == (["first", "third"], {"second": TOO_MANY})
+
+
+async def test_a_refused_caller_gets_the_alert_although_its_input_was_unread(
+    good, authority, tmp_path
+):
+    async with opened(good) as port:
+        stranger = port.call("stranger", authority.context(*Authority(tmp_path).sign("stranger")))
+        port.finish(stranger)
+        send_buffer_of(stranger).send_all([b"hello"], 5)
+        assert receive(stranger) == b""
+        assert "unknown ca" in stranger.fault
+        assert "unable to get local issuer" in port.refused["stranger"]
+        assert port.admitted == []
+
+
+@pytest.mark.parametrize(
+    ("error", "told"), [(OSError("gone"), "gone"), (KeyError("a bug"), "an internal error")]
+)
+async def test_an_error_in_a_handshake_closes_only_its_connection(good, error, told):
+    async with opened(good) as port:
+        port.error = error
+        unlucky = port.call("unlucky")
+        port.finish(unlucky)
+        assert receive(unlucky) == b""
+        assert port.refused["unlucky"].startswith(told)
+        port.error = None
+        port.finish(port.call("next"))
+        assert port.admitted == ["next"]
