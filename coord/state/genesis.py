@@ -1,5 +1,6 @@
 """The initial state of an ensemble, its replicated settings, and the format levels."""
 
+from collections.abc import Sequence
 from typing import Final
 
 import attrs
@@ -96,6 +97,8 @@ WITHDRAWAL_LEVEL: Final = 13
 `coord.operations.reservations`."""
 GRANT_EVENTS_LEVEL: Final = 13
 """The grant of a waiting reservation rewrites its first znode, which fires its data watches."""
+SITES_LEVEL: Final = 13
+"""The settings name sites, replicas measure their round trips, and leaders hand over unasked."""
 
 OPEN: Final = "open"
 WARN: Final = "warn"
@@ -105,6 +108,9 @@ ACCESS_MODES: Final = (OPEN, WARN, CLOSED)
 
 _DIGEST: Final = "digest"
 _ACCESS: Final = "access"
+_SITE: Final = "site."
+_LEADER_SITES: Final = "leader_sites"
+_LEADER_BY_LINKS: Final = "leader_by_links"
 
 
 class NewerReleaseError(ValueError):
@@ -148,6 +154,38 @@ class Settings:
     def access(self) -> str:
         """One of `ACCESS_MODES`."""
         return self._added.get(_ACCESS, OPEN)
+
+    @property
+    def site_of(self) -> dict[int, str]:
+        """Replica -> site, for the replicas that have one."""
+        return {
+            int(key.removeprefix(_SITE)): site
+            for key, site in self._added.items()
+            if key.startswith(_SITE)
+        }
+
+    @property
+    def leader_sites(self) -> tuple[str, ...]:
+        """The sites that the leader should be in, the most preferred first."""
+        named = self._added.get(_LEADER_SITES)
+        return tuple(named.split(",")) if named else ()
+
+    @property
+    def leader_by_links(self) -> bool:
+        """Whether a leader hands over when its links are much slower than another voter's."""
+        return self._added.get(_LEADER_BY_LINKS) != "false"
+
+    def with_site(self, replica: int, site: str) -> "Settings":
+        """Return the settings with a replica's site; "": none. This needs `SITES_LEVEL`."""
+        return self._with(f"{_SITE}{replica}", site)
+
+    def with_leader_sites(self, sites: Sequence[str]) -> "Settings":
+        """Return the settings with other preferred sites. This needs `SITES_LEVEL`."""
+        return self._with(_LEADER_SITES, ",".join(sites))
+
+    def with_leader_by_links(self, *, is_on: bool) -> "Settings":
+        """Return the settings with that rule on or off. This needs `SITES_LEVEL`."""
+        return self._with(_LEADER_BY_LINKS, "" if is_on else "false")
 
     def with_access(self, mode: str) -> "Settings":
         """Return the settings with another of `ACCESS_MODES`. This needs `ACCESS_LEVEL`."""
