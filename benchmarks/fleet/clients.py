@@ -245,27 +245,35 @@ class JavaLikeClient:
 
 
 class RunawayWriter(JavaLikeClient):
-    """Writes as fast as its socket allows, and discards the replies."""
+    """After `start`, it writes as fast as its socket allows, and discards the replies."""
 
     def __init__(self, loop: ClientLoop, host: str) -> None:
         super().__init__(loop, host)
         write = frame(1, f.SET_DATA, f.text(loop.team.path) + f.buffer(b"state") + f.int32(-1))
         self._writes = write * (RECORD_BYTES // len(write))
+        self._is_started = False
+
+    def start(self) -> None:
+        self._is_started = True
+        if self._socket is not None and self.is_connected:
+            self._step = self._write
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * RECORD_BYTES)
+            self._loop.poller.modify(self._socket, select.EPOLLIN | select.EPOLLOUT)
 
     def _watch_request(self) -> bytes:
         """It holds no watch: with one, revoking its grant would simply end its session."""
         return b""
 
     def _ping(self) -> None:
-        """Its writes keep the session alive."""
+        if not self._is_started:  # later its writes keep the session alive
+            super()._ping()
 
     def _on_reply(self, xid: int, zxid: int, error: int) -> None:
         super()._on_reply(xid, zxid, error)
-        if self._socket is not None:
+        if xid == f.AUTH_XID and not error:
             self._on_connected()
-            self._step = self._write
-            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * RECORD_BYTES)
-            self._loop.poller.modify(self._socket, select.EPOLLIN | select.EPOLLOUT)
+            if self._is_started:
+                self.start()
 
     def _write(self, stream: ssl.SSLSocket) -> None:
         with suppress(ssl.SSLWantWriteError):

@@ -20,6 +20,8 @@ CONNECT_PATIENCE_S = 60
 RETURN_PATIENCE_S = 2 * SESSION_S
 LOCK_PATIENCE_S = 15
 SETTLE_S = 3
+WARM_UP_S = 8
+"""One writer runs alone for so long, while Java compiles ZooKeeper's code for writes."""
 WRITERS = 100
 MEDIAN_LOCK = "median lock, s"
 
@@ -134,6 +136,10 @@ def flood(fleet: Fleet) -> Iterator[Finding]:
     ):
         _time_lock(zk)  # creates the lock's parent
         writers.call(LoadGenerator.add_writers, WRITERS)
+        writers.wait_until_connected(CONNECT_PATIENCE_S)
+        writers.call(LoadGenerator.start_writers, 1)
+        time.sleep(WARM_UP_S)
+        writers.call(LoadGenerator.start_writers, WRITERS)
         time.sleep(SETTLE_S)
         log_rate = _begin_log_rate(servers)
         deadline = time.monotonic() + SESSION_S

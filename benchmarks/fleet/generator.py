@@ -37,6 +37,7 @@ class LoadGenerator:
         self._loop.handlers[orders.fileno()] = self._obey
         self._loop.poller.register(orders, select.EPOLLIN)
         self._readers: list[JavaLikeClient] = []
+        self._writers: list[RunawayWriter] = []
         self._read = workloads.read(READ_XID, team.path.encode())
         self._next_read_at = 0.0
 
@@ -50,8 +51,11 @@ class LoadGenerator:
         self._next_read_at = time.monotonic()
 
     def add_writers(self, count: int) -> None:
-        for _ in range(count):
-            RunawayWriter(self._loop, WRITERS_HOST)
+        self._writers += [RunawayWriter(self._loop, WRITERS_HOST) for _ in range(count)]
+
+    def start_writers(self, count: int) -> None:
+        for writer in self._writers[:count]:
+            writer.start()
 
     def reconnect_all(self) -> None:
         for client in self._loop.clients:

@@ -20,6 +20,7 @@ def test_clients_read_and_come_back_and_a_runaway_writer_fills_the_log(tmp_path)
         with generating(servers.team(OFFENDER)) as writers:
             before = servers.zxid()
             writers.call(LoadGenerator.add_writers, 1)
+            writers.call(LoadGenerator.start_writers, 1)
             wait_for(lambda: servers.zxid() > before + 1000, "the log grows")
 
 
