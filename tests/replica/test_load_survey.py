@@ -10,6 +10,7 @@ from coord.wire.multi import MultiOperation, MultiRequest
 from coord.wire.numbers import OpCode
 from coord.wire.requests import AuthRequest, DeleteRequest, TopReply, TopRequest
 from tests.console.teams import SUPER, TwoTeams
+from tests.replica.company import Company
 from tests.replica.ensemble import ServedEnsemble
 
 
@@ -78,6 +79,16 @@ def test_malformed_requests_are_counted(body):
     for opcode in (OpCode.GET_DATA, OpCode.MULTI, OpCode.TOP):
         client.send_frame(bytes(4) + opcode.to_bytes(4) + body)
     assert finish(ensemble, client)["users"][0]["reads"] == 1
+
+
+def test_a_delayed_write_is_counted_once():
+    company = Company()
+    client = company.client()
+    begin(company.ensemble, client)
+    for _ in range(20):
+        client.set("/common", b"")
+    assert client.connection.parked
+    assert finish(company.ensemble, client)["users"][0]["writes"] == 10
 
 
 def test_an_older_replica_is_named_and_not_asked():

@@ -362,8 +362,6 @@ class Clients:
         if queue and not self.back_pressure.may_write(request, frame, self.machine):
             self.back_pressure.park(connection, frame)
             return
-        if self.sample is not None:
-            self._count(connection, opcode, frame, 0)
         try:
             self.machine.check(opcode, frame)
             if not self._disks_take(request, frame):
@@ -374,6 +372,7 @@ class Clients:
                 self.admission.local.upgrade(connection)
                 self.logins.record(connection, self.machine)
         except ZooKeeperError as error:
+            self._count(connection, opcode, frame, 0)
             self._log_misuse(connection, opcode, frame, error)
             if not queue:
                 self._reply_error(connection, xid, opcode, error.code)
@@ -381,6 +380,8 @@ class Clients:
             request.answer = error.code, b""
             connection.add(request)
             return
+        if self.sample is not None:  # not earlier: a parked write comes here again
+            self._count(connection, opcode, frame, 0)
         connection.add(request)
         if connection.is_local and opcode in (CLOSE_SESSION, INTRODUCE):
             self.admission.local.take(connection, opcode, frame)
@@ -422,6 +423,7 @@ class Clients:
             return False
         else:
             self.refusal_log.say(connection.address, TOO_LONG)
+        self._count(connection, request.opcode, frame, 0)
         request.reply = encode_reply(request.xid, DISK_FULL_ZXID, QuotaExceeded.code)
         connection.add(request)
         if len(connection.queue) == 1:
