@@ -209,7 +209,9 @@ class BackPressure:
             if connection.load >= LOAD_MAX:
                 self._held_until_ms = self._ticked_ms + RECENT_MS
             return True
-        if connection.queue and self._holds_writes_of(connection):
+        # A client that awaits each reply is no bulk writer, however small its share is.
+        may_be_held = len(connection.queue) > 1 or connection.parking or self._has_many_writes
+        if may_be_held and connection.queue and self._holds_writes_of(connection):
             return True
         return connection.parking and self._parked_bytes > PARKED_BYTES_MAX
 

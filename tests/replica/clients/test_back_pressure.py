@@ -151,6 +151,15 @@ def test_a_lone_bulk_writer_keeps_its_pipeline_beside_modest_clients(served, cli
     assert not served.clients.back_pressure.has_held_writes(0)
 
 
+def test_clients_that_await_each_reply_are_no_bulk_writers(served, client):
+    for each in [served.attached() for _ in range(50)]:
+        each.ask([multi(1)])
+    assert served.clients.origin.load > back_pressure.LOAD_MAX
+    client.ask([put(1, b"1")] * 500)
+    assert len(client.connection.queue) == 500
+    assert not served.clients.back_pressure.has_held_writes(0)
+
+
 def test_a_flood_is_answered_in_order_and_then_forgotten(served):
     pressure, origin = served.clients.back_pressure, served.clients.origin
     writers = flood(served, 2, [put(xid, b"1") for xid in range(1500)])
