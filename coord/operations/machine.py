@@ -30,11 +30,19 @@ from coord.operations.ensemble import configuration_text
 from coord.operations.grant_checks import check_read, check_write, is_ungranted, rights_of
 from coord.operations.nodes import DEFERRABLE
 from coord.operations.queries import foresee, next_slice
-from coord.operations.request_fields import BODY_AT, Fields, MultiLayout, PairLayout, RequestLayout
+from coord.operations.request_fields import (
+    BODY_AT,
+    Fields,
+    MultiLayout,
+    PairLayout,
+    RequestLayout,
+    first_path,
+)
 from coord.operations.sessions import Internal, finish_touched
 from coord.operations.slices import BUDGET, Budget, Slices
 from coord.operations.table import ANSWERS, APPLIES, GRANTS, LAYOUTS, NEED_NO_SESSION
 from coord.state import genesis, ttl_and_containers
+from coord.state.access import TO_WRITE
 from coord.state.genesis import (
     ACCESS_LEVEL,
     FORGET_LEVEL,
@@ -280,9 +288,12 @@ class StateMachine:
         rights = rights_of(self.access, caller)
         if rights.is_super:
             return False
+        grant: int = _GRANTS[opcode]
+        if grant == TO_WRITE and rights.is_known_writable(first_path(frame, BODY_AT)):
+            return False  # the usual case, which needs no other field
         fields = _LAYOUTS[opcode].fields(frame, BODY_AT)
         if opcode != _MULTI:
-            return is_ungranted(self._tree, rights, _GRANTS[opcode], opcode, fields)
+            return is_ungranted(self._tree, rights, grant, opcode, fields)
         return any(
             is_ungranted(self._tree, rights, _GRANTS[part], part, its) for part, its in fields
         )

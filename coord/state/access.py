@@ -118,6 +118,11 @@ class Rights:
             return True
         return _PUBLIC.get(path or ROOT, NO_RIGHT) >= right
 
+    def is_known_writable(self, path: bytes) -> bool:
+        """Tell whether a path lies below the grant that allowed the last write."""
+        below = self._written_below
+        return len(below) > 0 and path.startswith(below)
+
     def is_on_the_way(self, path: bytes) -> bool:
         """Tell whether a path lies above one of the grants (rule 2)."""
         return any(path in grants.on_the_way for grants in self._grants)

@@ -58,6 +58,24 @@ def test_delayed_writes_are_answered_in_order_and_granted_ones_do_not_end_the_de
     assert [(xid, error) for xid, error, _body in client.replies()] == expected
 
 
+def test_a_granted_write_does_not_excuse_a_sequential_sibling_of_its_subtree():
+    client = Company().client()
+    for _ in range(FREE + 1):
+        client.set("/shop/item", b"")
+        client.create("/shop", flags=2)
+    assert len(client.connection.parked) == 1
+
+
+def test_a_connection_is_delayed_where_it_wrote_before_its_grant_was_revoked():
+    company = Company()
+    client = company.client()
+    flood(client, 2, "/shop/item")
+    company.change("revoke shop w:/shop")
+    company.run(100)
+    flood(client, FREE + 1, "/shop/item")
+    assert len(client.connection.parked) == 1
+
+
 def test_many_connections_share_one_rate():
     company = Company()
     clients = [company.client() for _ in range(15)]
