@@ -11,6 +11,7 @@ Rules
 4. Handshakes begin in the order of arrival. While the first caller has waited over LONG_WAIT_S, the
    last goes first. Otherwise a long queue would serve only callers that are about to give up.
 5. Clients and peers have separate queues, budgets and limits, so no peer waits behind clients.
+6. One host gets at most half of each limit, so its stalled handshakes keep no other host out.
 """
 
 import os
@@ -26,6 +27,7 @@ import trio
 from coord.driver.bug_containment import OWN_FAULTS, described
 from coord.driver.net.poller import Handler, Poller
 from coord.driver.net.readiness import READ, RING, WRITE, open_bell
+from coord.driver.net.sockets import host_of
 from coord.driver.net.tls import (
     HANDSHAKE_S,
     RECORD_TYPES,
@@ -42,7 +44,7 @@ TURN_S_MIN: Final = 0.005
 TURN_S_MAX: Final = 0.05
 """Bounds the delay of a heartbeat, also after a stall of the process."""
 LONG_WAIT_S: Final = 1.0
-BEGUN_MAX: Final = 500
+BEGUN_MAX: Final = 1000
 """A handshake takes about 50 KiB once it has begun. Further callers wait."""
 TOO_MANY: Final = (
     "too many TLS handshakes are under way; the other side should try again later. If this lasts,"
@@ -70,6 +72,16 @@ class TlsPort:
     callers_max: int
 
 
+class _Host:
+    """The unfinished handshakes of one host (rule 6)."""
+
+    def __init__(self) -> None:
+        self.callers = 0
+        self.begun = 0
+        self.held_back: OrderedDict[_Caller, None] = OrderedDict()
+        """The callers that wait until another handshake of this host has ended."""
+
+
 class _Caller(Handler):
     """An accepted connection. It is either in the poller, or in a queue of `Handshakes`."""
 
@@ -78,6 +90,7 @@ class _Caller(Handler):
     ) -> None:
         self.socket = sock
         self.address = address
+        self.host = host_of(address)
         self.tls: TlsSocket | None = None
         self.accepted_at = trio.current_time()
         self._enqueue = enqueue
@@ -97,6 +110,11 @@ class _Caller(Handler):
         return not first or first[0] in RECORD_TYPES  # the log should name a caller without TLS
 
 
+def _pop_next(queue: OrderedDict[_Caller, None]) -> _Caller:
+    first = next(iter(queue))
+    return queue.popitem(last=first.has_waited_long)[0]  # rule 4
+
+
 class Handshakes(Handler):
     """The unfinished handshakes at one kind of port."""
 
@@ -114,6 +132,8 @@ class Handshakes(Handler):
         self._port = port
         self._clock = clock
         self._free_places = begun_max
+        self._places_per_host = max(1, begun_max // 2)
+        self._hosts: dict[str, _Host] = {}
         self._callers: OrderedDict[_Caller, None] = OrderedDict()
         self._to_begin: OrderedDict[_Caller, None] = OrderedDict()
         self._to_continue: OrderedDict[_Caller, None] = OrderedDict()
@@ -127,13 +147,16 @@ class Handshakes(Handler):
 
     def accept(self, sock: socket.socket, address: str) -> None:
         """Take a new connection. Raises OSError if the poller cannot watch it."""
-        if len(self._callers) >= self._port.callers_max:
+        caller = _Caller(sock, address, self._enqueue)
+        host = self._hosts.get(caller.host) or _Host()
+        if host.callers >= self._port.callers_max - len(self._callers):  # rule 6
             sock.close()
             self._port.refused(address, TOO_MANY)
             return
-        caller = _Caller(sock, address, self._enqueue)
         self._poller.add(sock.fileno(), caller)
         self._callers[caller] = None
+        self._hosts[caller.host] = host
+        host.callers += 1
         if not self._has_timer:
             self._has_timer = True
             self._nursery.start_soon(self._close_late_callers)
@@ -171,8 +194,7 @@ class Handshakes(Handler):
     def _next_caller(self) -> _Caller:
         if self._to_continue:  # rule 2
             return self._to_continue.popitem(last=False)[0]
-        first = next(iter(self._to_begin))
-        return self._to_begin.popitem(last=first.has_waited_long)[0]  # rule 4
+        return _pop_next(self._to_begin)
 
     def _serve(self, caller: _Caller) -> None:
         """Advance one handshake. An error in it closes only this connection."""
@@ -192,7 +214,12 @@ class Handshakes(Handler):
 
     def _advance(self, caller: _Caller) -> None:
         if caller.tls is None:
+            host = self._hosts[caller.host]
+            if host.begun >= self._places_per_host:  # rule 6
+                host.held_back[caller] = None
+                return
             caller.tls = TlsSocket(caller.socket, self._port.context())
+            host.begun += 1
             self._free_places -= 1
         tls = caller.tls
         is_done = tls.shake_hands()
@@ -211,7 +238,7 @@ class Handshakes(Handler):
             if trio.current_time() < deadline:
                 await trio.sleep_until(deadline)
             else:
-                is_queued = oldest in self._to_begin
+                is_queued = oldest in self._to_begin or oldest in self._hosts[oldest.host].held_back
                 self._refuse(oldest, OVERLOADED if is_queued else timeout_text(HANDSHAKE_S))
                 self._ask_for_turn()
         self._has_timer = False
@@ -229,8 +256,16 @@ class Handshakes(Handler):
         del self._callers[caller]
         self._to_begin.pop(caller, None)
         self._to_continue.pop(caller, None)
+        host = self._hosts[caller.host]
+        host.held_back.pop(caller, None)
+        host.callers -= 1
         if caller.tls is not None:
+            host.begun -= 1
             self._free_places += 1
+        if not host.callers:
+            del self._hosts[caller.host]
+        elif host.held_back and host.begun < self._places_per_host:
+            self._to_begin[_pop_next(host.held_back)] = None
 
     def disconnect_all(self) -> None:
         """Close the connections whose handshakes are not done."""

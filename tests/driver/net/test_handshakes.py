@@ -2,7 +2,7 @@
 
 import select
 import socket
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
 
 import pytest
 import trio
@@ -52,7 +52,7 @@ class Port:
         self.refused = {}
         self.error = None
         self.poller = Poller()
-        port = TlsPort(self.begin, self.admit, self.refused.__setitem__, callers_max)
+        port = TlsPort(self.begin, self.admit, self.refuse, callers_max)
         self.handshakes = Handshakes(self.poller, nursery, port, lambda: self.now, begun_max)
 
     def begin(self):
@@ -63,13 +63,16 @@ class Port:
     def admit(self, _tls, name):
         if self.error:
             raise self.error
-        self.admitted.append(name)
+        self.admitted.append(name.removesuffix(":0"))
+
+    def refuse(self, name, reason):
+        self.refused[name.removesuffix(":0")] = reason
 
     def connect(self, name, pair=None):
         theirs, ours = pair or socket.socketpair()
         for end in (theirs, ours):
             self.sockets.enter_context(end).setblocking(False)
-        self.handshakes.accept(ours, name)
+        self.handshakes.accept(ours, name if ":" in name else f"{name}:0")
         return theirs
 
     def call(self, name, context=None, pair=None):
@@ -108,7 +111,7 @@ async def opened(good, **limits):
 async def test_a_crowd_gets_as_much_time_as_all_other_work(good, other_work_s, budget_s):
     async with opened(good) as port:
         for number in range(40):
-            port.call(number)
+            port.call(f"host{number}")
         port.round()
         for _ in range(3):
             port.now += other_work_s
@@ -122,7 +125,7 @@ async def test_a_begun_handshake_goes_before_the_crowd(good):
         first = port.call("first")
         port.settle()
         for number in range(10):
-            port.call(number)
+            port.call(f"host{number}")
         port.round()
         assert first.shake_hands()
         port.round()
@@ -133,7 +136,7 @@ async def test_a_begun_handshake_goes_before_the_crowd(good):
 @pytest.mark.parametrize(("waited_s", "served"), [(0, 0), (2 * LONG_WAIT_S, 2)])
 async def test_the_last_caller_goes_first_only_once_the_wait_is_long(good, waited_s, served):
     async with opened(good) as port:
-        callers = [port.call(number) for number in range(3)]
+        callers = [port.call(f"host{number}") for number in range(3)]
         port.round()
         await trio.sleep(waited_s)
         port.round()
@@ -218,3 +221,42 @@ async def test_an_error_in_a_handshake_closes_only_its_connection(good, error, t
         port.error = None
         port.finish(port.call("next"))
         assert port.admitted == ["next"]
+
+
+@pytest.mark.parametrize("limit", ["callers_max", "begun_max"])
+async def test_a_host_that_leaves_its_handshakes_half_done_keeps_no_other_out(good, limit):
+    async with opened(good, **{limit: 4}) as port:
+        for number in range(1, 9):
+            with suppress(ConnectionError):
+                port.call(f"stuck:{number}")
+        port.settle()
+        port.finish(port.call("other"))
+        assert port.admitted == ["other"]
+        await trio.sleep(HANDSHAKE_S + 1)
+        assert len(port.refused) == 8
+        port.finish(port.call("stuck:9"))
+        assert port.admitted == ["other", "stuck:9"]
+
+
+async def test_callers_beyond_the_share_of_their_host_get_their_turns(good):
+    async with opened(good, begun_max=2) as port:
+        names = [f"proxy:{number}" for number in range(1, 6)]
+        callers = [port.call(name) for name in names]
+        port.settle()
+        assert port.begun == 1
+        for caller in callers:
+            port.finish(caller)
+        assert port.admitted == names
+
+
+async def test_a_stop_disconnects_callers_at_every_stage(good):
+    async with opened(good, begun_max=2) as port:
+        silent = port.connect("silent")
+        callers = [port.call(name) for name in ("a:1", "a:2", "a:3", "b:1", "c:1")]
+        port.settle()
+        port.handshakes.disconnect_all()
+        port.settle()
+        for sock in (silent, *(caller.socket for caller in callers)):
+            with pytest.raises(ConnectionError):
+                sock.send(b"more")
+        assert (port.begun, port.refused) == (2, {})
