@@ -27,6 +27,10 @@ RECORD_BYTES_MAX: Final = (16 << 10) + 2048
 """The limit of TLS 1.2; that of 1.3 is lower."""
 RECORD_TYPES: Final = range(20, 25)
 LOOK_AGAIN_S: Final = 1.0
+CLOSED_EARLY: Final = (
+    "the other side closed the connection during the TLS handshake; it may have"
+    " timed out or stopped: check its log"
+)
 _buffer = bytearray(RECEIVE_BYTES)
 _view = memoryview(_buffer)
 
@@ -114,10 +118,7 @@ class TlsSocket:
             except BlockingIOError:
                 return False
             if not piece:
-                raise ConnectionError(
-                    "the other side closed the connection during the TLS handshake; it may have"
-                    " timed out or stopped: check its log"
-                )
+                raise ConnectionError(CLOSED_EARLY)
             record += piece
             if len(record) == RECORD_HEADER_BYTES:
                 length = int.from_bytes(record[3:])
@@ -265,6 +266,8 @@ def timeout_text(seconds: float) -> str:
 
 def failure_text(error: OSError) -> str:
     """Describe the error of a handshake."""
+    if isinstance(error, ssl.SSLZeroReturnError):  # it has sent close_notify
+        return CLOSED_EARLY
     if isinstance(error, ssl.SSLError):
         return f"{reason_of(error)}. The TLS handshake has failed: check both sides' certificates"
     return error.strerror or str(error)

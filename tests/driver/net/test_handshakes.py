@@ -260,3 +260,13 @@ async def test_a_stop_disconnects_callers_at_every_stage(good):
             with pytest.raises(ConnectionError):
                 sock.send(b"more")
         assert (port.begun, port.refused) == (2, {})
+
+
+@pytest.mark.parametrize("alerts", [(90, 0), (0,)], ids=["user_canceled", "close_notify"])
+async def test_the_log_blames_no_certificate_when_a_caller_gives_up_with_an_alert(good, alerts):
+    async with opened(good) as port:
+        caller = port.call("impatient")
+        for alert in alerts:
+            caller.socket.send(bytes([21, 3, 3, 0, 2, 1, alert]))
+        port.settle()
+        assert "it may have timed out" in port.refused["impatient"]
