@@ -11,6 +11,7 @@ import socket
 import ssl
 import struct
 import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -23,7 +24,10 @@ SESSION_S = 10
 PING_S = SESSION_S / 3
 SILENCE_S = SESSION_S * 2 / 3
 """A connected client leaves a server that is silent for so long."""
-TIMERS_IN_A_PASS = 100
+CONNECTS_IN_A_PASS = 30
+"""Keeps a pass short. Otherwise this process, not the server, would make the pings late."""
+CURVE = "prime256v1"
+"""Java offers keys for X25519 and for this curve. OpenSSL's choice would depend on the host."""
 RECORD_BYTES = 16384
 """The most that a TLS record holds, so a read of this size leaves nothing inside OpenSSL."""
 IP_BIND_ADDRESS_NO_PORT = 24
@@ -64,23 +68,25 @@ class ClientLoop:
         self.handlers: dict[int, Callable[[], None]] = {}
         self.clients: list[JavaLikeClient] = []
         self.timers: list[tuple[float, int]] = []
+        self.connects: deque[Callable[[], None]] = deque()
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self.tls.set_ecdh_curve(CURVE)
         self.tls.check_hostname = False
         self.tls.verify_mode = ssl.CERT_NONE
 
     def run_once(self, wait_s: float) -> None:
         """Serve sockets before timers: a reply that waits here is not the server's silence."""
         now = time.monotonic()
-        is_due = self.timers and self.timers[0][0] <= now
+        is_due = self.connects or (self.timers and self.timers[0][0] <= now)
         for descriptor, _ in self.poller.poll(0 if is_due else wait_s, len(self.handlers)):
             if handler := self.handlers.get(descriptor):
                 handler()
-        for _ in range(TIMERS_IN_A_PASS):
-            if not self.timers or self.timers[0][0] > now:
-                break
+        while self.timers and self.timers[0][0] <= now:
             due_at, number = heapq.heappop(self.timers)
             if self.clients[number].due_at == due_at:
                 self.clients[number].on_timer(now)
+        for _ in range(min(len(self.connects), CONNECTS_IN_A_PASS)):
+            self.connects.popleft()()
 
 
 class JavaLikeClient:
@@ -130,7 +136,7 @@ class JavaLikeClient:
 
     def on_timer(self, now: float) -> None:
         if self._socket is None:
-            self._connect()
+            self._loop.connects.append(self._connect)
         elif not self._is_greeted or now >= self._heard_at + SILENCE_S:
             self.reconnect()
         elif now >= self._sent_at + PING_S:

@@ -39,7 +39,7 @@ class LoadGenerator:
         self._readers: list[JavaLikeClient] = []
         self._writers: list[RunawayWriter] = []
         self._read = workloads.read(READ_XID, team.path.encode())
-        self._next_read_at = 0.0
+        self._read_until = 0.0
 
     def add_clients(self, count: int) -> None:
         for number in range(count):
@@ -48,7 +48,7 @@ class LoadGenerator:
     def add_readers(self) -> None:
         self.add_clients(READERS)
         self._readers = self._loop.clients[-READERS:]
-        self._next_read_at = time.monotonic()
+        self._read_until = time.monotonic()
 
     def add_writers(self, count: int) -> None:
         self._writers += [RunawayWriter(self._loop, WRITERS_HOST) for _ in range(count)]
@@ -78,16 +78,17 @@ class LoadGenerator:
     def run(self) -> None:
         while True:
             self._loop.run_once(1 / READS_PER_S if self._readers else 0.005)
-            while self._readers and self._next_read_at <= time.monotonic():
-                self._next_read_at += 1 / READS_PER_S
-                self._send_read()
+            if self._readers:
+                self._send_due_reads()
 
-    def _send_read(self) -> None:
-        for _ in range(READERS):
-            self._readers.append(self._readers.pop(0))
-            if self._readers[0].is_connected:
-                self._readers[0].send(self._read)
-                return
+    def _send_due_reads(self) -> None:
+        """Spread them over the connected readers. After a long pass, each sends several at once."""
+        due = int((time.monotonic() - self._read_until) * READS_PER_S)
+        self._read_until += due / READS_PER_S
+        connected = [reader for reader in self._readers if reader.is_connected]
+        chosen = self._loop.random.sample(connected, min(due, len(connected)))
+        for place, reader in enumerate(chosen):
+            reader.send(self._read * len(range(place, due, len(chosen))))
 
     def _obey(self) -> None:
         method, arguments, keywords = self._orders.recv()
