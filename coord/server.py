@@ -517,6 +517,7 @@ def _genesis(config: Config) -> Settings:
         super_digest=config.super_digest or None,
         ttl_nodes=config.ttl,
     )
+    settings = config.sites.applied_to(settings)
     return settings.with_digest_algorithms(config.digest_algorithms).with_access(
         config.access or OPEN
     )

@@ -45,6 +45,7 @@ from coord.state.passwords import Algorithms, lockout
 from coord.state.permissions import hash_sizes
 from coord.state.record import acl_of
 from coord.state.sessions import reserved_owners
+from coord.state.sites import Sites, keeping_sites_of
 from coord.storage.errors import DataFolderError, StorageFailed
 from coord.storage.flushes import flush_file
 from coord.storage.folder import IDENTITY, Disks, lost_disks
@@ -82,6 +83,8 @@ class NewEnsemble:
     """The hash algorithms for passwords; empty keeps the state's."""
     access: str = OPEN
     """The stricter of this mode and the state's applies, so an outdated file opens nothing."""
+    sites: Sites = attrs.field(factory=Sites)
+    """What this leaves out comes from the state, for the members that have not moved."""
 
 
 def restore(
@@ -273,7 +276,7 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
         time_ms = time.time_ns() // 1_000_000
         configuration = Configuration(
             ensemble=ensemble_number(time_ms, secrets.randbits(CHANCE_BITS), old.ensemble),
-            settings=jute.encode(settings),
+            settings=jute.encode(_with_sites(settings, old, founding)),
             quorums="majority",
             members=tuple(
                 _in_first_role(member, replica, log.disk_id) for member in founding.members
@@ -287,6 +290,15 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
     snapshot = InstalledSnapshot(point.index, point.epoch, point.chain, name, configuration)
     log.write([Persist(1, HardState(epoch, epoch, point.index, 0, point), None, (), snapshot)])
     return before
+
+
+def _with_sites(settings: Settings, old: Configuration, founding: NewEnsemble) -> Settings:
+    """Name the new ensemble's sites. A replica at another address may be in another site."""
+    places = {member.id: member.peer_address for member in old.members}
+    unmoved = [each.id for each in founding.members if places.get(each.id) == each.peer_address]
+    settings = founding.sites.applied_to(keeping_sites_of(settings, unmoved))
+    known = settings.site_of.values()
+    return settings.with_leader_sites([site for site in settings.leader_sites if site in known])
 
 
 def _in_first_role(member: EnsembleMember, replica: int, disk_id: int) -> EnsembleMember:

@@ -21,6 +21,7 @@ from coord.replica.clients.origin import REQUEST_BYTES_MAX
 from coord.state.genesis import ACCESS_MODES, OPEN
 from coord.state.passwords import Algorithms, algorithms_in, hash_size
 from coord.state.recent_changes import CHANGES_BYTES_MAX
+from coord.state.sites import Sites, preference_fault, site_name, site_names, spelling_fault
 from coord.text.duration import seconds_of
 from coord.text.location import located
 from coord.text.textfile import read_text, toml_of
@@ -66,6 +67,17 @@ def _one_of(words: Collection[str]) -> Any:
     return check
 
 
+def _accepted_by(parse_value: Callable[[Any], object]) -> Any:
+    def check(_instance: object, attribute: "attrs.Attribute[Any]", value: object) -> None:
+        try:
+            if value:
+                parse_value(value)
+        except ValueError as error:
+            raise ValueError(f"{attribute.name}: {error}") from None
+
+    return check
+
+
 @frozen
 class ReplicaConfig:
     """One `[[replicas]]` table of the file."""
@@ -75,14 +87,16 @@ class ReplicaConfig:
     client: Address | None
     """None only if a zoo.cfg omits it. The replica then listens at `Config.client_address`."""
     role: str = attrs.field(default="voter", validator=_one_of(ROLES))
+    site: str = attrs.field(default="", validator=_accepted_by(site_name))
 
 
 @frozen
 class Config:
     """A replica's configuration file. docs/reference/configuration.md explains each key.
 
-    `replicas`, `quorums`, `ttl`, `access`, `super_digest` and `digest_algorithm` count only when a
-    new ensemble first starts. Afterwards the configuration in the replicated log overrides them.
+    `replicas`, `quorums`, `ttl`, `access`, `super_digest`, `digest_algorithm`, `leader_sites` and
+    `leader_by_links` count only when a new ensemble first starts. Afterwards the configuration
+    in the replicated log overrides them.
     """
 
     id: int = attrs.field(validator=_between(1, REPLICA_ID_MAX))
@@ -111,6 +125,11 @@ class Config:
     heartbeat_ms: int = attrs.field(default=100, validator=_between(5, 60_000))
     election_ms: int = attrs.field(default=1000, validator=_between(20, 600_000))
     quorums: str = "majority"
+    leader_sites: tuple[str, ...] = attrs.field(
+        default=(), kw_only=True, validator=_accepted_by(site_names)
+    )
+    leader_by_links: bool | None = attrs.field(default=None, kw_only=True)
+    """None founds an ensemble with this rule on, but differs from no ensemble's setting."""
     readmit: str = attrs.field(default="auto", validator=_one_of(READMIT))
     join: str = ""
     ttl: bool = False
@@ -286,6 +305,12 @@ class Config:
         )
 
     @property
+    def sites(self) -> Sites:
+        """What the file says about sites."""
+        site_of = {item.id: item.site for item in self.replicas if item.site}
+        return Sites(site_of, self.leader_sites, self.leader_by_links)
+
+    @property
     def shown(self) -> tuple[tuple[str, str], ...]:
         """The answer to the four-letter word `conf`, under ZooKeeper's names where it has them."""
         places = {"clientPort": self.listen, "secureClientPort": self.tls_client_address}
@@ -365,6 +390,10 @@ def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> An
 def _instead(key: str, known: Collection[str]) -> str:
     from difflib import get_close_matches
 
+    if key == "site":
+        return "write it into each replica's [[replicas]] table"
+    if key in ("leader_sites", "leader_by_links"):
+        return "move it above the first [[replicas]] table"
     close = get_close_matches(key.lower(), known, 1, 0.7)
     return (
         f"did you mean {close[0]}?"
@@ -486,6 +515,7 @@ def _contradictions(config: Config) -> Iterator[str]:
     yield from _client_faults(config)
     yield from _user_faults(config)
     yield from _console_faults(config)
+    yield from _site_faults(config)
     if config.election_ms < 2 * config.heartbeat_ms:
         yield (
             f"election_ms must be at least twice heartbeat_ms ({config.heartbeat_ms}), not"
@@ -498,6 +528,15 @@ def _contradictions(config: Config) -> Iterator[str]:
             parse(config.quorums, config.voters)
         except QuorumError as error:
             yield f"quorums = {excerpt(config.quorums)}: {error}"
+
+
+def _site_faults(config: Config) -> Iterator[str]:
+    site_of = config.sites.site_of
+    if fault := spelling_fault(site_of.values()):
+        yield f"replicas: {fault}"
+    # The file of a joining replica need not list the other members.
+    if not config.join and (fault := preference_fault(config.leader_sites, site_of, config.voters)):
+        yield fault
 
 
 def _client_faults(config: Config) -> Iterator[str]:

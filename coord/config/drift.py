@@ -5,7 +5,7 @@ operator who edits or copies a file may not expect that.
 """
 
 import json
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from coord import jute
@@ -32,7 +32,9 @@ def drift(config: Config, in_force: Configuration) -> Iterator[str]:
         else:
             yield from _member(ours[replica], theirs[replica])
     if in_force.settings:
-        yield from _settings(config, jute.decode_all(Settings, in_force.settings))
+        settings = jute.decode_all(Settings, in_force.settings)
+        yield from _settings(config, settings)
+        yield from _sites(config, settings, theirs)
 
 
 def _member(own: EnsembleMember, other: EnsembleMember) -> Iterator[str]:
@@ -65,6 +67,18 @@ def _settings(config: Config, settings: Settings) -> Iterator[str]:
             else ("the ensemble has no super user; set one with `coord settings --super-password`")
         )
         yield f"super_digest: {in_force}"
+
+
+def _sites(config: Config, settings: Settings, members: Collection[int]) -> Iterator[str]:
+    """Compare only what the file names, because sites are often named later, by commands."""
+    for replica, site in config.sites.site_of.items():
+        if replica in members:
+            in_force = settings.site_of.get(replica, "")
+            yield from _compared(f"replica {replica}: site", site, in_force)
+    if config.leader_sites:
+        yield from _compared("leader_sites", config.leader_sites, settings.leader_sites)
+    if config.leader_by_links is not None:
+        yield from _compared("leader_by_links", config.leader_by_links, settings.leader_by_links)
 
 
 def _compared(key: str, here: object, in_force: object) -> Iterator[str]:

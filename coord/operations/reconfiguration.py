@@ -9,6 +9,9 @@ coord also accepts these lines, which ZooKeeper does not know:
     super_digest=user:hash      the super user; empty: none
     digest_algorithm=SHA3-256   the hash algorithms for passwords, separated by commas
     access=closed               whether a request needs a grant: open, warn or closed
+    server.N.site=fra           server N's site; empty: none
+    leader_sites=fra,ams        the sites that the leader should be in, the most preferred first
+    leader_by_links=false       whether a leader with slow links hands over
 
 A new participant is a learner, which does not vote, until it has caught up: see
 `coord.replica.peers.reconfiguration`. A member that has already caught up becomes a voter at once.
@@ -33,20 +36,34 @@ from coord.state.genesis import (
     ELECTION_PORTS_LEVEL,
     HASH_ALGORITHMS_LEVEL,
     OPEN,
+    SITES_LEVEL,
     Settings,
 )
 from coord.state.passwords import DEFAULT_ALGORITHMS, algorithms_in, guessed, hash_size
+from coord.state.sites import (
+    keeping_sites_of,
+    preference_fault,
+    site_name,
+    sites_in,
+    spelling_fault,
+)
 from coord.wire.address import Address
 from coord.wire.requests import ReconfigRequest
 
 MEMBERS_MAX: Final = 100
 """More than any real ensemble has. A request could name thousands."""
-_SETTINGS: Final = ("ttl", "super_digest", "digest_algorithm", "access")
+NO_SITES_YET: Final = (
+    "sites and the leader's preferences need a format level that not all members know yet. Upgrade"
+    " every replica first, and start those that are down: `coord status` shows their releases"
+)
+_LEADER_SETTINGS: Final = ("leader_sites", "leader_by_links")
+_SETTINGS: Final = ("ttl", "super_digest", "digest_algorithm", "access", *_LEADER_SETTINGS)
 _KEYS: Final = re.compile(
     rf"[,\n]\s*(?=server\.|group\.|weight\.|(?:quorums|version|{'|'.join(_SETTINGS)})=)"
 )
 _SERVER: Final = re.compile(r"server\.(\d{1,3})\s*=\s*(\S+)")
 _DISK: Final = re.compile(r"server\.(\d{1,3})\.disk\s*=\s*new")
+_SITE_KEY: Final = re.compile(r"server\.(\d{1,3})\.site")
 _ROLES: Final = {
     "": MemberRole.VOTER,
     "participant": MemberRole.VOTER,
@@ -83,8 +100,10 @@ def next_configuration(
     changed = attrs.evolve(now.alone, members=tuple(kept.values()))
     for line in _wanted_lines(request):
         changed = _with_line(changed, line, now, disks)
+    changed = _without_sites_of_removed(changed)
     if changed.settings != now.settings:
         _require_super_user(now, changed)
+        _check_sites(now, changed)
     if len(changed.members) > MEMBERS_MAX:
         raise WrongChangeError(
             f"an ensemble may have at most {MEMBERS_MAX} members, not {len(changed.members)}:"
@@ -104,6 +123,11 @@ def _with_line(
     key, value = key.strip(), value.strip()
     if key == "quorums":
         return attrs.evolve(draft, quorums=value)
+    if key in _LEADER_SETTINGS or _SITE_KEY.fullmatch(key):
+        try:
+            return attrs.evolve(draft, settings=jute.encode(_with_site_line(draft, key, value)))
+        except ValueError as error:
+            raise WrongChangeError(f"{key}: {error}") from None
     if key in _SETTINGS:
         return attrs.evolve(draft, settings=_settings(draft.settings, key, value))
     if not line or key == "version":
@@ -214,6 +238,49 @@ def _with_access(settings: Settings, mode: str) -> Settings:
             " that are down"
         )
     return settings.with_access(mode)
+
+
+def _with_site_line(draft: Configuration, key: str, value: str) -> Settings:
+    settings = jute.decode_all(Settings, draft.settings)
+    if settings.format_level < SITES_LEVEL:
+        raise WrongChangeError(NO_SITES_YET)
+    if found := _SITE_KEY.fullmatch(key):
+        replica = int(found[1])
+        if draft.member(replica) is None:
+            raise WrongChangeError(
+                f"replica {replica} is not a member, so it cannot have a site: add it first"
+            )
+        return settings.with_site(replica, value and site_name(value))
+    if key == "leader_sites":
+        sites = sites_in(value)
+        if len(sites) > MEMBERS_MAX:
+            raise WrongChangeError(f"leader_sites may list at most {MEMBERS_MAX} sites")
+        return settings.with_leader_sites(sites)
+    if value not in ("true", "false"):
+        raise WrongChangeError(f"leader_by_links must be true or false, not {value[:20]!r}")
+    return settings.with_leader_by_links(is_on=value == "true")
+
+
+def _without_sites_of_removed(draft: Configuration) -> Configuration:
+    settings = jute.decode_all(Settings, draft.settings)
+    kept = keeping_sites_of(settings, [member.id for member in draft.members])
+    return attrs.evolve(draft, settings=jute.encode(kept))
+
+
+def _check_sites(now: Configuration, changed: Configuration) -> None:
+    """Refuse probable typos.
+
+    A site that is preferred already may lose its voters, or a lost site could not be removed.
+    """
+    before = jute.decode_all(Settings, now.settings)
+    after = jute.decode_all(Settings, changed.settings)
+    added = sorted(set(after.leader_sites) - set(before.leader_sites))
+    voters = [member.id for member in changed.members if member.role != MemberRole.OBSERVER]
+    if reason := preference_fault(added, after.site_of, voters):
+        raise WrongChangeError(reason)
+    is_named = not after.site_of.items() <= before.site_of.items()
+    if is_named and (reason := spelling_fault(after.site_of.values())):
+        raise WrongChangeError(reason)
 
 
 def _require_super_user(now: Configuration, changed: Configuration) -> None:

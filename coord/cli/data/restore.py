@@ -34,6 +34,7 @@ def _restored(file: str, moment: WantedState, config: Config) -> BackupSummary:
         config.ttl,
         config.digest_algorithms,
         config.access or OPEN,
+        config.sites,
     )
     is_folder = Path(file).is_dir()
     if not is_folder and moment != WantedState():

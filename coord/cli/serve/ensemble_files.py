@@ -13,6 +13,7 @@ import attrs
 
 from coord.config.config import BESIDE
 from coord.state.passwords import digest_id
+from coord.state.sites import Sites, site_name
 from coord.wire.address import Address
 
 if TYPE_CHECKING:
@@ -91,6 +92,18 @@ def tls_lines(client: Address) -> list[str]:
 def places_in(texts: Sequence[str]) -> list[Address]:
     """Parse each HOST[:PORT], with the port 0 if it has none; raises ValueError."""
     return [_address(each) for text in texts for each in text.replace(",", " ").split()]
+
+
+def hosts_in_sites(texts: Sequence[str]) -> list[tuple[str, str]]:
+    """Parse each SITE=HOST,HOST into pairs of a host and its site; raises ValueError."""
+    pairs = []
+    for text in texts:
+        site, _, listed = text.partition("=")
+        hosts = listed.replace(",", " ").split()
+        if not hosts:
+            raise ValueError(f"{text!r} is not a site with its hosts: write fra=10.0.0.1,10.0.0.2")
+        pairs += [(host, site_name(site)) for host in hosts]
+    return pairs
 
 
 def planned(hosts: Sequence[str], first_ports: dict[str, int | None]) -> list[PlannedReplica]:
@@ -176,6 +189,7 @@ class EnsembleFiles:
     """With an authority, the ensemble speaks TLS, and access is closed."""
     gateways: Sequence[Address] = ()
     http_authority: "Authority | None" = None
+    sites: Sites = attrs.field(factory=Sites)
 
     @property
     def hosts(self) -> str:
@@ -248,9 +262,13 @@ class EnsembleFiles:
             f'super_digest = "{digest}"',
             *(['access = "closed"'] if is_secure else []),
         ]
+        if self.sites.leader_sites:
+            lines.append(f"leader_sites = {_quoted(self.sites.leader_sites)}")
         for each in self.replicas:
             lines += ["", "[[replicas]]", f"id = {each.id}", f'peer = "{each.peer}"']
             lines.append(f'client = "{each.client}"')
+            if site := self.sites.site_of.get(each.id):
+                lines.append(f'site = "{site}"')
         return "\n".join(lines) + "\n"
 
     def _data_dir_of(self, own: PlannedReplica) -> PurePosixPath:

@@ -28,11 +28,13 @@ from coord.cli.serve.ensemble_files import (
     PROGRAM,
     SECRET,
     EnsembleFiles,
+    hosts_in_sites,
     planned,
     planned_gateways,
     unit_path,
 )
 from coord.config import ConfigError, structure
+from coord.state.sites import Sites, sites_in
 from coord.text.textfile import toml_of
 
 PORT: Final = click.IntRange(1024, 65535)
@@ -41,7 +43,20 @@ HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
 
 
 @click.command()
-@click.argument("hosts", nargs=-1, required=True, metavar="HOST[:PORT]...")
+@click.argument("hosts", nargs=-1, metavar="HOST[:PORT]...")
+@option(
+    "--site",
+    multiple=True,
+    metavar="SITE=HOST,...",
+    callback=parsed(hosts_in_sites),
+    help="A zone or region with its hosts, instead of the arguments. Repeat it for each site.",
+)
+@option(
+    "--leader-sites",
+    metavar="SITE,...",
+    callback=parsed(sites_in, ()),
+    help="The sites that the leader should be in, the most preferred first.",
+)
 @flag("--secure", help="Also make certificates, speak only TLS, and close access.")
 @flag("--http", help="Also give each host an HTTP gateway, at PORT + 2000.")
 @option("-o", "--output", type=FOLDER, default=OUTPUT, help="The folder to write to.")
@@ -67,6 +82,7 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
 
     \b
       coord init --secure 10.0.0.1 10.0.0.2 10.0.0.3
+      coord init --secure --site a=10.0.0.1 --site b=10.1.0.1 --site c=10.2.0.1
 
     HOST is a name or an IP address that the other hosts and the clients can reach. PORT is the
     client port, 2181 by default; with a port, write IPv6 as [::1]:2181. A host that is named
@@ -81,15 +97,7 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
     Exit status: 0 done; 1 a file exists or cannot be written; 2 an argument cannot be used.
     """
     try:
-        replicas = planned(hosts, {"peer": options["peer_port"], "admin": options["admin_port"]})
-        paths = options["data_dir"], options["program"]
-        files = EnsembleFiles(replicas, options["quorums"], *paths, secrets.token_hex(20))
-        structure(toml_of(files.configuration(replicas[0])))
-        if options["secure"]:  # after the check, which would look for the certificates' files
-            files = attrs.evolve(files, authority=authority_class().new())
-        if options["http"]:
-            own = authority_class().new() if options["secure"] else None
-            files = attrs.evolve(files, gateways=planned_gateways(replicas), http_authority=own)
+        files = _files(hosts, options)
         texts = [*files.texts(output)]
     except ConfigError as error:
         give_up(error.faults[0], WRONG)
@@ -112,6 +120,28 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
     for doubt in _doubts(files):
         warn(f"warning: the files are written, but review this before you install them: {doubt}")
     print("\n".join(_next_steps(files, output)))
+
+
+def _files(hosts: tuple[str, ...], options: dict[str, Any]) -> EnsembleFiles:
+    """Lay out the ensemble; raises ValueError or ConfigError."""
+    if hosts and options["site"]:
+        raise ValueError(
+            f"{hosts[0]} is in no site: with --site, list every host there, with commas between"
+            " them, as in --site fra=10.0.0.1,10.0.0.2"
+        )
+    hosts = hosts or tuple(host for host, _site in options["site"])
+    site_of = {number: site for number, (_host, site) in enumerate(options["site"], 1)}
+    sites = Sites(site_of, options["leader_sites"])
+    replicas = planned(hosts, {"peer": options["peer_port"], "admin": options["admin_port"]})
+    paths = options["data_dir"], options["program"]
+    files = EnsembleFiles(replicas, options["quorums"], *paths, secrets.token_hex(20), sites=sites)
+    structure(toml_of(files.configuration(replicas[0])))
+    if options["secure"]:  # after the check, which would look for the certificates' files
+        files = attrs.evolve(files, authority=authority_class().new())
+    if options["http"]:
+        own = authority_class().new() if options["secure"] else None
+        files = attrs.evolve(files, gateways=planned_gateways(replicas), http_authority=own)
+    return files
 
 
 def _write(texts: list[tuple[str, str, int]], output: Path) -> None:
@@ -154,7 +184,8 @@ def _next_steps(files: EnsembleFiles, output: Path) -> Iterator[str]:
     yield f"Wrote the super user's password to {secret} (keep it safe), and for each host:"
     for each in files.replicas:
         ports = f"clients at {each.client}, peers at {each.peer}"
-        yield f"  {output / each.folder}/  replica {each.id}: {ports}"
+        site = f" in {files.sites.site_of[each.id]}" if files.sites.site_of else ""
+        yield f"  {output / each.folder}/  replica {each.id}{site}: {ports}"
     yield f"\n1. Install coord as {program} on each host, and copy the host's folder there."
     yield "2. In that folder, as root:"
     yield "     useradd --system coord"

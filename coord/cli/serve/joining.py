@@ -52,8 +52,9 @@ def _with(config: Config, members: tuple[MemberTold, ...]) -> Config:
     own = config.own
     if config.id not in {member.id for member in members}:
         LOG.warning(
-            "this replica is not a member yet. Add it: coord member add %d %s %s",
+            "this replica is not a member yet. Add it: coord member add %d %s %s%s",
             *(config.id, own.peer, own.client or "CLIENT_ADDRESS"),
+            f" --site {own.site}" if own.site else "",
             extra={"replica": config.id},
         )
     others = [

@@ -86,7 +86,12 @@ def _restore(data: Path, logs: Path, config: Config, new: Path) -> str:
     shutil.rmtree(new, ignore_errors=True)
     backup, algorithms = new.with_suffix(".backup"), config.digest_algorithms
     founding = NewEnsemble(
-        config.id, config.members, config.super_digest or None, config.ttl, algorithms
+        config.id,
+        config.members,
+        config.super_digest or None,
+        config.ttl,
+        algorithms,
+        sites=config.sites,
     )
     try:
         convert(data, logs, str(backup), algorithms)

@@ -1,0 +1,105 @@
+"""The sites of an ensemble's replicas, the leader's preferences, and the checks of their names."""
+
+import json
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from coord.frozen import frozen
+from coord.state.genesis import Settings
+
+_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
+"""Fits the zones of cloud providers, and needs no quoting in settings, metrics or a shell."""
+
+
+@frozen
+class Sites:
+    """What a file or the replicated settings say about sites. Each part may be missing."""
+
+    site_of: Mapping[int, str] = attrs.field(factory=dict)
+    leader_sites: tuple[str, ...] = ()
+    leader_by_links: bool | None = None
+
+    @classmethod
+    def of(cls, settings: Settings) -> "Sites":
+        """Return what the replicated settings say."""
+        return cls(settings.site_of, settings.leader_sites, settings.leader_by_links)
+
+    def applied_to(self, settings: Settings) -> Settings:
+        """Return the settings with the parts that are given here. The other parts stay."""
+        for replica, site in self.site_of.items():
+            settings = settings.with_site(replica, site)
+        if self.leader_by_links is not None:
+            settings = settings.with_leader_by_links(is_on=self.leader_by_links)
+        return settings.with_leader_sites(self.leader_sites or settings.leader_sites)
+
+    def encode(self) -> bytes:
+        """Return one line of JSON, for an `AlterReply`."""
+        return json.dumps(attrs.asdict(self)).encode()
+
+    @classmethod
+    def decode(cls, line: bytes) -> "Sites":
+        """Read what `encode` wrote, and ignore the keys of newer releases."""
+        told = json.loads(line)
+        site_of = {int(replica): site for replica, site in told["site_of"].items()}
+        return cls(site_of, tuple(told["leader_sites"]), told["leader_by_links"])
+
+
+def keeping_sites_of(settings: Settings, replicas: Collection[int]) -> Settings:
+    """Return the settings without the sites of all other replicas."""
+    for replica in settings.site_of.keys() - replicas:
+        settings = settings.with_site(replica, "")
+    return settings
+
+
+def site_name(text: str) -> str:
+    """Return the text if it can name a site; raises ValueError."""
+    if not _NAME.fullmatch(text):
+        raise ValueError(
+            f"{text[:70]!r} cannot name a site: use 1 to 63 ASCII letters, digits, dots, hyphens"
+            " and underscores, and begin with a letter or digit"
+        )
+    return text
+
+
+def site_names(names: Sequence[str]) -> tuple[str, ...]:
+    """Check a list of sites; raises ValueError."""
+    seen: set[str] = set()
+    for name in map(site_name, names):
+        if name in seen:
+            raise ValueError(f"site {name} is listed twice: list each site once")
+        seen.add(name)
+    return tuple(names)
+
+
+def sites_in(text: str) -> tuple[str, ...]:
+    """Parse "fra,ams", or "" for no sites; raises ValueError."""
+    return site_names([name.strip() for name in text.split(",")]) if text.strip() else ()
+
+
+def spelling_fault(sites: Iterable[str]) -> str:
+    """Report two names that differ only in case; "" if there are none.
+
+    One site that counts as two would make the verdict on its loss too hopeful.
+    """
+    first: dict[str, str] = {}
+    for site in sites:
+        if (other := first.setdefault(site.lower(), site)) != site:
+            return f"the sites {other} and {site} differ only in case: use one spelling"
+    return ""
+
+
+def preference_fault(
+    preferred: Iterable[str], site_of: Mapping[int, str], voters: Collection[int]
+) -> str:
+    """Report a preferred site in which no replica can lead; "" if there is none."""
+    known = sorted({site for replica, site in site_of.items() if replica in voters})
+    for site in preferred:
+        if site not in known:
+            advice = (
+                f"choose among {', '.join(known)}" if known else "name the replicas' sites first"
+            )
+            return f"leader_sites: no voter is in site {site}; {advice}"
+    return ""
