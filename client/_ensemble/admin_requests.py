@@ -25,6 +25,7 @@ from coord.client.znodes import parent_of
 from coord.wire.errors import BadArguments, Unimplemented
 from coord.wire.numbers import OpCode
 from coord.wire.requests import (
+    ASKS_FOR_SITES,
     BACKUP_PIECES,
     AlterReply,
     AlterRequest,
@@ -53,7 +54,8 @@ async def alter(zk: Operations, wanted: ReconfigRequest, *, is_trial: bool = Fal
     outcome is unknown.
     """
     requests = zk._requests  # noqa: SLF001 - no operation of a client: nothing is said of znodes
-    reply: AlterReply = await requests.read(OpCode.ALTER, AlterRequest(wanted, is_trial))
+    request = AlterRequest(wanted, is_trial, ASKS_FOR_SITES)
+    reply: AlterReply = await requests.read(OpCode.ALTER, request)
     return reply
 
 

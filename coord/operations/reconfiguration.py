@@ -41,6 +41,7 @@ from coord.state.genesis import (
 )
 from coord.state.passwords import DEFAULT_ALGORITHMS, algorithms_in, guessed, hash_size
 from coord.state.sites import (
+    Sites,
     keeping_sites_of,
     preference_fault,
     site_name,
@@ -48,7 +49,7 @@ from coord.state.sites import (
     spelling_fault,
 )
 from coord.wire.address import Address
-from coord.wire.requests import ReconfigRequest
+from coord.wire.requests import ASKS_FOR_SITES, AlterRequest, ReconfigRequest
 
 MEMBERS_MAX: Final = 100
 """More than any real ensemble has. A request could name thousands."""
@@ -290,6 +291,15 @@ def _require_super_user(now: Configuration, changed: Configuration) -> None:
             "the super user cannot be removed while access is closed, because nobody else can"
             " change users and grants: set another password, or open access first"
         )
+
+
+def reported_settings(configuration: Configuration, request: AlterRequest) -> bytes:
+    """Return the last field of an `AlterReply`."""
+    settings = jute.decode_all(Settings, configuration.settings)
+    lines = [",".join(settings.digest_algorithms).encode()]
+    if ASKS_FOR_SITES in request.asks.split() and settings.format_level >= SITES_LEVEL:
+        lines.append(Sites.of(settings).encode())
+    return b"\n".join(lines)
 
 
 def wanted_settings(request: ReconfigRequest) -> dict[str, str]:

@@ -597,6 +597,11 @@ class AlterRequest:
     """The change, in the syntax of `coord.operations.reconfiguration`."""
     is_trial: Bool
     """A dry run."""
+    asks: Rest = b""
+    """`ASKS_FOR_SITES`, or empty. An older leader ignores it."""
+
+
+ASKS_FOR_SITES = b"sites"
 
 
 @frozen
@@ -638,12 +643,21 @@ class AlterReply:
     after: EnsembleTold
     """Equals `before` after a refusal."""
     digest_algorithm: Rest = b""
-    """The hash algorithms of `after`, separated by commas. Empty from an older leader."""
+    """The hash algorithms of `after`, separated by commas. Empty from an older leader.
+
+    The sites of `after` follow in a second line, but only if the request asks for them: older
+    clients would take that line for an algorithm.
+    """
+
+    @property
+    def sites(self) -> bytes:
+        """An encoded `coord.state.sites.Sites`; empty until all members know sites."""
+        return self.digest_algorithm.partition(b"\n")[2]
 
     @property
     def digest_algorithms(self) -> tuple[str, ...]:
         """`digest_algorithm` as a tuple."""
-        return tuple((self.digest_algorithm.decode() or "SHA-1").split(","))
+        return tuple((self.digest_algorithm.decode().partition("\n")[0] or "SHA-1").split(","))
 
 
 @frozen

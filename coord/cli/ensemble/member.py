@@ -23,6 +23,8 @@ from coord.cli.ensemble.reconfiguration import (
     dry_run_option,
     print_phases,
     run_reconfig,
+    site_notes,
+    sites_of,
     voters_of,
 )
 from coord.cli.options import (
@@ -37,6 +39,7 @@ from coord.cli.options import (
 from coord.cli.output import NOT_YET, compact_table, progress, table_console
 from coord.quorums import QuorumError
 from coord.quorums.tolerance import named
+from coord.state.sites import site_name
 from coord.wire.address import Address
 from coord.wire.requests import AlterReply, EnsembleTold, MemberTold
 
@@ -55,11 +58,14 @@ class NewMember:
     peer: Address
     client: Address
     skips_check: bool = False
+    site: str = ""
+    """Empty keeps the site that the replica has."""
 
     def line(self, role: str) -> str:
-        """Return this member's line in ZooKeeper's syntax. coord ignores the second port."""
+        """Return this member's text for a reconfig request. coord ignores the second port."""
         as_there = OBSERVER if role == OBSERVER else "participant"
-        return f"server.{self.id}={self.peer}:{self.peer.port}:{as_there};{self.client}"
+        server = f"server.{self.id}={self.peer}:{self.peer.port}:{as_there};{self.client}"
+        return f"{server}\nserver.{self.id}.site={self.site}" if self.site else server
 
     def told(self, role: str) -> MemberTold:
         """Return this member as the ensemble will report it once it has caught up."""
@@ -72,8 +78,10 @@ def new_member_arguments(name: str) -> Decorator:
 
     def gather(command: Callable[..., None]) -> Callable[..., None]:
         @wraps(command)
-        def gathered(*, peer: Address, client: Address, no_check: bool, **others: Any) -> None:
-            command(new=NewMember(others.pop(name), peer, client, no_check), **others)
+        def gathered(
+            *, peer: Address, client: Address, no_check: bool, site: str, **others: Any
+        ) -> None:
+            command(new=NewMember(others.pop(name), peer, client, no_check, site), **others)
 
         return gathered
 
@@ -81,6 +89,12 @@ def new_member_arguments(name: str) -> Decorator:
         click.argument(name, type=REPLICA_ID),
         click.argument("peer", callback=parsed(Address.parse)),
         click.argument("client", callback=parsed(Address.parse)),
+        click.option(
+            "--site",
+            metavar="SITE",
+            callback=parsed(site_name, ""),
+            help="The replica's zone or region.",
+        ),
         flag("--no-check", help="Do not check that the replica runs at CLIENT."),
         gather,
     )
@@ -111,11 +125,15 @@ def member() -> None:
 async def list_members(reconfig: ReconfigClient, *, as_json: bool) -> None:
     """List the members with their roles, and say how many more may fail."""
     reply = await reconfig.current()
+    sites = sites_of(reply)
     if as_json:
-        print(json.dumps({"leader": reply.leader, **attrs.asdict(reply.after)}, indent=2))
+        shown = attrs.asdict(reply.after)
+        for each in shown["members"]:
+            each["site"] = sites.site_of.get(each["id"])
+        print(json.dumps({"leader": reply.leader, **shown}, indent=2))
     else:
         _print_members(reply)
-        print(abilities(reply.after))
+        print(abilities(reply.after), *site_notes(reply.after, sites), sep="\n")
 
 
 @member.command()
@@ -145,7 +163,7 @@ def add(
         _require_free((await reconfig.current()).before, new)
         await require_running(reconfig, new)
         reply = await reconfig.preview(first)
-        print_phases(reply.before, _foreseen(reply.after, new.told(role), quorums))
+        print_phases(reply, _foreseen(reply.after, new.told(role), quorums))
         await reconfig.change(first)
         if quorums:
             await _promote(reconfig, new, VOTER, quorums)
@@ -182,8 +200,8 @@ async def replace(reconfig: ReconfigClient, old: int, new: NewMember, quorums: s
     role = OBSERVER if _member(before, old).role == OBSERVER else VOTER
     _require_free(before, new)
     await require_running(reconfig, new)
-    told = (await reconfig.preview(new.line(OBSERVER))).after
-    print_phases(before, _foreseen(told, new.told(role), quorums, leaving=old))
+    reply = await reconfig.preview(new.line(OBSERVER))
+    print_phases(reply, _foreseen(reply.after, new.told(role), quorums, leaving=old))
     await reconfig.change(new.line(OBSERVER))
     await _promote(reconfig, new, role, quorums, leaving=old)
     print(f"replica {new.id} {_does(role)} instead of replica {old}")
@@ -222,7 +240,7 @@ async def role(reconfig: ReconfigClient, replica: int, new_role: str, quorums: s
     changed = NewMember(replica, *places)
     joining = f"{changed.line(new_role)}\n{_line_of(quorums)}"
     reply = await reconfig.preview(joining)
-    print_phases(reply.before, _foreseen(reply.after, changed.told(new_role), quorums))
+    print_phases(reply, _foreseen(reply.after, changed.told(new_role), quorums))
     await reconfig.change(joining)
     await await_member(reconfig, changed, lambda told: told.role == new_role)
     print(f"replica {replica} {_does(new_role)}")
@@ -243,6 +261,21 @@ async def readmit(reconfig: ReconfigClient, replica: int) -> None:
         )
     await reconfig.show_and_change(f"server.{replica}.disk=new")
     print(f"replica {replica} votes again")
+
+
+@member.command(name="site")
+@click.argument("replica", type=REPLICA_ID)
+@click.argument("site", callback=parsed(lambda text: text and site_name(text)))
+@changing
+async def set_site(reconfig: ReconfigClient, replica: int, site: str) -> None:
+    """Name the SITE of REPLICA: its zone or region. "" removes the name.
+
+    The quorums stay as they are. See also `coord settings --leader-sites`.
+    """
+    _member((await reconfig.current()).before, replica)
+    await reconfig.require_sites()
+    await reconfig.show_and_change(f"server.{replica}.site={site}")
+    print(f"replica {replica} is in site {site}" if site else f"replica {replica} has no site")
 
 
 async def _promote(
@@ -299,10 +332,14 @@ def _foreseen(told: EnsembleTold, new: MemberTold, quorums: str, leaving: int = 
 
 
 def _print_members(reply: AlterReply) -> None:
-    table = compact_table(("replica", "role", "peer", "client", ""))
+    site_of = sites_of(reply).site_of
+    table = compact_table(("replica", "role", "peer", "client", *(["site"] if site_of else []), ""))
     for each in reply.after.members:
         role = "leader" if each.id == reply.leader else each.role
-        table.add_row(str(each.id), role, each.peer_address, each.client_address, _state(each))
+        site = [site_of.get(each.id, "-")] if site_of else []
+        table.add_row(
+            str(each.id), role, each.peer_address, each.client_address, *site, _state(each)
+        )
     table_console().print(table)
 
 
@@ -315,7 +352,12 @@ def _state(each: MemberTold) -> str:
 
 
 async def require_running(reconfig: ReconfigClient, new: NewMember) -> None:
-    """Refuse unless the replica runs at its address, without another ensemble's data."""
+    """Refuse unless the replica runs at its address, without another ensemble's data.
+
+    Also refuse a site that the ensemble cannot store yet.
+    """
+    if new.site:
+        await reconfig.require_sites()
     if new.skips_check or reconfig.is_dry_run:
         return
     replica, place = new.id, new.client

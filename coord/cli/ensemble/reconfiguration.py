@@ -23,8 +23,11 @@ from coord.cli.output import (
 from coord.client import AuthFailed, Client, ConnectionLoss, NoAuth, NoNode, ZooKeeperError
 from coord.client._ensemble.admin_requests import alter
 from coord.frozen import define
+from coord.operations.reconfiguration import NO_SITES_YET
 from coord.quorums import parse
+from coord.quorums.site_loss import site_verdicts
 from coord.quorums.tolerance import LiveVoters, named, shortage, tolerance
+from coord.state.sites import Sites
 from coord.wire.errors import Unimplemented
 from coord.wire.numbers import ABILITIES_PATH, ACCESS
 from coord.wire.requests import AlterReply, EnsembleTold, ReconfigRequest
@@ -77,6 +80,11 @@ class ReconfigClient:
             return None
         raise ReconfigError(NO_LEADER, UNAVAILABLE)
 
+    async def require_sites(self) -> None:
+        """Raise ReconfigError unless all members know sites. An older leader cannot say so."""
+        if not (await self.current()).sites:
+            raise ReconfigError(f"refused: {NO_SITES_YET}")
+
     async def preview(self, joining: str = "", leaving: str = "") -> AlterReply:
         """Return the result of a change without making it. Raises ReconfigError."""
         return await self._ask_until_free(_request(joining, leaving), is_trial=True)
@@ -103,7 +111,7 @@ class ReconfigClient:
     async def show_and_change(self, joining: str, leaving: str = "") -> AlterReply:
         """Print what a change means, and make it."""
         reply = await self.preview(joining, leaving)
-        print_phases(reply.before, reply.after)
+        print_phases(reply, reply.after)
         await self.change(joining, leaving)
         return reply
 
@@ -185,9 +193,28 @@ def connecting(work: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 changing = combined(dry_run_option, connecting)
 
 
-def print_phases(before: EnsembleTold, after: EnsembleTold) -> None:
-    """Print what may fail before, during and after a change."""
-    print(*phases(before, after), sep="\n", flush=True)
+def print_phases(preview: AlterReply, after: EnsembleTold) -> None:
+    """Print what may fail before, during and after a change, which may go beyond the preview."""
+    notes = (f"after:  {note}" for note in site_notes(after, sites_of(preview)))
+    print(*phases(preview.before, after), *notes, sep="\n", flush=True)
+
+
+def sites_of(reply: AlterReply) -> Sites:
+    """Return the sites after the change."""
+    return Sites.decode(reply.sites) if reply.sites else Sites(leader_by_links=True)
+
+
+def site_notes(told: EnsembleTold, sites: Sites) -> Iterator[str]:
+    """Say what the loss of each site does, and which preferred sites cannot have the leader."""
+    system = voters_of(told).system
+    yield from site_verdicts(system, sites.site_of)
+    with_voters = {sites.site_of.get(voter) for voter in system.members}
+    for site in sites.leader_sites:
+        if site not in with_voters:
+            yield (
+                f"the leader prefers site {site}, but no voter is there: add one, or change `coord"
+                " settings --leader-sites`"
+            )
 
 
 def _request(joining: str, leaving: str) -> ReconfigRequest:
@@ -198,7 +225,7 @@ def _shape(reply: AlterReply) -> object:
     """Return what a change sets. Members that catch up to become voters count as voters."""
     told = reply.after
     members = [(m.id, m.role == "observer", m.peer_address, m.client_address) for m in told.members]
-    return members, told.quorums, told.ttl, told.has_super, reply.digest_algorithms
+    return members, told.quorums, told.ttl, told.has_super, reply.digest_algorithms, sites_of(reply)
 
 
 NO_LEADER: Final = (

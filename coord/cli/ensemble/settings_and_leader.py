@@ -16,11 +16,21 @@ from coord.cli.ensemble.reconfiguration import (
     changing,
     dry_run_option,
     run_reconfig,
+    sites_of,
 )
-from coord.cli.options import REPLICA_ID, algorithm_option, flag, json_option, option, quorum_text
+from coord.cli.options import (
+    REPLICA_ID,
+    algorithm_option,
+    flag,
+    json_option,
+    option,
+    parsed,
+    quorum_text,
+)
 from coord.cli.output import NOT_YET, warn
 from coord.state.genesis import ACCESS_MODES, OPEN
 from coord.state.passwords import Algorithms, digest_id
+from coord.state.sites import sites_in
 from coord.wire.requests import AlterReply
 
 
@@ -38,6 +48,17 @@ from coord.wire.requests import AlterReply
     type=click.Choice(ACCESS_MODES),
     help="Serve, log and serve, or refuse a request that has no grant. See `coord user`.",
 )
+@option(
+    "--leader-sites",
+    metavar="SITE,...",
+    callback=parsed(lambda text: ",".join(sites_in(text))),
+    help='The sites that the leader should be in, the most preferred first; "" for any site.',
+)
+@option(
+    "--leader-by-links/--no-leader-by-links",
+    default=None,
+    help="Whether a leader hands over when its links are much slower than another voter's.",
+)
 @json_option()
 @dry_run_option
 @hosts_option
@@ -48,6 +69,8 @@ def settings(  # noqa: PLR0913 - one for each option
     super_password: bool,
     digest_algorithm: Algorithms,
     access: str | None,
+    leader_sites: str | None,
+    leader_by_links: bool | None,
     as_json: bool,
     dry_run: bool,
     hosts: str,
@@ -68,6 +91,8 @@ def settings(  # noqa: PLR0913 - one for each option
         "digest_algorithm": ",".join(digest_algorithm) or None,
         "ttl": None if ttl is None else str(ttl).lower(),
         "super_digest": super_digest,
+        "leader_sites": leader_sites,
+        "leader_by_links": None if leader_by_links is None else str(leader_by_links).lower(),
     }
 
     async def work(reconfig: ReconfigClient) -> None:
@@ -75,6 +100,8 @@ def settings(  # noqa: PLR0913 - one for each option
         mode = await reconfig.access()
         if mode is None and access not in (None, OPEN):
             raise ReconfigError(NO_USERS_YET)
+        if leader_sites is not None or leader_by_links is not None:
+            await reconfig.require_sites()
         values["access"] = mode and access
         if password is not None:
             algorithm = (digest_algorithm or before.digest_algorithms)[0]
@@ -114,15 +141,21 @@ def _warn_of_dropped(before: Algorithms, after: Algorithms) -> None:
 
 def _print_settings(reply: AlterReply, access: str, *, as_json: bool) -> None:
     told, algorithms = reply.after, ",".join(reply.digest_algorithms)
+    sites = sites_of(reply)
     if as_json:
         shown = {"ttl": told.ttl, "has_super": told.has_super, "quorums": told.quorums}
-        print(json.dumps(shown | {"digest_algorithm": algorithms, "access": access}))
+        shown |= {"digest_algorithm": algorithms, "access": access}
+        shown |= {"leader_sites": sites.leader_sites, "leader_by_links": sites.leader_by_links}
+        print(json.dumps(shown))
         return
     print(f"ttl: {'znodes may have a time to live' if told.ttl else 'no znode has a time to live'}")
     print(f"super user: {'there is one' if told.has_super else 'none'}")
     print(f"quorums: {told.quorums}")
     print(f"digest algorithm: {algorithms}")
     print(f"access: {access}")
+    if reply.sites:
+        print(f"leader sites: {','.join(sites.leader_sites) or 'no preference'}")
+        print(f"leader by links: {'on' if sites.leader_by_links else 'off'}")
 
 
 TAKEN_OVER_WITHIN_S: Final = 10.0

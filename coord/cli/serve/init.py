@@ -34,6 +34,8 @@ from coord.cli.serve.ensemble_files import (
     unit_path,
 )
 from coord.config import ConfigError, structure
+from coord.quorums import parse
+from coord.quorums.site_loss import site_verdicts
 from coord.state.sites import Sites, sites_in
 from coord.text.textfile import toml_of
 
@@ -186,6 +188,7 @@ def _next_steps(files: EnsembleFiles, output: Path) -> Iterator[str]:
         ports = f"clients at {each.client}, peers at {each.peer}"
         site = f" in {files.sites.site_of[each.id]}" if files.sites.site_of else ""
         yield f"  {output / each.folder}/  replica {each.id}{site}: {ports}"
+    yield from _site_losses(files)
     yield f"\n1. Install coord as {program} on each host, and copy the host's folder there."
     yield "2. In that folder, as root:"
     yield "     useradd --system coord"
@@ -211,6 +214,13 @@ def _next_steps(files: EnsembleFiles, output: Path) -> Iterator[str]:
     yield from _open_steps(files) if files.authority is None else _closed_steps(files, output)
     yield f"  backups  none are taken; `coord backup` needs the variables in {secret}"
     yield "  alerts   nothing tells you when a replica fails"
+
+
+def _site_losses(files: EnsembleFiles) -> Iterator[str]:
+    system = parse(files.quorums, [each.id for each in files.replicas])
+    if verdicts := site_verdicts(system, files.sites.site_of):
+        yield f'\nWith the quorums "{system.text}" (`coord quorum plan` compares others):'
+        yield from (f"  {verdict}" for verdict in verdicts)
 
 
 def _open_steps(files: EnsembleFiles) -> Iterator[str]:
