@@ -37,6 +37,7 @@ from coord.operations.reconfiguration import (
     next_configuration,
     promoted,
     readmitted,
+    reported_settings,
 )
 from coord.quorums import parse
 from coord.replica.driver_interface import ReplicaSettings
@@ -180,9 +181,9 @@ class Changes:
         except _RefusedError as refused:
             refusal, is_busy = str(refused), refused.error is ReconfigInProgress
             after = before
-        algorithm = ",".join(jute.decode_all(Settings, after.settings).digest_algorithms).encode()
+        settings = reported_settings(after, asked)
         told = AlterReply(
-            refusal, is_busy, self._own_id, self._told(before), self._told(after), algorithm
+            refusal, is_busy, self._own_id, self._told(before), self._told(after), settings
         )
         return ChangeReply(request.token, index, 0, jute.encode(told))
 
