@@ -116,6 +116,12 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app: coord}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway # a cluster without zones still runs all replicas
+          labelSelector:
+            matchLabels: {app: coord}
       containers:
         - name: coord
           image: coord:latest
