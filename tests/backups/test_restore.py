@@ -8,7 +8,14 @@ import attrs
 import pytest
 
 from coord.backups.backup_file import Backup
-from coord.backups.restore import SUPER_REPLACED, NewEnsemble, Rescue, rescue_last_disk, restore
+from coord.backups.restore import (
+    SUPER_REPLACED,
+    NewEnsemble,
+    Rescue,
+    rescue_last_disk,
+    restore,
+    settings_in,
+)
 from coord.cli.data.rescue import objection
 from coord.consensus.configuration import Configuration, MemberRole
 from coord.consensus.node import Node
@@ -16,6 +23,7 @@ from coord.consensus.settings import NodeSettings, Recovered
 from coord.driver.disk.folder_chores import LostDisks
 from coord.operations.machine import StateMachine
 from coord.state.passwords import digest_id
+from coord.state.sites import Sites
 from coord.state.store import Table
 from coord.state.tree import recompute_digest
 from coord.storage import snapshots
@@ -357,3 +365,21 @@ def test_a_restore_warns_if_its_passwords_need_another_algorithm(tmp_path, named
     stored = SETTINGS.with_digest_algorithms(("SHA-256",))
     _, warnings = restored_settings(tmp_path, stored, script, digest_algorithms=named)
     assert [each.split()[-1] for each in warnings] == advice.split()
+
+
+def test_sites_survive_a_rescue_and_a_restore_except_where_a_replica_has_moved(tmp_path, backup):
+    one, two, three = config(tmp_path).members
+    sites = Sites({1: "fra", 2: "ams", 3: "lon"}, ("ams", "fra"), leader_by_links=False)
+    first = tmp_path / "first"
+    restore(first, io.BytesIO(backup), NewEnsemble(1, (one, two, three), None, sites=sites), print)
+    rescue(first)
+    assert Sites.of(settings_in(first)) == sites
+
+    with closing(Storage.open(first, 1)) as storage:
+        with_sites = b"".join(Backup.begin(storage.tree, TIME_MS))
+    members = (one, attrs.evolve(two, peer_address="elsewhere:2888"), three)
+    founding = NewEnsemble(1, members, None, sites=Sites({3: "par"}))
+    restore(tmp_path / "second", io.BytesIO(with_sites), founding, print)
+    assert Sites.of(settings_in(tmp_path / "second")) == Sites(
+        {1: "fra", 3: "par"}, ("fra",), False
+    )

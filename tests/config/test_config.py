@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from coord.config import ConfigError, load
+from coord.config import ConfigError, load, structure
 from coord.config.config import Address
 from tests.support.certificates import LATER, Authority
 
@@ -293,3 +293,20 @@ def test_a_file_tells_whether_its_replica_is_alone_and_has_other_voters(
     config = attrs.evolve(full, join=join, replicas=tuple(full.replicas[n - 1] for n in ids))
     assert (config.is_alone, config.has_other_voters) == (is_alone, has_other_voters)
     assert [member.id for member in config.members] == sorted(ids)
+
+
+@pytest.mark.parametrize(
+    ("keys", "own", "fault"),
+    [
+        ({}, {"site": "eu west"}, "cannot name a site"),
+        ({"leader_sites": "fra"}, {"site": "fra"}, "must be a list"),
+        ({"leader_sites": ["fra,ams"]}, {"site": "fra"}, "cannot name a site"),
+        ({"leader_sites": ["far"]}, {"site": "fra"}, "no voter is in site far"),
+        ({"site": "fra"}, {}, "write it into each replica's"),
+        ({}, {"leader_sites": ["fra"]}, "move it above the first"),
+    ],
+)
+def test_a_mistake_about_sites_is_explained(keys, own, fault):
+    replicas = [{"id": 1, "peer": "a:2888", "client": "a:2181", **own}]
+    with pytest.raises(ConfigError, match=fault):
+        structure({"id": 1, "data_dir": "/d", "replicas": replicas, **keys})

@@ -44,6 +44,20 @@ def test_password_hashes_are_hidden_and_another_replicas_text_is_quoted():
     )
 
 
+def test_sites_are_compared_only_if_the_file_names_them():
+    replicas = [{**REPLICAS[0], "site": "fra"}, *REPLICAS[1:]]
+    keys = {"leader_sites": ["fra"], "leader_by_links": False}
+    config = structure({"id": 1, "data_dir": "/d", "replicas": replicas, **keys})
+    settings = config.sites.applied_to(jute.decode_all(Settings, SETTINGS))
+    named = attrs.evolve(RULING, settings=jute.encode(settings))
+    assert drift(FILE, named) == drift(config, named) == ()
+    assert drift(config, RULING) == (
+        'replica 1: site = "fra" in the file, "" in the ensemble',
+        'leader_sites = ["fra"] in the file, [] in the ensemble',
+        "leader_by_links = false in the file, true in the ensemble",
+    )
+
+
 def test_access_is_compared_only_if_the_file_names_it():
     settings = Settings(11, b"", b"", super_digest=None, ttl_nodes=False).with_access("closed")
     closed = attrs.evolve(RULING, settings=jute.encode(settings))

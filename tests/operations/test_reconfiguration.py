@@ -5,6 +5,7 @@ import pytest
 
 from coord import jute
 from coord.consensus.configuration import Configuration, MemberRole
+from coord.operations.ensemble import configuration_text
 from coord.operations.reconfiguration import (
     WrongChangeError,
     is_readable,
@@ -12,10 +13,12 @@ from coord.operations.reconfiguration import (
     next_configuration,
     promoted,
     readmitted,
+    reported_settings,
     usual_election_port,
 )
 from coord.state.genesis import Settings
-from coord.wire.requests import ReconfigRequest
+from coord.state.sites import Sites
+from coord.wire.requests import ASKS_FOR_SITES, AlterRequest, ReconfigRequest
 from tests.operations.server import SETTINGS, configuration
 
 THREE = Configuration.decode(configuration())
@@ -142,3 +145,58 @@ def test_the_usual_election_port_is_always_a_port():
 
 def test_only_a_voter_is_readmitted():
     assert readmitted(changed(FOURTH), {4: 104}) is None
+
+
+SITES = "server.1.site=fra,server.2.site=ams,leader_sites=fra,ams,leader_by_links=false"
+
+
+def settings_in(ensemble):
+    return jute.decode_all(Settings, ensemble.settings)
+
+
+def test_naming_sites_changes_neither_the_quorums_nor_the_published_text():
+    named = changed(SITES)
+    assert Sites.of(settings_in(named)) == Sites({1: "fra", 2: "ams"}, ("fra", "ams"), False)
+    assert (named.members, named.quorums) == (THREE.members, THREE.quorums)
+    assert configuration_text(named, 1, settings_in(named)) == configuration_text(
+        THREE, 1, SETTINGS
+    )
+    undone = "server.1.site=,server.2.site=,leader_sites=,leader_by_links=true"
+    assert changed(undone, now=named).settings == THREE.settings
+
+
+def test_a_site_lasts_as_long_as_its_member():
+    after = changed("server.2=other:2888:3888;2181", "1", now=changed(SITES))
+    assert settings_in(after).site_of == {2: "ams"}
+
+
+@pytest.mark.parametrize(
+    ("line", "reason"),
+    [
+        ("server.3.site=a access:open", "cannot name a site"),
+        ("server.3.site=" + "a" * 64, "cannot name a site"),
+        ("server.3.site=FRA", "differ only in case"),
+        ("server.9.site=fra", "not a member"),
+        ("leader_sites=far", "choose among ams, fra"),
+        ("server.4=d:1:2:observer;3,server.4.site=lon,leader_sites=lon", "no voter is in site lon"),
+        ("leader_by_links=no", "true or false"),
+    ],
+)
+def test_odd_names_and_typos_of_sites_are_refused(line, reason):
+    with pytest.raises(WrongChangeError, match=reason):
+        changed(line, now=changed(SITES))
+
+
+@pytest.mark.parametrize("line", ["server.1.site=a", "leader_sites=a", "leader_by_links=false"])
+def test_sites_are_refused_before_level_13(line):
+    now = Configuration.decode(configuration(attrs.evolve(SETTINGS, format_level=12)))
+    with pytest.raises(WrongChangeError, match="Upgrade every replica"):
+        changed(line, now=now)
+
+
+def test_only_a_client_that_asks_is_told_the_sites():
+    named = changed(SITES)
+    released = AlterRequest(ReconfigRequest(None, None, None, -1), is_trial=True)
+    assert reported_settings(named, released) == b"SHA-1"
+    _, line = reported_settings(named, attrs.evolve(released, asks=ASKS_FOR_SITES)).splitlines()
+    assert Sites.decode(line) == Sites.of(settings_in(named))

@@ -317,3 +317,18 @@ def test_only_an_interrupted_change_may_use_an_id_again():
     for found in (new.told("voter"), elsewhere.told("observer")):
         with pytest.raises(ReconfigError, match="an id that was never used"):
             _require_free(SimpleNamespace(members=[found]), new)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "site 3 ams",
+        f"add 4 {AT} --site ams",
+        f"replace 1 4 {AT} --site ams",
+        f"move 3 {AT} --site ams",
+    ],
+)
+def test_a_change_says_what_the_loss_of_the_new_site_does(kit, words):
+    status, lines = kit.run(member, f"{words} --dry-run")
+    assert status == 0
+    assert "after:  if site ams is lost: nothing is lost, and writes go on" in lines

@@ -8,7 +8,13 @@ import trio
 from click.testing import CliRunner
 
 from coord import jute
-from coord.cli.ensemble.reconfiguration import ReconfigClient, ReconfigError, abilities, phases
+from coord.cli.ensemble.reconfiguration import (
+    ReconfigClient,
+    ReconfigError,
+    abilities,
+    phases,
+    sites_of,
+)
 from coord.cli.main import main
 from coord.client.testing import Ensemble
 from coord.state.genesis import Settings
@@ -103,6 +109,10 @@ async def test_a_change_whose_reply_is_lost_is_made_once(servers, reconfig):
     [
         ("member add 4 10.0.0.4 10.0.0.4:2181", "'10.0.0.4' is not an address"),
         ("member add 300 a:1 b:1", "300 is not in the range 1<=x<=255"),
+        ("member site 3 fra,ams", "cannot name a site"),
+        ("member add 4 a:1 b:1 --site a:b", "cannot name a site"),
+        ("settings --leader-sites fra,fra", "listed twice"),
+        ("settings --leader-sites fra,ttl=true", "cannot name a site"),
         ("member remove four", "'four'"),
         ("member add 4 a:1 b:1 --observer --quorums majority", "--quorums cannot be combined with"),
         ("settings --super-password --super-digest x", "exclude each other"),
@@ -130,3 +140,15 @@ def test_a_quorum_migration_lists_its_commands_or_names_the_blocked_step():
     refused = CliRunner().invoke(main, "quorum migrate 'simple L=1 R=1' majority")
     assert refused.exit_code == 2
     assert refused.stderr.count("\n") == 1
+
+
+async def test_changes_of_quorums_and_members_are_judged_by_the_sites(reconfig, capsys):
+    lines = [f"server.{replica}.site={site}" for replica, site in enumerate("aabbc", 1)]
+    await reconfig.change("\n".join([*lines, "leader_sites=a,c"]))
+    await reconfig.show_and_change("", "5")
+    printed = capsys.readouterr().out
+    assert "if site a or b is lost: writes stop, but" in printed
+    assert "prefers site c, but no voter is there" in printed
+    await reconfig.show_and_change("quorums=simple L=3 R=2")
+    assert "acknowledged writes can be lost" in capsys.readouterr().out
+    assert sites_of(await reconfig.current()).site_of == dict(enumerate("aabb", 1))

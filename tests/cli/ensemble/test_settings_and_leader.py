@@ -47,6 +47,8 @@ def test_another_leader_than_the_wanted_one_is_a_temporary_failure(kit, monkeypa
     [
         ("", {}),
         ("--ttl", {"ttl": True}),
+        ("--no-leader-by-links", {"leader_by_links": False}),
+        ("--leader-sites ''", {}),
         ("--no-ttl", {"ttl": False}),
         ("--super-digest ''", {"has_super": False}),
         ("--digest-algorithm SHA3-256,SHA1", {"digest_algorithm": "SHA3-256,SHA-1"}),

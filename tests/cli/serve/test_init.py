@@ -65,6 +65,10 @@ def test_replicas_on_one_host_have_their_own_ports_data_and_units(arguments, por
     ("arguments", "words"),
     [
         (",", "no host is given"),
+        ("--site fra=a b", "b is in no site"),
+        ("--site fra=a --site Fra=b", "differ only in case"),
+        ("--site fra=a --site ams=b --leader-sites far", "choose among ams, fra"),
+        ("a b c --leader-sites fra", "name the replicas' sites first"),
         ("a 0.0.0.0 b", "nobody can connect to 0.0.0.0"),
         ("a localhost b", "cannot reach localhost"),
         ("a:2181 a:2181", "the client port of replica 1 and the client port of replica 2"),
@@ -206,3 +210,18 @@ def test_the_gateways_user_gets_no_secret_but_its_own_key():
     keys = {Path(name).name for name, text in written().items() if "PRIVATE KEY" in text}
     assert readable & {*keys, "coord.toml"} == {"coord-http.pem"}
     assert {each.stat().st_mode & 0o777 for name in keys for each in OUTPUT.rglob(name)} == {0o600}
+
+
+@pytest.mark.parametrize(
+    ("quorums", "verdict"),
+    [
+        ("majority", "if site fra or ams or lon is lost: nothing is lost"),
+        ("simple L=4 R=2", "if site fra or ams is lost: writes stop, and acknowledged writes can"),
+    ],
+)
+def test_sites_are_written_and_judged_but_leave_the_quorums_alone(quorums, verdict):
+    sites = ("--site=fra=a,b", "--site=ams=c,d", "--site=lon=e", "--leader-sites=fra,ams")
+    assert verdict in coord_here("init", *sites, "--quorums", quorums).stdout
+    config = load(OUTPUT / "c" / "coord.toml")
+    assert config.sites.site_of == {1: "fra", 2: "fra", 3: "ams", 4: "ams", 5: "lon"}
+    assert (config.id, config.leader_sites, config.quorums) == (3, ("fra", "ams"), quorums)
