@@ -6,14 +6,14 @@ can be acknowledged before any other site has it. The other sites then cannot el
 `coord rescue` from their data lacks that write.
 """
 
-from collections.abc import Mapping
-from enum import Enum
+from collections.abc import Mapping, Sequence
+from enum import StrEnum
 
 from coord.quorums.expression import mask_of
 from coord.quorums.system import QuorumSystem
 
 
-class SiteLoss(Enum):
+class SiteLoss(StrEnum):
     """The worst that the loss of a site does. Where writes can be lost, they also stop."""
 
     NOTHING = "nothing"
@@ -30,7 +30,7 @@ _CONSEQUENCES = {
 }
 
 
-def voters_by_site(voters: tuple[int, ...], site_of: Mapping[int, str]) -> dict[str, list[int]]:
+def voters_by_site(voters: Sequence[int], site_of: Mapping[int, str]) -> dict[str, list[int]]:
     """Group the voters that have a site."""
     sites: dict[str, list[int]] = {}
     for voter in voters:
@@ -54,13 +54,27 @@ def _loss(system: QuorumSystem, lost: int) -> SiteLoss:
     return SiteLoss.NOTHING if goes_on else SiteLoss.WRITES_STOP
 
 
+def matters_only_with_leader(system: QuorumSystem, site: Sequence[int]) -> bool:
+    """Tell whether a leader outside the site goes on committing, though none could be elected."""
+    left = set(system.members) - set(site)
+    fast = system.replicates_fast
+    if fast is not None and fast.holds(mask_of(site)):
+        return False
+    return system.is_replication_quorum(left) and not system.is_election_quorum(left)
+
+
 def site_verdicts(system: QuorumSystem, site_of: Mapping[int, str]) -> list[str]:
     """Say what the loss of each site does, in one sentence per verdict; [] without sites."""
     losses = site_losses(system, site_of)
-    sentences = []
+    voters = voters_by_site(system.members, site_of)
+    alike: dict[str, list[str]] = {}
     for loss in reversed(SiteLoss):
-        if sites := [site for site in losses if losses[site] is loss]:
-            sentences.append(f"if site {' or '.join(sites)} is lost: {_CONSEQUENCES[loss]}")
+        for site in (site for site in losses if losses[site] is loss):
+            consequence = _CONSEQUENCES[loss]
+            if matters_only_with_leader(system, voters[site]):
+                consequence += " (writes go on if the leader is in another site)"
+            alike.setdefault(consequence, []).append(site)
+    sentences = [f"if site {' or '.join(sites)} is lost: {then}" for then, sites in alike.items()]
     unplaced = [str(voter) for voter in system.members if not site_of.get(voter)]
     if sentences and unplaced:
         sentences.append(

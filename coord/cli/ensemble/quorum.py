@@ -12,6 +12,8 @@ import attrs
 import click
 
 from coord.cli.ensemble import quorum_figures
+from coord.cli.ensemble.quorum_layout import Layout, read_sites
+from coord.cli.ensemble.quorum_sites import print_sites
 from coord.cli.ensemble.registers import outcome, print_scene, read_scene, table_record
 from coord.cli.options import (
     EXISTING_FILE,
@@ -34,13 +36,14 @@ from coord.quorums.planning import (
     look_ahead,
     plan,
 )
-from coord.quorums.planning.candidates import VOTERS_MAX
+from coord.quorums.planning.candidates import VOTERS_MAX, baselines
 from coord.quorums.planning.migration import Step, migration
+from coord.quorums.site_loss import site_verdicts
 from coord.quorums.tolerance import LiveVoters, named, tolerance
 from coord.text.textfile import read_text
 
 ROWS = 12
-"""The rows that `plan` prints without --all."""
+"""The rows that `plan` prints without --all, besides the baselines."""
 
 
 class _Commands(click.Group):
@@ -78,6 +81,18 @@ _assumption_options = combined(
         type=EXISTING_FILE,
         help="A matrix of one-way delays in ms, with each replica's disk on the diagonal.",
     ),
+    click.option(
+        "--site",
+        "sites",
+        multiple=True,
+        metavar="NAME=IDS",
+        help="A site and its voters: fra=1,2. Repeat it for each site.",
+    ),
+    click.option(
+        "--hosts",
+        metavar="HOSTS",
+        help="Ask this ensemble for its voters, sites and round trips. COORD_HOSTS is not used.",
+    ),
 )
 
 
@@ -92,12 +107,13 @@ def check(text: str, replicas: int | None, *, as_json: bool, **given: Any) -> No
     Exit status 1: TEXT is refused.
     """
     try:
-        system = _system(text, replicas)
+        layout = _layout(replicas, given, greatest_id(text), default=3)
+        system = parse(text, layout.voters)
     except QuorumError as error:
         refusal = {"accepted": False, "reason": str(error)}
         print(json.dumps(refusal) if as_json else f"refused: {error}")
         sys.exit(1)
-    assumptions = _assumptions(**given)
+    assumptions = _assumptions(layout, given)
     try:
         analysis = analyse(system, assumptions)
     except TooLargeError:
@@ -105,19 +121,26 @@ def check(text: str, replicas: int | None, *, as_json: bool, **given: Any) -> No
             f"accepted: {system.text} over {len(system.members)} replicas; it is safe, but has too"
             " many quorums for figures"
         )
+        print_sites([], layout)
+        for verdict in site_verdicts(system, layout.site_of):
+            print(verdict)
         return
     except ValueError as error:
         raise click.UsageError(str(error)) from None
     if as_json:
-        print(json.dumps({"accepted": True, **quorum_figures.record(analysis)}, indent=2))
+        figures = quorum_figures.record(analysis, sites_inferred=layout.is_inferred)
+        print(json.dumps({"accepted": True, **figures}, indent=2))
         return
     print(f"accepted: {system.text} over {len(system.members)} replicas")
     quorum_figures.print_analysis(system, analysis, assumptions)
+    print_sites([analysis], layout)
 
 
 @quorum.command(name="plan")
 @option(
-    "--replicas", required=True, type=click.IntRange(1, VOTERS_MAX), help="The number of voters."
+    "--replicas",
+    type=click.IntRange(1, VOTERS_MAX),
+    help="The number of voters, if --hosts, --delays or --site does not tell it.",
 )
 @_assumption_options
 @option(
@@ -129,20 +152,29 @@ def check(text: str, replicas: int | None, *, as_json: bool, **given: Any) -> No
 @flag("--all", "show_all", help=f"Show more than {ROWS} rows.")
 @json_option()
 def plan_command(
-    *, replicas: int, objective: str, show_all: bool, as_json: bool, **given: Any
+    *, replicas: int | None, objective: str, show_all: bool, as_json: bool, **given: Any
 ) -> None:
-    """Compare quorum systems for --replicas voters. Omits those that another beats in every way."""
-    assumptions = _assumptions(**given)
-    if assumptions.delays is not None and assumptions.delays.count != replicas:
+    """Compare quorum systems. Omits those that another beats in every way.
+
+    With --hosts or --delays, also show the write latency of each site's clients, what the loss of
+    each site does, and the command that sets each system. Only --hosts connects to servers.
+    """
+    layout = _layout(replicas, given)
+    if len(layout.voters) > VOTERS_MAX:
         raise click.UsageError(
-            f"--delays has {assumptions.delays.count} rows, but needs one for each of the"
-            f" {replicas} replicas"
+            f"a plan compares at most {VOTERS_MAX} voters, not {len(layout.voters)}: try single"
+            " quorum systems with `coord quorum check`"
         )
-    found = plan(replicas, assumptions, Objective(objective))
+    assumptions = _assumptions(layout, given)
+    found = plan(layout.voters, assumptions, Objective(objective), layout.quorums)
     if as_json:
-        print(json.dumps([quorum_figures.record(analysis) for analysis in found], indent=2))
+        records = [quorum_figures.record(one, sites_inferred=layout.is_inferred) for one in found]
+        print(json.dumps(records, indent=2))
         return
-    quorum_figures.print_plan(found if show_all else found[:ROWS], len(found), assumptions)
+    kept = baselines(layout.voters, layout.site_of, layout.quorums)
+    shown = [one for row, one in enumerate(found) if show_all or row < ROWS or one.text in kept]
+    quorum_figures.print_plan(shown, len(found), assumptions)
+    print_sites(shown, layout)
 
 
 @quorum.command()
@@ -172,9 +204,41 @@ def _system(text: str, replicas: int | None) -> QuorumSystem:
     return parse(text, range(1, (replicas or greatest_id(text) or 3) + 1))
 
 
-def _assumptions(p: float, mttf: float, mttr: float, delays: Path | None) -> Assumptions:
-    measured = None if delays is None else read_delays(delays)
-    return Assumptions(p=p, mttf_h=mttf / 3600, mttr_h=mttr / 3600, delays=measured)
+def _layout(
+    replicas: int | None, given: dict[str, Any], named_id: int = 0, default: int = 0
+) -> Layout:
+    """Combine the options. --delays and --site replace what the ensemble reports."""
+    site_of = read_sites(given["sites"])
+    delays = None if given["delays"] is None else read_delays(given["delays"])
+    if given["hosts"] is not None:
+        from coord.cli.ensemble.quorum_measured import ask_layout  # it imports the client
+
+        layout = ask_layout(given["hosts"])
+        if replicas not in (None, len(layout.voters)):
+            raise click.UsageError(
+                f"the ensemble has {len(layout.voters)} voters, not {replicas}: omit --replicas"
+            )
+    else:
+        count = replicas or max(named_id, delays.count if delays else 0, *site_of) or default
+        if not count:
+            raise click.UsageError(
+                "the number of voters is not known: give --replicas, --hosts, --delays or --site"
+            )
+        layout = Layout(tuple(range(1, count + 1)))
+    if strangers := sorted(site_of.keys() - layout.voters):
+        raise click.UsageError(f"--site must name only voters: remove {named(strangers)}")
+    layout = attrs.evolve(layout, delays=delays or layout.delays, site_of=site_of or layout.site_of)
+    return layout.completed()
+
+
+def _assumptions(layout: Layout, given: dict[str, Any]) -> Assumptions:
+    return Assumptions(
+        p=given["p"],
+        mttf_h=given["mttf"] / 3600,
+        mttr_h=given["mttr"] / 3600,
+        delays=layout.delays,
+        site_of=layout.site_of,
+    )
 
 
 def read_delays(path: Path) -> Delays:
@@ -271,7 +335,7 @@ def _command(step: Step) -> str:
         return f"coord member add {step.joins} PEER CLIENT{also}"
     if step.leaves:
         return f"coord member remove {step.leaves}{also}"
-    return f'coord quorum set "{step.quorums}"'
+    return quorum_figures.set_command(step.quorums)
 
 
 def _record(step: Step) -> dict[str, object]:

@@ -16,10 +16,13 @@ from coord.quorums.planning import Analysis, Assumptions, Outlook
 from coord.quorums.text import Counting
 
 SETS_SHOWN = 4
+_LOCKS_NOTE = 'held locks close the fast path, unless they use prove="ping"'
 _NOTES = (
+    "min/year: minutes without service if replicas fail independently; lost sites are not counted",
     "may fail: how many replicas, whichever they are, may be down while commits / elections still"
     " work",
     "F: the size of a fast quorum, which commits without the leader (all voters: All Aboard)",
+    _LOCKS_NOTE,
 )
 _MODEL_NOTES = (
     "x: times are multiples of a reply's mean delay; for ms, give your delays with --delays FILE",
@@ -32,12 +35,19 @@ _MEASURED_NOTES = (
 )
 
 
-def record(analysis: Analysis) -> dict[str, Any]:
+def set_command(text: str) -> str:
+    """Return the command that gives a running ensemble this quorum system."""
+    return f'coord quorum set "{text}"'
+
+
+def record(analysis: Analysis, *, sites_inferred: bool) -> dict[str, Any]:
     """Return all figures by name. Infinity becomes null."""
     figures = attrs.asdict(analysis)
     for side, of in (("election", analysis.election), ("replication", analysis.replication)):
         figures[side]["capacity"] = of.capacity
     figures["copies"] = analysis.copies
+    figures["command"] = set_command(analysis.text)
+    figures["sites_inferred"] = sites_inferred
     return {key: None if value == float("inf") else value for key, value in figures.items()}
 
 
@@ -70,7 +80,10 @@ def print_analysis(system: QuorumSystem, analysis: Analysis, assumptions: Assump
     if isinf(analysis.failover_wait):
         failover = "some leaders cannot be replaced while they are down"
     console.print(f"commit waits {analysis.commit_wait:.3g} {unit}, {failover}")
-    console.print(f"without service {analysis.downtime_min:.3g} minutes a year, on average")
+    console.print(
+        f"without service {analysis.downtime_min:.3g} minutes a year, on average, if replicas fail"
+        " independently and no site is lost"
+    )
 
 
 def print_plan(found: Sequence[Analysis], total: int, assumptions: Assumptions) -> None:
@@ -172,6 +185,7 @@ def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
         if does_pay and isinstance(system, Counting) and fast is None:
             sizes = f"L={system.election} R={system.replication} F={analysis.fast}"
             yield f'to commit without the leader, run: coord quorum set "simple {sizes}"'
+    yield _LOCKS_NOTE
     if fast is not None and _needs_every_voter(system.members, fast):
         yield (
             "a voter that dies while writes collide may stop all writes until it is back: a larger "

@@ -1,5 +1,6 @@
 """Computes the availability, load, latency and downtime of one quorum system."""
 
+from collections.abc import Mapping
 from math import ceil
 
 import attrs
@@ -9,6 +10,7 @@ from coord.quorums.planning.classes import Classes, State, TooLargeError, ways
 from coord.quorums.planning.downtime import share_without_service
 from coord.quorums.planning.latency import Delays, client_waits, measured_waits, random_waits
 from coord.quorums.planning.load import load
+from coord.quorums.planning.sites import SiteFigures, site_figures
 from coord.quorums.system import QuorumSystem
 
 MINUTES_A_YEAR = 365.25 * 24 * 60
@@ -28,6 +30,8 @@ class Assumptions:
     """Mean time from the loss of the leader until a new one serves, if one can be elected."""
     delays: Delays | None = None
     """The delays between the voters. With None, replies take random times with a mean of 1."""
+    site_of: Mapping[int, str] = attrs.Factory(dict)
+    """The site of each voter; empty if the sites are not known."""
 
 
 @attrs.frozen
@@ -72,7 +76,8 @@ class Analysis:
     failover_wait: float
     """Mean wait of a new leader for its quorums, in the same unit; infinite if they may be down."""
     downtime_min: float
-    """Minutes a year without service."""
+    """Minutes a year without service, if replicas fail independently and no site is lost."""
+    sites: tuple[SiteFigures, ...]
 
     @property
     def copies(self) -> int:
@@ -123,6 +128,7 @@ def analyse(system: QuorumSystem, assumptions: Assumptions) -> Analysis:
         commit_wait=commit_wait,
         failover_wait=failover_wait,
         downtime_min=down * MINUTES_A_YEAR,
+        sites=site_figures(system, assumptions.site_of, delays),
     )
 
 

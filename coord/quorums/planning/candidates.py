@@ -1,15 +1,16 @@
 """Lists quorum systems for a number of replicas, and keeps those that are Pareto-optimal.
 
 If delays are known, the replicas are ordered with the best connected first. Groups, rows and
-subsets are made of neighbours in that order.
+subsets are made of neighbours in that order. If sites are known, they are groups too.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
 
 from coord.quorums.planning.analysis import Analysis, Assumptions, analyse
 from coord.quorums.planning.classes import TooLargeError
 from coord.quorums.planning.latency import Delays
+from coord.quorums.site_loss import SiteLoss, voters_by_site
 from coord.quorums.system import QuorumError
 from coord.quorums.text import parse
 
@@ -27,19 +28,49 @@ class Objective(Enum):
     LOAD = "load"
 
 
-def plan(count: int, assumptions: Assumptions, objective: Objective) -> list[Analysis]:
-    """Return the Pareto-optimal systems for `count` voters, the best for the objective first."""
-    voters = range(1, count + 1)
+def plan(
+    voters: Sequence[int], assumptions: Assumptions, objective: Objective, current: str = ""
+) -> list[Analysis]:
+    """Return the Pareto-optimal systems and the `baselines`, the best for the objective first."""
+    kept = baselines(voters, assumptions.site_of, current)
+    candidates = [*kept, *texts(_order(voters, assumptions.delays))]
+    if sites := voters_by_site(voters, assumptions.site_of):
+        candidates.append(_by_sites(sites))
     found: list[Analysis] = []
-    for text in dict.fromkeys(texts(_order(count, assumptions.delays))):
+    for text in dict.fromkeys(candidates):
         try:
             analysis = analyse(parse(text, voters), assumptions)
         except (QuorumError, TooLargeError):
             continue
-        if all(_leads(analysis, other) or _leads(other, analysis) for other in found):
+        is_new = all(_leads(analysis, other) or _leads(other, analysis) for other in found)
+        if is_new or text in kept:
             found.append(analysis)
-    best = [one for one in found if not any(_beats(other, one) for other in found)]
+    best = [
+        one for one in found if one.text in kept or not any(_beats(other, one) for other in found)
+    ]
     return sorted(best, key=lambda analysis: _rank(analysis, objective))
+
+
+def baselines(voters: Sequence[int], site_of: Mapping[int, str], current: str) -> list[str]:
+    """Return the systems that an operator wants to compare with, even if others beat them."""
+    found = [current] if current else []
+    if two_sites := any_two_sites(voters, site_of):
+        found += ["majority", two_sites]
+    return found
+
+
+def any_two_sites(voters: Sequence[int], site_of: Mapping[int, str]) -> str:
+    """Return the plainest text for "a copy in any two sites"; "" with fewer than two sites."""
+    sites = voters_by_site(voters, site_of)
+    if len(sites) < 2:
+        return ""
+    if len(sites) < len(voters):
+        return f"{_by_sites(sites)} groups=2 members=1"
+    return {3: "majority", 4: "majority even"}.get(len(voters), f"simple L={len(voters) - 1} R=2")
+
+
+def _by_sites(sites: Mapping[str, Sequence[int]]) -> str:
+    return f"hierarchical {' '.join(map(_listed, sites.values()))}"
 
 
 def texts(order: Sequence[int]) -> Iterator[str]:
@@ -77,12 +108,13 @@ def _listed(replicas: Sequence[int]) -> str:
     return f"[{','.join(map(str, replicas))}]"
 
 
-def _order(count: int, delays: Delays | None) -> list[int]:
+def _order(voters: Sequence[int], delays: Delays | None) -> list[int]:
     """Return the voters, sorted by how soon their replies reach the others."""
+    count = len(voters)
     if delays is None or delays.count != count:
-        return list(range(1, count + 1))
+        return list(voters)
     remoteness = [
-        (sum(delays.reply_ms(asker, other) for asker in range(count)), other + 1)
+        (sum(delays.reply_ms(asker, other) for asker in range(count)), voters[other])
         for other in range(count)
     ]
     return [voter for _, voter in sorted(remoteness)]
@@ -97,7 +129,14 @@ def _figures(analysis: Analysis) -> tuple[float, ...]:
         analysis.commit_wait,
         analysis.failover_wait,
         analysis.replication.load,
+        *_fatal_sites(analysis),
     )
+
+
+def _fatal_sites(analysis: Analysis) -> tuple[int, int]:
+    """Count the sites whose loss can stop writes, and those whose loss can lose writes."""
+    losses = [site.loss for site in analysis.sites]
+    return len(losses) - losses.count(SiteLoss.NOTHING), losses.count(SiteLoss.WRITES_LOST)
 
 
 def _leads(one: Analysis, other: Analysis) -> bool:
@@ -115,6 +154,6 @@ def _rank(analysis: Analysis, objective: Objective) -> tuple[float, ...]:
         case Objective.LATENCY:
             return (*commit, analysis.downtime_min)
         case Objective.AVAILABILITY:
-            return (analysis.downtime_min, *commit)
+            return (*_fatal_sites(analysis), analysis.downtime_min, *commit)
         case Objective.LOAD:
             return (analysis.replication.load, analysis.downtime_min, *commit)

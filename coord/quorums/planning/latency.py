@@ -72,12 +72,17 @@ def client_waits(system: QuorumSystem, delays: Delays, fast: Expression) -> tupl
     On the fast path, the client's replica sends the write straight to a quorum of `fast`.
     """
     voters = range(len(system.members))
-    led = [_led_ms(system, delays, at, leader) for at in voters for leader in voters]
-    alone = [_reached_ms(system, delays, at, voters, fast) for at in voters]
+    led = [write_ms(system, delays, at, leader) for at in voters for leader in voters]
+    alone = [fast_write_ms(system, delays, at, fast) for at in voters]
     return fmean(led), fmean(alone)
 
 
-def _led_ms(system: QuorumSystem, delays: Delays, at: int, leader: int) -> float:
+def fast_write_ms(system: QuorumSystem, delays: Delays, at: int, fast: Expression) -> float:
+    """Return the time until a fast quorum has answered the voter in row `at` of the delays."""
+    return _reached_ms(system, delays, at, range(len(system.members)), fast)
+
+
+def write_ms(system: QuorumSystem, delays: Delays, at: int, leader: int) -> float:
     """Return the time until replica `at` knows that a write that it forwarded is committed.
 
     The leader tells it. If the two alone are a replication quorum, it knows once both have stored

@@ -10,6 +10,7 @@ from coord.cli.ensemble.quorum import quorum, read_delays
 from coord.cli.ensemble.quorum_figures import examples
 from coord.cli.main import main
 from coord.quorums import parse
+from tests.quorums.sited import ANY_TWO, delays
 from tests.support.pages import page
 
 DELAYS = """\
@@ -118,6 +119,11 @@ def test_delays_are_a_matrix_in_a_file(tmp_path):
     ("arguments", "complaint"),
     [
         (("plan", "--replicas", "13"), "13"),
+        (("plan",), "give --replicas"),
+        (("plan", "--site", "a=13"), "at most 12 voters"),
+        (("plan", "--site", "fra"), "such as fra=1,2"),
+        (("plan", "--site", "a=1", "--site", "b=1"), "replica 1 twice"),
+        (("plan", "--replicas", "3", "--site", "a=4"), "remove replica 4"),
         (("plan", "--replicas", "3", "--mttf", "soon"), "'soon' is not a duration: write"),
         (("plan", "--replicas", "3", "--p", "1"), "1"),
         (("plan", "--replicas", "3", "--mttr", "0"), "0 is not a usable duration"),
@@ -249,3 +255,39 @@ def test_a_list_of_quorums_says_when_there_are_more():
 @pytest.mark.parametrize(("down", "status"), [("1", 0), ("1,2", 1), ("1-2", 2), ("1,x", 2)])
 def test_replicas_that_are_down_are_listed_with_commas(down, status):
     assert CliRunner().invoke(quorum, ["whatif", "majority", "--down", down]).exit_code == status
+
+
+@pytest.fixture
+def three_sites(tmp_path):
+    path = tmp_path / "delays"
+    path.write_text("\n".join(" ".join(map(str, row)) for row in delays("AABBC").ms))
+    return str(path)
+
+
+@pytest.mark.parametrize("objective", ["latency", "availability", "load"])
+def test_a_plan_infers_sites_and_shows_a_copy_in_any_two_as_in_the_manual(three_sites, objective):
+    said = " ".join(run("plan", "--delays", three_sites, "--objective", objective).split())
+    assert "sites, inferred from the delays: A=1,2 B=3,4 C=5" in said
+    example = page("operating/quorums").partition("apart, one way:")[2].split("```")[1]
+    assert " ".join(example.split()) in said
+    assert 'unless they use prove="ping"' in said
+
+
+def test_json_has_the_sites_and_the_command(three_sites):
+    found = {each["text"]: each for each in told("plan", "--delays", three_sites)}
+    assert found[ANY_TWO]["command"] == f'coord quorum set "{ANY_TWO}"'
+    assert found[ANY_TWO]["sites_inferred"]
+    assert found[ANY_TWO]["sites"][1]["write_ms"]["A"] == 40.5
+    assert found["majority"]["sites"][1]["write_ms"]["A"] == 80.5
+    assert found["simple L=4 R=2"]["sites"][0]["loss"] == "acknowledged writes can be lost"
+
+
+def test_a_check_warns_of_a_replication_quorum_within_a_site():
+    said = run("check", "majority even", "--site", "fra=1,2", "--site", "ams=3,4")
+    assert said.count("acknowledged writes can be lost") == 2
+    assert "fits into one site" in run("check", "majority even", "--replicas", "4")
+
+
+def test_the_planner_ignores_the_hosts_of_the_environment(monkeypatch):
+    monkeypatch.setenv("COORD_HOSTS", ":")
+    assert "majority" in run("plan", "--replicas", "3")

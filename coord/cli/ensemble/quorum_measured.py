@@ -1,0 +1,81 @@
+"""Asks a running ensemble for its voters, sites and round trips: the planner's --hosts."""
+
+import os
+from collections.abc import Sequence
+from itertools import combinations
+from statistics import median
+
+import click
+import trio
+
+from coord.cli.ensemble.quorum_layout import Layout
+from coord.cli.ensemble.status_queries import Row, ask_all
+from coord.cli.output import warn
+from coord.client import ClientConfig, ClientConfigError
+from coord.client._network.server_choice import service_of
+from coord.quorums.planning import Delays
+from coord.status.diagnosis import ensemble_of, newest_of
+from coord.status.sites import round_trips_of, sites_of
+
+
+def ask_layout(hosts: str) -> Layout:
+    """Ask the replicas at these client addresses, and no others."""
+    variables = {name: text for name, text in os.environ.items() if name.startswith("COORD_TLS")}
+    try:
+        config = ClientConfig.from_env({**variables, "COORD_HOSTS": hosts})
+        tls = None if config.tls is None else config.tls.context()
+        service = service_of(config.hosts.addresses[0][0])
+    except ClientConfigError as error:
+        raise click.UsageError("; ".join(error.faults)) from None
+    addresses: Sequence[tuple[str, int]] = config.hosts.addresses
+    if service is not None:
+        addresses = sorted(trio.run(service.look_up))
+        if not addresses:
+            raise click.ClickException(service.why)
+    return layout_of(trio.run(ask_all, addresses, tls))
+
+
+def layout_of(rows: Sequence[Row]) -> Layout:
+    """Return the layout that the replicas report; without delays if a round trip is unknown."""
+    for row in rows:
+        if "fault" in row:
+            warn(f"{row['address']} does not report its status: {row['fault']}")
+    founded = [row for row in rows if row.get("coord_quorums") and row.get("coord_voters")]
+    if not founded:
+        raise click.ClickException(
+            "no replica of a founded coord ensemble answers: check --hosts with `coord status`"
+        )
+    if len({ensemble_of(row) for row in founded} - {0}) > 1:
+        raise click.ClickException(
+            "the replicas belong to different ensembles: give --hosts the addresses of only one"
+        )
+    newest = newest_of(founded)
+    voters = tuple(sorted(map(int, newest["coord_voters"].split())))
+    leaders = [row for row in founded if row["server_state"] == "leader"]
+    return Layout(
+        voters,
+        _delays(voters, founded),
+        sites_of(founded),
+        quorums=newest["coord_quorums"],
+        leader=int(newest_of(leaders)["coord_replica"]) if leaders else 0,
+    )
+
+
+def _delays(voters: Sequence[int], rows: Sequence[Row]) -> Delays | None:
+    trips = round_trips_of(rows)
+    trips = {(other, one): trip for (one, other), trip in trips.items()} | trips
+    for one, other in combinations(voters, 2):
+        if (one, other) not in trips:
+            warn(
+                f"the round trip between replicas {one} and {other} is not known, so there are no"
+                " measured latencies: check that all voters run this release and are in --hosts,"
+                " and try again in 10 s"
+            )
+            return None
+    disks = {int(row["coord_replica"]): float(row.get("avg_fsynctime", 0)) for row in rows}
+    usual_disk = median(disks.values())
+
+    def delay(one: int, other: int) -> float:
+        return disks.get(one, usual_disk) if one == other else trips[one, other] / 2
+
+    return Delays(tuple(tuple(delay(one, other) for other in voters) for one in voters))

@@ -1,0 +1,57 @@
+"""What the loss of a site does: the verdicts, and simulated ensembles that bear them out."""
+
+import pytest
+
+from coord.quorums import parse
+from coord.quorums.site_loss import (
+    SiteLoss,
+    matters_only_with_leader,
+    site_losses,
+    site_verdicts,
+    voters_by_site,
+)
+from tests.quorums.sited import ANY_TWO, SYSTEMS, sited_ensemble, sites, timed_write
+
+
+def cut_off(layout, quorums, site, leader_site):
+    """Cut a site off, and return what is seen to happen."""
+    ensemble, clients = sited_ensemble(layout, quorums, leader_site)
+    inside = {voter for voter in clients if layout[voter - 1] == site}
+    ensemble.network.isolate(inside)
+    is_acknowledged_inside = timed_write(ensemble, clients[min(inside)]) is not None
+    ensemble.stop(*inside)
+    ensemble.run(6000)
+    proposed = [ensemble.propose(voter) for voter in clients.keys() - inside]
+    goes_on = ensemble.run(1000, lambda: any(each in ensemble.applied for each in proposed))
+    if is_acknowledged_inside:
+        assert not goes_on
+        return SiteLoss.WRITES_LOST
+    return SiteLoss.NOTHING if goes_on else SiteLoss.WRITES_STOP
+
+
+@pytest.mark.parametrize(("layout", "quorums"), SYSTEMS)
+def test_cutting_off_each_site_does_what_the_verdict_says(layout, quorums):
+    system = parse(quorums, sites(layout))
+    voters = voters_by_site(system.members, sites(layout))
+    for site, verdict in site_losses(system, sites(layout)).items():
+        assert cut_off(layout, quorums, site, leader_site=site) is verdict
+        is_harmless = verdict is SiteLoss.NOTHING or matters_only_with_leader(system, voters[site])
+        seen = cut_off(layout, quorums, site, leader_site=min(set(layout) - {site}))
+        assert (seen is SiteLoss.NOTHING) == is_harmless
+
+
+def test_a_fast_quorum_within_a_site_can_lose_writes():
+    system = parse("simple L=5 R=4 F=3", range(1, 6))
+    assert site_losses(system, sites("AAABC"))["A"] is SiteLoss.WRITES_LOST
+
+
+def test_sites_with_the_same_verdict_share_a_sentence_and_the_worst_comes_first():
+    worst, best = site_verdicts(parse("simple L=4 R=2", range(1, 6)), sites("CAABB"))
+    assert worst.startswith("if site A or B is lost: writes stop, and acknowledged writes can be")
+    assert best == "if site C is lost: nothing is lost, and writes go on"
+
+
+def test_only_the_sites_of_voters_have_verdicts():
+    system = parse(ANY_TWO, range(1, 6))
+    assert site_verdicts(system, {}) == site_verdicts(system, {6: "A"}) == []
+    assert "voters without a site (4, 5)" in site_verdicts(system, sites("AAB"))[-1]
