@@ -153,7 +153,8 @@ class ReplicaLoop:
         )
         if filling and self._checkpointer.overloaded:
             replica.node.note_disk_progress()  # the log waits for a checkpoint, not a hung disk
-        replica.measurements.rounds.add(clock_ms() - now_ms)
+        replica.measurements.last_round_ms = round_ms = clock_ms() - now_ms
+        replica.measurements.rounds.add(round_ms)
         return filling or self._may_write or replica.can_go_on
 
     def _take(self, persists: tuple[Persist, ...]) -> None:

@@ -133,6 +133,7 @@ class Measurements:
         self.process = process
         self.disk_use = disk_use
         self.log_syncs = Durations()
+        self.last_round_ms = 0
         self.rounds = Latency()
         """How long the loop's rounds take, and so how long new input may have to wait."""
         self.elections = Durations()

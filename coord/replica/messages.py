@@ -226,6 +226,36 @@ class Pong:
 
 
 @record
+class RoundTrip:
+    """The round trip between the sender and one of its peers."""
+
+    peer: jute.Int
+    ms: jute.Long
+
+
+@record
+class Probe:
+    """Measures the round trip to a peer. Since format level 13."""
+
+    TAG = 147
+    sent_ms: jute.Long
+    measured: jute.Items[RoundTrip]
+
+
+@record
+class ProbeReply:
+    """Answers a Probe at once."""
+
+    TAG = 148
+    sent_ms: jute.Long
+    busy_ms: jute.Long
+    """How long the sender's own work may have delayed the probe and this reply."""
+    is_loaded: jute.Bool
+    """Whether either of them may have waited behind other frames."""
+    measured: jute.Items[RoundTrip]
+
+
+@record
 class Stopping:
     """Replica to all peers: the sender stops within seconds. Since format level 13."""
 

@@ -54,6 +54,8 @@ from coord.replica.messages import (
     PeerMessageError,
     Ping,
     Pong,
+    Probe,
+    ProbeReply,
     Report,
     Stopping,
     decode,
@@ -62,6 +64,7 @@ from coord.replica.messages import (
 from coord.replica.peers.divergence import Reload
 from coord.replica.peers.links import Link, Links, RemovedError
 from coord.replica.peers.reconfiguration import Changes
+from coord.replica.peers.round_trips import RoundTrips
 from coord.replica.peers.silent_links import SilenceWatch
 from coord.replica.peers.snapshot_transfers import SnapshotStore, Transfers
 from coord.replica.session_reports import SessionTracker
@@ -138,6 +141,7 @@ class Replica:
         self._init_rounds()
 
     def _init_rounds(self) -> None:
+        self.round_trips = RoundTrips(self.id, self.links, self.measurements)
         self.surveys = LoadSurveys(self.node, self.links, self.clients, self._tell)
         self.clients.answer_top = self.surveys.answer
         self._receivers = self._receivers_by_type()
@@ -170,6 +174,8 @@ class Replica:
             MemberAddresses: self.changes.placed,
             LoadRequest: self.surveys.requested,
             LoadReport: self.surveys.reported,
+            Probe: lambda peer, probe: self.round_trips.probed(peer, probe, self.now_ms),
+            ProbeReply: lambda peer, reply: self.round_trips.answered(peer, reply, self.now_ms),
             Ping: self._silence.pinged,
             Pong: lambda _peer, _pong: None,  # `Link.hear` has noted it
             Stopping: lambda peer, _stopping: self.node.note_stopping(peer),
@@ -276,6 +282,7 @@ class Replica:
         level = self.machine.settings.format_level if self.applied.index else 0
         self.links.tick(now_ms, level)
         self._silence.tick(now_ms)
+        self.round_trips.tick(now_ms, is_idle=self.idleness.is_idle)
         if self._leader == self.id:
             if level < FORMAT_LEVEL:
                 self.changes.raise_level()
@@ -353,6 +360,7 @@ class Replica:
         self.idleness.link_changed(peer, self.now_ms)
         self.node.disconnected(peer)
         self.transfers.peer_lost(peer)
+        self.round_trips.peer_lost(peer)
         if peer == self._leader:
             # Messages may be lost. Make `_advance` resend them, even if the link is back by then.
             self._leader_epoch = 0
@@ -361,6 +369,7 @@ class Replica:
         """Handle a frame from another replica; raises PeerMessageError."""
         message: Any = decode_steady(frame) or decode_forward(frame) or decode(frame)
         link.hear(self.now_ms)
+        link.received_bytes += len(frame)
         if not link.ready:
             if self.links.greeted(link, message):
                 self.linked(link)

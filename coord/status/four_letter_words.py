@@ -228,6 +228,7 @@ def figures(status: Status) -> Figures:
         *_durations("election_time", measurements.elections),
         *_own_figures(status),
         *_access_figures(status),
+        *((f"coord_round_trip_ms_{a}_{b}", round(ms)) for a, b, ms in status.round_trips()),
     ]
     if status.mode in ("leader", "standalone"):
         rows += _leaders_figures(status)
@@ -356,6 +357,8 @@ def _tell(status: Status) -> str:
         ("coord_foreign", _spaced(sorted(status.replica.links.foreign))),
         *((f"coord_client_{member.id}", member.client_address or "") for member in status.members),
         *((f"coord_door_{place}", door) for place, door in enumerate(status.server.open_doors, 1)),
+        *((f"coord_site_{member}", site) for member, site in status.sites().items()),
+        ("coord_leader_sites", ",".join(status.replica.machine.settings.leader_sites)),
     ]
     return _lines([*figures(status), *rows])
 

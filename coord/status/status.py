@@ -2,6 +2,7 @@
 
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import closing
+from itertools import combinations
 
 from coord.frozen import frozen
 from coord.operations.slices import SLICE_NAMES
@@ -80,6 +81,17 @@ class Status:
         self.received = self.total.received - replica.measurements.reset_at.received
         """`received` and `sent` count from the last `srst`."""
         self.sent = self.total.sent - replica.measurements.reset_at.sent
+
+    def sites(self) -> dict[int, str]:
+        """Return the site of each member that has one."""
+        site_of = self.replica.machine.settings.site_of
+        return {each.id: site_of[each.id] for each in self.members if each.id in site_of}
+
+    def round_trips(self) -> Iterator[tuple[int, int, float]]:
+        """Yield each pair of members whose round trip is known, the lower id first, and its ms."""
+        for a, b in combinations(sorted(each.id for each in self.members), 2):
+            if (ms := self.replica.round_trips.between(a, b)) is not None:
+                yield a, b, ms
 
     def sessions(self) -> Iterator[tuple[int, int]]:
         """Yield each session's id and timeout in ms, unless it ends during the listing."""

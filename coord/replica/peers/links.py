@@ -109,6 +109,7 @@ class Link:
         self.belongs = False
         """Whether the peer has the data of an ensemble."""
         self.heard_ms = 0
+        self.received_bytes = 0
         self.level = 1
         """The newest format level that the peer knows."""
         self.unanswered_bytes = 0
