@@ -49,7 +49,8 @@ function render(root, told, choose) {
       el("section", { class: "card" }, el("h2", {}, "State"), figures(told)),
       el("section", { class: "card" },
         el("h2", {}, "Quorums ", el("code", {}, told.quorums.text)),
-        quorums(told.quorums, told.members))));
+        quorums(told.quorums, told.members))),
+    sites(told.sites, told.members.map((member) => member.id)));
 }
 
 // The findings and warnings are those of `coord status`. Only the findings are free of users' text.
@@ -109,6 +110,18 @@ function drawing(told, choose) {
   });
   return el("svg", { class: "drawing", viewBox: "-110 -110 220 220", role: "img",
     "aria-label": `${told.members.length} replicas; the table says the same` }, links, circles);
+}
+
+function sites({ site_of, leader_sites, round_trips_ms, site_loss }, ids) {
+  const hasSites = ids.some((id) => site_of[id]);
+  const time = (ms) => (ms === undefined ? null : `${ms || "< 1"} ms`);
+  return (hasSites || ids.length > 1) && el("section", { class: "card sites" },
+    el("h2", {}, hasSites ? "Sites and round trips" : "Round trips"),
+    table(["Replica", ...ids.map((id) => `To ${id}#`)], ids.map((from) => [{},
+      site_of[from] ? `${from} in ${site_of[from]}` : String(from),
+      ...ids.map((to) => time(round_trips_ms[`${from}_${to}`]))])),
+    leader_sites.length > 0 && el("p", {}, `Leader sites, in order of preference: ${leader_sites.join(", ")}.`),
+    site_loss.map((text) => el("p", {}, sentence(text))));
 }
 
 function figures(told) {

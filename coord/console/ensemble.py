@@ -18,6 +18,13 @@ from coord.replica.replica import Replica
 from coord.status.diagnosis import WELL, Row, counting, diagnose, leader_of, releases, remarks
 from coord.status.four_letter_words import answer
 from coord.status.quorums import needed
+from coord.status.sites import (
+    leader_notes,
+    leader_sites_of,
+    loss_verdicts,
+    round_trips_of,
+    sites_of,
+)
 from coord.status.status import Status
 
 FIGURES: Final = {
@@ -76,7 +83,8 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
         "committed": newest,
         "missing": status.missing,
         "is_well": diagnosis.exit_status == WELL,
-        "findings": diagnosis.findings,
+        "findings": [*diagnosis.findings, *leader_notes(rows)],
+        "sites": _sites(rows),
         "warnings": [*filter(None, [releases(rows)]), *(t for r in rows for t in remarks(r, rows))],
         "sessions": status.session_count,
         "ephemerals": status.ephemeral_count,
@@ -99,6 +107,15 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
             "replication": smallest_quorums(membership.system.replicates),
             "election": smallest_quorums(membership.system.elects),
         },
+    }
+
+
+def _sites(rows: Sequence[Row]) -> dict[str, Any]:
+    return {
+        "site_of": {str(member): site for member, site in sites_of(rows).items()},
+        "leader_sites": leader_sites_of(rows),
+        "round_trips_ms": {f"{a}_{b}": ms for (a, b), ms in round_trips_of(rows).items()},
+        "site_loss": loss_verdicts(rows),
     }
 
 

@@ -31,6 +31,7 @@ def metrics(status: Status) -> str:
     known = dict(figures(status))
     rows = [(name, kind, text, _one(known.get(name))) for name, (kind, text) in FIGURES.items()]
     rows += [*_process(status), *_durations(status), *_others(status, known), _ungranted(status)]
+    rows += _sites(status)
     return "".join(_metric(*row) for row in rows)
 
 
@@ -111,6 +112,27 @@ def _others(status: Status, known: dict[str, Any]) -> Iterator[Metric]:
         peers,
     )
     yield "coord_info", "gauge", "Texts about this replica, as labels.", _info(known)
+
+
+def _sites(status: Status) -> Iterator[Metric]:
+    own = status.replica_id
+    site = status.sites().get(own)
+    yield (
+        "coord_site_info",
+        "gauge",
+        "The site of this replica, as a label.",
+        [(f"{{site={_quoted(site)}}}", 1)] if site else [],
+    )
+    yield (
+        "coord_peer_round_trip_seconds",
+        "gauge",
+        "Shortest recent round trip between this replica and each other member.",
+        [
+            (f'{{peer="{b if a == own else a}"}}', ms / 1000)
+            for a, b, ms in status.round_trips()
+            if own in (a, b)
+        ],
+    )
 
 
 def _ungranted(status: Status) -> Metric:

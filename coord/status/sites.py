@@ -1,14 +1,20 @@
 """Reads the sites and round trips from the replicas' answers to `tell`, and describes them."""
 
-from collections.abc import Sequence
+import math
+from collections.abc import Iterator, Sequence
 from typing import Final
 
-from coord.status.diagnosis import Row, comparable_to, newest_of
+from coord.quorums import QuorumError, QuorumSystem
+from coord.quorums.site_loss import site_verdicts, voters_by_site
+from coord.replica.peers.leader_choice import LARGE_MS, commit_times
+from coord.status.diagnosis import Row, comparable_to, counting, leader_of, needed, newest_of
 
 SITE: Final = "coord_site_"
 """With a member's id, the key of its site."""
 ROUND_TRIP: Final = "coord_round_trip_ms_"
 """With two ids, as in `1_2`, the key of the round trip between those members."""
+NEAR_MS: Final = 5
+"""If no round trip is longer, one line sums them up."""
 
 
 def sites_of(rows: Sequence[Row]) -> dict[int, str]:
@@ -30,6 +36,75 @@ def round_trips_of(rows: Sequence[Row]) -> dict[tuple[int, int], float]:
             if is_first_hand or (a, b) not in found:
                 found[a, b] = found[b, a] = float(row[key])
     return found
+
+
+def layout(rows: Sequence[Row]) -> Iterator[str]:
+    """Yield the lines that list the sites and the round trips."""
+    site_of = sites_of(rows)
+    if sites := voters_by_site(tuple(sorted(site_of)), site_of):
+        listed = (f"{site} ({', '.join(map(str, members))})" for site, members in sites.items())
+        yield f"sites: {', '.join(listed)}"
+    if preferred := leader_sites_of(rows):
+        yield f"leader sites: {', '.join(preferred)}"
+    round_trips = sorted((a, b, ms) for (a, b), ms in round_trips_of(rows).items() if a < b)
+    longest_ms = max((ms for _, _, ms in round_trips), default=0)
+    if longest_ms > NEAR_MS:
+        for one in sorted({a for a, _, _ in round_trips}):
+            times = (f"{ms:.0f} ms to {b}" for a, b, ms in round_trips if a == one)
+            yield f"round trips from replica {one}: {', '.join(times)}"
+    elif round_trips:
+        yield f"round trips between replicas: at most {max(1, longest_ms):.0f} ms"
+
+
+def leader_sites_of(rows: Sequence[Row]) -> list[str]:
+    """Return the sites that the leader should be in, the most preferred first."""
+    return [site for site in _newest(rows).get("coord_leader_sites", "").split(",") if site]
+
+
+def loss_verdicts(rows: Sequence[Row]) -> list[str]:
+    """Say what the loss of each site does; [] without sites."""
+    system = _system(rows)
+    if system is None:
+        return []
+    verdicts = site_verdicts(system, sites_of(rows))
+    if verdicts and not counting(rows).issuperset(system.members):
+        verdicts.append("while a voter is missing, the loss of a site may stop writes in any case")
+    return verdicts
+
+
+def leader_notes(rows: Sequence[Row]) -> Iterator[str]:
+    """Report a leader that has slow links, and one that an operator has chosen."""
+    system = _system(rows)
+    is_pinned = any(row.get("coord_leader_pinned") == "1" for row in rows)
+    round_trips = round_trips_of(rows)
+    if system is None or not (is_pinned or round_trips):
+        return
+    leader = leader_of(rows)
+    times = commit_times(system, counting(rows), lambda a, b: round_trips.get((a, b)))
+    if math.isfinite(times.get(leader, math.inf)):
+        best = min(sorted(times), key=times.__getitem__)
+        if times[leader] > times[best] + max(LARGE_MS, times[best]):
+            yield (
+                f"the leader's links are slow: replica {leader} reaches a replication quorum in"
+                f" {times[leader]:.0f} ms, and replica {best} in {times[best]:.0f} ms. Unless that"
+                f" is the usual distance, check the network of replica {leader}"
+            )
+    if leader and is_pinned:
+        yield (
+            f"automatic hand-overs are suspended while replica {leader} leads, because `coord"
+            " leader move` chose it"
+        )
+
+
+def _system(rows: Sequence[Row]) -> QuorumSystem | None:
+    """Return the quorums in force; None if they are unknown, or the ensembles differ."""
+    newest = _newest(rows)
+    if not newest or len(comparable_to(newest, rows)) < len(rows):
+        return None
+    try:
+        return needed(newest)
+    except QuorumError:
+        return None
 
 
 def _newest(rows: Sequence[Row]) -> Row:

@@ -35,6 +35,7 @@ from coord.status.diagnosis import (
     releases,
     remarks,
 )
+from coord.status.sites import layout, leader_notes, loss_verdicts
 
 HEADINGS: Final = ("replica", "address", "role", "epoch", "zxid", "applied", "lag", "digest")
 
@@ -83,7 +84,8 @@ def status(*, hosts: str, as_json: bool, explain: bool, strict: bool) -> None:
     verdict = diagnose(rows)
     uncommitted = [*uncommitted_slots(rows), *voted_slots(rows)] if explain else []
     if as_json:
-        told = [{**row, "verdict": attrs.asdict(verdict)} for row in rows]
+        placement = {"site_loss": loss_verdicts(rows), "leader_notes": list(leader_notes(rows))}
+        told = [{**row, "verdict": attrs.asdict(verdict), **placement} for row in rows]
         print(json.dumps([*told, *map(slot_record, uncommitted)], indent=2))
     else:
         _print(rows, verdict.findings)
@@ -114,7 +116,8 @@ def _print(rows: Sequence[Row], findings: Sequence[str]) -> None:
     quorums = f"quorums: {newest_of(founded)['coord_quorums']}" if founded else ""
     notes = (remark for row in rows for remark in remarks(row, rows))
     general = (quorums, *access(rows), releases(rows), _share_by_votes(rows))
-    for line in filter(None, (*general, *notes, *findings)):
+    placement = (*layout(rows), *loss_verdicts(rows), *leader_notes(rows))
+    for line in filter(None, (*general, *placement, *notes, *findings)):
         console.print(Text(line), soft_wrap=not console.is_terminal)
 
 

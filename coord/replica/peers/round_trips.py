@@ -23,6 +23,8 @@ IDLE_PROBE_MS: Final = 5000
 """The interval of an idle replica. A probe that is unanswered for this long counts as lost."""
 WINDOW_MS: Final = 20_000
 SAMPLES_MIN: Final = 2
+DOUBT_MS: Final = 10
+"""While a round trip is unknown, a sample counts only if load explains at most this, or a tenth."""
 LOADED_BYTES_PER_MS: Final = 500
 """From 4 Mbit/s on, frames may queue in the kernel or the network, where no replica sees them."""
 
@@ -34,7 +36,7 @@ class ProbedLink:
         self.link = link
         self.samples: list[tuple[int, int]] = []
         """The time and the round trip of each sample in the window."""
-        self.probed_ms = now_ms - IDLE_PROBE_MS
+        self.probed_ms = 0
         self.awaits_reply = False
         self.was_queued = False
         """Whether the last probe had to wait behind unsent frames."""
@@ -47,6 +49,15 @@ class ProbedLink:
         """Return the round trip that this replica has measured (rule 2)."""
         recent = [ms for taken_ms, ms in self.samples if now_ms - taken_ms < WINDOW_MS]
         return min(recent) if len(recent) >= SAMPLES_MIN else None
+
+    def is_due(self, now_ms: int, *, is_idle: bool) -> bool:
+        """Whether to send the next probe (rule 1)."""
+        if self.awaits_reply:
+            return now_ms - self.probed_ms >= IDLE_PROBE_MS
+        if not is_idle or len(self.samples) <= SAMPLES_MIN:
+            return True
+        # Fixed periods keep the probes of all links together, so their replies share a wake-up.
+        return now_ms // IDLE_PROBE_MS != self.probed_ms // IDLE_PROBE_MS
 
     def is_loaded(self, now_ms: int) -> bool:
         """Whether the peer has sent enough to fill a queue since its last probe or reply."""
@@ -62,12 +73,13 @@ class ProbedLink:
     def add_sample(self, now_ms: int, busy_ms: int, *, is_loaded: bool) -> None:
         """Take the time since the last probe as a sample (rule 3)."""
         self.samples = [each for each in self.samples if now_ms - each[0] < WINDOW_MS]
-        if is_loaded and not self.samples:
-            return
-        known_ms = min([ms for _, ms in self.samples], default=0)
+        known_ms = self.minimum(now_ms)
         elapsed_ms = now_ms - self.probed_ms
-        unexplained_ms = 0 if is_loaded else elapsed_ms - busy_ms
-        self.samples.append((now_ms, min(elapsed_ms, max(known_ms, unexplained_ms))))
+        explained_ms = elapsed_ms if is_loaded else min(elapsed_ms, busy_ms)
+        if known_ms is not None:
+            self.samples.append((now_ms, min(elapsed_ms, max(known_ms, elapsed_ms - explained_ms))))
+        elif explained_ms <= max(DOUBT_MS, elapsed_ms // 10):
+            self.samples.append((now_ms, elapsed_ms))
 
 
 class RoundTrips:
@@ -103,11 +115,7 @@ class RoundTrips:
             if link.peer < self._own_id or link.level < SITES_LEVEL:
                 continue
             peer = self._peer(link.peer, now_ms)
-            can_wait = peer.awaits_reply or (is_idle and len(peer.samples) > SAMPLES_MIN)
-            # Fixed periods keep the probes of all links together, so their replies share a wake-up.
-            if can_wait and now_ms // IDLE_PROBE_MS == peer.probed_ms // IDLE_PROBE_MS:
-                continue
-            if peer.awaits_reply and now_ms - peer.probed_ms < IDLE_PROBE_MS:
+            if not peer.is_due(now_ms, is_idle=is_idle):
                 continue
             peer.probed_ms = now_ms
             peer.awaits_reply = True

@@ -1,0 +1,83 @@
+"""Status, the metrics and the console show sites and round trips."""
+
+import pytest
+
+from coord.status.diagnosis import WELL, diagnose
+from coord.status.metrics import metrics
+from coord.status.sites import layout, leader_notes, loss_verdicts, round_trips_of, sites_of
+from coord.status.status import Status
+from tests.console.test_ensemble import shown_at
+from tests.replica.ensemble import ServedEnsemble
+from tests.status.test_diagnosis import replica
+from tests.support.pages import ROOT
+
+SITES = {"site_1": "fra", "site_2": "fra", "site_3": "ams", "leader_sites": "fra"}
+
+
+def rows_with(*round_trips_ms, **more):
+    for pair, ms in zip(("1_2", "1_3", "2_3"), round_trips_ms, strict=False):
+        more[f"round_trip_ms_{pair}"] = str(ms)
+    more |= {"epoch": "1", "leader": "1"}
+    return [replica(1, "leader", **more), replica(2, **more), replica(3, **more)]
+
+
+def test_the_lines_are_those_of_the_manual():
+    rows = rows_with(1, 40, 40, **SITES)
+    lines = "\n".join([*layout(rows), *loss_verdicts(rows)])
+    assert f"```text\n{lines}\n```" in (ROOT / "docs/operating/monitoring.md").read_text()
+
+
+def test_near_replicas_take_one_line():
+    assert list(layout(rows_with(0, 2, 1))) == ["round trips between replicas: at most 2 ms"]
+
+
+@pytest.mark.parametrize("rows", [rows_with(), [{"address": "c1:2181", "fault": "refused"}]])
+def test_nothing_is_said_without_figures(rows):
+    assert [*layout(rows), *loss_verdicts(rows), *leader_notes(rows)] == []
+
+
+def test_the_verdicts_warn_of_a_missing_voter():
+    assert "a voter is missing" in loss_verdicts(rows_with(counting="1 3", **SITES))[-1]
+
+
+def test_another_ensembles_figures_are_not_mixed_in():
+    ours = rows_with(7, ensemble="1", commit_index="9")[1]
+    rows = [ours, rows_with(1, 2, 3, ensemble="2", **SITES)[0]]
+    assert round_trips_of(rows) == {(1, 2): 7, (2, 1): 7}
+    assert sites_of(rows) == {}
+
+
+def test_a_leader_with_slow_links_is_reported_and_the_exit_status_stays():
+    rows = rows_with(400, 410, 1)
+    (note,) = leader_notes(rows)
+    assert "replica 1 reaches a replication quorum in 400 ms, and replica 2 in 1 ms" in note
+    assert diagnose(rows).exit_status == WELL
+
+
+@pytest.mark.parametrize("round_trips_ms", [(1, 400, 400), (40, 40, 1), (190, 190, 100), (400,)])
+def test_a_far_follower_or_a_small_difference_is_not_reported(round_trips_ms):
+    assert list(leader_notes(rows_with(*round_trips_ms))) == []
+
+
+class InSites(ServedEnsemble):
+    settings = ServedEnsemble.settings.with_site(1, "fra").with_site(2, "ams").with_site(3, "lon")
+
+
+def test_the_metrics_and_the_console_show_what_a_replica_knows():
+    ensemble = InSites.led(3)
+    ensemble.run(8000)
+    page = metrics(Status(ensemble[2].replica))
+    assert 'coord_site_info{site="ams"} 1' in page
+    assert [n for n in (1, 2, 3) if f'coord_peer_round_trip_seconds{{peer="{n}"}}' in page] == [
+        1,
+        3,
+    ]
+    shown = shown_at(ensemble, 2, {})["sites"]
+    assert shown["site_of"] == {"1": "fra", "2": "ams", "3": "lon"}
+    assert len(shown["round_trips_ms"]) == 6
+    assert "writes go on" in shown["site_loss"][0]
+
+
+def test_a_leader_that_an_operator_chose_is_reported():
+    (note,) = leader_notes(rows_with(leader_pinned="1"))
+    assert note.startswith("automatic hand-overs are suspended while replica 1 leads")
