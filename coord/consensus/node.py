@@ -133,6 +133,16 @@ class Node:
         return self._state.handed_over
 
     @property
+    def is_resigning(self) -> bool:
+        """Whether this replica leads, and is handing over."""
+        return self._role.is_resigning
+
+    @property
+    def may_stand(self) -> bool:
+        """Whether this replica would stand for election if the leader asked it to."""
+        return self._state.may_stand
+
+    @property
     def established(self) -> bool:
         """Whether this replica is, or follows, an established leader."""
         return self._role.is_established

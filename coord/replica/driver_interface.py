@@ -84,6 +84,8 @@ class ReplicaSettings:
     """Takes the changes for the replica's own history; None: it keeps none."""
     budget: Budget = BUDGET
     """How many znodes one entry may touch. All replicas must agree; a simulation lowers it."""
+    placement_second_ms: int = 1000
+    """A second in the waits of automatic hand-overs; a simulation shortens it."""
 
 
 @frozen(kw_only=True)

@@ -212,6 +212,56 @@ class MemberAddresses:
 
 
 @record
+class UsualRoundTrip:
+    """The shortest round trip ever measured between two voters."""
+
+    one: jute.Int
+    other: jute.Int
+    places: jute.Name
+    """Their addresses and sites at that time."""
+    ms: jute.Long
+
+
+@record
+class PlacementRecord:
+    """What leaders pass on about hand-overs: see `placement_memory`. Since format level 13."""
+
+    TAG = 150
+    epoch: jute.Long
+    """The epoch of the leader that wrote the record; 0: none has."""
+    version: jute.Long
+    back_off_s: jute.Int
+    """The wait that the last failure caused; 0: there was none lately."""
+    wait_ms: jute.Long
+    """How much of that wait was left when the record was sent."""
+    successor: jute.Int
+    """The replica that the leader is handing over to, or 0."""
+    is_manual: jute.Bool
+    """An operator chose that successor."""
+    is_on_trial: jute.Bool
+    """The leader came by an automatic hand-over, and the end of its reign would be a failure."""
+    usual: jute.Items[UsualRoundTrip]
+
+
+@record
+class TakeOverRequest:
+    """Leader to voter: asks whether the voter could take over. Since format level 13."""
+
+    TAG = 151
+    sent_ms: jute.Long
+    voters: jute.Items[jute.Int]
+    """The voters that may be counted on."""
+
+
+@record
+class TakeOverReply:
+    """Confirms a TakeOverRequest: both quorums have just answered the sender."""
+
+    TAG = 152
+    sent_ms: jute.Long
+
+
+@record
 class Ping:
     """Asks a quiet peer whether the link still works. Since format level 8."""
 

@@ -53,7 +53,6 @@ from coord.replica.messages import (
     MemberAddresses,
     PeerMessageError,
     Ping,
-    Pong,
     Probe,
     ProbeReply,
     Report,
@@ -62,6 +61,7 @@ from coord.replica.messages import (
     encode,
 )
 from coord.replica.peers.divergence import Reload
+from coord.replica.peers.leader_placement import LeaderPlacement
 from coord.replica.peers.links import Link, Links, RemovedError
 from coord.replica.peers.reconfiguration import Changes
 from coord.replica.peers.round_trips import RoundTrips
@@ -136,12 +136,18 @@ class Replica:
             node, origin, lease, reserve, clients.activity, driver.wall_ms
         )
         self.writes = WritePath(node, origin, links, self.sessions, driver)
-        self.changes = Changes(node, links, settings, driver.warn)
         self._long_steps = LongSteps(origin)
         self._init_rounds()
 
+    def _init_leadership(self) -> None:
+        warn = self._driver.warn
+        self.placement = LeaderPlacement(self, self.round_trips.between, warn)
+        note_move = self.placement.note_manual_move
+        self.changes = Changes(self.node, self.links, self.settings, warn, note_move)
+
     def _init_rounds(self) -> None:
         self.round_trips = RoundTrips(self.id, self.links, self.measurements)
+        self._init_leadership()
         self.surveys = LoadSurveys(self.node, self.links, self.clients, self._tell)
         self.clients.answer_top = self.surveys.answer
         self._receivers = self._receivers_by_type()
@@ -177,7 +183,7 @@ class Replica:
             Probe: lambda peer, probe: self.round_trips.probed(peer, probe, self.now_ms),
             ProbeReply: lambda peer, reply: self.round_trips.answered(peer, reply, self.now_ms),
             Ping: self._silence.pinged,
-            Pong: lambda _peer, _pong: None,  # `Link.hear` has noted it
+            **self.placement.receivers,
             Stopping: lambda peer, _stopping: self.node.note_stopping(peer),
             **self.transfers.receivers,
         }
@@ -186,6 +192,12 @@ class Replica:
     def serves(self) -> bool:
         """Whether the replica serves clients: the leader has recently renewed its lease."""
         return self.lease.holds(self.now_ms)
+
+    @property
+    def is_fit_to_lead(self) -> bool:
+        """Whether the replica could serve as leader at once."""
+        is_hindered = self.reload.is_needed or self.disk_reserve.is_short
+        return self.serves and self.node.may_stand and not is_hindered
 
     @property
     def awaits_more_writes(self) -> bool:
@@ -291,6 +303,8 @@ class Replica:
             self._long_steps.count(self.machine)
             self.changes.tick(now_ms, level)
             self._answer_asked()
+            if now_ms >= self.placement.due_ms:
+                self.placement.look(now_ms)
         lost_ms = 2 * self._election_ms  # a message can be lost without any sign
         if self.writes.are_lost(now_ms, lost_ms):
             self._send_writes_again()
@@ -333,6 +347,7 @@ class Replica:
         counts = link.level >= COUNTED_COMMITS_LEVEL
         self.node.connected(link.peer, link.disk_id, counts=counts, belongs=link.belongs)
         self.transfers.peer_linked(link.peer)
+        self.placement.peer_linked(link.peer)
         if self.is_stopping:
             self._send_stopping(link)
 
@@ -344,6 +359,7 @@ class Replica:
     def announce_stop(self) -> None:
         """Stand for no more elections, and tell the peers. The replica still votes and serves."""
         self.node.note_stopping(self.id)
+        self.placement.note_stop()
         for link in list(self.links.ready.values()):
             self._send_stopping(link)
 
@@ -494,6 +510,7 @@ class Replica:
         self.writes.led_by(leader)
         self._long_steps.stop()
         self.changes.forget()
+        self.placement.led_by(leader)
         self.clients.barring.led_by_another()
         self.clients.lose_changes()
         self.sessions.led_by(leader, self.machine, self.now_ms)

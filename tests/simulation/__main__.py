@@ -27,7 +27,7 @@ FAULTS = (
     "crash", "crash between effects", "restart", "pause", "clock jump", "resignation",
     "a write was done, untold", "unsynced data lost", "bit rot", "bit rot among votes",
     "slow disk", "full disk", "wiped disk", "client cut", "client death",
-    "change interrupted", "sync at a deposed leader", "starved replica",
+    "change interrupted", "sync at a deposed leader", "starved replica", "slow links",
 )  # fmt: skip
 OTHERS = (
     "role leader", "role established", "snapshot sent", "snapshot installed",
@@ -39,6 +39,7 @@ OTHERS = (
     "log begun anew at the tree", "log shown up to damage",
     "removed, and ended", "removed while it was away", "Hello overtaken",
     "windows: by_votes", "windows: collisions", "windows: settled",
+    "hand-over for a site", "hand-over for links", "hand-over in vain",
 )  # fmt: skip
 CHANGES = (
     "one joins", "one leaves", "learner to voter", "observer to voter", "voter to observer",

@@ -21,6 +21,7 @@ class Nemesis:
         self._every(faults.bounce, self._bounce)
         self._every(faults.cut, self._cut)
         self._every(faults.clog, self._clog)
+        self._every(faults.slow_links, self._slow_links)
         self._every(faults.unlink, self._unlink)
         self._every(faults.second_link, self._dial_too)
         self._every(faults.mutiny, self._mutiny)
@@ -152,6 +153,10 @@ class Nemesis:
                 if here != there and self.random.random() < 0.2:
                     duration_us = int(self.random.expovariate(1 / (200 * MS)))
                     self.world.network.hold(here, there, duration_us)
+
+    def _slow_links(self) -> None:
+        self._count("slow links")
+        self.world.network.slow_us = {self._leader_or_any().id: self.random.randint(30, 60) * MS}
 
     def _unlink(self) -> None:
         one, other = self._any().id, self._any().id

@@ -44,7 +44,15 @@ from tests.simulation.flavours import (
 from tests.simulation.history import Sent
 from tests.simulation.invariants import Violation
 from tests.simulation.pipe import ClientPipe
-from tests.simulation.plan import SMALL, Faults, Plan, draw_quorums, sometimes, with_fast
+from tests.simulation.plan import (
+    SMALL,
+    Faults,
+    Plan,
+    draw_quorums,
+    sometimes,
+    with_fast,
+    with_placement,
+)
 from tests.simulation.run import RECOVERY_MS, Run
 from tests.simulation.world import World
 
@@ -89,7 +97,7 @@ def draw_library_plan(seed: int) -> Plan:
     if PROGRAMS[seed % len(PROGRAMS)] in (programs.Locking, programs.Fencing):
         evicts = sometimes(random.Random(f"access {seed}"), 0.5, 200, 400)
         faults = attrs.evolve(faults, access=evicts)
-    return Plan(
+    plan = Plan(
         seed=seed,
         voters=voters,
         observers=0,
@@ -110,6 +118,7 @@ def draw_library_plan(seed: int) -> Plan:
         sleeps=True,
         has_files=True,
     )
+    return with_placement(plan)
 
 
 class StreamPipe(ClientPipe):

@@ -18,6 +18,12 @@ from tests.simulation.stock import Stock
 
 GATHER_US = 1000
 """While writes are gathered, the loop comes again after this time."""
+HAND_OVERS = {
+    "is preferred": "hand-over for a site",
+    "links are slow": "hand-over for links",
+    "has not taken over": "hand-over in vain",
+}
+"""Words in the log, and the name under which they are counted."""
 
 
 class Life(VirtualProcess):
@@ -54,12 +60,15 @@ class Life(VirtualProcess):
                     deletions_kept=plan.deletions_kept,
                 ),
                 budget=plan.budget,
+                placement_second_ms=plan.placement_second_ms,
             ),
             recovered,
             self.stock.snapshots,
             world.draw,
         )
         self.replica.writes.group_commit.writes_at_once = plan.writes_at_once
+        if plan.placement_second_ms < 1000:  # the probes' window is longer than such a run
+            self.replica.placement._round_trip = world.network.round_trip_ms
         if plan.has_feeds:
             self._slice_events()
         world.invariants.opened(recovered.applied, self.replica.machine.digest)
@@ -121,6 +130,9 @@ class Life(VirtualProcess):
 
     def warn(self, line: str) -> None:
         self.host.world.trace("warn", self.id, line)
+        for words, name in HAND_OVERS.items():
+            if words in line:
+                self.host.world.counts[name] += 1
 
     # ------------------------------------------------------------------------- what comes in
 

@@ -75,6 +75,10 @@ class SimulatedNetwork:
         self.held_until: dict[tuple[int, int], int] = {}
         self.starved_until: dict[int, int] = {}
         """By replica. It gets no entries but all other messages, so it lags and keeps its lease."""
+        self.distance_us: dict[tuple[int, int], int] = {}
+        """By (sender, receiver): a fixed delay, as between sites."""
+        self.slow_us: dict[int, int] = {}
+        """By replica: a further delay of all that it sends and receives."""
         self._sent = [0] * 256
 
     @property
@@ -184,7 +188,15 @@ class SimulatedNetwork:
             return
         end.channel.hold_until(self.held_until.get((here, there), 0))
         delay_us = int(world.random.expovariate(1 / faults.delay_us))
+        delay_us += self._fixed_us(here, there)
         end.channel.carry(delay_us, self._arrive, end.other, frames)
+
+    def _fixed_us(self, here: int, there: int) -> int:
+        slow_us = self.slow_us.get(here, 0) + self.slow_us.get(there, 0)
+        return self.distance_us.get((here, there), 0) + slow_us
+
+    def round_trip_ms(self, one: int, other: int) -> float:
+        return (self._fixed_us(one, other) + self._fixed_us(other, one)) / 1000
 
     def _is_spared(self, here: int, there: int, frame: bytes) -> bool:
         """Whether a message goes its usual way; else, or besides, do with it what is drawn."""

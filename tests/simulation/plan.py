@@ -122,6 +122,8 @@ class Faults:
     """One of two that have a link dials the other, too."""
     access: int = 0
     """A user, a password, a grant or the mode of access changes."""
+    slow_links: int = 0
+    """All links of one replica become slow, and those of the previous one heal."""
 
 
 @attrs.frozen
@@ -162,6 +164,10 @@ class Plan:
     """Every watcher counts as a crowd: events go out in slices, and entries wait for them."""
     has_files: bool = False
     """Replicas run the real `coord.storage` on simulated devices, not a model of it."""
+    sites: str = ""
+    """One letter for each replica, in the order of their ids."""
+    leader_sites: str = ""
+    placement_second_ms: int = 1000
 
     @property
     def is_fast(self) -> bool:
@@ -206,6 +212,20 @@ def draw_faults(rng: random.Random) -> Faults:
     )
 
 
+def with_placement(plan: Plan) -> Plan:
+    """In a third of the runs, let leaders hand over by themselves, with much shorter waits."""
+    rng = random.Random(f"placement {plan.seed}")
+    if rng.random() > 1 / 3:
+        return plan
+    return attrs.evolve(
+        plan,
+        sites="".join(rng.choice("ABC") for _ in plan.replicas),
+        leader_sites=rng.choice(("", "A", "AB", "CB")),
+        placement_second_ms=rng.choice((3, 10)),
+        faults=attrs.evolve(plan.faults, slow_links=sometimes(rng, 0.6, 600, 1500)),
+    )
+
+
 def draw_plan(seed: int, *, may_be_fast: bool = True) -> Plan:
     """`may_be_fast`: voters may commit without the leader."""
     rng = random.Random(f"plan {seed}")
@@ -218,7 +238,7 @@ def draw_plan(seed: int, *, may_be_fast: bool = True) -> Plan:
     quorums = draw_quorums(rng, range(1, voters + 1))
     if may_be_fast:
         quorums = with_fast(random.Random(f"fast {seed}"), quorums, range(1, voters + 1))
-    return Plan(
+    plan = Plan(
         seed=seed,
         voters=voters,
         observers=observers,
@@ -247,3 +267,4 @@ def draw_plan(seed: int, *, may_be_fast: bool = True) -> Plan:
         sleeps=slicing.choice((True, True, False)),
         has_feeds=slicing.choice((True, False)),
     )
+    return with_placement(plan)

@@ -52,7 +52,10 @@ class World:
         self.system = parse(plan.quorums, range(1, plan.voters + 1))
         roles = [MemberRole.VOTER] * plan.voters + [MemberRole.OBSERVER] * plan.observers
         self.founders = tuple(map(newcomer, plan.replicas, roles))
-        self.genesis = jute.encode(self.settings)
+        settings = self.settings.with_leader_sites(plan.leader_sites)
+        for number, site in enumerate(plan.sites, 1):
+            settings = settings.with_site(number, site)
+        self.genesis = jute.encode(settings)
         self.invariants = Invariants(self.counts)
         self.history = ObservedHistory(self)
         lock = f"/b{LOCK}" if plan.faults.access else LOCK  # where teams have grants
@@ -196,6 +199,7 @@ class World:
         self.faults = Faults()
         self.network.mend()
         self.network.held_until.clear()
+        self.network.slow_us.clear()
         for host in self.hosts.values():
             host.disk.is_full = False
             host.slow_until = 0

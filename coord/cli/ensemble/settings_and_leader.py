@@ -140,6 +140,8 @@ def leader() -> None:
 async def move(reconfig: ReconfigClient, replica: int) -> None:
     """Hand the leadership over to REPLICA.
 
+    While REPLICA leads, it does not hand over for a preferred site or for slow links.
+
     Exit status: 0 REPLICA leads; 1 refused; 2 wrong usage; 69 no server answers; 75 another replica
     became the leader.
     """
@@ -151,6 +153,11 @@ async def move(reconfig: ReconfigClient, replica: int) -> None:
         print(f"after:  replica {replica} leads; the quorums stay as they are", flush=True)
         await reconfig.change(wanted)
         await _await_leader(reconfig, replica)
+    elif not reconfig.is_dry_run:
+        try:
+            await reconfig.change(wanted)
+        except ReconfigError as error:  # REPLICA leads, so the exit status is 0 all the same
+            warn(f"automatic hand-overs are not suspended: {error}")
     print(f"replica {replica} leads")
 
 

@@ -88,14 +88,21 @@ class Changes:
     """Judges and proposes changes of the configuration while this replica leads."""
 
     def __init__(
-        self, node: Node, links: Links, settings: ReplicaSettings, tell: Callable[[str], None]
+        self,
+        node: Node,
+        links: Links,
+        settings: ReplicaSettings,
+        tell: Callable[[str], None],
+        note_move: Callable[[int], None] = lambda _heir: None,
     ) -> None:
+        """`note_move` gets each replica that a client chooses as the leader."""
         self._node = node
         self._own_id = node.disk[0]
         self._links = links
         self._settings = settings
         self._silence_ms = settings.node.election_ms
         self._tell = tell
+        self._note_move = note_move
         self._heard: dict[int, tuple[int, int]] = {}
         """By member: the disk that answers, and since when."""
         self._looked_ms = 0
@@ -237,6 +244,8 @@ class Changes:
 
     def _hand_over(self, heir: int, *, is_trial: bool) -> None:
         if heir == self._own_id:
+            if not is_trial:
+                self._note_move(heir)
             return
         membership = self._node.membership
         if heir not in membership.voters:
@@ -259,6 +268,7 @@ class Changes:
             raise _RefusedError(NewConfigNoQuorum, reason)
         if not is_trial:
             self._tell(f"replica {heir} will take over as leader: a client asked for it")
+            self._note_move(heir)
             self._node.resign(heir)
 
     def _told(self, configuration: Configuration) -> EnsembleTold:

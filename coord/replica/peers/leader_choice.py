@@ -1,0 +1,106 @@
+"""Which voters would lead better than the present leader, by their sites and round trips.
+
+A voter's *commit time* is its round trip to the nearest replication quorum. Its *usual* commit time
+comes from the shortest round trips ever measured. The leader hands over:
+
+1. to a voter in a more preferred site;
+2. to a voter with a much shorter commit time. If that voter's site is less preferred, the leader's
+   commit time must also be much longer than usual: a site that was always far keeps the lead.
+
+Neither rule chooses a voter that is even halfway to losing the lead to a less preferred site by
+rule 2. So the rules never undo each other while the round trips stay about the same.
+"""
+
+import math
+from collections.abc import Callable
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+from coord.frozen import frozen
+from coord.quorums import QuorumSystem
+from coord.state.genesis import Settings
+
+LARGE_MS: Final = 50
+"""A commit time is much longer than another if it is over twice as long, and longer by this."""
+
+RoundTrip = Callable[[int, int], float | None]
+"""Returns the round trip between two replicas in ms; None if it is unknown."""
+
+
+@frozen
+class Successor:
+    """A voter that would lead better, and the reason for the log."""
+
+    id: int
+    reason: str
+    is_for_links: bool
+
+
+def site_rank(settings: Settings, replica: int) -> int:
+    """Return 0 for the most preferred site. All sites that are not preferred rank last."""
+    preferred = settings.leader_sites
+    site = settings.site_of.get(replica, "")
+    return preferred.index(site) if site in preferred else len(preferred)
+
+
+def can_risk_election(system: QuorumSystem, present: AbstractSet[int]) -> bool:
+    """Whether these voters can elect a leader, even after a loss that the old leader survives."""
+    if not (system.is_election_quorum(present) and system.is_replication_quorum(present)):
+        return False
+    remainders = (present - {lost} for lost in present)
+    return all(
+        system.is_election_quorum(rest) for rest in remainders if system.is_replication_quorum(rest)
+    )
+
+
+def commit_times(
+    system: QuorumSystem, present: AbstractSet[int], round_trip: RoundTrip
+) -> dict[int, float]:
+    """Return each voter's commit time in ms; infinite if one of its round trips is unknown.
+
+    A voter that is a quorum by itself must still reach another, whose clients it would serve.
+    """
+    times = dict.fromkeys(present, math.inf)
+    for voter in present:
+        measured = [(round_trip(voter, peer), peer) for peer in present - {voter}]
+        if any(ms is None for ms, _peer in measured):
+            continue
+        reached = {voter}
+        for ms, peer in sorted((ms, peer) for ms, peer in measured if ms is not None):
+            reached.add(peer)
+            if system.is_replication_quorum(reached):
+                times[voter] = ms
+                break
+    return times
+
+
+def successors(
+    leader: int, settings: Settings, times: dict[int, float], usual: dict[int, float]
+) -> list[Successor]:
+    """Return the better leaders, the best first, given the present and the usual commit times."""
+    ranks = {voter: site_rank(settings, voter) for voter in times}
+    fastest_ms = min(times.values())
+    own_ms = times[leader]
+    has_worsened = _is_much_longer(own_ms, usual[leader])
+    found = []
+    for voter in sorted(times, key=lambda each: (ranks[each], times[each], each)):
+        ms = times[voter]
+        has_bad_links = _is_much_longer(ms, max(usual[voter], fastest_ms), share=0.5)
+        if settings.leader_by_links and has_bad_links:
+            continue
+        is_faster = math.isfinite(own_ms) and _is_much_longer(own_ms, ms)
+        if ranks[voter] < ranks[leader]:
+            reason = f"its site {settings.site_of[voter]} is preferred (leader_sites)"
+            found.append(Successor(voter, reason, is_for_links=False))
+        elif settings.leader_by_links and is_faster:
+            if ranks[voter] == ranks[leader] or has_worsened:
+                reason = (
+                    f"this leader's links are slow. It reaches a replication quorum in {own_ms:.0f}"
+                    f" ms, and replica {voter} in {ms:.0f} ms"
+                )
+                found.append(Successor(voter, reason, is_for_links=True))
+    return found
+
+
+def _is_much_longer(ms: float, other_ms: float, share: float = 1.0) -> bool:
+    return ms > other_ms + share * max(LARGE_MS, other_ms)

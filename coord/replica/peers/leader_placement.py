@@ -1,0 +1,266 @@
+"""Automatic hand-overs: when the leader makes way for a voter that `leader_choice` prefers.
+
+1. The voter must have been caught up, responsive and the better leader for STEADY_S. Load makes no
+   voter better, because `round_trips` leaves out the delays that it causes.
+2. The leader starts nothing during a change of members, during the back-off (`placement_memory`),
+   or if an operator has chosen it. A stopping replica counts as absent.
+3. The leader asks the successor first, and goes on writing. The successor pings the voters, and
+   confirms once those that have answered can risk an election.
+4. The leader then checks everything again, and resigns as it does for `coord leader move`.
+"""
+
+from collections.abc import Callable
+from itertools import combinations
+from typing import Any, Final, Protocol
+
+from coord.consensus.configuration import MemberRole
+from coord.consensus.node import Node
+from coord.consensus.role import Flow
+from coord.operations.machine import StateMachine
+from coord.replica.driver_interface import ReplicaSettings
+from coord.replica.messages import (
+    Ping,
+    PlacementRecord,
+    Pong,
+    TakeOverReply,
+    TakeOverRequest,
+    UsualRoundTrip,
+    encode,
+)
+from coord.replica.peers.leader_choice import (
+    LARGE_MS,
+    RoundTrip,
+    Successor,
+    can_risk_election,
+    commit_times,
+    site_rank,
+    successors,
+)
+from coord.replica.peers.links import Links
+from coord.replica.peers.placement_memory import STEADY_S, PlacementMemory
+from coord.state.genesis import SITES_LEVEL
+
+LOOK_EVERY_S: Final = 2
+LEARN_EVERY_S: Final = 10
+"""How often the leader updates the usual round trips, once it knows them all."""
+
+
+class PlacedReplica(Protocol):
+    """What the placement needs to know of its `Replica`."""
+
+    settings: ReplicaSettings
+    node: Node
+    links: Links
+    machine: StateMachine
+    now_ms: int
+
+    @property
+    def is_fit_to_lead(self) -> bool:
+        """Whether the replica could serve as leader at once."""
+
+
+class LeaderPlacement:
+    """Both sides of an automatic hand-over: the leader's and the successor's."""
+
+    def __init__(
+        self, replica: PlacedReplica, round_trip: RoundTrip, tell: Callable[[str], None]
+    ) -> None:
+        self._replica = replica
+        self._node = replica.node
+        self._links = replica.links
+        self._own_id = replica.settings.node.id
+        self._round_trip = round_trip
+        self._tell = tell
+        self._second_ms = replica.settings.placement_second_ms
+        self._patience_ms = 2 * replica.settings.node.election_ms
+        self.memory = PlacementMemory(self._node, self._links, self._second_ms)
+        self.due_ms = 0
+        """When a leader must next call `look`."""
+        self._looked_ms = self._learn_ms = 0
+        self._committed = 0
+        """The commit index at the last look. A voter that has stored this much is caught up."""
+        self._better_ms: dict[int, int] = {}
+        """By voter: for how long it has been the better leader (rule 1)."""
+        self._asked: tuple[int, int] | None = None
+        """At the leader: the voter that it has asked to confirm, and when."""
+        self._request: TakeOverRequest | None = None
+        """At the successor: the request that waits for pongs."""
+        self._reached: set[int] = set()
+        self.receivers: dict[type, Callable[[int, Any], None]] = {
+            PlacementRecord: lambda _peer, record: self.memory.received(record, replica.now_ms),
+            TakeOverRequest: self._requested,
+            Pong: self._ponged,
+            TakeOverReply: self._confirmed,
+        }
+
+    @property
+    def _leads(self) -> bool:
+        return self._node.established and self._node.leader == self._own_id
+
+    @property
+    def is_suspended(self) -> bool:
+        """Whether this replica leads by `coord leader move`, and so does not hand over unasked."""
+        return self._leads and self.memory.is_suspended
+
+    def led_by(self, leader: int) -> None:
+        """Begin anew with another leader; 0: there is none."""
+        now_ms = self._replica.now_ms
+        self._better_ms.clear()
+        self._asked = self._request = None
+        self.due_ms = now_ms + self._second_ms  # the followers' records arrive meanwhile
+        if leader not in (0, self._own_id):
+            self.memory.follow(leader, now_ms)
+
+    def peer_linked(self, peer: int) -> None:
+        """Note a new link: the peer may have restarted."""
+        self._better_ms.pop(peer, None)
+        if self._leads:
+            self.memory.send(peer, self._replica.now_ms)
+
+    def note_manual_move(self, successor: int) -> None:
+        """Note that an operator has chosen a leader."""
+        if self._leads:
+            self.memory.note_manual_move(successor, self._replica.now_ms)
+
+    def note_stop(self) -> None:
+        """Note that this replica stops as planned."""
+        if self._leads:
+            self.memory.note_stop(self._replica.now_ms)
+
+    def look(self, now_ms: int) -> None:
+        """As the leader, compare the voters, and ask one that has long been better to confirm."""
+        interval_ms = LOOK_EVERY_S * self._second_ms
+        passed_ms = min(now_ms - self._looked_ms, 2 * interval_ms)  # a pause proves nothing
+        self._looked_ms = now_ms
+        self.due_ms = now_ms + interval_ms
+        is_supported = self._replica.machine.settings.format_level >= SITES_LEVEL
+        if not is_supported or not self._leads or self._node.is_resigning:
+            return
+        self._update_memory(now_ms)
+        if self._asked is not None and now_ms - self._asked[1] > self._patience_ms:
+            self._better_ms.pop(self._asked[0], None)  # another voter gets its turn
+            self._asked = None
+        better = self._successors()
+        self._better_ms = {
+            each.id: self._better_ms[each.id] + passed_ms if each.id in self._better_ms else 0
+            for each in better
+        }
+        steady = [each.id for each in better if self._is_steady(each.id)]
+        if steady and self._asked is None and self._may_start():
+            self._asked = steady[0], now_ms
+            request = TakeOverRequest(now_ms, tuple(sorted(self._present())))
+            self._links.send(steady[0], encode(request))
+        if self._asked is None:
+            self._committed = self._node.commit_index
+
+    def _update_memory(self, now_ms: int) -> None:
+        memory = self.memory
+        memory.begin_reign(now_ms)
+        if successor := memory.record.successor:
+            memory.end_attempt(now_ms)
+            self._better_ms.pop(successor, None)
+            self._tell(f"replica {successor} has not taken over: this replica still leads")
+        memory.age(now_ms)
+        if now_ms >= self._learn_ms:
+            self._learn_usual_round_trips(now_ms)
+
+    def _learn_usual_round_trips(self, now_ms: int) -> None:
+        """Keep the shortest round trip of each pair. A voter that has moved begins anew."""
+        settings = self._replica.machine.settings
+        members = self._node.membership.in_force[-1].members if settings.leader_sites else ()
+        sites = settings.site_of
+        places = {m.id: f"{m.peer_address} {sites.get(m.id, '')}" for m in members}
+        known = {(row.one, row.other, row.places): row.ms for row in self.memory.record.usual}
+        pairs = list(combinations(sorted(places.keys() & self._node.membership.voters), 2))
+        usual = []
+        for one, other in pairs:
+            key = one, other, f"{places[one]} {places[other]}"
+            times = [ms for ms in (known.get(key), self._round_trip(one, other)) if ms is not None]
+            if times:
+                usual.append(UsualRoundTrip(*key, int(min(times))))
+        if usual != list(self.memory.record.usual):
+            self.memory.change(now_ms, usual=tuple(usual))
+        if len(usual) == len(pairs):
+            self._learn_ms = now_ms + LEARN_EVERY_S * self._second_ms
+
+    def _successors(self) -> list[Successor]:
+        settings = self._replica.machine.settings
+        membership = self._node.membership
+        has_slow_link = any(
+            (self._round_trip(self._own_id, peer) or 0) > LARGE_MS
+            for peer in membership.other_voters
+        )
+        if self.memory.is_suspended or not (has_slow_link or site_rank(settings, self._own_id)):
+            return []
+        present = self._present()
+        shortest = {frozenset((row.one, row.other)): row.ms for row in self.memory.record.usual}
+
+        def usual_ms(one: int, other: int) -> float | None:
+            return shortest.get(frozenset((one, other)))
+
+        def present_ms(one: int, other: int) -> float | None:
+            ms = self._round_trip(one, other)  # a new link stays unmeasured while it is loaded
+            return usual_ms(one, other) if ms is None else ms
+
+        times = commit_times(membership.system, present, present_ms)
+        usual = commit_times(membership.system, present, usual_ms)
+        return successors(self._own_id, settings, times, usual)
+
+    def _present(self) -> set[int]:
+        """Return the leader, and the voters that answer, are caught up and are not stopping."""
+        since_ms = self._replica.now_ms - self._patience_ms
+        return {self._own_id} | {
+            peer.peer
+            for peer in self._node.peers
+            if peer.counts and peer.flow is Flow.ENTRIES and peer.contact_ms >= since_ms
+            if max(peer.stored, peer.voted) >= self._committed
+            if peer.peer not in self._node.stopping
+        }
+
+    def _is_steady(self, voter: int) -> bool:
+        return self._better_ms.get(voter, 0) >= STEADY_S * self._second_ms
+
+    def _may_start(self) -> bool:
+        """Rule 2. A learner that runs is about to become a voter."""
+        node = self._node
+        has_learner = any(
+            member.role == MemberRole.LEARNER and member.id in self._links.ready
+            for member in node.membership.in_force[-1].members
+        )
+        return (
+            node.may_change
+            and not has_learner
+            and self._own_id not in node.stopping
+            and self._replica.now_ms >= self.memory.wait_until_ms
+            and can_risk_election(node.membership.system, self._present())
+        )
+
+    def _requested(self, peer: int, request: TakeOverRequest) -> None:
+        if peer == self._node.leader:
+            self._request = request
+            self._reached = {self._own_id}
+            for voter in request.voters:
+                self._links.send(voter, encode(Ping()))
+
+    def _ponged(self, peer: int, _pong: Pong) -> None:
+        request = self._request
+        if request is None or peer not in request.voters:
+            return
+        self._reached.add(peer)
+        if can_risk_election(self._node.membership.system, self._reached):
+            self._request = None
+            if self._node.leader is not None and self._replica.is_fit_to_lead:
+                self._links.send(self._node.leader, encode(TakeOverReply(request.sent_ms)))
+
+    def _confirmed(self, peer: int, reply: TakeOverReply) -> None:
+        now_ms = self._replica.now_ms
+        if self._asked != (peer, reply.sent_ms) or now_ms - reply.sent_ms > self._patience_ms:
+            return
+        self._asked = None
+        successor = next((each for each in self._successors() if each.id == peer), None)
+        if successor is None or not self._is_steady(peer) or not self._may_start():
+            return
+        is_on_trial = self.memory.record.is_on_trial and successor.is_for_links
+        self.memory.change(now_ms, successor=peer, is_manual=False, is_on_trial=is_on_trial)
+        self._tell(f"replica {peer} will take over as leader: {successor.reason}")
+        self._node.resign(peer)

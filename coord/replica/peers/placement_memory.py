@@ -1,0 +1,129 @@
+"""What one leader must know of the hand-overs before it: the back-off, and an operator's choice.
+
+The leader sends this record to all replicas whenever it changes, and each replica sends its copy to
+a new leader. Nothing is stored on disk, so the record lasts as long as any replica runs.
+
+1. A *failure* doubles the wait before the next automatic hand-over. It is an attempt after which
+   the successor does not lead, or the end of that successor's reign within SHORT_REIGN_S.
+2. A reign that ends as planned is no failure: by a stop, a removal, an operator's move, or a move
+   to a more preferred site.
+3. The failures are forgotten when one leader has lasted LONG_REIGN_S beyond the end of the wait.
+   The wait itself proves nothing, because no hand-over is tried during it.
+"""
+
+from typing import Any, Final
+
+import attrs
+
+from coord.consensus.epochs import owner_of
+from coord.consensus.node import Node
+from coord.replica.messages import PlacementRecord, encode
+from coord.replica.peers.links import Links
+from coord.state.genesis import SITES_LEVEL
+
+STEADY_S: Final = 15
+"""A voter must be the better leader for this long. The first failure causes twice this wait."""
+WAIT_S_MAX: Final = 900
+SHORT_REIGN_S: Final = 300
+LONG_REIGN_S: Final = 600
+
+
+class PlacementMemory:
+    """One replica's copy of the `PlacementRecord`. Only the leader changes it."""
+
+    def __init__(self, node: Node, links: Links, second_ms: int) -> None:
+        self._node = node
+        self._links = links
+        self._second_ms = second_ms
+        self.record = PlacementRecord(0, 0, 0, 0, 0, is_manual=False, is_on_trial=False, usual=())
+        self.wait_until_ms = 0
+        self._reign_since_ms = 0
+        self._is_suspended = False
+
+    @property
+    def is_suspended(self) -> bool:
+        """Whether an operator has chosen this replica as the leader."""
+        return self._is_suspended or (self.record.is_manual and self._is_successor)
+
+    @property
+    def _is_successor(self) -> bool:
+        was_asked = self._node.handed_over == self.record.epoch
+        return was_asked and self.record.successor == self._node.disk[0]
+
+    def received(self, record: PlacementRecord, now_ms: int) -> None:
+        """Keep a peer's copy if it is newer."""
+        if (record.epoch, record.version) > (self.record.epoch, self.record.version):
+            self.record = record
+            self.wait_until_ms = now_ms + record.wait_ms
+
+    def send(self, peer: int, now_ms: int) -> None:
+        """Send the record to a peer, unless it is empty or the peer's release does not know it."""
+        link = self._links.ready.get(peer)
+        if self.record.epoch and link is not None and link.level >= SITES_LEVEL:
+            wait_ms = max(0, self.wait_until_ms - now_ms)
+            self._links.send(peer, encode(attrs.evolve(self.record, wait_ms=wait_ms)))
+
+    def follow(self, leader: int, now_ms: int) -> None:
+        """Note that another replica leads. It may have restarted, so it gets this copy."""
+        self._is_suspended = False
+        self.send(leader, now_ms)
+
+    def change(self, now_ms: int, **fields: Any) -> None:
+        """Change fields of the record, and send it to all peers."""
+        version = self.record.version + 1
+        self.record = attrs.evolve(self.record, epoch=self._node.epoch, version=version, **fields)
+        for peer in list(self._links.ready):
+            self.send(peer, now_ms)
+
+    def begin_reign(self, now_ms: int) -> None:
+        """Judge how the previous reign ended, if the record is still that of an earlier leader."""
+        record = self.record
+        if not 0 < record.epoch < self._node.epoch:
+            return
+        self._reign_since_ms = now_ms
+        self._is_suspended = self.is_suspended
+        was_automatic = record.successor != 0 and not record.is_manual
+        has_succeeded = was_automatic and self._is_successor
+        was_short = record.is_on_trial and owner_of(record.epoch) in self._node.membership.voters
+        self._conclude(
+            now_ms,
+            has_failed=was_short or (was_automatic and not has_succeeded),
+            is_on_trial=has_succeeded,
+        )
+
+    def end_attempt(self, now_ms: int) -> None:
+        """Note that the successor has not taken over, and that this replica still leads."""
+        record = self.record
+        self._conclude(now_ms, has_failed=not record.is_manual, is_on_trial=record.is_on_trial)
+
+    def _conclude(self, now_ms: int, *, has_failed: bool, is_on_trial: bool) -> None:
+        back_off_s = self.record.back_off_s
+        if has_failed:
+            back_off_s = min(2 * (back_off_s or STEADY_S), WAIT_S_MAX)
+            self.wait_until_ms = now_ms + back_off_s * self._second_ms
+        self.change(
+            now_ms, back_off_s=back_off_s, successor=0, is_manual=False, is_on_trial=is_on_trial
+        )
+
+    def note_manual_move(self, successor: int, now_ms: int) -> None:
+        """Note that an operator has chosen a leader, which may be this one."""
+        self.begin_reign(now_ms)
+        if successor == self._node.disk[0]:
+            self._is_suspended = True
+        else:
+            self.change(now_ms, successor=successor, is_manual=True, is_on_trial=False)
+
+    def note_stop(self, now_ms: int) -> None:
+        """Note that this leader stops as planned (rule 2)."""
+        self.begin_reign(now_ms)
+        if self.record.is_on_trial or self.record.successor:
+            self.change(now_ms, successor=0, is_on_trial=False)
+
+    def age(self, now_ms: int) -> None:
+        """Note that this reign is no longer short, and later that it is long (rules 1 and 3)."""
+        reign_s = (now_ms - self._reign_since_ms) // self._second_ms
+        if self.record.is_on_trial and reign_s >= SHORT_REIGN_S:
+            self.change(now_ms, is_on_trial=False)
+        since_wait_s = (now_ms - self.wait_until_ms) // self._second_ms
+        if self.record.back_off_s and min(reign_s, since_wait_s) >= LONG_REIGN_S:
+            self.change(now_ms, back_off_s=0)

@@ -1,0 +1,63 @@
+"""The choice of a successor, from sites and commit times."""
+
+import math
+import random
+
+import pytest
+
+from coord.quorums import parse
+from coord.replica.peers.leader_choice import can_risk_election, commit_times, successors
+from tests.simulation.world import World
+
+SETTINGS = World.settings.with_site(1, "A").with_site(2, "B").with_leader_sites(["A", "B"])
+
+
+def chosen(leader, times, usual, settings=SETTINGS):
+    found = successors(leader, settings, dict(enumerate(times, 1)), dict(enumerate(usual, 1)))
+    return found[0].id if found else None
+
+
+@pytest.mark.parametrize(
+    ("times", "successor"),
+    [((45, 1, 1), None), ((190, 100, 100), None), ((60, 2, 1), 3), ((math.inf, 1, 1), None)],
+)
+def test_only_a_large_measured_difference_counts(times, successor):
+    assert chosen(1, times, [math.inf] * 3, World.settings) == successor
+
+
+def test_with_the_links_rule_off_only_preference_counts():
+    settings = SETTINGS.with_leader_by_links(is_on=False)
+    assert chosen(1, (400, 1, 1), (1, 1, 1), settings) is None
+    assert chosen(2, (400, 1, 1), (1, 1, 1), settings) == 1
+
+
+def test_links_that_are_half_healed_neither_lose_nor_regain_the_lead():
+    assert chosen(1, (40, 1, 1), (1, 1, 1)) is None
+    assert chosen(2, (40, 1, 1), (1, 1, 1)) is None
+
+
+def test_steady_round_trips_cause_at_most_one_move():
+    rng = random.Random(0)
+    for _ in range(1000):
+        usual = [rng.choice((1, 30, 80, 200)) for _ in range(5)]
+        times = [ms + rng.choice((0, 0, 30, 60, 400)) for ms in usual]
+        first = chosen(rng.randint(1, 5), times, usual)
+        assert first is None or chosen(first, times, usual) is None
+
+
+def test_a_commit_time_is_the_round_trip_to_the_nearest_quorum_that_is_present():
+    times = commit_times(parse("majority", range(1, 6)), {1, 2, 3, 5}, lambda a, b: abs(a - b))
+    assert times == {1: 2, 2: 1, 3: 2, 5: 3}
+
+
+@pytest.mark.parametrize(
+    ("quorums", "present", "can"),
+    [
+        ("majority", {1, 2, 3}, True),
+        ("simple L=4 R=2", {1, 2, 3, 4, 5}, True),
+        ("simple L=4 R=2", {1, 2, 3, 4}, False),
+        ("simple L=2 R=4", {1, 2, 3}, False),
+    ],
+)
+def test_an_election_is_risked_only_if_it_survives_what_writes_survive(quorums, present, can):
+    assert can_risk_election(parse(quorums, range(1, 6)), present) == can

@@ -1,0 +1,240 @@
+"""Whole replicas in three sites move their leader by themselves."""
+
+from itertools import permutations
+
+import pytest
+
+from coord.consensus.settings import Limits
+from coord.state.genesis import SITES_LEVEL
+from coord.wire.opcodes import OpCode
+from coord.wire.requests import AlterRequest, ReconfigRequest
+from tests.replica.ensemble import ServedEnsemble, superuser
+
+pytestmark = pytest.mark.costly
+
+REGIONS = {"AB": 20, "AC": 40, "BC": 50}
+"""One way, in ms."""
+TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
+
+
+class Sites(ServedEnsemble):
+    """One replica for each letter. At first the last replica leads."""
+
+    def __init__(self, sites="ABC", preferred="AB", quorums="majority", delays=REGIONS, **plan):
+        plan |= {"sites": sites, "leader_sites": preferred, "sleeps": True}
+        super().__init__(len(sites), quorums, **plan)
+        for one, other in permutations(self.replicas, 2):
+            pair = "".join(sorted(sites[one - 1] + sites[other - 1]))
+            self.network.distance_us[one, other] = 1000 * delays.get(pair, 0)
+        self.run(3000)
+        if self.await_leader() != len(sites):
+            self.node(self.leader).resign(len(sites))
+            self.until(lambda: self.leader == len(sites))
+
+    @property
+    def moves(self):
+        return self.counts["hand-over for a site"] + self.counts["hand-over for links"]
+
+    @property
+    def back_off_s(self):
+        return self[self.leader].replica.placement.memory.record.back_off_s
+
+    def await_site(self, site, within_s=25):
+        self.until(
+            lambda: self.leader and self.plan.sites[self.leader - 1] == site, 1000 * within_s
+        )
+        self.run(3000)
+
+    def stays(self, seconds=40):
+        before = self.leader, self.moves
+        self.run(1000 * seconds)
+        return (self.leader, self.moves) == before
+
+    def restart_as_planned(self, number):
+        self[number].replica.announce_stop()
+        self.node(number).resign()
+        self.run(1500)
+        self.stop(number)
+        self.start(number)
+        self.run(2000)
+
+    def move(self, number):
+        self.run(1000)
+        wanted = ReconfigRequest(f"leader={number}", None, None, -1)
+        superuser(self, self.leader).send(OpCode.ALTER, AlterRequest(wanted, False))
+        self.run(1000)
+        assert self.leader == number
+
+
+def test_the_leader_moves_to_the_most_preferred_site_after_about_15_s():
+    ensemble = Sites()
+    assert ensemble.stays(14)
+    ensemble.await_site("A", 8)
+    assert ensemble.stays()
+    assert (ensemble.moves, ensemble.back_off_s) == (1, 0)
+
+
+@pytest.mark.parametrize("quorums", ["majority", "simple L=4 R=2", TWO_SITES])
+def test_the_leader_returns_after_a_kill_a_rolling_restart_and_an_outage(quorums):
+    ensemble = Sites("AABBC", quorums=quorums)
+    ensemble.await_site("A")
+    ensemble.stop(ensemble.leader)
+    ensemble.run(5000)
+    ensemble.start_all()
+    ensemble.await_site("A", 45)
+    for number in ensemble.replicas:
+        ensemble.restart_as_planned(number)
+    ensemble.await_site("A", 45)
+    ensemble.network.isolate({1, 2})
+    ensemble.run(20_000)
+    ensemble.network.mend()
+    ensemble.await_site("A", 75)
+
+
+def test_a_leader_with_slow_links_hands_over_without_any_preference():
+    ensemble = Sites("AAA", "")
+    ensemble.network.slow_us[3] = 200_000
+    ensemble.run(60_000)
+    assert ensemble.leader != 3
+    ensemble.network.slow_us.clear()
+    assert ensemble.stays()
+    assert ensemble.moves == 1
+
+
+def test_a_short_delay_moves_nothing():
+    ensemble = Sites("AAA", "")
+    ensemble.network.slow_us[3] = 200_000
+    assert ensemble.stays(14)
+    ensemble.network.slow_us.clear()
+    assert ensemble.stays()
+
+
+def test_bad_links_outrank_preference_until_they_heal_even_across_restarts():
+    ensemble = Sites()
+    ensemble.await_site("A")
+    ensemble.network.slow_us[1] = 200_000
+    ensemble.await_site("B", 60)
+    for number in ensemble.replicas:
+        ensemble.restart_as_planned(number)
+    ensemble.await_site("B", 60)
+    assert ensemble.stays(120)
+    ensemble.network.slow_us.clear()
+    ensemble.await_site("A", 30)
+
+
+def test_a_preferred_site_that_was_always_far_keeps_the_lead():
+    ensemble = Sites("ABB", "A", delays={"AB": 100})
+    ensemble.await_site("A")
+    assert ensemble.stays(120)
+
+
+@pytest.mark.parametrize("load", ["processor", "network"])
+def test_delays_under_load_move_nothing(load):
+    ensemble = Sites("AAA", "", limits=Limits())
+    ensemble.run(3000)
+    ensemble.network.slow_us[3] = 100_000
+    for _ in range(70):
+        if load == "processor":
+            ensemble[3].replica.measurements.last_round_ms = 100
+        else:
+            ensemble.propose(3, 900_000)
+        assert ensemble.stays(1)
+    ensemble.network.slow_us.clear()
+    assert ensemble.stays()
+
+
+def test_no_hand_over_starts_if_one_more_loss_would_stop_only_elections():
+    ensemble = Sites("AABBC", quorums="simple L=4 R=2")
+    ensemble.stop(4)
+    assert ensemble.stays()
+    ensemble.start(4)
+    ensemble.await_site("A")
+
+
+def test_a_voter_that_reaches_only_the_leader_is_passed_over():
+    ensemble = Sites("ABBBC")
+    ensemble.run(10_000)
+    ensemble.network.partition({(1, 2), (1, 3), (1, 4)})
+    ensemble.await_site("B")
+    assert ensemble.stays()
+    assert ensemble.moves == 1
+
+
+def test_a_stopping_replica_is_no_successor():
+    ensemble = Sites(preferred="A")
+    ensemble[1].replica.announce_stop()
+    assert ensemble.stays()
+
+
+def test_a_replica_whose_disk_hangs_is_no_successor():
+    ensemble = Sites(preferred="A")
+    with ensemble.stuck_disk(1):
+        ensemble.commit()
+        assert ensemble.stays()
+    assert ensemble.stays(14)
+    ensemble.await_site("A")
+
+
+def test_no_hand_over_starts_during_a_change_of_members():
+    ensemble = Sites("ABBBC", "A")
+    ensemble.run(1000)
+    with ensemble.stuck_disk(2):
+        ensemble.node(5).change(ensemble.configuration([1, 2, 5], "simple L=1 R=3"))
+        assert ensemble.stays()
+
+
+def test_no_hand_over_starts_while_a_member_may_run_an_older_release():
+    ensemble = ServedEnsemble(3, observers=1, founded_with={"format_level": SITES_LEVEL - 1})
+    ensemble.stop(4)
+    ensemble.run(3000)
+    leader = ensemble.leader
+    ensemble.network.slow_us[leader] = 200_000
+    assert not ensemble.run(70_000, lambda: ensemble.leader != leader)
+
+
+def test_a_failed_attempt_doubles_the_wait():
+    ensemble = Sites(preferred="A")
+    for back_off_s in (30, 60):
+        ensemble.until(lambda: ensemble.node(3).is_resigning, 60_000)
+        ensemble.stop(1)
+        ensemble.run(5000)
+        ensemble.start(1)
+        assert ensemble.back_off_s == back_off_s
+        assert ensemble.stays(back_off_s - 5)
+
+
+def test_a_planned_stop_causes_no_wait():
+    ensemble = Sites()
+    for _ in range(3):
+        ensemble.await_site("A")
+        ensemble.restart_as_planned(1)
+    assert ensemble.back_off_s == 0
+
+
+def test_a_preferred_replica_that_keeps_crashing_gets_at_most_ten_hand_overs_an_hour():
+    ensemble = Sites(preferred="A", delays={})
+    for _ in range(180):
+        ensemble.run(20_000)
+        ensemble.stop(1)
+        ensemble.run(300)
+        ensemble.start(1)
+    assert 5 <= ensemble.moves <= 10
+    for number in (2, 3):
+        ensemble.restart_as_planned(number)
+    assert ensemble.back_off_s == 900
+    ensemble.await_site("A", 920)
+    assert ensemble.stays(610)
+    assert ensemble.back_off_s == 0
+
+
+@pytest.mark.parametrize("chosen", [2, 3])
+def test_an_operators_move_suspends_both_rules_while_that_leader_lasts(chosen):
+    ensemble = Sites()
+    ensemble.move(chosen)
+    assert [n for n in ensemble.replicas if ensemble[n].replica.placement.is_suspended] == [chosen]
+    ensemble.network.slow_us[chosen] = 200_000
+    assert ensemble.stays(70)
+    ensemble.network.slow_us.clear()
+    ensemble.restart_as_planned(chosen)
+    ensemble.await_site("A")
+    assert not ensemble[1].replica.placement.is_suspended
