@@ -90,7 +90,7 @@ def test_a_check_says_when_it_would_pay_to_commit_without_the_leader(tmp_path):
     assert "such as {2,3,4,5}, committed without it: that pays" in said
     # With three, a follower's disk and the leader's are a quorum, and the follower sees it.
     assert "does not pay" in run("check", "majority", "--delays", str(three))
-    assert "coord quorum set" not in run("check", "majority", "--delays", str(three))
+    assert "without the leader, run" not in run("check", "majority", "--delays", str(three))
     found = told("check", "majority", "--delays", str(three))
     assert (found["fast"], found["client_wait"], found["fast_wait"]) == (3, 50, 50)
     assert "its wait with a fast quorum" in run("plan", "--replicas", "3", "--delays", str(three))

@@ -1,0 +1,48 @@
+"""The layout that the planner reads from the replicas' reports."""
+
+import click
+import pytest
+
+from coord.cli.ensemble.quorum_measured import layout_of
+
+LEADER = {
+    "server_state": "leader",
+    "coord_replica": "4",
+    "coord_ensemble": "a1",
+    "coord_voters": "1 4 7",
+    "coord_quorums": "majority",
+    "avg_fsynctime": "2.0",
+}
+TRIPS = {
+    "coord_round_trip_ms_1_4": "1",
+    "coord_round_trip_ms_1_7": "40",
+    "coord_round_trip_ms_4_7": "42",
+    "coord_round_trip_ms_4_9": "90",
+}
+
+
+def test_the_delays_are_half_of_the_voters_round_trips_and_their_flush_times():
+    layout = layout_of([LEADER | TRIPS]).completed()
+    assert layout.delays.ms == ((2, 0.5, 20), (0.5, 2, 21), (20, 21, 2))
+    assert layout.site_of == {1: "A", 4: "A", 7: "B"}
+    assert layout.is_inferred
+    assert layout.leader == 4
+
+
+def test_named_sites_are_known_without_round_trips(capsys):
+    layout = layout_of([LEADER | {"coord_site_1": "fra", "coord_site_4": "ams"}]).completed()
+    assert layout.site_of == {1: "fra", 4: "ams", 7: "unnamed-7"}
+    assert layout.delays is None
+    assert "between replicas 1 and 4 is not known" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("rows", "complaint"),
+    [
+        ([{"address": "a:1", "fault": "refused"}], "no replica of a founded"),
+        ([LEADER, LEADER | {"coord_ensemble": "b2"}], "different ensembles"),
+    ],
+)
+def test_exactly_one_ensemble_must_answer(rows, complaint):
+    with pytest.raises(click.ClickException, match=complaint):
+        layout_of(rows)
