@@ -228,6 +228,7 @@ def figures(status: Status) -> Figures:
         *_durations("election_time", measurements.elections),
         *_own_figures(status),
         *_access_figures(status),
+        ("coord_leader_pinned", int(status.replica.placement.is_suspended)),
         *((f"coord_round_trip_ms_{a}_{b}", round(ms)) for a, b, ms in status.round_trips()),
     ]
     if status.mode in ("leader", "standalone"):

@@ -220,6 +220,7 @@ FIGURES: Final[dict[str, tuple[Kind, str]]] = {
     "coord_serving": ("gauge", "1 while this replica has a leader that a quorum confirms."),
     "coord_epoch": ("gauge", "Epoch (leader's term) that this replica follows or leads."),
     "coord_leader": ("gauge", "Id of the leader; 0: none is known."),
+    "coord_leader_pinned": ("gauge", "1 while this replica leads by `coord leader move`."),
     "coord_zxid": ("gauge", "Number (zxid) of the newest write that this replica has applied."),
     "coord_commit_index": ("gauge", "Index of the newest log entry known to be committed."),
     "coord_applied_index": (
