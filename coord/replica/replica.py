@@ -296,20 +296,23 @@ class Replica:
         self._silence.tick(now_ms)
         self.round_trips.tick(now_ms, is_idle=self.idleness.is_idle)
         if self._leader == self.id:
-            if level < FORMAT_LEVEL:
-                self.changes.raise_level()
-            if level >= FAST_PATH_LEVEL:
-                self.node.allow_windows()
-            self._long_steps.count(self.machine)
-            self.changes.tick(now_ms, level)
-            self._answer_asked()
-            if now_ms >= self.placement.due_ms:
-                self.placement.look(now_ms)
+            self._tick_as_leader(now_ms, level)
         lost_ms = 2 * self._election_ms  # a message can be lost without any sign
         if self.writes.are_lost(now_ms, lost_ms):
             self._send_writes_again()
         if self._barriers.is_lost(now_ms, lost_ms):
             self._barriers.ask_again()
+
+    def _tick_as_leader(self, now_ms: int, level: int) -> None:
+        if level < FORMAT_LEVEL:
+            self.changes.raise_level()
+        if level >= FAST_PATH_LEVEL:
+            self.node.allow_windows()
+        self._long_steps.count(self.machine)
+        self.changes.tick(now_ms, level)
+        self._answer_asked()
+        if now_ms >= self.placement.due_ms:
+            self.placement.look(now_ms)
 
     def _advance(self) -> None:
         """Send writes and requests to the leader, and carry out the node's effects, until done."""

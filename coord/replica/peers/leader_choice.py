@@ -89,16 +89,16 @@ def successors(
         if settings.leader_by_links and has_bad_links:
             continue
         is_faster = math.isfinite(own_ms) and _is_much_longer(own_ms, ms)
+        may_go_there = ranks[voter] == ranks[leader] or has_worsened
         if ranks[voter] < ranks[leader]:
             reason = f"its site {settings.site_of[voter]} is preferred (leader_sites)"
             found.append(Successor(voter, reason, is_for_links=False))
-        elif settings.leader_by_links and is_faster:
-            if ranks[voter] == ranks[leader] or has_worsened:
-                reason = (
-                    f"this leader's links are slow. It reaches a replication quorum in {own_ms:.0f}"
-                    f" ms, and replica {voter} in {ms:.0f} ms"
-                )
-                found.append(Successor(voter, reason, is_for_links=True))
+        elif settings.leader_by_links and is_faster and may_go_there:
+            reason = (
+                f"this leader's links are slow. It reaches a replication quorum in {own_ms:.0f}"
+                f" ms, and replica {voter} in {ms:.0f} ms"
+            )
+            found.append(Successor(voter, reason, is_for_links=True))
     return found
 
 

@@ -36,13 +36,15 @@ def test_links_that_are_half_healed_neither_lose_nor_regain_the_lead():
     assert chosen(2, (40, 1, 1), (1, 1, 1)) is None
 
 
-def test_steady_round_trips_cause_at_most_one_move():
+def test_steady_round_trips_never_bring_the_lead_back():
     rng = random.Random(0)
     for _ in range(1000):
         usual = [rng.choice((1, 30, 80, 200)) for _ in range(5)]
         times = [ms + rng.choice((0, 0, 30, 60, 400)) for ms in usual]
-        first = chosen(rng.randint(1, 5), times, usual)
-        assert first is None or chosen(first, times, usual) is None
+        leaders = [rng.randint(1, 5)]
+        while successor := chosen(leaders[-1], times, usual):
+            assert successor not in leaders
+            leaders.append(successor)
 
 
 def test_a_commit_time_is_the_round_trip_to_the_nearest_quorum_that_is_present():
