@@ -156,7 +156,8 @@ class Nemesis:
 
     def _slow_links(self) -> None:
         self._count("slow links")
-        self.world.network.slow_us = {self._leader_or_any().id: self.random.randint(30, 60) * MS}
+        victim = self.world.leader or self._any().id
+        self.world.network.slow_us = {victim: self.random.randint(27, 45) * MS}
 
     def _unlink(self) -> None:
         one, other = self._any().id, self._any().id

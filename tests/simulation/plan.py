@@ -222,7 +222,7 @@ def with_placement(plan: Plan) -> Plan:
         sites="".join(rng.choice("ABC") for _ in plan.replicas),
         leader_sites=rng.choice(("", "A", "AB", "CB")),
         placement_second_ms=rng.choice((3, 10)),
-        faults=attrs.evolve(plan.faults, slow_links=sometimes(rng, 0.6, 600, 1500)),
+        faults=attrs.evolve(plan.faults, slow_links=sometimes(rng, 0.8, 400, 800)),
     )
 
 
