@@ -32,7 +32,6 @@ MAY_DIFFER = {
     "Link.disk_id": "a lost disk is replaced",
     "Link.belongs": "it tells of the peer at the handshake",
     "reports": "the newest of each replica",
-    **dict.fromkeys(("due_ms", "LeaderPlacement.<number>"), "times and an index"),
     "SessionExpiry.<dict>": "the newest report of each replica",
 }
 MAY_GROW = {

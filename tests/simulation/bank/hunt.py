@@ -162,14 +162,15 @@ def _run_of(bug: Bug) -> type[Run]:
 def _plan_of(seed: int, bug: Bug) -> Plan:
     """A bug of access or of reservations gets the seed's own plan.
 
-    For the others there are no users, hosts wake every tick, and only the bugs of sweeps need work
-    to be sliced.
+    For the others there are no users and no sites, hosts wake every tick, and only the bugs of
+    sweeps need work to be sliced.
     """
     is_library = bug in OF_LIBRARY_RUNS
     if bug in OF_ACCESS + OF_RESERVATIONS:
         return _run_of(bug).draw_plan(seed)
     plan = LibraryRun.draw_plan(seed) if is_library else draw_plan(seed, may_be_fast=False)
-    plan = attrs.evolve(plan, faults=attrs.evolve(plan.faults, access=0))
+    plan = attrs.evolve(plan, faults=attrs.evolve(plan.faults, access=0, slow_links=0))
+    plan = attrs.evolve(plan, sites="", leader_sites="", placement_second_ms=1000)
     if is_library:
         return plan
     budget = TINY if bug in OF_SWEEPS else BUDGET
