@@ -378,8 +378,8 @@ class Replica:
     def _peer_lost(self, peer: int) -> None:
         self.idleness.link_changed(peer, self.now_ms)
         self.node.disconnected(peer)
-        self.transfers.peer_lost(peer)
         self.round_trips.peer_lost(peer)
+        self.transfers.peer_lost(peer)
         if peer == self._leader:
             # Messages may be lost. Make `_advance` resend them, even if the link is back by then.
             self._leader_epoch = 0

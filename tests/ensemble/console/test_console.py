@@ -512,6 +512,7 @@ def test_a_healthy_ensemble_is_shown_with_its_state_and_its_charts(ensemble, tab
         assert roles(tab) == {each: ensemble.mode(each) for each in ensemble.ids}
         lags_and_clients = [(row[2], row[-1]) for row in tab.rows(".replicas")]
         assert lags_and_clients == [("0", "0"), ("0", "1"), ("0", "0")]
+        assert [sum("ms" in cell for cell in row) for row in tab.rows(".sites")] == [2, 2, 2]
         told, state = ensemble.metrics(2), dict(zip(tab.texts("dt"), tab.texts("dd"), strict=True))
         counts = told["zk_znode_count"], told["zk_global_sessions"]
         assert (state["Znodes"], state["Sessions"]) == counts
