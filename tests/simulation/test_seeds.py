@@ -69,3 +69,13 @@ def test_a_run_with_real_storage_and_both_flavours_replays_exactly():
     lines = [f"seed 3: {run}", *run.world.lines]
     assert run.world.counts["flavour trio"] > 0 < run.world.counts["flavour asyncio"]
     assert run_python(*command, PYTHONHASHSEED="1").splitlines()[: len(lines)] == lines
+
+
+def test_leaders_hand_over_for_sites_and_for_slow_links_under_faults():
+    unmet = {"hand-over for a site", "hand-over for links"}
+    for plan in map(Run.draw_plan, range(500)):
+        if unmet and plan.voters == 3 and plan.faults.slow_links:
+            run = Run(plan)
+            run.to_the_end()
+            unmet = {name for name in unmet if not run.world.counts[name]}
+    assert not unmet

@@ -243,10 +243,16 @@ class Changes:
         )
 
     def _hand_over(self, heir: int, *, is_trial: bool) -> None:
-        if heir == self._own_id:
-            if not is_trial:
-                self._note_move(heir)
-            return
+        stays = heir == self._own_id
+        if not stays:
+            self._check_heir(heir)
+        if not is_trial:
+            self._note_move(heir)
+            if not stays:
+                self._tell(f"replica {heir} will take over as leader: a client asked for it")
+                self._node.resign(heir)
+
+    def _check_heir(self, heir: int) -> None:
         membership = self._node.membership
         if heir not in membership.voters:
             raise _RefusedError(
@@ -266,10 +272,6 @@ class Changes:
             )
         if reason := self._why_no_election(self._newest):
             raise _RefusedError(NewConfigNoQuorum, reason)
-        if not is_trial:
-            self._tell(f"replica {heir} will take over as leader: a client asked for it")
-            self._note_move(heir)
-            self._node.resign(heir)
 
     def _told(self, configuration: Configuration) -> EnsembleTold:
         """Describe a configuration, and which of its members are present."""
