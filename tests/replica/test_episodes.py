@@ -30,6 +30,7 @@ MAY_DIFFER = {
     "unanswered_bytes": "it depends on the moment",
     "Link.received_bytes": "a counter",
     "LeaderPlacement.due_ms": "a time",
+    "LeaderPlacement.<number>*3": "two times and an index",
     "configuration": "it has the index of its entry",
     "Link.disk_id": "a lost disk is replaced",
     "Link.belongs": "it tells of the peer at the handshake",
