@@ -49,6 +49,7 @@ from coord.consensus.messages import (
     Refusal,
     TimeoutNow,
 )
+from coord.consensus.read_pacing import next_confirmation_ms
 from coord.consensus.replication import Progress, Replication
 from coord.consensus.role import Change, Flow, Lead, NodeState, PeerStatus, Role, RoleName, Stand
 from coord.consensus.settings import IDLE_HEARTBEATS
@@ -88,10 +89,10 @@ class LeaderRole(Role):
         self._uncommitted_bytes = 0
         self._uncommitted_bytes_max: int = node.settings.limits.uncommitted
         self._last_beat = 0  # the number of the last heartbeat
-        self._beat_ms = self._idle_ms = node.now_ms
-        """When the last periodic heartbeat left; until when `pace` may have slowed them."""
-        self._barriers: deque[tuple[int, int, int]] = deque()
-        """The unconfirmed reads: the number of the heartbeat that each needs, token and index."""
+        self._last_beat_ms = self._beat_ms = self._idle_ms = node.now_ms
+        """When the last heartbeat and the last periodic one left; until when `pace` slows them."""
+        self._barriers: deque[tuple[int, int, int, int]] = deque()
+        """The unconfirmed reads: the heartbeat that each needs, token, index and arrival time."""
         self._announced = self._announced_until = 0
         """The highest index announced as stored (L6), and the argument of `announce_stored`."""
         self._renewal: PreVotePoll | None = None
@@ -243,7 +244,17 @@ class LeaderRole(Role):
             self.is_established, "L2: a leader must not confirm a read before it is established"
         )
         index = max(self._journal.commit_index, self._announced)
-        self._barriers.append((self._last_beat + 1, token, index))
+        self._barriers.append((self._last_beat + 1, token, index, self._node.now_ms))
+
+    @property
+    def reads_due_ms(self) -> int | None:
+        """When `flush` sends a heartbeat for the waiting reads; None if no read needs one."""
+        if not self._barriers or self._barriers[-1][0] <= self._last_beat:
+            return None
+        beat, _, _, arrived_ms = self._barriers[0]
+        if beat > self._last_beat:  # no confirmation is in flight
+            return self._node.now_ms
+        return next_confirmation_ms(arrived_ms, self._last_beat_ms)
 
     def resign(self, heir: int = 0) -> None:
         """Stop proposing, and ask `heir` or else the most caught-up voter to take over.
@@ -444,7 +455,7 @@ class LeaderRole(Role):
         self._fail_barriers()
 
     def _fail_barriers(self) -> None:
-        self._node.effects.failed.extend([token for _, token, _ in self._barriers])
+        self._node.effects.failed.extend([token for _, token, _, _ in self._barriers])
         self._barriers.clear()
 
     def _judge_contact(self) -> None:
@@ -481,6 +492,7 @@ class LeaderRole(Role):
 
     def _heartbeat(self) -> None:
         self._last_beat += 1
+        self._last_beat_ms = self._node.now_ms
         message = self._heartbeat_message()
         for progress in self.progress.values():
             progress.note_heartbeat(self._last_beat)
@@ -503,13 +515,13 @@ class LeaderRole(Role):
         """Send new entries and commits, confirm reads, and go on with a hand-over."""
         self._replication.follow_members()
         if barriers := self._barriers:
-            # else wait for the answers to the last heartbeat first
-            if barriers[0][0] > self._last_beat:
+            due_ms = self.reads_due_ms
+            if due_ms is not None and due_ms <= self._node.now_ms:
                 self._heartbeat()
             answered = {**self._answered, self._node.disk: self._last_beat}
             reached = checks.read_confirmation_reaches(self._node.membership, answered)
             while barriers and barriers[0][0] <= reached:
-                _, token, index = barriers.popleft()
+                _, token, index, _ = barriers.popleft()
                 self._node.effects.confirmed.append((token, index))
         self._replication.send()
         if self.is_resigning and self._node.now_ms >= self._resign_ms:

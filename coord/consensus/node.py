@@ -421,6 +421,11 @@ class Node:
         elif self._fast is None or not self._fast.delays_barrier(token):
             role.barrier(token)
 
+    @property
+    def reads_due_ms(self) -> int | None:
+        """When waiting reads need `tick` and `take_effects` even without input; else None."""
+        return self._role.reads_due_ms if isinstance(self._role, LeaderRole) else None
+
     def resign(self, heir: int = 0) -> None:
         """If this replica leads, hand over to `heir`, or else to the most caught-up voter."""
         if isinstance(self._role, LeaderRole):

@@ -94,6 +94,8 @@ class ReplicaLoop:
                 linger_s = GROUP_COMMIT_LINGER_S
             elif not is_idle and (self._was_ready or not linger_s):
                 linger_s = LINGER_S if is_shared else alone_linger_s
+                if (reads_ms := replica.reads_due_ms) is not None:
+                    linger_s = min(linger_s, max(0, reads_ms - self._last_round_ms) / 1000)
             else:
                 await self._sleep()
                 linger_s, yielded_ms = 0.0, clock_ms()

@@ -210,6 +210,20 @@ class Replica:
     @property
     def due_ms(self) -> int:
         """When the next round is due without input. A replica with nothing to do sleeps longer."""
+        reads_ms = self.reads_due_ms
+        return self._tick_due_ms if reads_ms is None else min(self._tick_due_ms, reads_ms)
+
+    @property
+    def reads_due_ms(self) -> int | None:
+        """When a round must start the next confirmation of reads; None if no read awaits one."""
+        heartbeat_ms = self.node.reads_due_ms
+        if not (self._leader and self._barriers.is_wanted):
+            return heartbeat_ms
+        ask_ms = self._barriers.ask_due_ms(self.now_ms)
+        return ask_ms if heartbeat_ms is None else min(ask_ms, heartbeat_ms)
+
+    @property
+    def _tick_due_ms(self) -> int:
         if self.idleness.is_idle:
             return min(self.node.deadline_ms, self._idle_due_ms)
         soon_ms = self.now_ms + self.tick_every_ms
@@ -301,7 +315,7 @@ class Replica:
                 if leader == self.id and self.machine.ending:
                     self._long_steps.sweep(self.machine, self.now_ms)
                 self.writes.go_on(self.now_ms, self.applied.index)
-            if leader and (self._barriers.waiting or changes.are_new):
+            if leader and (self._barriers.is_wanted or changes.are_new):
                 self._ask_leader()
             effects = node.take_effects()
             if effects is NOTHING:

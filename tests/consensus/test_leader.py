@@ -172,6 +172,24 @@ def test_a_read_is_not_confirmed_by_the_answer_to_an_earlier_heartbeat():
     assert one.confirmed == [(1, 2)]
 
 
+@pytest.mark.rule("L6")
+def test_heartbeats_for_reads_overlap_and_each_confirms_only_the_reads_before_it():
+    one = ScriptedNode().lead()
+    one.take(m.Heartbeat)
+    for token in 1, 2, 3:
+        one.node.barrier(token)
+        one.run()
+    (_, first), _ = one.take(m.Heartbeat)
+    assert one.node.reads_due_ms == first.sent_ms + 4
+    one.node.tick(first.sent_ms + 4)
+    one.run()
+    (_, second), _ = one.take(m.Heartbeat)
+    assert one.node.reads_due_ms is None
+    for answered, tokens in (first, [1]), (second, [1, 2, 3]):
+        one.hear(2, m.HeartbeatReply(answered.epoch, answered.beat, answered.sent_ms, 2, 2, 2))
+        assert [token for token, _ in one.confirmed] == tokens
+
+
 def test_an_heir_that_is_behind_is_asked_only_after_an_election_timeout():
     one = ScriptedNode().lead()
     propose(one)

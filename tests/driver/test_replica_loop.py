@@ -23,6 +23,7 @@ class GatheringReplica:
     can_go_on = is_behind = False
     configuration = b""
     tick_every_ms = TICK_MS
+    reads_due_ms: int | None = None
     idleness = SimpleNamespace(is_idle=False)
 
     def __init__(self):
@@ -93,6 +94,22 @@ async def test_a_busy_loop_pauses_more_often_while_another_task_has_work(
     await loop.run(lambda: None, Chores(lambda: 1.0))
     assert lingered[-1] == linger_s
     assert busy_ms < paused[-1] - paused[-2] <= busy_ms + 2
+
+
+async def test_the_loop_does_not_linger_when_a_confirmation_of_reads_is_due():
+    replica, lingered = GatheringReplica(), []
+    replica.due_ms = replica.reads_due_ms = 0
+    loop = loop_of(replica)
+
+    def wait(seconds):
+        lingered.append(seconds)
+        if replica.rounds == 10:
+            loop.stop()
+        return [(0, 0)]
+
+    loop._poller.wait = wait
+    await loop.run(lambda: None, Chores(lambda: 1.0))
+    assert lingered[-1] == 0
 
 
 def test_a_thread_gets_no_write_before_it_has_told_of_its_last_job():

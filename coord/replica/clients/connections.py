@@ -105,6 +105,8 @@ class Connection(Outbox):
         self.parking = False
         self.parked: deque[bytes] = deque()
         """The parked requests; they count in `queue_bytes`."""
+        self._reserved_barriers: dict[bytes, int] = {}
+        """The token that each parked sync has reserved, by the sync's frame."""
         self.paused = False
         """Whether the driver must not read from the socket."""
         self.long_bytes = 0
@@ -324,6 +326,14 @@ class Connection(Outbox):
         self.parked.append(frame)
         self.queue_bytes += len(frame) + PARKED_BYTES
 
+    def note_reserved_barrier(self, frame: bytes, token: int) -> None:
+        """Note a parked sync's barrier. Of equal frames the last counts, which covers them all."""
+        self._reserved_barriers[frame] = token
+
+    def take_reserved_barrier(self, frame: bytes) -> int | None:
+        """Remove and return the token that a sync reserved when it was parked, if any."""
+        return self._reserved_barriers.pop(frame, None)
+
     def park_first(self, frame: bytes) -> None:
         """Park a request ahead of the others."""
         self.parking = True
@@ -352,6 +362,7 @@ class Connection(Outbox):
 
     def drop_parked(self) -> None:
         """Forget the parked requests."""
+        self._reserved_barriers.clear()
         while self.parked:
             self.unpark()
         self.parking = False

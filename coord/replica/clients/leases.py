@@ -13,6 +13,7 @@ leader, after a report, or the replica sent it on the fast path while it had a l
 
 from typing import Final
 
+from coord.consensus.read_pacing import next_confirmation_ms
 from coord.replica.clients.connections import Connection, InFlightRequest
 
 NEVER: Final = -(1 << 62)
@@ -36,12 +37,24 @@ class ReplicaLease:
         return now_ms - self.echoed_ms <= self.duration_ms
 
 
+class _Question:
+    """A request for a barrier, and the syncs that arrived before it was sent."""
+
+    def __init__(self, token: int, sent_ms: int, syncs: list[Sync]) -> None:
+        self.token = token
+        self.sent_ms = sent_ms
+        self.syncs = syncs
+
+
 class ReadBarriers:
     """The syncs and late pings that wait until this replica has applied all earlier commits.
 
-    A *barrier* is the leader's commit index, as in Raft's ReadIndex. The replica asks for one at a
-    time. Syncs that arrive meanwhile wait for the next one, because a barrier covers only what was
-    committed before it was asked for.
+    A *barrier* is the leader's commit index, as in Raft's ReadIndex. It covers only what was
+    committed before it was asked for, so a sync that arrives later needs another one. The replica
+    asks for that when all earlier questions are answered, or after a short gap (`read_pacing`).
+
+    A sync that is parked behind other requests of its connection *reserves* a barrier on arrival.
+    Otherwise the syncs of threads that share a client would take one round trip after another.
 
     A ping is late if it arrives while the replica has no lease. Its reply must wait for proof that
     the session has survived:
@@ -56,13 +69,31 @@ class ReadBarriers:
         """`start` numbers the replica's process; with it, barrier tokens differ across restarts."""
         self._pings: dict[Connection, InFlightRequest] = {}
         self.waiting: list[Sync] = []
-        self._asked: list[Sync] = []
-        self._confirmed: list[tuple[int, list[Sync]]] = []
-        self._token = start << 32
-        self._sent_ms = 0
+        self._asked: list[_Question] = []
+        self._confirmed: list[tuple[int, _Question]] = []
+        self._token = self._reserved_token = self._passed_token = start << 32
 
-    def add(self, request: InFlightRequest, body: bytes) -> None:
-        """Take a sync; `passed` returns it."""
+    @property
+    def is_wanted(self) -> bool:
+        """Whether a sync needs a barrier that has not been asked for."""
+        return bool(self.waiting) or self._reserved_token > self._token
+
+    def reserve(self) -> int:
+        """Return the token of the first barrier that covers a sync which arrives now."""
+        self._reserved_token = self._token + 1
+        return self._reserved_token
+
+    def has_passed(self, token: int) -> bool:
+        """Whether a reserved barrier, or a later one, is applied."""
+        return token <= self._passed_token
+
+    def add(self, request: InFlightRequest, body: bytes, reserved: int | None = None) -> None:
+        """Take a sync, with the token that it has reserved, if any; `passed` returns the sync."""
+        if reserved is not None:
+            for question in [each for _, each in self._confirmed] + self._asked:
+                if question.token >= reserved:
+                    question.syncs.append((request, body))
+                    return
         self.waiting.append((request, body))
 
     def add_ping(self, request: InFlightRequest) -> None:
@@ -82,33 +113,44 @@ class ReadBarriers:
                 del self._pings[connection]
                 self.add(request, b"")
 
+    def ask_due_ms(self, now_ms: int) -> int:
+        """Return when the next barrier may be asked for."""
+        if not self._asked:
+            return now_ms
+        return next_confirmation_ms(self._asked[0].sent_ms, self._asked[-1].sent_ms)
+
     def ask(self, now_ms: int) -> int | None:
         """Return the token of a barrier to ask the leader for now, if any."""
-        if self._asked or not self.waiting:
+        if not self.is_wanted or now_ms < self.ask_due_ms(now_ms):
             return None
-        self._asked, self.waiting = self.waiting, []
         self._token += 1
-        self._sent_ms = now_ms
+        self._asked.append(_Question(self._token, now_ms, self.waiting))
+        self.waiting = []
         return self._token
 
     def is_lost(self, now_ms: int, after_ms: int) -> bool:
-        """Whether the leader has left the question unanswered for more than `after_ms`."""
-        return bool(self._asked) and now_ms - self._sent_ms > after_ms
+        """Whether the leader has left a question unanswered for more than `after_ms`."""
+        return bool(self._asked) and now_ms - self._asked[0].sent_ms > after_ms
 
     def ask_again(self) -> None:
-        """Withdraw the question, because it may be lost or the leader has changed."""
-        self.waiting = self._asked + self.waiting
+        """Withdraw the questions, because they may be lost or the leader has changed."""
+        self.waiting = [sync for question in self._asked for sync in question.syncs] + self.waiting
         self._asked = []
 
     def confirmed(self, token: int, index: int) -> None:
-        """Take the leader's answer: the barrier is at `index`. Old answers are ignored."""
-        if token == self._token and self._asked:
-            self._confirmed.append((index, self._asked))
-            self._asked = []
+        """Take the leader's answer: the barrier is at `index`. Old answers are ignored.
+
+        The answer also serves all earlier questions, whose syncs arrived earlier still. So
+        barriers pass in the order of their tokens, even if an answer is lost.
+        """
+        while self._asked and self._asked[0].token <= token <= self._token:
+            self._confirmed.append((index, self._asked.pop(0)))
 
     def passed(self, applied_index: int) -> list[Sync]:
         """Remove and return the requests whose barrier is applied."""
         done: list[Sync] = []
         while self._confirmed and self._confirmed[0][0] <= applied_index:
-            done.extend(self._confirmed.pop(0)[1])
+            _, question = self._confirmed.pop(0)
+            self._passed_token = question.token
+            done.extend(question.syncs)
         return done

@@ -275,7 +275,7 @@ class Clients:
             and opcode != PING
             and (opcode != AUTH or self.machine.access.is_used)
         ):
-            connection.park(frame)
+            self._park(connection, opcode, frame)
             return
         if connection.is_read_only and self.admission.answer_reader(
             connection, xid, opcode, self.machine.zxid
@@ -301,6 +301,12 @@ class Clients:
             connection.add_read(frame)
         else:
             self._read(connection, xid, opcode, frame, self.machine.zxid)
+
+    def _park(self, connection: Connection, opcode: int, frame: bytes) -> None:
+        """Keep a request for later. A sync's barrier is asked for meanwhile."""
+        connection.park(frame)
+        if opcode == SYNC and not connection.is_read_only:
+            connection.note_reserved_barrier(frame, self.barriers.reserve())
 
     def _ping(self, connection: Connection, xid: int) -> None:
         now_ms = self._clock()
@@ -432,6 +438,7 @@ class Clients:
         """Begin a sync or a change of the ensemble; the connection's later requests wait for it."""
         request = InFlightRequest(connection, xid, opcode, self.now_ms, len(frame))
         self._count(connection, opcode, frame, 0)
+        reserved = connection.take_reserved_barrier(frame)
         if opcode != SYNC:
             request.audited = _with_author(connection, frame)
         try:
@@ -441,9 +448,13 @@ class Clients:
             connection.add(request)
             self.answer(request, error.code)
             return
+        if reserved is not None and self.barriers.has_passed(reserved):
+            connection.add(request)
+            self.answer(request, 0, body)
+            return
         connection.add_sync(request)
         if opcode == SYNC:
-            self.barriers.add(request, body)
+            self.barriers.add(request, body, reserved)
         else:
             self.pending_changes.add(request, body)
 
@@ -501,9 +512,9 @@ class Clients:
         else:
             connection.write(encode_reply(xid, self.machine.zxid, code), 1)
 
-    def answer(self, request: InFlightRequest, error: int) -> None:
-        """Answer a queued request with an empty body, as soon as it is first in its queue."""
-        request.answer = error, b""
+    def answer(self, request: InFlightRequest, error: int, body: bytes = b"") -> None:
+        """Answer a queued request as soon as it is first in its queue."""
+        request.answer = error, body
         self.drain(request.connection, self.machine.zxid)
 
     def drain(self, connection: Connection, zxid: int) -> None:

@@ -48,6 +48,43 @@ def test_a_question_that_is_asked_again_has_a_new_token_and_a_new_timeout(syncs)
     assert (barriers.passed(9), barriers.is_lost(9999, 2000)) == (syncs, False)
 
 
+def overlapping(syncs):
+    """Return barriers with two questions in flight, sent at 0 and 4 ms, and their tokens."""
+    barriers = ReadBarriers(1)
+    barriers.add(*syncs[0])
+    first = barriers.ask(0)
+    barriers.add(*syncs[1])
+    assert barriers.ask(3) is None
+    return barriers, first, barriers.ask(4)
+
+
+def test_questions_overlap_and_an_answer_serves_no_later_sync(syncs):
+    barriers, first, second = overlapping(syncs)
+    barriers.confirmed(first, 5)
+    assert barriers.passed(5) == [syncs[0]]
+    barriers.confirmed(second, 6)
+    assert [barriers.passed(index) for index in (5, 6)] == [[], [syncs[1]]]
+
+
+def test_a_later_answer_replaces_a_lost_one(syncs):
+    barriers, _, second = overlapping(syncs)
+    barriers.confirmed(second, 6)
+    assert barriers.passed(6) == syncs
+
+
+def test_an_answer_to_a_question_that_was_never_asked_is_ignored(syncs):
+    barriers, _, second = overlapping(syncs)
+    barriers.confirmed(second + 1, 6)
+    assert barriers.passed(6) == []
+
+
+def test_all_questions_are_withdrawn_when_the_oldest_is_lost(syncs):
+    barriers, _, _ = overlapping(syncs)
+    assert barriers.is_lost(2001, 2000)
+    barriers.ask_again()
+    assert barriers.waiting == syncs
+
+
 def test_a_restarted_replica_uses_no_token_of_its_last_process(syncs):
     before, after = ReadBarriers(1), ReadBarriers(2)
     for barriers in (before, after):
@@ -115,3 +152,34 @@ def test_further_late_pings_do_not_postpone_the_reply(client):
     lease.echo(501)
     barriers.tick(lease, 600)
     assert len(barriers.waiting) == 1
+
+
+def delay_heartbeats(ensemble):
+    """Delay the leader's heartbeats by 500 ms, so that no read is confirmed until then."""
+    for peer in ensemble.followers:
+        ensemble.network.hold(ensemble.leader, peer, 500_000)
+
+
+def test_replicas_are_due_when_an_overlapping_confirmation_may_start(ensemble, follower):
+    one, other = (ensemble.client(peer) for peer in ensemble.followers)
+    delay_heartbeats(ensemble)
+    for client in one, other, one:
+        client.sync()
+        ensemble.run(1)
+    for replica in follower, ensemble[ensemble.leader].replica:
+        assert replica.now_ms < replica.due_ms <= replica.now_ms + 4
+
+
+def test_syncs_cause_bounded_traffic_while_no_confirmation_comes(ensemble):
+    clients = [ensemble.client(peer) for peer in ensemble.followers]
+    delay_heartbeats(ensemble)
+    before = ensemble.network.sent
+    xids = [[], []]
+    for step in range(400):
+        xids[step % 2].append(clients[step % 2].sync())
+        ensemble.run(1)
+    for name in "BarrierRequest", "Heartbeat":
+        per_link = (ensemble.network.sent[name] - before[name]) / 2
+        assert 30 <= per_link <= 55
+    ensemble.run(200)
+    assert [client.xids() for client in clients] == xids

@@ -170,6 +170,42 @@ def test_each_of_several_syncs_holds_up_what_is_behind_it(served, client):
     assert [(xid, error) for xid, error, _ in client.replies()] == [(3, 0), (4, -101), (5, 0)]
 
 
+def test_syncs_of_one_connection_share_a_barrier_and_keep_their_order(served, client):
+    for _ in range(2):
+        client.sync()
+        client.exists("/a")
+        client.create("/a")
+    served.pass_barrier()
+    served.commit()
+    replies = client.replies()
+    assert [xid for xid, _, _ in replies] == [1, 2, 3, 4, 5, 6]
+    assert [error for _, error, _ in replies] == [0, -101, 0, 0, 0, -110]
+    assert replies[3][2] == replies[0][2]
+
+
+def test_a_parked_sync_waits_for_the_first_barrier_after_its_arrival(served, client):
+    barriers, tokens = served.clients.barriers, {}
+    for now_ms in 0, 10, 20:
+        xid = client.sync()
+        tokens[xid] = barriers.ask(now_ms)
+    for xid, token in tokens.items():
+        barriers.confirmed(token, 5)
+        for request, body in barriers.passed(5):
+            served.clients.barrier_passed(request, body)
+        assert client.xids() == [xid]
+    assert not barriers.is_wanted
+
+
+def test_a_sync_that_repeats_an_xid_does_not_reuse_a_barrier(served, client):
+    for _ in range(2):
+        client.last_xid = 0
+        client.sync()
+    served.pass_barrier()
+    client.last_xid = 0
+    client.sync()
+    assert client.xids() == [1, 1]
+
+
 def test_a_close_behind_a_sync_ends_the_session_after_it(served, client, other):
     client.sync()
     client.send(-11)

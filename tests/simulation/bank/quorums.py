@@ -100,8 +100,8 @@ def reads_confirmed_without_asking_anybody(patch: pytest.MonkeyPatch) -> None:
 
     def heartbeat(leader: LeaderRole) -> None:
         kept(leader)
-        for place, (_round, token, index) in enumerate([*leader._barriers]):
-            leader._barriers[place] = 0, token, index
+        for place, (_beat, *rest) in enumerate([*leader._barriers]):
+            leader._barriers[place] = 0, *rest
 
     patch.setattr(LeaderRole, "_heartbeat", heartbeat)
 
