@@ -22,7 +22,8 @@ from coord.client._inputs.arguments import (
     refuse_odd_session,
 )
 from coord.client._network.dev_addresses import GuessedHosts, config_of, demand_dev
-from coord.client._network.server_choice import ServerList, open_any
+from coord.client._network.near_servers import servers_for
+from coord.client._network.server_choice import open_any
 from coord.client._process.exit_and_fork import PROCESS
 from coord.client._requests.calls import Calls
 from coord.client._requests.session_loop import SessionLoop
@@ -30,7 +31,7 @@ from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_
 from coord.client._runtime.spawning import spawn, supervised, without
 from coord.client.cache import Cache, open_cache
 from coord.client.changes import ChangeStream
-from coord.client.config import ClientConfig, OpenStream, Overrides, encrypted
+from coord.client.config import ClientConfig, OpenStream, Overrides
 from coord.client.config_watch import ConfigOptions, ConfigWatch
 from coord.client.connection import PendingRequest
 from coord.client.conversion import JSON, Codec
@@ -939,10 +940,7 @@ async def running(
     steady_trio()
     if isinstance(config.hosts, GuessedHosts):
         await demand_dev(config.hosts)
-    uses_dns = open_stream is open_any
-    if config.tls is not None:
-        open_stream = encrypted(open_stream, config.tls)
-    servers = ServerList(config.hosts.addresses, open_stream, uses_dns=uses_dns)
+    servers = servers_for(config, open_stream)
     loop = SessionLoop(config, servers, clock, Instruments(instruments), session)
     calls = Calls(loop, loop.watches)
     error: BaseException | None = None

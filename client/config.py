@@ -119,7 +119,7 @@ _SCHEME: Final = re.compile(r"(zk|zookeeper|tcp)://", re.IGNORECASE)
 _ANY_SCHEME: Final = re.compile(rf"[\s{_AROUND}]*([a-z][\w+.:-]*)://", re.IGNORECASE)
 _SETTING: Final = (
     r"(?i:(\w+[_.-]?)?timeout|auth|tls\w*|ssl|when_away|read_?only|follow_members|in_flight|prove"
-    r"|default_acl|release_on_crash)="
+    r"|default_acl|release_on_crash|prefer_near)="
 )
 _VARIABLE: Final = r"\$[{(]|\$[A-Z_]{2}|\{\{|(?<!%[0-9A-F]{2})%[A-Z_]{3,}%"
 _SLIPS: Final = {
@@ -348,9 +348,14 @@ class Tls:
 
 def encrypted(open_stream: OpenStream, tls: Tls) -> OpenStream:
     """Wrap `open_stream` in TLS."""
+    return partial(encryption(tls), open_stream)
+
+
+def encryption(tls: Tls) -> Callable[[OpenStream, str, int], Awaitable[trio.abc.Stream]]:
+    """Return a function that calls any `open_stream` and adds TLS. All calls share one context."""
     kept = Renewed((tls.ca, tls.certificate, tls.key), tls.context, _log.warning)
 
-    async def open_encrypted(host: str, port: int) -> trio.abc.Stream:
+    async def open_encrypted(open_stream: OpenStream, host: str, port: int) -> trio.abc.Stream:
         context = kept.newest
         plain = await open_stream(host, port)
         stream = trio.SSLStream(plain, context, server_hostname=certified_name(host))
@@ -597,6 +602,8 @@ class ClientConfig:
         pass at once. The process's children and its last writes may outlive it: only the token
         stops those. The option is your word that only the process's death closes its connection:
         first read "Release on crash" in the manual, which also says when the timeout still applies.
+    prefer_near: whether to connect to a near server, and to return there after a failure. If false,
+        or with a custom `open_stream`, the client picks a server at random and stays there.
     """
 
     hosts: Hosts = attrs.field(converter=_hosts)
@@ -612,6 +619,7 @@ class ClientConfig:
     follow_members: bool = attrs.field(default=False, converter=_truth)
     default_acl: tuple[Acl, ...] = attrs.field(default=OPEN_ACL, converter=default_acl_of)
     release_on_crash: bool = attrs.field(default=False, converter=_truth)
+    prefer_near: bool = attrs.field(default=True, converter=_truth)
 
     def __attrs_post_init__(self) -> None:
         _raise_faults(self)
@@ -702,6 +710,7 @@ class Overrides(TypedDict, total=False):
     read_only: bool
     follow_members: bool
     release_on_crash: bool
+    prefer_near: bool
     in_flight: int
     prove: Prove
     close_timeout: float | str
@@ -790,6 +799,7 @@ def _of_texts(texts: Iterable[tuple[str, str]], name: Callable[[str], str]) -> C
 
 
 def _typed(field: str, text: str) -> bool | int | str:
-    if field in ("tls", "read_only", "follow_members", "release_on_crash", "check_hostname"):
+    switches = ("tls", "read_only", "follow_members", "release_on_crash", "prefer_near")
+    if field in (*switches, "check_hostname"):
         return _TRUTHS.get(text.lower(), text)
     return int(text) if field == "in_flight" and text.isdecimal() else text

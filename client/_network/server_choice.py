@@ -75,9 +75,7 @@ async def open_any(host: str, port: int) -> trio.abc.Stream:
     `trio.open_tcp_stream` always begins with the first address. All clients would gather on that
     server, and keep trying it when it turns them away.
     """
-    if Address(host, port).ip is not None:
-        return await trio.open_tcp_stream(host, port)
-    places = await _places(host, port)
+    places = await places_of(host, port)
     if len(places) == 1:
         return await trio.open_tcp_stream(*places[0])
     return await ServerList(places, trio.open_tcp_stream).reach()
@@ -101,7 +99,10 @@ async def await_names(addresses: Sequence[tuple[str, int]]) -> None:
             spawn(nursery, look_up, host)
 
 
-async def _places(host: str, port: int) -> tuple[tuple[str, int], ...]:
+async def places_of(host: str, port: int) -> tuple[tuple[str, int], ...]:
+    """Return the IP addresses of a host, each with its port."""
+    if Address(host, port).ip is not None:
+        return ((host, port),)
     if not _has_own_resolver():
         return tuple((ip, port) for ip in await dns.look_up(host))
     found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
@@ -125,6 +126,7 @@ class ServerList:
         open_stream: OpenStream,
         *,
         uses_dns: bool = False,
+        shuffles: bool = True,
     ) -> None:
         self.uses_dns = uses_dns
         """Whether `open_stream` is the library's own, which looks hosts up."""
@@ -133,12 +135,14 @@ class ServerList:
         self._service = service_of(addresses[0][0])
         self._given = list(addresses) if self._service is None else []
         self._order = self._given.copy()
-        random.shuffle(self._order)  # so that the clients of an ensemble spread over it
+        if shuffles:
+            random.shuffle(self._order)  # so that the clients of an ensemble spread over it
         self._failed_attempts = 0
         self._failed_passes = 0
         """Passes in which all servers failed, since the last connection that lasted."""
         self._reasons: dict[tuple[str, int], str] = {}
-        self._reached = addresses[0]
+        self.reached = addresses[0]
+        """The last server that accepted a connection."""
         self._logged: set[str] = set()
         self._members: list[tuple[str, int]] = []
 
@@ -152,7 +156,8 @@ class ServerList:
         """Also try the ensemble's members. The user's addresses stay: they may lead to members."""
         self._members = members
         wanted = {*self._given, *members}
-        new = wanted.difference(self._order)
+        new = sorted(wanted.difference(self._order))
+        random.shuffle(new)
         self._order = [*(each for each in self._order if each in wanted), *new]
         self._learn_names()
 
@@ -192,7 +197,7 @@ class ServerList:
                 await trio.aclose_forcefully(stream)
             else:
                 won.append(stream)
-                self._reached = address
+                self.reached = address
                 self._order = [address, *(each for each in self._order if each != address)]
                 nursery.cancel_scope.cancel()
 
@@ -215,10 +220,13 @@ class ServerList:
         if self._reasons.get(address, NO_NAME) == NO_NAME:
             self._reasons[address] = NO_NAME if is_unknown else "no answer yet"
         try:
-            return await self.open_stream(*address)
+            return await self._open(address)
         except (OSError, UnicodeError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
             self._reasons[address] = self._reason(*address, error)
             return None
+
+    async def _open(self, address: tuple[str, int]) -> trio.abc.Stream:
+        return await self.open_stream(*address)
 
     @property
     def why(self) -> str:
@@ -246,9 +254,7 @@ class ServerList:
     def refuses(self, error: Exception) -> None:
         """Record why the last server that accepted a connection gave no session, or dropped it."""
         silence = isinstance(error, trio.TooSlowError)
-        self._reasons[self._reached] = (
-            "no answer" if silence else self._reason(*self._reached, error)
-        )
+        self._reasons[self.reached] = "no answer" if silence else self._reason(*self.reached, error)
 
     def failed(self, why: str, *, all_failed: bool = False) -> bool:
         """Count a failure of the front server, or of all; return whether the pass is over."""

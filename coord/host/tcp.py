@@ -1,21 +1,36 @@
-"""What the kernel knows of a TCP connection: where its ends are, and how it has ended."""
+"""What the kernel knows of a TCP connection: its ends, its round trip, and how it has ended."""
 
 import ipaddress
 import os
 import socket
 import sys
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    import trio
 
 ESTABLISHED: Final = b"\x01"
 CLOSE_WAIT: Final = b"\x08"
 """The other side has closed in order (FIN), and no reset has followed. Linux's numbers."""
+_ROUND_TRIP: Final = slice(68, 72)
+"""Where Linux's `tcp_info` has `tcpi_rtt`, in microseconds."""
 
 
 def state_of(sock: socket.socket) -> bytes:
-    """Return the TCP state; b"" if the system does not tell. BSD's TCP_INFO has other numbers."""
+    """Return the TCP state; b"" if the system does not tell."""
+    return _info_of(sock, 1)
+
+
+def round_trip_of(sock: "trio.socket.SocketType") -> float:
+    """Return the round trip in seconds; 0 if the system does not tell."""
+    return int.from_bytes(_info_of(sock, _ROUND_TRIP.stop)[_ROUND_TRIP], sys.byteorder) / 1e6
+
+
+def _info_of(sock: "socket.socket | trio.socket.SocketType", size: int) -> bytes:
+    """Return the first bytes of Linux's `tcp_info`. BSD's TCP_INFO has other numbers."""
     option = getattr(socket, "TCP_INFO", None) if sys.platform == "linux" else None
     try:
-        return b"" if option is None else sock.getsockopt(socket.IPPROTO_TCP, option, 1)
+        return b"" if option is None else sock.getsockopt(socket.IPPROTO_TCP, option, size)
     except OSError:
         return b""
 
