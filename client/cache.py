@@ -79,7 +79,7 @@ class Cache(Mapping[str, Znode]):
         Up to date means that it has every change that the server has reported. The server may lag
         behind its leader: see `sync`. A Trio program compares it with Trio's clock.
         """
-        return self._feed.stale_since
+        return self._calls.loop.unless_moved(self._feed.stale_since)
 
     def snapshot(self) -> Tree:
         """Return the current state as an immutable tree, for several consistent reads.

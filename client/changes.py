@@ -105,9 +105,9 @@ class ChangeReader(EventListener):
         """Whether the bell is set. The registry clears `has_watch` before it calls `drop`."""
         self._wake = trio.Event()
         calls.listen(self)
-        if since is None and (connection := calls.loop.live) is not None:
+        if since is None and (calls.loop.live is not None or calls.loop.is_moving):
             # The start is now, not when the consumer first asks: it may write in between.
-            connection.post(Pending(OpCode.GET_DATA, ASK_ABILITIES, self._begin))
+            calls.loop.post_first(Pending(OpCode.GET_DATA, ASK_ABILITIES, self._begin))
 
     @property
     def zxid(self) -> int | None:

@@ -22,10 +22,11 @@ from coord.client._inputs.arguments import (
     refuse_odd_session,
 )
 from coord.client._network.dev_addresses import GuessedHosts, config_of, demand_dev
-from coord.client._network.near_servers import servers_for
+from coord.client._network.near_servers import NearServers, servers_for
 from coord.client._network.server_choice import open_any
 from coord.client._process.exit_and_fork import PROCESS
 from coord.client._requests.calls import Calls
+from coord.client._requests.returning import Returning
 from coord.client._requests.session_loop import SessionLoop
 from coord.client._requests.waiting import seconds_to_wait, time_limit, waiting_for, with_wait_limit
 from coord.client._runtime.spawning import spawn, supervised, without
@@ -955,6 +956,8 @@ async def running(
                 spawn(background, janitor.inherit, loop.session, session.timeout)
             if config.follow_members:
                 spawn(background, follow, calls, servers)
+            if isinstance(servers, NearServers):
+                spawn(background, Returning(loop, servers).run)
             try:
                 yield Client(calls, background, janitor)
             except BaseException as raised:

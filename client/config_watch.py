@@ -614,7 +614,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         if reader.valid is None or reader.valid.is_from_file or reader.stale_since is not None:
             return True
         if isinstance(watch, Releases) and self._calls.loop.state is State.CONNECTED:
-            return reader.has_ended or not watch.keeps_up
+            return reader.has_ended or not (watch.keeps_up or self._calls.loop.has_just_moved)
         return reader.has_ended or watch.stale_since is not None
 
     def _behind_since(self) -> float | None:

@@ -88,6 +88,7 @@ class QueueingFeed(Feed):
     """Keeps the mirror up to date, and queues the events that the consumer has not taken yet."""
 
     allows_piecemeal = False
+    shows_gaps = True
 
     def __init__(self, calls: Calls, path: str, *, recursive: bool) -> None:
         super().__init__(calls, path, recursive=recursive, has_data=False)

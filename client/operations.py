@@ -538,6 +538,7 @@ class Operations(Curated):
         request = AddWatchRequest(self._full(path), mode)
         try:
             await self._requests.read(OpCode.ADD_WATCH, request)
+            self._requests.watches.raw.add((request.path, WatcherType[mode.name]))
         finally:
             self._requests.watches.disturb(request.path)
 
@@ -563,6 +564,8 @@ class Operations(Curated):
         request = RemoveWatchesRequest(self._full(path), kind)
         try:
             await self._requests.write(OpCode.REMOVE_WATCHES, request)
+            kinds = list(WatcherType) if kind == WatcherType.ANY else [kind]
+            self._requests.watches.raw -= {(request.path, each) for each in kinds}
         except ReplyLost:
             return  # all watches went with the connection
         finally:

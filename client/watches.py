@@ -53,7 +53,7 @@ class Iteration(Curated, Generic[Item]):
         compares it with Trio's clock.
         """
         loop = self._calls.loop
-        since = self._behind_since()
+        since = loop.unless_moved(self._behind_since())
         return loop.since if since is None and loop.state is not State.CONNECTED else since
 
     def _behind_since(self) -> float | None:

@@ -238,6 +238,8 @@ class Pipeline:
         """The session that this connection serves; None before the handshake."""
         self.lost: str | None = None
         """Why the connection ended; None while it lives."""
+        self.is_paused = False
+        """Whether it has no room because the client is about to move to another server."""
         self.stream = stream
         self._in_flight = in_flight
         self._clock = clock
@@ -291,7 +293,7 @@ class Pipeline:
     @property
     def room(self) -> int:
         """How many more requests may be posted now."""
-        if self.lost is not None or self._outbox_bytes >= OUTBOX_BYTES_MAX:
+        if self.lost is not None or self.is_paused or self._outbox_bytes >= OUTBOX_BYTES_MAX:
             return 0
         return self._in_flight - len(self._pending)
 

@@ -139,6 +139,11 @@ class Lifelines:
         if verdict != CrashVerdict.ACCEPTED:
             self._fall_back(self._why_none or _REFUSALS.get(verdict, _UNKNOWN))
 
+    def cut(self) -> None:
+        """Cut the newest connection, if it has a lifeline (rule 2)."""
+        if self._newest is not None:
+            self._newest.cut()
+
     def exported(self) -> None:
         """Keep the present connection from ending the session (rule 3)."""
         if self._newest is not None:

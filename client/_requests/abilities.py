@@ -4,8 +4,9 @@ A server closes the connection at an op code that it does not know. So a client 
 ABILITIES_PATH, on each connection. ZooKeeper and older replicas answer NoNode.
 """
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
 from typing import Any, Final
 
 import trio
@@ -60,15 +61,22 @@ class ServerVisit:
             return await self._connection.ask_first(opcode, request)
 
 
-@asynccontextmanager
-async def visit(loop: SessionLoop, address: tuple[str, int]) -> AsyncIterator[ServerVisit]:
+def visit(loop: SessionLoop, address: tuple[str, int]) -> AbstractAsyncContextManager[ServerVisit]:
     """Log in at a server as the client does; raises one of VISIT_FAILURES.
 
     Moving the client's own session there would cut off its requests in flight.
     """
+    return visit_by(loop, partial(loop.servers.open_stream, *address))
+
+
+@asynccontextmanager
+async def visit_by(
+    loop: SessionLoop, connect: Callable[[], Awaitable[trio.abc.Stream]]
+) -> AsyncIterator[ServerVisit]:
+    """Like `visit`, at the server that `connect` reaches."""
     seconds = loop.config.session_timeout
     with trio.fail_after(seconds / 2):
-        stream = await loop.servers.open_stream(*address)
+        stream = await connect()
     connection = SessionConnection(stream, 0, 1, loop.clock, lambda _event: None, lambda: None)
     is_attached = False
     try:

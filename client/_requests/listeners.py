@@ -27,6 +27,9 @@ class Change:
 class EventListener:
     """Gets each event of a znode or a subtree as it arrives."""
 
+    shows_gaps = False
+    """Whether the program would notice a new connection, which keeps the client from moving."""
+
     def __init__(self, path: str, *, recursive: bool) -> None:
         self.path = path
         self.recursive = bool(recursive)
@@ -69,6 +72,8 @@ class EventListener:
 
 class EventQueue(EventListener):
     """A listener that queues events for a consumer, and a *gap* where events may be missing."""
+
+    shows_gaps = True
 
     def __init__(self, path: str, *, recursive: bool) -> None:
         super().__init__(path, recursive=recursive)

@@ -1,6 +1,6 @@
 """Decides whether a request can leave at once. `SessionLoop` adds all that has to wait."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from copy import copy
 from os import getpid
 from typing import Any, Final, Generic, TypeVar
@@ -46,6 +46,10 @@ class Sender(Generic[Connection]):
         self.watches = WatchRegistry()
         self.is_ending = False
         """Whether the close has begun. No new hold can be acquired then."""
+        self.queued: set[object] = set()
+        """Stands for the client's places in the queues of locks. It does not move with any."""
+        self.before_hold: Callable[[], Awaitable[None]] | None = None
+        """What `attached` calls first, while the client waits for a moment to move."""
         self._connection: Connection | None = None
         self._refusal: Exception | None = None
         """Set at the close: the error for new requests. Requests that already wait go on."""
@@ -123,6 +127,8 @@ class Sender(Generic[Connection]):
         """What `attached` would return without waiting, if anything."""
         session = self.session
         if session is None or session.is_inherited or current_trio_token() is not self._trio_run:
+            return None
+        if self.before_hold is not None:
             return None
         return None if self.ready_for(1, session) is None else session
 

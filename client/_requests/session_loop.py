@@ -8,6 +8,9 @@ lives (see `client._runtime.proofs`).
 With `read_only`, while no server gives a session, a server without a quorum may answer reads in a
 temporary session, which can hold no lock. The client keeps trying the other servers, and moves all
 requests to the first one that gives a real session.
+
+A *move* is a reconnect that the client chooses (see `returning`), and does not report. If the new
+server fails, the client tries its old one. Only if that fails too does it report a lost connection.
 """
 
 import math
@@ -18,6 +21,7 @@ from functools import partial
 from itertools import chain, count
 from typing import Any
 
+import attrs
 import trio
 
 from coord.client._diagnosis.logs import LibraryLog
@@ -51,6 +55,7 @@ from coord.client.errors import (
 )
 from coord.client.instruments import Call, Instrument, Instruments, State
 from coord.client.session import UNCONFIRMED, Clock, ExportedSession, Prove, Session, Watchdog
+from coord.frozen import define
 from coord.jute import EncodeError
 from coord.wire.connection import Reply
 from coord.wire.errors import AuthFailed, NotReadOnly, ThrottledOp, error_for
@@ -64,6 +69,9 @@ from coord.wire.requests import (
 
 LASTING_SECONDS = 1.0
 """A connection that lasts this long resets the backoff. Also the interval of `tidy`."""
+
+CATCH_UP_SECONDS = 5.0
+"""How long watches may take to read again after a move, before they count as stale."""
 
 DISCARDED_MAX = 1000
 _PASSING = (NotReadOnly.code, ThrottledOp.code)
@@ -83,10 +91,25 @@ def _unless_throttled(then: Callable[[Reply], None], reply: Reply) -> None:
         then(reply)
 
 
+@define
+class _Move:
+    """A move, from the end of the old connection until there is a new one or the client is away."""
+
+    stream: trio.abc.Stream
+    on_arrival: Callable[[], None]
+    deferred: list[Pending] = attrs.field(factory=list)
+    """The requests of `post_first`."""
+    failure: str = ""
+    ended: trio.Event = attrs.field(factory=trio.Event)
+
+
 class SessionLoop(Sender[SessionConnection]):
     """Owns the connection and the session, one of each at a time."""
 
     _was_connected = False
+    _move: _Move | None = None
+    _moved_at = -math.inf
+    """When the latest move began, unless a connection was lost since."""
     nursery: trio.Nursery
     """For tasks that may run as long as the client."""
     why_aborted: str | None = None
@@ -126,7 +149,8 @@ class SessionLoop(Sender[SessionConnection]):
 
     @property
     def _live(self) -> SessionConnection | None:
-        return self._connection if self._connection and self._connection.lost is None else None
+        connection = self._connection
+        return connection if connection and connection.lost is None else None
 
     @property
     def live(self) -> SessionConnection | None:
@@ -150,9 +174,12 @@ class SessionLoop(Sender[SessionConnection]):
         """The state of the connection and the session."""
         if self._refusal is not None:
             return State.CLOSED
+        was_moving = self.is_moving  # a move may begin or end while another thread is in here
         connection, session = self._live, self.session
         if connection is not None:
             return State.CONNECTED if connection.session is session else State.READ_ONLY
+        if was_moving or self.is_moving:
+            return State.CONNECTED
         return State.EXPIRED if session is not None and session.ended is not None else State.AWAY
 
     @property
@@ -323,8 +350,16 @@ class SessionLoop(Sender[SessionConnection]):
 
     def post(self, opcode: OpCode, request: object) -> None:
         """Send a request whose outcome nobody waits for, if there is a connection with room."""
-        if self._connection is not None and self._connection.room > 0:
-            self._connection.post(Pending(opcode, request))
+        connection = self._live
+        if self.is_moving or (connection and (connection.room > 0 or connection.is_paused)):
+            self.post_first(Pending(opcode, request))
+
+    def post_first(self, pending: Pending) -> None:
+        """Send a request ahead of those that wait for room, unless the client is away."""
+        if connection := self._live:
+            connection.post(pending)
+        elif self._move is not None:
+            self._move.deferred.append(pending)
 
     def discard(self, path: str) -> None:
         """Delete a znode with a unique name, on this connection or a later one. Nobody waits."""
@@ -388,7 +423,7 @@ class SessionLoop(Sender[SessionConnection]):
             connection = self._live
             if connection and connection.room > 0 and session in (None, connection.session):
                 return connection
-            if connection is None and not waits and self._was_connected:
+            if connection is None and not waits and self._was_connected and not self.is_moving:
                 raise Away(
                     "the request was not sent, because there is no connection and when_away is"
                     f" 'fail'; retry when the client has reconnected: {self.servers.why}"
@@ -462,6 +497,8 @@ class SessionLoop(Sender[SessionConnection]):
         waits until `own` reports their release.
         """
         self.check_use()
+        if self.before_hold is not None:
+            await self.before_hold()
         while True:
             session = (await self.room()).session
             if session is not None and session is self.session and not session.is_inherited:
@@ -498,6 +535,8 @@ class SessionLoop(Sender[SessionConnection]):
         self._refusal = self.closed()
         self.since = trio.current_time()
         with trio.CancelScope(deadline=limit.deadline, shield=True):
+            if self._move is not None:
+                await self._move.ended.wait()
             while self._waiting or (self._connection is not None and self._connection.is_busy):
                 self._idle = trio.Event()
                 await self._idle.wait()
@@ -561,6 +600,71 @@ class SessionLoop(Sender[SessionConnection]):
             self._told_state = state
             self.instruments.tell(Instrument.state, state)
 
+    # Moves.
+
+    @property
+    def is_moving(self) -> bool:
+        """Whether the client is between the two connections of a move."""
+        return self._move is not None
+
+    @property
+    def has_just_moved(self) -> bool:
+        """Whether watches may still be reading again because of a move."""
+        return self.now() < self._moved_at + CATCH_UP_SECONDS
+
+    def unless_moved(self, stale_since: float | None) -> float | None:
+        """Return a watch's `stale_since`, or None if it only catches up after a move."""
+        return None if stale_since == self._moved_at and self.has_just_moved else stale_since
+
+    def unpause(self, connection: SessionConnection) -> None:
+        """Let requests use a connection again that was paused for a move."""
+        connection.is_paused = False
+        self._wake()
+
+    async def move(self, stream: trio.abc.Stream, on_arrival: Callable[[], None]) -> None:
+        """Give up the idle connection, and resume the session over `stream`.
+
+        Raises ConnectionBroken if the session has not arrived there.
+        """
+        assert self._live is not None
+        move = self._move = _Move(stream, on_arrival)
+        self._moved_at = self.now()
+        self._live.drop("the client moves to another server")
+        try:
+            await move.ended.wait()
+        except BaseException:  # the client ends
+            self.lifelines.cut()
+            await trio.aclose_forcefully(stream)
+            raise
+        if move.failure:
+            raise ConnectionBroken(move.failure)
+
+    async def _finish_move(self, move: _Move) -> SessionConnection | None:
+        """Resume the session at the new server, else at the old one; None: the client is away."""
+        session = self.session
+        assert session is not None
+        connection = None
+        try:
+            connection = await self._greet(move.stream)
+            move.on_arrival()
+        except (ConnectionBroken, *FAILURES) as error:
+            move.failure = str(error) or "the server did not answer in time"
+            with suppress(ConnectionBroken, *FAILURES):
+                connection = await self._greet(await self._reach())
+        if connection is not None and connection.session is not None:
+            self._replace(connection, connection.session)
+            for pending in move.deferred:
+                connection.post(pending)
+        else:
+            connection = None
+            move.failure = move.failure or "the session has expired"
+        self._move = None
+        move.ended.set()
+        if connection is None:
+            session.detached.set()
+            self._report_away()
+        return connection
+
     # Connections.
 
     async def run(self) -> None:
@@ -570,10 +674,13 @@ class SessionLoop(Sender[SessionConnection]):
             while self._failure is None:
                 search = trio.CancelScope()
                 spawn(nursery, self.servers.complain, search)
-                connection = await self._attach(nursery)
+                moved = None if self._move is None else await self._finish_move(self._move)
+                connection = moved or await self._attach(nursery)
                 search.cancel()
                 began = trio.current_time()
                 await self._serve(connection)
+                if self.is_moving:
+                    continue
                 self.servers.refuses(ConnectionBroken(connection.lost))
                 if trio.current_time() - began >= LASTING_SECONDS:
                     self.servers.worked()
@@ -605,32 +712,41 @@ class SessionLoop(Sender[SessionConnection]):
                 self._wake()  # pinned requests fail now
 
     async def _try_next_server(self, nursery: trio.Nursery) -> SessionConnection | None:
-        """Ask a server for the session. If it gives none, return None or a closed connection.
+        """Ask a server for the session. Return None if it gives none.
 
         After all servers have failed, try read-only service if that is allowed, and back off.
         """
-        connection = None
+        stream = None
         try:
-            with self._attempt():
-                stream = await self.servers.reach()
-            connection = self._new_connection(stream)
+            stream = await self._reach()
+            return await self._greet(stream)
+        except (ConnectionBroken, *FAILURES) as error:
+            if stream is not None:
+                self.servers.refuses(error)
+            if self.servers.failed(self.servers.why, all_failed=isinstance(error, Unreachable)):
+                if self.config.read_only and self._connection is None:
+                    await self._read_only(nursery)
+                await self.servers.pause()
+        return None
+
+    async def _reach(self) -> trio.abc.Stream:
+        with self._attempt():
+            return await self.servers.reach()
+
+    async def _greet(self, stream: trio.abc.Stream) -> SessionConnection | None:
+        """Ask a server for the session, and log in. Return None if the session has expired."""
+        connection = self._new_connection(stream)
+        try:
             connection.lifeline = self.lifelines.of(stream, self.session)
             with self._attempt():
                 session = await attach(connection, self.session, self.config, self.clock)
                 if session is not None:
                     await self._log_in(connection)
                 connection.session = session
-        except (ConnectionBroken, *FAILURES) as error:
-            if connection is not None:
-                self.servers.refuses(error)
-            if self.servers.failed(self.servers.why, all_failed=isinstance(error, Unreachable)):
-                if self.config.read_only and self._connection is None:
-                    await self._read_only(nursery)
-                await self.servers.pause()
         finally:
-            if connection is not None and connection.session is None:
+            if connection.session is None:
                 await connection.aclose()
-        return connection
+        return None if connection.session is None else connection
 
     def _attempt(self) -> AbstractContextManager[object]:
         return trio.fail_after(self.servers.patience(self.config.session_timeout))
@@ -672,7 +788,8 @@ class SessionLoop(Sender[SessionConnection]):
         self.lifelines.attached(connection.verdict)
         self.servers.serves()
         self.session = session
-        session.detached = trio.Event()
+        if not self.is_moving:
+            session.detached = trio.Event()
         if self._connection is not None:
             self._connection.drop("the client left its read-only server for one with a quorum")
             self.watches.interrupt(self._connection.heard_at)
@@ -687,7 +804,8 @@ class SessionLoop(Sender[SessionConnection]):
         self._connection, self._was_connected = connection, True
         for path in sorted(self._discarded):
             self.discard(path)
-        self.since = trio.current_time()
+        if not self.is_moving:
+            self.since = trio.current_time()
         self._tell_state()
         self._wake()
 
@@ -708,6 +826,9 @@ class SessionLoop(Sender[SessionConnection]):
             self._fail(error)
 
     def _detach(self, connection: SessionConnection) -> None:
+        if self.is_moving:
+            self._forget_connection(self._moved_at)
+            return
         if self._refusal is None:
             _log.info(
                 "connection lost, which needs no action unless it repeats: %s", connection.lost
@@ -715,12 +836,19 @@ class SessionLoop(Sender[SessionConnection]):
         if connection.session is not None:
             connection.session.detached.set()
         if connection is self._connection:
-            self._zxid = self.zxid
-            self._connection = None
-            self.since = trio.current_time()
-            self.watches.interrupt(connection.heard_at)
-            self._tell_state()
-            self._wake()
+            self._forget_connection(connection.heard_at)
+            self._report_away()
+
+    def _forget_connection(self, heard_at: float) -> None:
+        self._zxid = self.zxid
+        self._connection = None
+        self.watches.interrupt(heard_at)
+
+    def _report_away(self) -> None:
+        self._moved_at = -math.inf
+        self.since = trio.current_time()
+        self._tell_state()
+        self._wake()
 
     async def _tidy(self, connection: SessionConnection) -> None:
         while True:

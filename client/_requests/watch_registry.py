@@ -89,6 +89,12 @@ class WatchRegistry:
         """Whether the servers lack persistent watches. Servers before 3.6 close the connection on
         addWatch, so the client asks only once."""
         self._left: deque[Waiter | EventListener] = deque()
+        self.raw: set[tuple[str, WatcherType]] = set()
+        """The watches that the program has set on this connection with `add_watch`."""
+
+    def irreplaceable(self) -> list[object]:
+        """Return the watches whose events a new connection cannot make up for."""
+        return [*self.raw, *(each for each in self._all_listeners() if each.shows_gaps)]
 
     def check_seconds(self) -> float:
         """Return the interval at which each watch checks that it has missed no change."""
@@ -180,6 +186,7 @@ class WatchRegistry:
     def interrupt(self, since: float) -> None:
         """Report that the connection and its watches are gone. `since`: when it was last heard."""
         self._armed.clear()
+        self.raw.clear()
         for waiter in chain.from_iterable(self._waiters.values()):
             waiter.raise_flag()
             if waiter.cut_at is None:

@@ -13,6 +13,7 @@ from coord.client._mirror.feed import RESERVED, Feed
 from coord.client._mirror.mirror import Sight, ZnodeRead, is_sequential
 from coord.client._requests.calls import Calls
 from coord.client._requests.listeners import Change
+from coord.client.events import Events
 from coord.client.recipes._locking.layouts import SEEN
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.queue_head import watch_queue
@@ -27,6 +28,7 @@ __all__ = [
     "Granted",
     "Sight",
     "calls_of",
+    "events_with_gaps",
     "full_lock_path",
     "full_path",
     "is_sequential",
@@ -77,6 +79,13 @@ def full_lock_path(zk: Client, path: str) -> str:
 def lock_queue(zk: Client, path: str) -> LockQueue:
     """Return a lock's queue, for reading and watching."""
     return zk._observed_queue(path, SEEN["coord"])
+
+
+def events_with_gaps(zk: Client, path: str) -> Events:
+    """Return a subtree's events for a reader that does not mind gaps, so the client may move."""
+    events = Events(zk._calls, zk._full(path), recursive=True)
+    events._stream.shows_gaps = False
+    return events
 
 
 class CountingFeed(Feed):

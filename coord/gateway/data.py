@@ -24,7 +24,7 @@ from coord.client.errors import MultiFailed
 from coord.client.releases import release_of
 from coord.client.transactions import commit
 from coord.client.znodes import is_mark, parent_of, stat_of
-from coord.gateway.client_internals import Calls, calls_of, full_path
+from coord.gateway.client_internals import Calls, calls_of, events_with_gaps, full_path
 from coord.gateway.copies import SIGHT, TreeCopy
 from coord.gateway.limits import Limits
 from coord.gateway.locks import before_write, guard_of
@@ -123,7 +123,7 @@ class Subtree(Source):
     async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
         """Watch all znodes that the view shows."""
         root = self.path.rstrip("/")
-        async with zk.events(self.path, recursive=True) as events:
+        async with events_with_gaps(zk, self.path) as events:
             async for event in events:
                 if not (isinstance(event, Event) and SIGHT.hides(event.path.removeprefix(root))):
                     changed()

@@ -44,6 +44,7 @@ from tests.simulation.flavours import (
 from tests.simulation.history import Sent
 from tests.simulation.invariants import Violation
 from tests.simulation.pipe import ClientPipe
+from tests.simulation.restless import make_clients_restless
 from tests.simulation.plan import SMALL, Faults, Plan, draw_quorums, sometimes, with_fast
 from tests.simulation.run import RECOVERY_MS, Run
 from tests.simulation.world import World
@@ -300,6 +301,8 @@ class LibraryRun(Run):
             patch.setattr(snapshots, "CHUNK_BYTES", 600)
             patch.setattr(recent_changes, "REPLY_BYTES", 1)  # replies end within transactions
             patch.setattr(logging.root.manager, "disable", logging.WARNING)
+            if seed // len(PROGRAMS) % 2:
+                make_clients_restless(patch, world.counts)
             with Devices.mounted(patch.setattr) as world.devices:
                 try:
                     yield patch

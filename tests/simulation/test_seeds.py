@@ -54,6 +54,16 @@ def test_each_program_keeps_its_rules_while_real_storage_loses_power(seed):
 
 
 @needs_device
+def test_the_programs_keep_their_rules_while_their_clients_move():
+    moves = 0
+    for seed in range(len(PROGRAMS), 2 * len(PROGRAMS), 3):
+        run = LibraryRun.of(seed)
+        run.to_the_end()
+        moves += run.world.counts["client moved"]
+    assert moves > 0
+
+
+@needs_device
 @pytest.mark.parametrize("seed", [4, 5])
 def test_reservations_keep_their_time_while_clocks_jump(seed):
     run = ReservingRun.of(seed)

@@ -338,6 +338,7 @@ class Queues:
         if (view := self._views.get(key)) is None:
             self._introduction.offer(session)
             view = self._views[key] = QueueView(self, session, parent, sweeps=sweeps)
+            self.sender.queued.add(view)
         place = QueuePlace(view, marker, kind)
         view.places[place] = None
         return place
@@ -345,6 +346,7 @@ class Queues:
     def forget(self, view: QueueView) -> None:
         """Drop a view that has no place left."""
         del self._views[view.session, view.parent, view.sweeps]
+        self.sender.queued.discard(view)
 
     def count(self, session: Session, parent: str, *, sweeps: bool) -> int:
         """Return how many places this client has in a queue."""

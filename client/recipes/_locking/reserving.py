@@ -323,12 +323,14 @@ class Reservations:
         line, first = self._lines.setdefault(key.path, {}), trio.Event()
         line[first] = key.token
         self._waiters += 1
+        self._calls.loop.queued.add(first)
         if key.token == min(line.values()):
             first.set()
         try:
             yield first
         finally:
             self._waiters -= 1
+            self._calls.loop.queued.discard(first)
             del line[first]
             if not line:
                 del self._lines[key.path]

@@ -1,0 +1,287 @@
+"""A displaced client returns to a better server, and its program does not notice."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from coord import client
+from coord.client import State, testing
+from coord.client._network.distances import Distances, Route
+from coord.client._network.near_servers import NearServers
+from coord.client._requests import returning
+from coord.gateway.client_internals import events_with_gaps
+from coord.state.sessions import LOCAL_IDS
+from coord.wire.numbers import OpCode
+from tests.client.waiting import States
+
+FAR = ("replica", 1)
+NEAR = ("replica", 2)
+MINUTE = 60
+
+
+class Displaced(NearServers):
+    """Connects to FAR, and names NEAR as better."""
+
+    def __init__(self, _config, open_stream) -> None:
+        async def resolve(*address):
+            return [address]
+
+        async def connect(*address):
+            return await open_stream(*address), 0.0
+
+        super().__init__((FAR,), open_stream, Distances(resolve, connect))
+
+    @property
+    def is_displaced(self):
+        return self.reached != NEAR
+
+    async def better(self):
+        return Route(NEAR, NEAR)
+
+
+@pytest.fixture
+async def kit(autojump_clock):
+    async with testing.ensemble(latency=0.02) as servers:
+        yield servers
+
+
+@asynccontextmanager
+async def displaced(kit, **options):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("coord.client.client.servers_for", Displaced)
+        async with kit.connect(when_away="fail", **options) as zk:
+            patch.undo()
+            yield zk
+
+
+def has_moved(zk):
+    return zk._calls.loop.servers.reached == NEAR
+
+
+async def until(condition):
+    with trio.fail_after(MINUTE):
+        while not condition():
+            await trio.sleep(0.01)
+
+
+async def until_paused(zk):
+    await until(lambda: zk._calls.loop.live.is_paused)
+
+
+async def until_moving(zk):
+    await until(lambda: zk._calls.loop.is_moving)
+
+
+@pytest.mark.parametrize("release_on_crash", [False, True])
+async def test_a_client_moves_with_its_session_and_reports_nothing(kit, release_on_crash):
+    states = States()
+    async with displaced(kit, instruments=[states], release_on_crash=release_on_crash) as zk:
+        began = trio.current_time()
+        await zk.create("/me", ephemeral=True)
+        await until_moving(zk)
+        assert zk.state is State.CONNECTED
+        kit.pause(2)  # for longer than the grace after a crash
+        await trio.sleep(0.5)
+        kit.resume(2)
+        assert await zk.exists("/me")
+        assert has_moved(zk)
+        assert states.names == ["CONNECTED"]
+        assert zk.standing.seconds >= trio.current_time() - began
+
+
+async def test_release_on_crash_works_at_the_new_server(kit):
+    async with kit.connect() as other, displaced(kit, release_on_crash=True) as zk:
+        await zk.create("/me", ephemeral=True)
+        await until(lambda: has_moved(zk))
+        kit.crash(zk)
+        await trio.sleep(1)
+        assert not await other.exists("/me")
+
+
+async def lock(zk, number):
+    async with zk.lock(f"/lock{number}") as held:
+        await trio.sleep(0.1)
+        assert not zk._calls.loop.is_moving
+        assert held.lost is None
+
+
+async def nested_locks(zk, number):
+    async with zk.lock(f"/outer{number}"):
+        await lock(zk, number)
+
+
+async def same_lock(zk, _number):
+    await lock(zk, 0)
+
+
+async def lease(zk, number):
+    async with zk.lease(f"/lease{number}", 10):
+        await trio.sleep(0.1)
+
+
+async def write(zk, _number):
+    await zk.create("/item", sequence=True)
+
+
+@pytest.mark.parametrize(
+    ("work", "tasks"),
+    [(lock, 1), (lock, 4), (same_lock, 3), (nested_locks, 1), (lease, 1), (write, 4)],
+)
+async def test_a_program_that_is_always_busy_moves(kit, work, tasks):
+    async def repeat(number):
+        while not has_moved(zk):
+            await work(zk, number)
+
+    async with displaced(kit) as zk:
+        with trio.fail_after(MINUTE):
+            async with trio.open_nursery() as nursery:
+                for number in range(tasks):
+                    nursery.start_soon(repeat, number)
+
+
+@asynccontextmanager
+async def raw_watch(zk):
+    await zk.add_watch("/")
+    yield
+    await zk.remove_watches("/")
+
+
+@asynccontextmanager
+async def waiting(function, *arguments):
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(function, *arguments)
+        yield
+        nursery.cancel_scope.cancel()
+
+
+TIES = {
+    "lock": lambda zk: zk.lock("/free"),
+    "lease": lambda zk: zk.lease("/free", 10),
+    "place in a queue": lambda zk: waiting(lock, zk, 0),
+    "wait for a reservation": lambda zk: waiting(zk.reserve, "/lock0", 10),
+    "events": lambda zk: zk.events("/"),
+    "filled events": lambda zk: zk.events("/", fill=True),
+    "raw watch": raw_watch,
+}
+
+
+@pytest.mark.parametrize("tie", TIES.values(), ids=TIES)
+async def test_a_client_stays_as_long_as_it_has_a_tie(kit, tie):
+    async with kit.connect() as other, other.lock("/lock0"), displaced(kit) as zk:
+        async with tie(zk):
+            await trio.sleep(MINUTE)
+            assert not has_moved(zk)
+        await trio.sleep(MINUTE)
+        assert has_moved(zk)
+
+
+async def test_the_gateways_watch_of_a_tree_is_no_tie(kit):
+    async with displaced(kit) as zk, events_with_gaps(zk, "/") as events:
+        await anext(events)
+        with trio.fail_after(MINUTE):
+            assert await anext(events) == client.Resynced(gap=True)
+        assert has_moved(zk)
+
+
+async def test_an_exported_session_stays_in_both_clients(kit):
+    async with displaced(kit) as zk:
+        exported = zk.export_session()
+        await trio.sleep(MINUTE)
+        assert not has_moved(zk)
+    async with displaced(kit, session=exported) as zk:
+        await trio.sleep(MINUTE)
+        assert not has_moved(zk)
+
+
+def test_client_and_server_agree_on_the_ids_of_local_sessions():
+    assert returning.LOCAL_IDS == LOCAL_IDS
+
+
+@pytest.mark.parametrize("path", ["/app/a.json", "/app"])
+async def test_watches_miss_no_change_and_are_not_stale(kit, path):
+    async with kit.connect(3) as other, displaced(kit) as zk:
+        await zk.create("/app")
+        await zk.create("/app/a.json", b'{"n": 0}')
+        async with zk.cache("/app") as cache, zk.config(path, dict) as config:
+            before = config.current
+            early = zk.changes("/app")
+            await until_moving(zk)
+            kit.cut(zk, 2)
+            await other.set("/app/a.json", b'{"n": 1}')
+            assert cache.stale_since is None
+            assert not config.is_stale
+            kit.heal()
+            await until(lambda: config.is_stale or config.current != before)
+            assert not config.is_stale
+            await cache.wait_until(lambda tree: tree["/a.json"].data == b'{"n": 1}', timeout=1)
+            assert (await anext(early)).changes[0].data == b'{"n": 1}'
+
+
+async def test_a_watch_that_does_not_read_again_becomes_stale(kit):
+    async with displaced(kit) as zk, zk.watch("/") as states:
+        await anext(states)
+        await trio.sleep(MINUTE)
+        assert states.stale_since is not None
+
+
+async def test_changes_that_begin_during_a_move_have_the_next_write(kit):
+    async with displaced(kit) as zk:
+        await until_moving(zk)
+        async with zk.changes("/new") as changes:
+            await zk.create("/new")
+            with trio.fail_after(1):
+                assert (await anext(changes)).changes[0].path == "/new"
+
+
+async def test_a_close_during_a_move_ends_the_session(kit):
+    async with kit.connect() as other:
+        async with displaced(kit) as zk:
+            await zk.create("/me", ephemeral=True)
+            await until_moving(zk)
+        await other.sync()
+        assert not await other.exists("/me")
+
+
+async def test_a_client_keeps_its_connection_if_the_better_server_has_no_leader(kit):
+    kit.cut(2, 1, 3)
+    await trio.sleep(10)
+    async with displaced(kit) as zk:
+        connection = zk._calls.loop.live
+        await trio.sleep(MINUTE)
+        assert zk._calls.loop.live is connection
+
+
+FAULTS = {
+    "unreachable": lambda kit, zk: kit.cut(zk, 2),
+    "hangs up": lambda kit, zk: kit.drop_next_request(zk, OpCode.CREATE_SESSION),
+    "silent": lambda kit, zk: kit.ignore_next_request(zk, OpCode.CREATE_SESSION),
+    "reply lost": lambda kit, zk: kit.drop_next_reply(zk, OpCode.CREATE_SESSION),
+}
+
+
+@pytest.mark.parametrize("fault", FAULTS.values(), ids=FAULTS)
+async def test_a_move_that_fails_at_the_last_moment_only_delays_calls(kit, fault):
+    states = States()
+    async with displaced(kit, instruments=[states], release_on_crash=True) as zk:
+        await zk.create("/me", ephemeral=True)
+        await until_paused(zk)
+        fault(kit, zk)
+        await zk.set("/me", b"still here")
+        assert not has_moved(zk)
+        kit.heal()
+        await trio.sleep(MINUTE)
+        assert has_moved(zk)
+        assert states.names == ["CONNECTED"]
+
+
+async def test_a_client_that_loses_all_servers_during_a_move_says_so(kit):
+    async with displaced(kit) as zk, zk.cache("/") as cache:
+        await until_moving(zk)
+        kit.partition(zk)
+        with pytest.raises(client.Away):
+            await zk.sync()
+        assert zk.state is State.AWAY
+        assert cache.stale_since is not None
+        kit.heal()
+        await until(lambda: zk.state is State.CONNECTED)

@@ -1,0 +1,40 @@
+"""Clients that always prefer another replica, so that a run of a few seconds has many moves."""
+
+import random
+from collections import Counter
+
+import pytest
+
+from coord.client._network.distances import Distances, Route
+from coord.client._network.near_servers import NearServers
+from coord.client._requests import returning
+
+
+class RestlessServers(NearServers):
+    """Names any other replica as better, even one that is down or has no leader."""
+
+    is_displaced = True
+
+    def __init__(self, config, open_stream, counts: Counter) -> None:
+        async def resolve(host, port):
+            return [(host, port)]
+
+        async def connect(host, port):
+            return await open_stream(host, port), 0.0
+
+        super().__init__(config.hosts.addresses, open_stream, Distances(resolve, connect))
+        self._counts = counts
+
+    async def better(self) -> Route | None:
+        others = [Route(each, each) for each in self if each != self.reached]
+        return random.choice(others) if others else None
+
+    def moved_to(self, route: Route) -> None:
+        super().moved_to(route)
+        self._counts["client moved"] += 1
+
+
+def make_clients_restless(patch: pytest.MonkeyPatch, counts: Counter) -> None:
+    patch.setattr("coord.client.client.servers_for", lambda *given: RestlessServers(*given, counts))
+    patch.setattr(returning, "WAIT_SECONDS", (0.02, 0.3))
+    patch.setattr(returning, "DOUBLINGS_MAX", 0)
