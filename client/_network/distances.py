@@ -4,7 +4,8 @@
    that order among those within EQUAL_SECONDS of the nearest. SRV priorities go before distance.
 2. A new client dials the first server of its order. An answer within EQUAL_SECONDS settles the
    choice, so an ensemble in one site sees no further connection. Otherwise the client dials the
-   others too. In this *race*, each server gets EQUAL_SECONDS more than the nearest has taken.
+   others too. In this *race*, each server gets EQUAL_SECONDS more than the nearest has taken. A
+   client races once: at its start, or at the first reconnect that finds no such quick answer.
 3. A server that has not answered may be far, or near and down. It ranks last, and `survey` measures
    it later if it could be the first choice.
 """
@@ -12,7 +13,7 @@
 import math
 import random
 import socket
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -44,7 +45,8 @@ class Route(NamedTuple):
 
 async def timed_connect(ip: str, port: int) -> tuple[trio.abc.Stream, float]:
     """Open a TCP connection; return it, and its round trip in seconds."""
-    family, *_, target = socket.getaddrinfo(ip, port, flags=socket.AI_NUMERICHOST)[0]
+    found = socket.getaddrinfo(ip, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+    family, *_, target = found[0]
     sock = trio.socket.socket(family)
     try:
         began = trio.current_time()
@@ -71,6 +73,7 @@ class Distances:
         """In the client's random order."""
         self._samples: dict[Route, list[float]] = {}
         self.has_raced = False
+        """Whether a race has compared the servers, which a near first server postpones."""
 
     def consider(self, priorities: dict[HostPort, float]) -> None:
         """Set the servers. Known ones keep their order, and new ones follow in the order given."""
@@ -146,18 +149,20 @@ class Distances:
         served = {_is_ipv6(each) for each in self._routes[route.address] if each in self._samples}
         return bool(served) and _is_ipv6(route) not in served
 
-    async def race(self) -> dict[Route, trio.abc.Stream]:
-        """Find the first choice (rule 2). Return the connection to it, if it has answered."""
+    async def race(self, failed: Collection[Route] = ()) -> dict[Route, trio.abc.Stream]:
+        """Find the best route that has not failed (rule 2). Return its connection, if any."""
         await self._resolve_all(NAMES_SECONDS)
-        self.has_raced = True
         best = min(self._priorities.values(), default=0)
         routes = [each for each in self._drawn() if each.place and self._cost(each)[0] == best]
+        routes = [each for each in routes if each not in failed]
         if len(routes) < 2:
+            self.has_raced = True
             return {}
         opened: dict[Route, trio.abc.Stream] = {}
         try:
             await self._dial(routes, opened)
-            return {each: opened.pop(each) for each in self.ranked()[:1] if each in opened}
+            answered = [each for each in self.ranked() if each in opened]
+            return {each: opened.pop(each) for each in answered[:1]}
         finally:
             for stream in opened.values():
                 await trio.aclose_forcefully(stream)
@@ -168,7 +173,7 @@ class Distances:
         began: dict[trio.CancelScope, float] = {}
 
         def set_deadlines() -> None:
-            nearest = min(self._cost(each)[1] for each in routes)
+            nearest = min((self._cost(each)[1] for each in opened), default=math.inf)
             for limit, start in began.items():
                 limit.deadline = start + min(nearest + EQUAL_SECONDS, RACE_SECONDS)
 
@@ -188,7 +193,8 @@ class Distances:
                 await trio.sleep_forever()
             # If the answer and the deadline came in one round of Trio's loop, let `dial` run first.
             await trio.lowlevel.cancel_shielded_checkpoint()
-            if self._cost(first)[1] > EQUAL_SECONDS:
+            if first not in opened or self._cost(first)[1] > EQUAL_SECONDS:
+                self.has_raced = True
                 for route in others:
                     spawn(nursery, dial, route)
 

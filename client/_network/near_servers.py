@@ -69,10 +69,14 @@ class NearServers(ServerList):
         return self._used.get(self.reached, Route(self.reached))
 
     async def reach(self) -> trio.abc.Stream:
-        """Connect to any server. The first call finds out which are near."""
+        """Connect to any server. Until the distances are known, find a near one first."""
         if self._order and not self._distances.has_raced:
-            self._from_race = await self._distances.race()
-            self._sort()
+            self._from_race = await self._distances.race(self._failed_routes)
+            if self._from_race:
+                self._sort()
+                failed = [each.address for each in self._failed_routes]
+                won = [each.address for each in self._from_race]
+                self._order.sort(key=lambda each: (each not in won, each in failed))
         try:
             return await super().reach()
         finally:
@@ -128,10 +132,9 @@ class NearServers(ServerList):
         if self.is_displaced:
             await self._distances.survey(self._current)
         for route in self._distances.better_than(self._current):
-            # The question measures the distance again, which may have grown.
-            if await self._takes_writes(route) and route in self._distances.better_than(
-                self._current
-            ):
+            serves = await self._takes_writes(route)
+            # The question has measured the distance again, which may have grown.
+            if serves and route in self._distances.better_than(self._current):
                 return route
         return None
 

@@ -11,6 +11,7 @@ Rules
 4. Handshakes begin in the order of arrival. While the first caller has waited over LONG_WAIT_S, the
    last goes first. Otherwise a long queue would serve only callers that are about to give up.
 5. Clients and peers have separate queues, budgets and limits, so no peer waits behind clients.
+6. A caller that has sent nothing is closed without a report. Clients measure their distance so.
 """
 
 import os
@@ -49,8 +50,8 @@ TOO_MANY: Final = (
     " add replicas or observers"
 )
 LEFT: Final = (
-    "the other side closed the connection before the TLS handshake began; a port scan or health"
-    " check needs no action"
+    "the other side closed the connection before the TLS handshake began; this needs no action"
+    " unless it repeats"
 )
 OVERLOADED: Final = (
     "it has waited too long for its TLS handshake, because many others connect at once. If this"
@@ -88,6 +89,13 @@ class _Caller(Handler):
     @property
     def has_waited_long(self) -> bool:
         return trio.current_time() - self.accepted_at > LONG_WAIT_S
+
+    def is_silent(self) -> bool:
+        """Whether it has sent nothing so far."""
+        try:
+            return self.tls is None and not self.socket.recv(1, socket.MSG_PEEK)
+        except OSError:  # nothing has arrived, or only a reset
+            return True
 
     def has_left(self) -> bool:
         """Whether it has closed the connection. Only Linux tells that while input is unread."""
@@ -177,7 +185,9 @@ class Handshakes(Handler):
     def _serve(self, caller: _Caller) -> None:
         """Advance one handshake. An error in it closes only this connection."""
         try:
-            if caller.tls is None and caller.has_left():  # rule 3
+            if caller.is_silent():  # rule 6: only the connection's end has made it readable
+                self._disconnect(caller)
+            elif caller.tls is None and caller.has_left():  # rule 3
                 self._refuse(caller, OVERLOADED if caller.has_waited_long else LEFT)
             else:
                 self._advance(caller)
@@ -210,6 +220,8 @@ class Handshakes(Handler):
             deadline = oldest.accepted_at + HANDSHAKE_S
             if trio.current_time() < deadline:
                 await trio.sleep_until(deadline)
+            elif oldest.is_silent():  # rule 6
+                self._disconnect(oldest)
             else:
                 is_queued = oldest in self._to_begin
                 self._refuse(oldest, OVERLOADED if is_queued else timeout_text(HANDSHAKE_S))

@@ -2,6 +2,7 @@
 
 import select
 import socket
+import struct
 from contextlib import ExitStack, asynccontextmanager
 
 import pytest
@@ -162,7 +163,29 @@ async def test_a_silent_caller_takes_no_place_and_is_closed_in_time(good):
         port.finish(port.call("next"))
         await trio.lowlevel.wait_readable(silent)
         assert trio.current_time() == pytest.approx(HANDSHAKE_S)
-        assert (port.admitted, port.refused) == (["next"], {"silent": timeout_text(HANDSHAKE_S)})
+        assert (port.admitted, port.refused) == (["next"], {})
+
+
+async def test_a_caller_that_stops_within_its_handshake_is_reported(good):
+    async with opened(good) as port:
+        port.call("stuck")
+        port.settle()
+        await trio.sleep(HANDSHAKE_S + 1)
+        assert port.refused == {"stuck": timeout_text(HANDSHAKE_S)}
+
+
+@pytest.mark.parametrize("resets", [False, True])
+async def test_a_caller_that_leaves_without_a_byte_is_not_reported(good, resets):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        theirs = socket.create_connection(listener.getsockname())
+        ours = listener.accept()[0]
+    async with opened(good) as port:
+        port.connect("measuring", pair=(theirs, ours))
+        theirs.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", resets, 0))
+        theirs.close()
+        select.select([ours], [], [])
+        port.settle()
+        assert (port.begun, port.refused, ours.fileno()) == (0, {}, -1)
 
 
 @pytest.mark.parametrize("end", ["success", "failure", "timeout"])
