@@ -32,7 +32,7 @@ MAY_DIFFER = {
     "SessionLoop.<count>": "numbers the requests",
     "ServerList.<number>": "failed passes: reset when the connection is lost, if it has lasted",
     "ServerList.<list>": "the next server is tried",
-    "ServerList.<tuple>": "the next server is tried",
+    "ServerList.reached": "the next server is tried",
 }
 MAY_GROW = {"open_stream": "the test's servers", "stream": "the same"}
 
