@@ -71,17 +71,24 @@ class NearServers(ServerList):
     async def reach(self) -> trio.abc.Stream:
         """Connect to any server. Until the distances are known, find a near one first."""
         if self._order and not self._distances.has_raced:
-            self._from_race = await self._distances.race(self._failed_routes)
-            if self._from_race:
-                self._sort()
-                failed = [each.address for each in self._failed_routes]
-                won = [each.address for each in self._from_race]
-                self._order.sort(key=lambda each: (each not in won, each in failed))
+            await self._race()
         try:
             return await super().reach()
         finally:
             if self._from_race:
                 await trio.aclose_forcefully(self._from_race.popitem()[1])
+
+    async def _race(self) -> None:
+        reasons = self._reasons.copy()
+        for address in self:  # for an error that is raised while the DNS holds the race up
+            self._note_no_answer(address)
+        self._from_race = await self._distances.race(self._failed_routes)
+        self._reasons = reasons
+        if self._from_race:
+            self._sort()
+            failed = [each.address for each in self._failed_routes]
+            won = [each.address for each in self._from_race]
+            self._order.sort(key=lambda each: (each not in won, each in failed))
 
     async def _open(self, address: HostPort) -> trio.abc.Stream:
         return await self._open_with(self._open_tcp, *address)

@@ -215,10 +215,13 @@ class ServerList:
             raise Unreachable(self.why)
         return won[0]
 
-    async def _try(self, address: tuple[str, int]) -> trio.abc.Stream | None:
+    def _note_no_answer(self, address: tuple[str, int]) -> None:
         is_unknown = self._caches_names and not dns.is_known(address[0])
         if self._reasons.get(address, NO_NAME) == NO_NAME:
             self._reasons[address] = NO_NAME if is_unknown else "no answer yet"
+
+    async def _try(self, address: tuple[str, int]) -> trio.abc.Stream | None:
+        self._note_no_answer(address)
         try:
             return await self._open(address)
         except (OSError, UnicodeError, trio.BrokenResourceError, trio.ClosedResourceError) as error:

@@ -173,6 +173,14 @@ async def test_a_cancelled_race_leaves_no_connection_open(autojump_clock):
         assert not network.open
 
 
+async def test_a_race_that_waits_for_the_dns_names_its_servers(autojump_clock):
+    distances = Distances(resolve=lambda *_: trio.sleep_forever())
+    servers = NearServers((("a", 1),), trio.open_tcp_stream, distances)
+    with trio.move_on_after(1):
+        await servers.reach()
+    assert servers.why == "a:1: no answer yet"
+
+
 async def test_a_setting_or_a_custom_open_stream_restores_the_random_choice():
     assert isinstance(servers_for(ClientConfig("a,b"), open_any), NearServers)
     for hosts, open_stream in ("a,b?prefer_near=false", open_any), ("a,b", trio.open_tcp_stream):
