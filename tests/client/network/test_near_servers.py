@@ -174,7 +174,10 @@ async def test_a_cancelled_race_leaves_no_connection_open(autojump_clock):
 
 
 async def test_a_race_that_waits_for_the_dns_names_its_servers(autojump_clock):
-    distances = Distances(resolve=lambda *_: trio.sleep_forever())
+    async def resolve(_host, _port):
+        await trio.sleep_forever()
+
+    distances = Distances(resolve)
     servers = NearServers((("a", 1),), trio.open_tcp_stream, distances)
     with trio.move_on_after(1):
         await servers.reach()
