@@ -44,8 +44,8 @@ from tests.simulation.flavours import (
 from tests.simulation.history import Sent
 from tests.simulation.invariants import Violation
 from tests.simulation.pipe import ClientPipe
-from tests.simulation.restless import make_clients_restless
 from tests.simulation.plan import SMALL, Faults, Plan, draw_quorums, sometimes, with_fast
+from tests.simulation.restless import make_clients_restless
 from tests.simulation.run import RECOVERY_MS, Run
 from tests.simulation.world import World
 

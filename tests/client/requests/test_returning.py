@@ -17,7 +17,8 @@ from tests.client.waiting import States
 
 FAR = ("replica", 1)
 NEAR = ("replica", 2)
-MINUTE = 60
+MINUTE = 12
+"""The fixture shortens the wait before a move, so this stands for a minute."""
 
 
 class Displaced(NearServers):
@@ -41,7 +42,8 @@ class Displaced(NearServers):
 
 
 @pytest.fixture
-async def kit(autojump_clock):
+async def kit(autojump_clock, monkeypatch):
+    monkeypatch.setattr(returning, "WAIT_SECONDS", (2, 3))
     async with testing.ensemble(latency=0.02) as servers:
         yield servers
 
@@ -61,7 +63,7 @@ def has_moved(zk):
 
 async def until(condition):
     with trio.fail_after(MINUTE):
-        while not condition():
+        while not condition():  # noqa: ASYNC110
             await trio.sleep(0.01)
 
 
