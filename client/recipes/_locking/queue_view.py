@@ -166,6 +166,7 @@ class QueuePlace(Place):
         """End the release, and remove the contender from the view."""
         Place.finish(self)
         self.view.leave(self)
+        self.view.queued.discard(self)
 
 
 class QueueView(QueueKnowledge):
@@ -179,6 +180,7 @@ class QueueView(QueueKnowledge):
         QueueKnowledge.__init__(self, queues.sender.watches, session, parent, sweeps=sweeps)
         self._queues, self._calls, self.janitor = queues, queues.calls, queues.janitor
         self._sender = queues.sender
+        self.queued = queues.sender.queued
 
     @property
     def _looking(self) -> trio.Lock:
@@ -338,15 +340,14 @@ class Queues:
         if (view := self._views.get(key)) is None:
             self._introduction.offer(session)
             view = self._views[key] = QueueView(self, session, parent, sweeps=sweeps)
-            self.sender.queued.add(view)
         place = QueuePlace(view, marker, kind)
         view.places[place] = None
+        self.sender.queued.add(place)
         return place
 
     def forget(self, view: QueueView) -> None:
         """Drop a view that has no place left."""
         del self._views[view.session, view.parent, view.sweeps]
-        self.sender.queued.discard(view)
 
     def count(self, session: Session, parent: str, *, sweeps: bool) -> int:
         """Return how many places this client has in a queue."""

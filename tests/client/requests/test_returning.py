@@ -13,6 +13,7 @@ from coord.client._requests import returning
 from coord.gateway.client_internals import events_with_gaps
 from coord.state.sessions import LOCAL_IDS
 from coord.wire.numbers import OpCode
+from coord.wire.requests import GetDataRequest
 from tests.client.waiting import States
 
 FAR = ("replica", 1)
@@ -196,8 +197,31 @@ async def test_an_exported_session_stays_in_both_clients(kit):
         assert not has_moved(zk)
 
 
-def test_client_and_server_agree_on_the_ids_of_local_sessions():
+async def test_a_local_session_stays(kit):
     assert returning.LOCAL_IDS == LOCAL_IDS
+    admission = kit._running(1).clients.admission
+    admission.local.__init__(admission._origin, "upgrade")
+    async with displaced(kit) as zk:
+        assert zk.session.id in LOCAL_IDS
+        await trio.sleep(MINUTE)
+        assert not has_moved(zk)
+
+
+async def test_a_client_stays_at_a_server_without_abilities_such_as_zookeeper(kit, monkeypatch):
+    monkeypatch.setattr(returning, "ASK_ABILITIES", GetDataRequest("/missing", watch=False))
+    async with displaced(kit) as zk:
+        await trio.sleep(MINUTE)
+        assert kit.requests[OpCode.CREATE_SESSION] == 1
+        assert not has_moved(zk)
+
+
+async def test_a_login_that_the_better_server_refuses_does_not_end_the_client(kit):
+    async with displaced(kit, auth=[("digest", "ann:secret")]) as zk:
+        await zk.sync()
+        await kit._plan("refuse", zk, OpCode.AUTH, client.AuthFailed.code).wait()
+        await trio.sleep(1)
+        await zk.sync()
+        assert not has_moved(zk)
 
 
 @pytest.mark.parametrize("path", ["/app/a.json", "/app"])
@@ -206,6 +230,7 @@ async def test_watches_miss_no_change_and_are_not_stale(kit, path):
         await zk.create("/app")
         await zk.create("/app/a.json", b'{"n": 0}')
         async with zk.cache("/app") as cache, zk.config(path, dict) as config:
+            await config.ready()
             before = config.current
             early = zk.changes("/app")
             await until_moving(zk)
