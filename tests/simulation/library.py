@@ -53,6 +53,7 @@ from tests.simulation.plan import (
     with_fast,
     with_placement,
 )
+from tests.simulation.restless import make_clients_restless
 from tests.simulation.run import RECOVERY_MS, Run
 from tests.simulation.world import World
 
@@ -309,6 +310,8 @@ class LibraryRun(Run):
             patch.setattr(snapshots, "CHUNK_BYTES", 600)
             patch.setattr(recent_changes, "REPLY_BYTES", 1)  # replies end within transactions
             patch.setattr(logging.root.manager, "disable", logging.WARNING)
+            if seed // len(PROGRAMS) % 2:
+                make_clients_restless(patch, world.counts)
             with Devices.mounted(patch.setattr) as world.devices:
                 try:
                     yield patch
