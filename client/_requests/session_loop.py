@@ -107,9 +107,6 @@ class SessionLoop(Sender[SessionConnection]):
     """Owns the connection and the session, one of each at a time."""
 
     _was_connected = False
-    _move: _Move | None = None
-    _moved_at = -math.inf
-    """When the latest move began, unless a connection was lost since."""
     nursery: trio.Nursery
     """For tasks that may run as long as the client."""
     why_aborted: str | None = None
@@ -141,6 +138,9 @@ class SessionLoop(Sender[SessionConnection]):
         self._discarded: set[str] = set()
         """The znodes whose `discard` has had no reply."""
         self._numbers = count(1)
+        self._move: _Move | None = None
+        self._moved_at = -math.inf
+        """When the latest move began, unless a connection was lost since."""
 
     @property
     def stream(self) -> trio.abc.Stream | None:
