@@ -212,22 +212,30 @@ def draw_faults(rng: random.Random) -> Faults:
     )
 
 
+DISRUPTIONS = ("crash", "bounce", "cut", "clog", "unlink", "second_link", "mutiny", "pause")
+
+
 def with_placement(plan: Plan) -> Plan:
     """In a third of the runs, let leaders hand over by themselves, with much shorter waits."""
     rng = random.Random(f"placement {plan.seed}")
     if rng.random() > 1 / 3:
         return plan
+    faults = plan.faults
+    if not plan.has_files and plan.seed % 2:  # under dense faults the guards allow few hand-overs
+        rarer = {name: 5 * getattr(faults, name) for name in DISRUPTIONS}
+        crashes = faults.crash_in_effects / 5
+        faults = attrs.evolve(faults, loss=faults.loss / 5, crash_in_effects=crashes, **rarer)
     return attrs.evolve(
         plan,
         sites="".join(rng.choice("ABC") for _ in plan.replicas),
         leader_sites=rng.choice(("", "A", "AB", "CB")),
         placement_second_ms=rng.choice((3, 10)),
-        faults=attrs.evolve(plan.faults, slow_links=sometimes(rng, 0.8, 400, 800)),
+        faults=attrs.evolve(faults, slow_links=sometimes(rng, 0.8, 400, 800)),
     )
 
 
-def draw_plan(seed: int, *, may_be_fast: bool = True) -> Plan:
-    """`may_be_fast`: voters may commit without the leader."""
+def draw_plan(seed: int, *, may_be_fast: bool = True, may_place: bool = True) -> Plan:
+    """`may_be_fast`: voters may commit without the leader. `may_place`: see `with_placement`."""
     rng = random.Random(f"plan {seed}")
     # Apart: the other seeds are what they were.
     changing, linking, local, writing = (
@@ -267,4 +275,4 @@ def draw_plan(seed: int, *, may_be_fast: bool = True) -> Plan:
         sleeps=slicing.choice((True, True, False)),
         has_feeds=slicing.choice((True, False)),
     )
-    return with_placement(plan)
+    return with_placement(plan) if may_place else plan

@@ -1,9 +1,11 @@
 """A fixed number of seeds; `python -m tests.simulation --seeds A:B` runs more."""
 
+import attrs
 import pytest
 
 from tests.simulation.device import needs_device
 from tests.simulation.library import PROGRAMS, LibraryRun
+from tests.simulation.plan import Faults
 from tests.simulation.reserving import ReservingRun
 from tests.simulation.run import Run
 from tests.support.commands import run_python
@@ -72,10 +74,20 @@ def test_a_run_with_real_storage_and_both_flavours_replays_exactly():
 
 
 def test_leaders_hand_over_for_sites_and_for_slow_links_under_faults():
-    unmet = {"hand-over for a site", "hand-over for links"}
-    for plan in map(Run.draw_plan, range(500)):
-        if unmet and plan.voters == 3 and plan.faults.slow_links:
-            run = Run(plan)
-            run.to_the_end()
-            unmet = {name for name in unmet if not run.world.counts[name]}
-    assert not unmet
+    faults = Faults(loss=0.01, duplicates=0.05, resign=1500, bounce=3000, slow_links=1500)
+    plan = attrs.evolve(
+        Run.draw_plan(2),
+        voters=3,
+        quorums="majority",
+        election_ms=400,
+        tick_ms=600,
+        think_us=120_000,
+        faulty_ms=10_000,
+        sites="AAB",
+        leader_sites="B",
+        placement_second_ms=3,
+        faults=faults,
+    )
+    run = Run(plan)
+    run.to_the_end()
+    assert run.world.counts["hand-over for a site"] > 0 < run.world.counts["hand-over for links"]

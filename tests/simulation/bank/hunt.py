@@ -168,7 +168,11 @@ def _plan_of(seed: int, bug: Bug) -> Plan:
     is_library = bug in OF_LIBRARY_RUNS
     if bug in OF_ACCESS + OF_RESERVATIONS:
         return _run_of(bug).draw_plan(seed)
-    plan = LibraryRun.draw_plan(seed) if is_library else draw_plan(seed, may_be_fast=False)
+    plan = (
+        LibraryRun.draw_plan(seed)
+        if is_library
+        else draw_plan(seed, may_be_fast=False, may_place=False)
+    )
     plan = attrs.evolve(plan, faults=attrs.evolve(plan.faults, access=0, slow_links=0))
     plan = attrs.evolve(plan, sites="", leader_sites="", placement_second_ms=1000)
     if is_library:
