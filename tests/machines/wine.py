@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.ensemble.commands.test_every_command import COMMANDS
 from tests.machines.steps import collect_wheels, run_alone
-from tests.support.pages import PAGES, blocks
+from tests.support.pages import PAGES, examples
 
 
 def check(base: Path, work: Path, options: Namespace) -> str:
@@ -15,8 +15,9 @@ def check(base: Path, work: Path, options: Namespace) -> str:
     # pip judges markers by this system, so it misses what Trio and click need on Windows.
     target = ("cffi", "colorama", "--platform=win_amd64", "--python-version=3.12")
     collect_wheels(work / "wheels", options.wheel, *target)
-    for number, program in enumerate(blocks(PAGES["README.md"], "python")):
+    for number, (program, output) in enumerate(examples(PAGES["README.md"], "python")):
         (work / f"readme_{number}.py").write_text(program)
+        (work / f"readme_{number}.py.output").write_text(output)
     met = run_alone("wine.sh", work)
     passed = (work / "passed").read_text().splitlines()
     missing = [x for x in COMMANDS if not any(f"{line} ".startswith(f"{x} ") for line in passed)]

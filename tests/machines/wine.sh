@@ -22,8 +22,9 @@ sed -i 's/\(which=WSAIoctls\).SIO_BSP_HANDLE_SELECT/\1.SIO_BASE_HANDLE/' \
 
 linux dev --data data --super-password secret >dev.log &
 eventually grep 'Serving on' dev.log
+mask_tokens() { sed -E 's/token [0-9]+/token N/'; }
 for program in readme_*.py; do
-    windows python $program | tr -d '\r' | diff - <(grep -oP '# prints "\K[^"]*' $program)
+    windows python $program | tr -d '\r' | mask_tokens | diff - <(mask_tokens <$program.output)
 done
 exits 2 coord dev
 

@@ -19,3 +19,11 @@ def page(name: str) -> str:
 
 def blocks(text: str, language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
+
+
+def examples(text: str, language: str) -> list[tuple[str, str]]:
+    """Return each code block with the `output` block right after it, or with "" if it has none."""
+    lines = r"((?:(?!```).*\n)*)"
+    return re.findall(
+        rf"^```{language}\n{lines}```$(?:\n\n```output\n{lines})?", text, re.MULTILINE
+    )

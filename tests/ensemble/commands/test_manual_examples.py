@@ -1,4 +1,4 @@
-"""The examples of the README and of the pages, run as they stand there."""
+"""Runs the examples of the README and the manual, and compares their output with the page's."""
 
 import re
 import runpy
@@ -13,7 +13,7 @@ import pytest
 
 from coord.client import Client, blocking, testing
 from tests.support.commands import dev_port, run_coord
-from tests.support.pages import PAGES, blocks, page
+from tests.support.pages import PAGES, blocks, examples, page
 from tests.support.servers import ProcessEnsemble
 
 pytestmark = pytest.mark.short
@@ -24,14 +24,20 @@ from coord import client
 with client.blocking.connect() as zk:
 {}
 """
-"""What the guide says to put the shorter examples into."""
+"""The guide tells readers to put an example without imports into this program."""
 FRAMEWORKS = ("celery", "fastapi", "flask")
-"""What a project may do without; `.[dev]` has them."""
-FIRST, *EXAMPLES = [
-    pytest.param(example, id=f"{name} {place}")
+"""Optional packages that some examples import; `.[dev]` installs them."""
+EXAMPLES = [
+    pytest.param(example, output, id=f"{name} {place}")
     for name, text in PAGES.items()
-    for place, example in enumerate(blocks(text, "python"), 1)
+    for place, (example, output) in enumerate(examples(text, "python"), 1)
+    if "pytest" not in example  # tests/client/testing/test_servers.py runs those
 ]
+
+
+def masked(output):
+    """Hide the only numbers that differ between runs: fencing tokens and a lock's time left."""
+    return re.sub(r'(token |"token": |"valid_ms": )\d+', r"\1N", output)
 
 
 @pytest.fixture
@@ -39,14 +45,16 @@ def hosts(request):
     """The shared ensemble, with an empty chroot."""
     ensemble: ProcessEnsemble = request.getfixturevalue("coord")
     with blocking.connect(ensemble.hosts) as housekeeper:
-        housekeeper.put("/example/old/app/rate", b"")  # what the operator moves
+        housekeeper.put("/example/old/app/rate", b"")  # for the example that copies znodes
         yield ensemble.hosts + "/example"
         housekeeper.sync()
         housekeeper.delete("/example", recursive=True)
 
 
-@pytest.mark.parametrize("example", [each for each in EXAMPLES if "pytest" not in each.values[0]])
-def test_an_example_prints_what_it_promises(hosts, tmp_path, monkeypatch, capsys, example):
+@pytest.mark.parametrize(("example", "output"), EXAMPLES)
+def test_a_python_example_prints_exactly_the_output_on_its_page(
+    hosts, tmp_path, monkeypatch, capsys, example, output
+):
     for framework in set(FRAMEWORKS) & set(re.findall(r"^from (\w+)", example, re.MULTILINE)):
         pytest.importorskip(framework)
     monkeypatch.setenv("COORD_HOSTS", hosts)
@@ -60,18 +68,22 @@ def test_an_example_prints_what_it_promises(hosts, tmp_path, monkeypatch, capsys
     else:
         runpy.run_path(str(program), run_name="__main__")
         printed = capsys.readouterr().out
-    for promised in re.findall(r'# prints "(.*)"$', example, re.MULTILINE):
-        assert promised in printed
+    assert masked(printed) == masked(output)
 
 
-def test_the_readmes_example_runs_with_dev_which_returns_its_status_and_leaves_nothing(tmp_path):
+def test_no_page_claims_output_in_a_comment_where_no_test_would_compare_it():
+    assert [name for name, text in PAGES.items() if '# prints "' in text] == []
+
+
+def test_coord_dev_runs_the_readme_example_returns_its_exit_status_and_stops_its_servers(tmp_path):
+    example, output = examples(PAGES["README.md"], "python")[0]
     program = tmp_path / "example.py"
     ending = 'import os\nprint(os.environ["COORD_HOSTS"])\nraise SystemExit(7)'
-    program.write_text(2 * FIRST.values[0] + ending)
+    program.write_text(2 * example + ending)
     port = dev_port()
     done = run_coord("dev", "--port", str(port), "--", sys.executable, str(program))
     assert done.returncode == 7, done.stdout + done.stderr
-    assert done.stdout.count("b'6'") == 2, "it can run twice"
+    assert masked(done.stdout).count(masked(output)) == 2, "it can run twice"
     addresses = [("127.0.0.1", number) for number in range(port, port + 3)]
     assert ",".join(f"{host}:{number}" for host, number in addresses) in done.stdout
     for address in addresses:
@@ -91,12 +103,13 @@ def typed_beside_dev(script, *options):
     return done.stdout
 
 
-def test_the_readmes_commands_run_as_typed():
-    script = blocks(PAGES["README.md"], "sh")[1].replace("coord watch", "coord watch --once")
-    assert re.search(r'my job\nmy server\n\{.*"valid_ms".*\}\n5\n', typed_beside_dev(script))
+def test_the_shell_examples_of_the_readme_print_exactly_the_output_that_it_shows():
+    section = PAGES["README.md"].partition("## Examples")[2]
+    commands, outputs = zip(*examples(section, "sh"), strict=True)
+    assert masked(typed_beside_dev("".join(commands))) == masked("".join(outputs))
 
 
-def test_two_teams_are_set_up_as_typed():
+def test_the_commands_of_the_access_page_keep_one_team_out_of_the_others_locks():
     script = blocks(page("operating/access"), "sh")[0]
     *_, own, foreign = typed_beside_dev(script, "--super-password", "secret").splitlines()
     assert '"valid_ms"' in own
