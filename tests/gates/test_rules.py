@@ -83,7 +83,7 @@ def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
 def test_mypy_finds_nothing_for_other_systems(platform):
     cache = ROOT / ".mypy_cache"  # one for each, or they would replace each other's
     options = ["--cache-dir", str(cache / platform if cache.exists() else "/dev/null")]
-    options += ["--exclude", "^benchmarks/(uses|fleet)/"]  # they need Debian's servers and Linux
+    options += ["--exclude", "^benchmarks/(uses|fleet|sites)/"]  # they need Linux and its servers
     test_a_tool_finds_nothing(["-m", "mypy", "--platform", platform, *options])
 
 

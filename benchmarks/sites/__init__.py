@@ -1,0 +1,171 @@
+"""What a lock costs when five servers stand in three sites, as found and placed by hand.
+
+    python -m benchmarks sites
+    python -m benchmarks sites --systems two-sites etcd --events outage --settle 90
+
+Sites A, B and C have 2, 2 and 1 servers. One way, A-B takes 20 ms, A-C 40 ms and B-C 50 ms.
+Programs in each site name all servers. They live through the founding, a kill of the leader, a
+rolling restart and an outage of A's servers, and are measured after each. In the end the leader is
+moved to A by hand, and new programs name only their own site's servers.
+
+It needs Linux and root, and takes about 11 minutes. The exit status is 1 if coord misses a target.
+"""
+
+import argparse
+import json
+import logging
+import sys
+import tempfile
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import attrs
+
+from benchmarks.etcd import etcd_missing
+from benchmarks.sites import targets
+from benchmarks.sites.clients import CALLS, WRITE
+from benchmarks.sites.deployment import BY_HAND, EVENTS, FAILURES, FOUNDING, Deployment, Measurement
+from benchmarks.sites.layout import SITE_OF, SITES
+from benchmarks.sites.network import Network, delayed_network, namespaces_missing
+from benchmarks.sites.servers import CoordServers, EtcdServers, Servers, ZooKeeperServers
+from tests.support.servers import zookeeper_missing
+
+QUORUMS = {
+    "majority": "majority",
+    "two-copies": "simple L=4 R=2",
+    "two-sites": "hierarchical [1,2] [3,4] [5] groups=2 members=1",
+}
+SYSTEMS = (*QUORUMS, "zookeeper", "etcd")
+COLUMNS = [(call, site) for call in CALLS for site in SITES]
+
+
+@attrs.define
+class Result:
+    """All figures of one system."""
+
+    measured: dict[str, Measurement] = attrs.field(factory=dict)
+    """By event."""
+    predicted_ms: dict[str, float] = attrs.field(factory=dict)
+    """The planner's write latency, by site. It is empty for ZooKeeper and etcd."""
+
+
+def servers_of(system: str, network: Network, folder: Path) -> Servers:
+    """Describe servers that are not started yet."""
+    if system == "zookeeper":
+        return ZooKeeperServers(network, folder)
+    if system == "etcd":
+        return EtcdServers(network, folder)
+    return CoordServers(network, folder, QUORUMS[system])
+
+
+def print_row(event: str, system: str, leader: str, cells: Sequence[str]) -> None:
+    """Print one line of the table."""
+    pairs = zip(COLUMNS, cells, strict=True)
+    figures = "".join(cell.rjust(len(call) + 4) for (call, _), cell in pairs)
+    print(f"{event:<10}{system:<12}{leader:<6}{figures}".rstrip(), flush=True)
+
+
+def run(deployments: Mapping[str, Deployment], options: argparse.Namespace) -> dict[str, Result]:
+    """Put all systems through each event side by side, and print the table."""
+    results = {system: Result() for system in deployments}
+    ended = threading.Event()
+
+    def record(event: str, system: str, measurement: Measurement) -> None:
+        results[system].measured[event] = measurement
+        cells = [f"{measurement.mean_ms(call, site):.1f}" for call, site in COLUMNS]
+        print_row(event, system, SITE_OF[measurement.leader], cells)
+
+    def go_through(event: str, deployment: Deployment) -> Measurement:
+        EVENTS[event](deployment)
+        ended.wait(options.settle)
+        return deployment.measure(options.samples)
+
+    print_row("ms after", "system", "leader", [f"{call} {site}" for call, site in COLUMNS])
+    # A server ends with the thread that started it, so one pool serves the whole run.
+    with ThreadPoolExecutor(len(deployments)) as pool, ExitStack() as stack:
+        stack.callback(ended.set)
+        for event in (FOUNDING, *options.events):
+            found = pool.map(go_through, [event] * len(deployments), deployments.values())
+            for system, measurement in zip(deployments, found, strict=True):
+                record(event, system, measurement)
+        # Starting processes would disturb the systems that already measure.
+        list(pool.map(Deployment.place_by_hand, deployments.values()))
+        placed = pool.map(lambda each: each.measure(options.samples), deployments.values())
+        for system, measurement in zip(deployments, placed, strict=True):
+            record(BY_HAND, system, measurement)
+        for system, deployment in deployments.items():
+            if isinstance(deployment.servers, CoordServers):
+                predicted_ms = deployment.servers.predicted_write_ms()
+                results[system].predicted_ms = predicted_ms
+                cells = [f"{predicted_ms[at]:.1f}" if call == WRITE else "" for call, at in COLUMNS]
+                print_row("planner", system, "", cells)
+    return results
+
+
+def misses(results: Mapping[str, Result]) -> Iterator[str]:
+    """Yield a sentence for each target that coord has missed."""
+    for system, result in results.items():
+        if system not in QUORUMS:
+            continue
+        missed = [*targets.against_hand_placed(result.measured)]
+        missed += targets.against_planner(result.measured, result.predicted_ms)
+        if system == "two-sites" and "etcd" in results:
+            missed += targets.against_etcd(result.measured, results["etcd"].measured)
+        yield from (f"Missed with {system}: {sentence}." for sentence in missed)
+
+
+def parse(arguments: Sequence[str]) -> argparse.Namespace:
+    """Read the command line."""
+    parser = argparse.ArgumentParser(
+        prog="python -m benchmarks sites",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    legend = "; ".join(f"{name} is coord with `{text}`" for name, text in QUORUMS.items())
+    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS, help=legend)
+    parser.add_argument(
+        "--events", nargs="*", choices=FAILURES, default=[*FAILURES], help="after the founding"
+    )
+    parser.add_argument("--settle", type=float, default=120.0, help="seconds after each event")
+    parser.add_argument("--outage", type=float, default=15.0, help="seconds for which A is down")
+    parser.add_argument("--programs", type=int, default=5, help="in each site")
+    parser.add_argument("--samples", type=int, default=7, help="of each call by each program")
+    parser.add_argument("--keep", type=Path, metavar="FOLDER", help="keep data and logs there")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write each program's figures")
+    options = parser.parse_args(arguments)
+    if min(options.programs, options.samples) < 1:
+        parser.error("--programs and --samples must be at least 1")
+    if options.keep and options.keep.exists():
+        parser.error(f"{options.keep} exists: give --keep a new folder")
+    if options.json and not options.json.parent.is_dir():
+        parser.error(f"there is no folder {options.json.parent}")
+    return options
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the benchmark."""
+    options = parse(arguments)
+    uninstalled = {"zookeeper": zookeeper_missing(), "etcd": etcd_missing()}
+    for reason in (namespaces_missing(), *map(uninstalled.get, options.systems)):
+        if reason:
+            sys.exit(reason)
+    logging.getLogger("kazoo").setLevel(logging.ERROR)
+    with ExitStack() as stack:
+        folder = Path(options.keep or stack.enter_context(tempfile.TemporaryDirectory())).resolve()
+        deployments = {}
+        for system in dict.fromkeys(options.systems):
+            deployment = Deployment(
+                servers_of(system, stack.enter_context(delayed_network()), folder / system),
+                programs_per_site=options.programs,
+                outage_s=options.outage,
+            )
+            deployments[system] = stack.enter_context(closing(deployment))
+        results = run(deployments, options)
+    if options.json:
+        options.json.write_text(json.dumps(results, default=attrs.asdict))
+    missed = list(misses(results))
+    print("\n".join(missed) or "No target was missed.")
+    return 1 if missed else 0

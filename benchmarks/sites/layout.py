@@ -1,0 +1,29 @@
+"""Where the replicas stand, and how far apart the sites are."""
+
+SITES = ("A", "B", "C")
+SITE_OF = {1: "A", 2: "A", 3: "B", 4: "B", 5: "C"}
+REPLICAS = tuple(SITE_OF)
+LEADER_SITES = ("A", "B")
+HOME = LEADER_SITES[0]
+"""The site in which the leader should be."""
+ONE_WAY_MS = {("A", "B"): 20.0, ("A", "C"): 40.0, ("B", "C"): 50.0}
+
+Host = int | str
+"""A replica's host is named by its id. The host of a site's programs is named by the site."""
+HOSTS: tuple[Host, ...] = (*REPLICAS, *SITES)
+
+
+def replicas_in(site: str) -> list[int]:
+    """Return the ids of a site's replicas."""
+    return [replica for replica in REPLICAS if SITE_OF[replica] == site]
+
+
+def one_way_ms(source: Host, target: Host) -> float:
+    """Return the delay of a packet. Within a site there is none."""
+    first, second = sorted(SITE_OF[h] if isinstance(h, int) else h for h in (source, target))
+    return 0.0 if first == second else ONE_WAY_MS[first, second]
+
+
+def ip_of(host: Host) -> str:
+    """Return a host's address, from the range that RFC 2544 reserves for benchmarks."""
+    return f"198.18.0.{HOSTS.index(host) + 1}"

@@ -1,0 +1,228 @@
+"""Five servers of coord, ZooKeeper or etcd, each on its own host, with their default timers."""
+
+import json
+import os
+import subprocess
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from typing import Any
+
+from kazoo.security import make_digest_acl_credential
+
+from benchmarks.sites.clients import post_to_etcd
+from benchmarks.sites.layout import HOME, LEADER_SITES, REPLICAS, SITE_OF, ip_of, replicas_in
+from benchmarks.sites.network import Network
+from tests.support.processes import (
+    ANSWER_S,
+    PATIENCE_S,
+    REPOSITORY,
+    ServerProcess,
+    four_letter_word,
+    wait_for,
+)
+from tests.support.servers import JVM_QUICK, ZooKeeperEnsemble, kazoo
+
+CLIENT_PORT = 2181
+PEER_PORT = 2888
+ELECTION_PORT = 3888
+PASSWORD = "benchmark"
+COORD = (sys.executable, "-m", "coord")
+ENVIRONMENT = {"PYTHONPATH": str(REPOSITORY), "NO_PROXY": "*"}
+"""etcd would use this machine's HTTP proxy, which the hosts cannot reach."""
+
+
+def hosts_of(replicas: Iterable[int]) -> str:
+    """Return the connection string for some servers."""
+    return ",".join(f"{ip_of(replica)}:{CLIENT_PORT}" for replica in replicas)
+
+
+class Servers(ABC):
+    """An ensemble that is spread over the sites."""
+
+    kind: str
+
+    def __init__(self, network: Network, folder: Path) -> None:
+        self.network = network
+        self.processes: dict[int, ServerProcess] = {}
+        for replica in REPLICAS:
+            own = folder / str(replica)
+            own.mkdir(parents=True)
+            self.processes[replica] = ServerProcess(self.configure(replica, own), own, ENVIRONMENT)
+
+    @abstractmethod
+    def configure(self, replica: int, folder: Path) -> list[str]:
+        """Write a server's files, and return its command line."""
+
+    @abstractmethod
+    def role(self, replica: int) -> str | None:
+        """Return "leader" or "follower", or None if the server does not serve."""
+
+    @abstractmethod
+    def move_leader_home(self) -> None:
+        """Do what an operator would do to get a leader in the preferred site."""
+
+    def start(self, *replicas: int) -> None:
+        """Start servers, and wait until all that run serve."""
+        for replica in replicas:
+            with self.network.at(replica):
+                self.processes[replica].start()
+        self.wait_until_serving()
+
+    def kill(self, *replicas: int) -> None:
+        """Kill servers."""
+        for replica in replicas:
+            self.processes[replica].kill()
+
+    def wait_until_serving(self) -> None:
+        """Wait until all servers that run now serve."""
+        running = [replica for replica in REPLICAS if self.processes[replica].running]
+        wait_for(lambda: all(map(self.role, running)), f"{self.kind}'s servers {running} serve")
+
+    def leader(self) -> int:
+        """Wait for a leader, and return its id."""
+        return wait_for(
+            lambda: next((each for each in REPLICAS if self.role(each) == "leader"), None),
+            f"{self.kind} has a leader",
+        )
+
+    def mntr(self, replica: int) -> dict[str, str]:
+        """Return the answer to the four-letter word, which is empty if the server is down."""
+        with self.network.at(replica), suppress(OSError):
+            lines = four_letter_word((ip_of(replica), CLIENT_PORT), "mntr").splitlines()
+            return dict(line.split("\t", 1) for line in lines if "\t" in line)
+        return {}
+
+
+class CoordServers(Servers):
+    """coord, whose files name the sites and the leader's preferences."""
+
+    kind = "coord"
+
+    def __init__(self, network: Network, folder: Path, quorums: str) -> None:
+        self.quorums = quorums
+        super().__init__(network, folder)
+
+    def configure(self, replica: int, folder: Path) -> list[str]:
+        """Write coord.toml."""
+        lines = [
+            f"id = {replica}",
+            f'data_dir = "{folder / "data"}"',
+            f'quorums = "{self.quorums}"',
+            f"leader_sites = {json.dumps(LEADER_SITES)}",
+            f'super_digest = "{make_digest_acl_credential("super", PASSWORD)}"',
+        ]
+        for member, site in SITE_OF.items():
+            lines += [
+                "[[replicas]]",
+                f"id = {member}",
+                f'client = "{hosts_of([member])}"',
+                f'peer = "{ip_of(member)}:{PEER_PORT}"',
+                f'site = "{site}"',
+            ]
+        file = folder / "coord.toml"
+        file.write_text("\n".join(lines) + "\n")
+        return [*COORD, "serve", str(file)]
+
+    def role(self, replica: int) -> str | None:
+        """A replica reports its role before it serves."""
+        metrics = self.mntr(replica)
+        return metrics["zk_server_state"] if metrics.get("zk_coord_serving") == "1" else None
+
+    def move_leader_home(self) -> None:
+        """Run `coord leader move`."""
+        self.run_command("leader", "move", str(replicas_in(HOME)[0]))
+
+    def run_command(self, *arguments: str) -> str:
+        """Run a command of coord against the ensemble, and return its output."""
+        with self.network.at(HOME):
+            return subprocess.check_output(
+                [*COORD, *arguments, "--hosts", hosts_of(REPLICAS)],
+                env={**os.environ, **ENVIRONMENT, "COORD_AUTH": f"digest:super:{PASSWORD}"},
+                text=True,
+                timeout=PATIENCE_S,
+            )
+
+
+class ZooKeeperServers(Servers):
+    """Debian's ZooKeeper, with the timers of its sample configuration."""
+
+    kind = "zookeeper"
+
+    def configure(self, replica: int, folder: Path) -> list[str]:
+        """Write zoo.cfg and myid."""
+        lines = [
+            f"dataDir={folder}",
+            f"clientPort={CLIENT_PORT}",
+            "tickTime=2000",
+            "initLimit=10",
+            "syncLimit=5",
+            "admin.enableServer=false",
+            "4lw.commands.whitelist=mntr",
+            *(f"server.{each}={ip_of(each)}:{PEER_PORT}:{ELECTION_PORT}" for each in REPLICAS),
+        ]
+        (folder / "myid").write_text(str(replica))
+        (folder / "zoo.cfg").write_text("\n".join(lines) + "\n")
+        jars = ":".join(map(str, ZooKeeperEnsemble.jars))
+        main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
+        return ["java", *JVM_QUICK, "-cp", jars, main, str(folder / "zoo.cfg")]
+
+    def role(self, replica: int) -> str | None:
+        """A server reports its role only while it serves."""
+        return self.mntr(replica).get("zk_server_state")
+
+    def move_leader_home(self) -> None:
+        """Force an election in which the preferred site has the newest log.
+
+        ZooKeeper has no command that moves its leader.
+        """
+        current, *stale = [each for each in REPLICAS if SITE_OF[each] != HOME]
+        self.kill(*stale)
+        # Opening a session is a write, which the killed servers miss.
+        with self.network.at(HOME), kazoo(hosts_of(replicas_in(HOME))):
+            pass
+        self.kill(current)
+        self.start(*stale)
+        self.start(current)
+
+
+class EtcdServers(Servers):
+    """Debian's etcd, with the pre-vote that is the default from version 3.5."""
+
+    kind = "etcd"
+
+    def configure(self, replica: int, folder: Path) -> list[str]:
+        """All settings are on the command line."""
+        peers = {each: f"http://{ip_of(each)}:{PEER_PORT}" for each in REPLICAS}
+        options = {
+            "name": replica,
+            "data-dir": folder / "data",
+            "pre-vote": "true",
+            "listen-client-urls": f"http://{hosts_of([replica])}",
+            "advertise-client-urls": f"http://{hosts_of([replica])}",
+            "listen-peer-urls": peers[replica],
+            "initial-advertise-peer-urls": peers[replica],
+            "initial-cluster": ",".join(f"{each}={url}" for each, url in peers.items()),
+        }
+        return ["etcd", *(f"--{name}={value}" for name, value in options.items())]
+
+    def role(self, replica: int) -> str | None:
+        """A member serves if it knows a leader."""
+        with suppress(OSError, HTTPException):
+            status = self._maintenance(replica, "status")
+            if leader := status.get("leader"):
+                return "leader" if leader == status["header"]["member_id"] else "follower"
+        return None
+
+    def move_leader_home(self) -> None:
+        """Make the call of `etcdctl move-leader`."""
+        target = self._maintenance(replicas_in(HOME)[0], "status")["header"]["member_id"]
+        self._maintenance(self.leader(), "transfer-leadership", targetID=target)
+
+    def _maintenance(self, replica: int, route: str, **fields: object) -> dict[str, Any]:
+        connection = HTTPConnection(hosts_of([replica]), timeout=ANSWER_S)
+        with self.network.at(replica), closing(connection):
+            return post_to_etcd(connection, f"maintenance/{route}", **fields)

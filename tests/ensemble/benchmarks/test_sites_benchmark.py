@@ -1,0 +1,36 @@
+"""`benchmarks sites` delays every packet between sites, and notices a displaced program."""
+
+import socket
+import time
+
+import pytest
+
+from benchmarks.sites.clients import LOCK
+from benchmarks.sites.deployment import BY_HAND, Measurement
+from benchmarks.sites.layout import ip_of
+from benchmarks.sites.network import delayed_network, namespaces_missing
+from benchmarks.sites.targets import against_hand_placed
+from tests.support.processes import PATIENCE_S
+
+
+def test_the_tcp_handshake_takes_a_round_trip_between_the_sites():
+    if reason := namespaces_missing():
+        pytest.skip(reason)
+    with delayed_network() as network:
+        with network.at("C"):
+            listener = socket.create_server((ip_of("C"), 0))
+        with listener:
+            for site, round_trip_s in {"A": 0.08, "B": 0.1}.items():
+                begun = time.monotonic()
+                with network.at(site), socket.create_connection(listener.getsockname(), PATIENCE_S):
+                    assert time.monotonic() - begun >= round_trip_s
+
+
+def test_one_program_that_stays_at_a_far_server_misses_the_target():
+    def locks(*in_a):
+        return Measurement(1, {LOCK: {"A": list(in_a), "B": [90.0]}})
+
+    measured = {"kill": locks(9, 9, 9), "outage": locks(4, 4, 172), BY_HAND: locks(4, 4, 4)}
+    assert list(against_hand_placed(measured)) == [
+        "after the outage, a lock in A took 60.0 ms; the hand-placed time allows 9.8 ms"
+    ]
