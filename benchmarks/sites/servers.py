@@ -4,12 +4,13 @@ import json
 import os
 import subprocess
 import sys
+import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from kazoo.security import make_digest_acl_credential
 
@@ -22,7 +23,6 @@ from tests.support.processes import (
     REPOSITORY,
     ServerProcess,
     four_letter_word,
-    wait_for,
 )
 from tests.support.servers import JVM_QUICK, ZooKeeperEnsemble, kazoo
 
@@ -30,9 +30,23 @@ CLIENT_PORT = 2181
 PEER_PORT = 2888
 ELECTION_PORT = 3888
 PASSWORD = "benchmark"
-COORD = (sys.executable, "-m", "coord")
+COORD = (sys.executable, "-P", "-m", "coord")
+"""Under pytest, `ServerProcess` would fork a plain `python -m coord` outside the namespace."""
 ENVIRONMENT = {"PYTHONPATH": str(REPOSITORY), "NO_PROXY": "*"}
 """etcd would use this machine's HTTP proxy, which the hosts cannot reach."""
+POLL_S = 0.25
+"""Asking more often would take the processors from the servers that start."""
+
+T = TypeVar("T")
+
+
+def _poll(condition: Callable[[], T | None], what: str) -> T:
+    deadline = time.monotonic() + PATIENCE_S
+    while not (answer := condition()):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"waited {PATIENCE_S:.0f} s until {what}: --keep keeps the logs")
+        time.sleep(POLL_S)
+    return answer
 
 
 def hosts_of(replicas: Iterable[int]) -> str:
@@ -80,11 +94,11 @@ class Servers(ABC):
     def wait_until_serving(self) -> None:
         """Wait until all servers that run now serve."""
         running = [replica for replica in REPLICAS if self.processes[replica].running]
-        wait_for(lambda: all(map(self.role, running)), f"{self.kind}'s servers {running} serve")
+        _poll(lambda: all(map(self.role, running)), f"{self.kind}'s servers {running} serve")
 
     def leader(self) -> int:
         """Wait for a leader, and return its id."""
-        return wait_for(
+        return _poll(
             lambda: next((each for each in REPLICAS if self.role(each) == "leader"), None),
             f"{self.kind} has a leader",
         )
@@ -135,6 +149,11 @@ class CoordServers(Servers):
     def move_leader_home(self) -> None:
         """Run `coord leader move`."""
         self.run_command("leader", "move", str(replicas_in(HOME)[0]))
+
+    def predicted_write_ms(self) -> dict[str, float]:
+        """Ask the planner for each site's write latency, with the leader in the preferred site."""
+        figures = json.loads(self.run_command("quorum", "check", self.quorums, "--json"))
+        return {site["name"]: site["write_ms"][HOME] for site in figures["sites"]}
 
     def run_command(self, *arguments: str) -> str:
         """Run a command of coord against the ensemble, and return its output."""
