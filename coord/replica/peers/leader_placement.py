@@ -41,6 +41,11 @@ from coord.replica.peers.placement_memory import STEADY_S, PlacementMemory
 from coord.state.genesis import SITES_LEVEL
 
 LOOK_EVERY_S: Final = 2
+CLOSE_LOOKS_FROM_S: Final = 12
+"""Once a voter has been better for this long, the leader looks more often, and so allows less lag.
+
+During a hand-over, writes wait until the successor has stored the whole log.
+"""
 LEARN_EVERY_S: Final = 10
 """How often the leader updates the usual round trips, once it knows them all."""
 
@@ -73,6 +78,7 @@ class LeaderPlacement:
         self._tell = tell
         self._second_ms = replica.settings.placement_second_ms
         self._patience_ms = 2 * replica.settings.node.election_ms
+        self._close_look_ms = max(self._second_ms, replica.settings.node.election_ms) // 2
         self.memory = PlacementMemory(self._node, self._links, self._second_ms)
         self.due_ms = 0
         """When a leader must next call `look`."""
@@ -145,6 +151,8 @@ class LeaderPlacement:
             each.id: self._better_ms[each.id] + passed_ms if each.id in self._better_ms else 0
             for each in better
         }
+        if max(self._better_ms.values(), default=0) >= CLOSE_LOOKS_FROM_S * self._second_ms:
+            self.due_ms = min(self.due_ms, now_ms + self._close_look_ms)
         steady = [each.id for each in better if self._is_steady(each.id)]
         if steady and self._asked is None and self._may_start():
             self._asked = steady[0], now_ms

@@ -175,6 +175,16 @@ def test_a_replica_whose_disk_hangs_is_no_successor():
     ensemble.await_site("A")
 
 
+def test_writes_do_not_stop_for_a_replica_whose_disk_is_over_a_second_behind():
+    ensemble = Sites(preferred="A")
+    for _ in range(15):
+        with ensemble.stuck_disk(1):
+            ensemble.propose(3, 10)
+            assert not ensemble.run(1500, lambda: ensemble.moves > 0)
+        assert not ensemble.run(100, lambda: ensemble.moves > 0)
+    ensemble.await_site("A")
+
+
 def test_no_hand_over_starts_during_a_change_of_members():
     ensemble = Sites("ABBBC", "A")
     ensemble.run(1000)
