@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator, Sequence
+from itertools import combinations
 from typing import Final
 
 from coord.quorums import QuorumError, QuorumSystem
@@ -48,12 +49,18 @@ def layout(rows: Sequence[Row]) -> Iterator[str]:
         yield f"leader sites: {', '.join(preferred)}"
     round_trips = sorted((a, b, ms) for (a, b), ms in round_trips_of(rows).items() if a < b)
     longest_ms = max((ms for _, _, ms in round_trips), default=0)
-    if longest_ms > NEAR_MS:
+    if longest_ms > NEAR_MS or not _are_all_voters_measured(rows):
         for one in sorted({a for a, _, _ in round_trips}):
             times = (f"{ms:.0f} ms to {b}" for a, b, ms in round_trips if a == one)
             yield f"round trips from replica {one}: {', '.join(times)}"
     elif round_trips:
         yield f"round trips between replicas: at most {max(1, longest_ms):.0f} ms"
+
+
+def _are_all_voters_measured(rows: Sequence[Row]) -> bool:
+    """A voter that is down or runs an older release has no round trips, and may be far away."""
+    voters = map(int, _newest(rows).get("coord_voters", "").split())
+    return set(combinations(voters, 2)).issubset(round_trips_of(rows))
 
 
 def leader_sites_of(rows: Sequence[Row]) -> list[str]:

@@ -31,6 +31,11 @@ def test_near_replicas_take_one_line():
     assert list(layout(rows_with(0, 2, 1))) == ["round trips between replicas: at most 2 ms"]
 
 
+def test_no_upper_bound_is_claimed_while_a_voter_is_not_measured():
+    rows = [row | {"coord_round_trip_ms_1_2": "2"} for row in rows_with()]
+    assert list(layout(rows)) == ["round trips from replica 1: 2 ms to 2"]
+
+
 @pytest.mark.parametrize("rows", [rows_with(), [{"address": "c1:2181", "fault": "refused"}]])
 def test_nothing_is_said_without_figures(rows):
     assert [*layout(rows), *loss_verdicts(rows), *leader_notes(rows)] == []

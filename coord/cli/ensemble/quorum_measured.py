@@ -17,6 +17,9 @@ from coord.quorums.planning import Delays
 from coord.status.diagnosis import ensemble_of, newest_of
 from coord.status.sites import round_trips_of, sites_of
 
+FEW_FLUSHES = 100
+"""The slow flushes of a replica's start distort the mean of fewer flushes than this."""
+
 
 def ask_layout(hosts: str) -> Layout:
     """Ask the replicas at these client addresses, and no others."""
@@ -63,7 +66,6 @@ def layout_of(rows: Sequence[Row]) -> Layout:
 
 def _delays(voters: Sequence[int], rows: Sequence[Row]) -> Delays | None:
     trips = round_trips_of(rows)
-    trips = {(other, one): trip for (one, other), trip in trips.items()} | trips
     for one, other in combinations(voters, 2):
         if (one, other) not in trips:
             warn(
@@ -72,10 +74,15 @@ def _delays(voters: Sequence[int], rows: Sequence[Row]) -> Delays | None:
                 " and try again in 10 s"
             )
             return None
-    disks = {int(row["coord_replica"]): float(row.get("avg_fsynctime", 0)) for row in rows}
+    disks = {int(row["coord_replica"]): _flush_ms(row) for row in rows}
     usual_disk = median(disks.values())
 
     def delay(one: int, other: int) -> float:
         return disks.get(one, usual_disk) if one == other else trips[one, other] / 2
 
     return Delays(tuple(tuple(delay(one, other) for other in voters) for one in voters))
+
+
+def _flush_ms(row: Row) -> float:
+    has_few = int(row.get("cnt_fsynctime", FEW_FLUSHES)) < FEW_FLUSHES
+    return float(row.get("min_fsynctime" if has_few else "avg_fsynctime", 0))

@@ -37,6 +37,8 @@ def print_sites(found: Sequence[Analysis], layout: Layout) -> None:
         print(f"the leader is now in {layout.site_of[layout.leader]}")
     if layout.delays is not None and found:
         print(_LATENCY_NOTE)
+        if layout.is_inferred:
+            print("before that, name each replica's site with: coord member site REPLICA SITE")
     for analysis in found:
         print(f"\n{_heading(analysis, layout)}")
         table_console().print(_table(analysis.sites))

@@ -268,6 +268,7 @@ def three_sites(tmp_path):
 def test_a_plan_infers_sites_and_shows_a_copy_in_any_two_as_in_the_manual(three_sites, objective):
     said = " ".join(run("plan", "--delays", three_sites, "--objective", objective).split())
     assert "sites, inferred from the delays: A=1,2 B=3,4 C=5" in said
+    assert "coord member site REPLICA SITE" in said
     example = page("operating/quorums").partition("apart, one way:")[2].split("```")[1]
     assert " ".join(example.split()) in said
     assert 'unless they use prove="ping"' in said

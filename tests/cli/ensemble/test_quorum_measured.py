@@ -29,6 +29,12 @@ def test_the_delays_are_half_of_the_voters_round_trips_and_their_flush_times():
     assert layout.leader == 4
 
 
+@pytest.mark.parametrize(("flushes", "disk_ms"), [("10", 1), ("1000", 12)])
+def test_the_mean_flush_time_counts_only_after_many_flushes(flushes, disk_ms):
+    disk = {"cnt_fsynctime": flushes, "min_fsynctime": "1", "avg_fsynctime": "12.0"}
+    assert layout_of([LEADER | TRIPS | disk]).delays.ms[0][0] == disk_ms
+
+
 def test_named_sites_are_known_without_round_trips(capsys):
     layout = layout_of([LEADER | {"coord_site_1": "fra", "coord_site_4": "ams"}]).completed()
     assert layout.site_of == {1: "fra", 4: "ams", 7: "unnamed-7"}
