@@ -65,7 +65,8 @@ class NearServers(ServerList):
         self._order = list(dict.fromkeys(each.address for each in self._distances.ranked()))
 
     @property
-    def _current(self) -> Route:
+    def current(self) -> Route:
+        """The route of the session's latest connection."""
         return self._used.get(self.reached, Route(self.reached))
 
     async def reach(self) -> trio.abc.Stream:
@@ -117,13 +118,13 @@ class NearServers(ServerList):
 
     def failed(self, why: str, *, all_failed: bool = False) -> bool:
         """Count a failure, and try the other IP addresses of that name first from now on."""
-        failed = list(self._used.values()) if all_failed else [self._current]
+        failed = list(self._used.values()) if all_failed else [self.current]
         self._failed_routes = [each for each in self._failed_routes if each not in failed] + failed
         return super().failed(why, all_failed=all_failed)
 
     def worked(self) -> None:
         """Begin again at the nearest server, but try the lost one last of its priority."""
-        self._failed_routes = [self._current]
+        self._failed_routes = [self.current]
         self._sort()
         self._order.sort(key=lambda each: each != self.reached)
         super().worked()  # moves the front server to the end
@@ -131,17 +132,17 @@ class NearServers(ServerList):
     @property
     def is_displaced(self) -> bool:
         """Whether `better` can find anything. Only a new connection or member makes this true."""
-        current = self._current
+        current = self.current
         return bool(self._distances.better_than(current) or self._distances.in_doubt(current))
 
     async def better(self) -> Route | None:
         """Return the first choice or a nearer server, if it serves now; None: the client stays."""
         if self.is_displaced:
-            await self._distances.survey(self._current)
-        for route in self._distances.better_than(self._current):
+            await self._distances.survey(self.current)
+        for route in self._distances.better_than(self.current):
             serves = await self._takes_writes(route)
             # The question has measured the distance again, which may have grown.
-            if serves and route in self._distances.better_than(self._current):
+            if serves and route in self._distances.better_than(self.current):
                 return route
         return None
 
@@ -158,7 +159,7 @@ class NearServers(ServerList):
         return answer == _TAKES_WRITES
 
     async def open_at(self, route: Route) -> trio.abc.Stream:
-        """Connect to a server that `better` has returned; raises as `open_stream` does."""
+        """Connect by this route and no other; raises as `open_stream` does."""
         return await self._open_with(lambda *_: self._distances.connect(route), *route.address)
 
     def moved_to(self, route: Route) -> None:

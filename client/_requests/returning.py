@@ -96,7 +96,8 @@ class Returning:
             async with visit_by(self._loop, partial(self._servers.open_at, route)) as trial:
                 await trial.ask(OpCode.GET_DATA, ASK_ABILITIES)  # ZooKeeper answers NoNode
             if (stream := await self._prepare(connection, route)) is not None:
-                await self._loop.move(stream, partial(self._servers.moved_to, route))
+                go_back = partial(self._servers.open_at, self._servers.current)
+                await self._loop.move(stream, partial(self._servers.moved_to, route), go_back)
                 self._failures = 0
                 _log.info("the session has moved to %s, which this client prefers", server)
         except (ZooKeeperError, *VISIT_FAILURES) as error:

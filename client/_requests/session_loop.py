@@ -97,6 +97,7 @@ class _Move:
 
     stream: trio.abc.Stream
     on_arrival: Callable[[], None]
+    go_back: Callable[[], Awaitable[trio.abc.Stream]]
     deferred: list[Pending] = attrs.field(factory=list)
     """The requests of `post_first`."""
     failure: str = ""
@@ -621,13 +622,19 @@ class SessionLoop(Sender[SessionConnection]):
         connection.is_paused = False
         self._wake()
 
-    async def move(self, stream: trio.abc.Stream, on_arrival: Callable[[], None]) -> None:
+    async def move(
+        self,
+        stream: trio.abc.Stream,
+        on_arrival: Callable[[], None],
+        go_back: Callable[[], Awaitable[trio.abc.Stream]],
+    ) -> None:
         """Give up the idle connection, and resume the session over `stream`.
 
-        Raises ConnectionBroken if the session has not arrived there.
+        Raises ConnectionBroken if the session has not arrived there. `go_back` then connects to the
+        old server: the server list could pick the failed one again, until the session has expired.
         """
         assert self._live is not None
-        move = self._move = _Move(stream, on_arrival)
+        move = self._move = _Move(stream, on_arrival, go_back)
         self._moved_at = self.now()
         self._live.drop("the client moves to another server")
         try:
@@ -650,7 +657,9 @@ class SessionLoop(Sender[SessionConnection]):
         except (ConnectionBroken, *FAILURES) as error:
             move.failure = str(error) or "the server did not answer in time"
             with suppress(ConnectionBroken, *FAILURES):
-                connection = await self._greet(await self._reach())
+                with self._attempt():
+                    stream = await move.go_back()
+                connection = await self._greet(stream)
         if connection is not None and connection.session is not None:
             self._replace(connection, connection.session)
             for pending in move.deferred:
@@ -718,7 +727,8 @@ class SessionLoop(Sender[SessionConnection]):
         """
         stream = None
         try:
-            stream = await self._reach()
+            with self._attempt():
+                stream = await self.servers.reach()
             return await self._greet(stream)
         except (ConnectionBroken, *FAILURES) as error:
             if stream is not None:
@@ -728,10 +738,6 @@ class SessionLoop(Sender[SessionConnection]):
                     await self._read_only(nursery)
                 await self.servers.pause()
         return None
-
-    async def _reach(self) -> trio.abc.Stream:
-        with self._attempt():
-            return await self.servers.reach()
 
     async def _greet(self, stream: trio.abc.Stream) -> SessionConnection | None:
         """Ask a server for the session, and log in. Return None if the session has expired."""

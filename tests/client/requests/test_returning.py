@@ -1,12 +1,15 @@
 """A displaced client returns to a better server, and its program does not notice."""
 
-from contextlib import asynccontextmanager
+import random
+from collections import Counter
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 import trio
 
 from coord import client
 from coord.client import State, testing
+from coord.client._network import distances
 from coord.client._network.distances import Distances, Route
 from coord.client._network.near_servers import NearServers
 from coord.client._requests import returning
@@ -40,6 +43,33 @@ class Displaced(NearServers):
 
     async def better(self):
         return Route(NEAR, NEAR)
+
+
+class OneName(NearServers):
+    """Ranks the replicas as real clients do. One name has the addresses of all of them."""
+
+    def __init__(self, open_stream, round_trips_ms) -> None:
+        async def resolve(*_address):
+            return [("replica", number) for number in round_trips_ms]
+
+        async def connect(host, number):
+            return await open_stream(host, number), round_trips_ms[number] / 1000
+
+        super().__init__((("all", 1),), open_stream, Distances(resolve, connect))
+
+    async def _takes_writes(self, _route):
+        return True  # the kit has no four-letter words, so only the trial session tells
+
+
+def use_one_name(monkeypatch, round_trips_ms):
+    def servers_for(_config, open_stream):
+        return OneName(open_stream, round_trips_ms)
+
+    monkeypatch.setattr("coord.client.client.servers_for", servers_for)
+
+
+def replica_of(zk):
+    return zk._calls.loop.servers.current.place[1]
 
 
 @pytest.fixture
@@ -312,3 +342,39 @@ async def test_a_client_that_loses_all_servers_during_a_move_says_so(kit):
         assert cache.stale_since is not None
         kit.heal()
         await until(lambda: zk.state is State.CONNECTED)
+
+
+@pytest.mark.parametrize("timeout", [4, 10])
+async def test_a_failed_move_goes_back_to_the_old_address_of_a_name(kit, monkeypatch, timeout):
+    near, far = sorted(set(kit.replicas) - {await kit.elected()})
+    use_one_name(monkeypatch, {near: 1, far: 80})
+    states = States()
+    kit.stop(near)
+    async with kit.connect(instruments=[states], session_timeout=timeout) as zk:
+        await zk.create("/me", ephemeral=True)
+        kit.start(near)
+        await until_paused(zk)
+        kit.pause(near)
+        assert await zk.exists("/me")
+        assert replica_of(zk) == far
+        assert states.names == ["CONNECTED"]
+
+
+@pytest.mark.costly
+async def test_300_clients_spread_evenly_also_after_a_rolling_restart(autojump_clock, monkeypatch):
+    monkeypatch.setattr(distances, "random", random.Random(1))
+    use_one_name(monkeypatch, {1: 1, 2: 1, 3: 1})
+    evenly = pytest.approx({1: 100, 2: 100, 3: 100}, rel=0.3)
+    async with testing.ensemble() as kit, AsyncExitStack() as stack:
+        clients = [
+            await stack.enter_async_context(kit.connect(session_timeout=40)) for _ in range(300)
+        ]
+        assert Counter(map(replica_of, clients)) == evenly
+        for replica in kit.replicas:
+            kit.stop(replica)
+            await trio.sleep(3)
+            kit.start(replica)
+            await trio.sleep(2)
+        assert Counter(map(replica_of, clients)) != evenly
+        await trio.sleep(60)
+        assert Counter(map(replica_of, clients)) == evenly
