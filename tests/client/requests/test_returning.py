@@ -1,6 +1,5 @@
 """A displaced client returns to a better server, and its program does not notice."""
 
-import random
 from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager
 
@@ -9,7 +8,6 @@ import trio
 
 from coord import client
 from coord.client import State, testing
-from coord.client._network import distances
 from coord.client._network.distances import Distances, Route
 from coord.client._network.near_servers import NearServers
 from coord.client._requests import returning
@@ -362,7 +360,6 @@ async def test_a_failed_move_goes_back_to_the_old_address_of_a_name(kit, monkeyp
 
 @pytest.mark.costly
 async def test_300_clients_spread_evenly_also_after_a_rolling_restart(autojump_clock, monkeypatch):
-    monkeypatch.setattr(distances, "random", random.Random(1))
     use_one_name(monkeypatch, {1: 1, 2: 1, 3: 1})
     evenly = pytest.approx({1: 100, 2: 100, 3: 100}, rel=0.3)
     async with testing.ensemble() as kit, AsyncExitStack() as stack:
