@@ -1,4 +1,4 @@
-"""Writes docs/reference/client.md from the docstrings: by task, in plain Python.
+"""Writes docs/reference/client.md from the docstrings, grouped by task, with blocking examples.
 
     python .build/reference.py
 
@@ -67,21 +67,24 @@ TASKS = {
     "Instruments": """Instrument Call LogInstrument CountingInstrument Counts Timing""",
     "Testing": """ensemble Ensemble""",
 }
-"""A dot marks a member of `Client`. Other members follow their class, and the errors come last."""
+"""The sections of the page, and the names in each. A leading dot means a member of `Client`.
+
+Members of other classes and the exceptions are added automatically.
+"""
 
 _LOCKS = r"(`\w+`|TimedOut|LockLost|RuntimeError|for the errors|and|[, ])+"
-IN_THE_HEAD = (
+REPEATED_SENTENCES = (
     rf"See (there|`lock`|`Client.lock`) for {_LOCKS}\.",
     rf": see (`lock`|`Client.lock`) for {_LOCKS}(?=\.)",
     r"^(sync|layout|prove): as for `(get|Client.get|lock)`\.",
     r"; None: the `default_acl` of `connect`|[,;] -1 for any",
     r"See `Client.create` for (`\w+`|and|[, ])+\.",
-    r"Every method waits while there is no connection, .* NoAuth\.",  # `Client` says it
+    r"Every method waits while there is no connection, .* NoAuth\.",  # in `Client`'s entry
     r"`sync` is as for `get`\.",
-    r"For `guard` see `Value`\.",  # both classes say it for all their methods
+    r"For `guard` see `Value`\.",  # the entry of the class explains `guard`
     r"^idempotent: after a lost reply, .* effect\.$",
 )
-"""What the page says only once."""
+"""Patterns of sentences that many docstrings repeat. The page omits them from its entries."""
 
 EXAMPLES = """connect ClientConfig.from_url Held.guard Term.resign_to Backoff Release Typed.update
     strict_converter Batch Tree Instance Claim.finish StoredFence.admit Instrument StartTooOld
@@ -99,9 +102,9 @@ class Page:
 
     def __init__(self) -> None:
         self.examples: list[tuple[str, str, str]] = []
-        """The name, the code of its docstring, and the code as the page shows it."""
-        self._left = {each.name: each for each in names()}
-        self._homes: dict[object, str] = {}
+        """For each example: the documented name, the original code, and the code on the page."""
+        self._unwritten = {each.name: each for each in names()}
+        self._documented_in: dict[object, str] = {}
         contents = ", ".join(map(_link, [*TASKS, "Errors"]))
         parts = [HEAD.format(contents=contents)]
         for task, listed in TASKS.items():
@@ -111,13 +114,13 @@ class Page:
         self.text = "\n\n".join([*parts, *self._errors()]) + "\n"
 
     def _errors(self) -> Iterator[str]:
-        if unsorted := [name for name in self._left if not _is_error(_value(name))]:
+        if unsorted := [name for name in self._unwritten if not _is_error(_value(name))]:
             raise LookupError(f"the reference lacks {unsorted}: add them to TASKS in {__file__}")
         yield "## Errors"
-        for name in [*(each for each in self._left if not is_shared(each)), "ZooKeeperError"]:
+        for name in [*(each for each in self._unwritten if not is_shared(each)), "ZooKeeperError"]:
             yield from self._section(name)
         alike: dict[str, list[str]] = {}
-        for name, each in self._left.items():
+        for name, each in self._unwritten.items():
             alike.setdefault(each.text, []).append(f"`{name}`")
         yield "The servers' errors:"
         yield "\n".join(f"* {', '.join(errors)}: {text}" for text, errors in alike.items())
@@ -128,19 +131,19 @@ class Page:
             yield _label(name)
         yield from self._entry(name)
         inherited: dict[str, list[str]] = {}
-        for member in [each for each in self._left if each.startswith(f"{name}.")]:
+        for member in [each for each in self._unwritten if each.startswith(f"{name}.")]:
             if name == "Client":
                 break
-            if (home := self._homes.setdefault(_value(member), name)) == name:
+            if (home := self._documented_in.setdefault(_value(member), name)) == name:
                 yield f"**{_label(member)}**: " + "\n\n".join(self._entry(member))
             else:
                 inherited.setdefault(home, []).append(_label(member))
-                del self._left[member]
+                del self._unwritten[member]
         for home, labels in inherited.items():
             yield f"As in {_link(home)}: {', '.join(labels)}."
 
     def _entry(self, name: str) -> Iterator[str]:
-        for is_code, group in groupby(paragraphs(self._left.pop(name).text), is_example):
+        for is_code, group in groupby(paragraphs(self._unwritten.pop(name).text), is_example):
             if not is_code:
                 yield from filter(None, (_prose(name, each) for each in group))
             elif _shows_example(name):
@@ -161,7 +164,7 @@ def _shows_example(name: str) -> bool:
 
 def _prose(name: str, paragraph: str) -> str:
     has_fields = re.match(r"\w+: ", paragraph)
-    for sentence in IN_THE_HEAD if name != "Client.create" else ():
+    for sentence in REPEATED_SENTENCES if name != "Client.create" else ():
         loose = sentence.replace(" ", r"\s")
         paragraph = re.sub(rf"(?m)\s?{loose}", "", paragraph).strip()
     if has_fields:
@@ -171,7 +174,7 @@ def _prose(name: str, paragraph: str) -> str:
 
 
 def in_plain_python(code: str) -> str:
-    """Rewrite an example for threads."""
+    """Rewrite an async example for the blocking client."""
     for old, new in (
         (r"\bawait |\basync (?=with |for )|\bAsync(?=ExitStack)|(?<=enter_)async_", ""),
         (r"\banext\(", "next("),
@@ -224,7 +227,7 @@ class _Default:
 
 def attributes(cls: type) -> Iterator[str]:
     """Yield what a class says of its attributes, and from which other one it has more."""
-    inner = [base for base in cls.__mro__ if base.__name__ == "BaseHold"]  # has `token`
+    inner = [base for base in cls.__mro__ if base.__name__ == "BaseHold"]  # defines `token`
     inner = [] if client.Held in cls.__mro__[1:] else inner
     trees = [find(each.__module__, each.__name__).node for each in (*inner, cls)]
     members = [node for tree in trees for node in tree.body]

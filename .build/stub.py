@@ -197,7 +197,7 @@ class Stub:
                 for each in defaults
             ]
         kept = "".join(f"@{each}\n" for each in decorators if each in ("overload", "property"))
-        if node.name == "open_stream":  # only a client calls it, in the Trio thread
+        if node.name == "open_stream":  # stays async in every stub: it runs in the Trio thread
             self.imports.add("from collections.abc import Awaitable")
             returns = f"Awaitable[{self.type(module, node.returns)}]"
         name = WITHOUT_WAITING.get(node.name, node.name)

@@ -10,6 +10,7 @@ import shutil
 import signal
 import sys
 import tempfile
+import zlib
 from collections.abc import Generator
 from contextlib import suppress
 from pathlib import Path
@@ -20,10 +21,12 @@ from xdist.remote import Producer
 from xdist.scheduler import LoadScopeScheduling
 
 from tests.support.pure import run_sources
+from tests.support.source_only import SOURCE_ONLY_FILES, SOURCE_ONLY_TESTS
 from tests.support.systems.stubs import LIKE, SYSTEMS, environment_like, is_like_windows
 
+TESTS_COMPILED_CODE = bool(os.environ.get("COORD_TEST_COMPILED"))
 EXAMPLES = 10
-if not os.environ.get("COORD_TEST_COMPILED"):
+if not TESTS_COMPILED_CODE:
     run_sources()  # all tests run these, unless the compiled modules themselves are tested
     EXAMPLES = 40
 
@@ -80,18 +83,19 @@ def pretend() -> None:
         importlib.import_module("tests.support.systems.hiding").hide(folder)
 
 
-def heed_interrupts() -> None:
-    """A shell's `&` ignores these two signals, and so would each program that a test starts."""
+def restore_interrupt_signals() -> None:
+    """Stop ignoring SIGINT and SIGQUIT, as `pytest &` does: child processes would inherit that."""
     for name, handler in (("SIGINT", signal.default_int_handler), ("SIGQUIT", signal.SIG_DFL)):
         if hasattr(signal, name) and signal.getsignal(signal.Signals[name]) == signal.SIG_IGN:
             signal.signal(signal.Signals[name], handler)
 
 
 use_memory()
-heed_interrupts()
+restore_interrupt_signals()
 pretend()
-if is_like_windows():  # these import a server's code
-    collect_ignore = [
+collect_ignore = [f"client/{file}" for file in SOURCE_ONLY_FILES if TESTS_COMPILED_CODE]
+if is_like_windows():  # these files import the server, which does not run on Windows
+    collect_ignore += [
         "client/flavours/test_beside_release.py",
         "client/flavours/test_connection_strings.py",
     ]
@@ -111,6 +115,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--quick",
         action="store_true",
         help=f"leave out {', '.join(sorted(LONG))}, and what needs ZooKeeper",
+    )
+    parser.addoption(
+        "--sample", action="store_true", help="run about a tenth of the tests, chosen by --seed"
     )
     parser.addoption(
         "--like", choices=SYSTEMS, help="hide from coord, in every process, what this system lacks"
@@ -133,18 +140,34 @@ def is_quick(item: pytest.Item) -> bool:
     return not (is_long(item) or item.get_closest_marker("zookeeper"))
 
 
+def is_sampled(item: pytest.Item) -> bool:
+    """Choose by a hash of the test's id, so that adding a test does not change the other choices.
+
+    The checks of other packages' private names always run: a new version breaks those first.
+    """
+    digest = zlib.crc32(f"{item.config.option.seed} {item.nodeid}".encode())
+    return digest % 10 == 0 or item.path.name == "test_private_names.py"
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Part of the protocol of pytest: long tests first, and the marks that follow from a rule."""
+    """Put the long tests first, add the automatic marks, and apply the selecting options."""
     items.sort(key=lambda item: not is_long(item))
     for item in items:
         if is_long(item) and config.getoption("timeout") is None:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
         if config.getoption("--servers") == "zookeeper" or "[zookeeper" in item.nodeid:
             item.add_marker("zookeeper")
-        if is_quick(item) and not item.get_closest_marker("costly"):
-            item.add_marker("short")
+        if is_quick(item):
+            item.add_marker("quick")
+            if not item.get_closest_marker("costly"):
+                item.add_marker("short")
     if config.getoption("--quick"):
         items[:] = filter(is_quick, items)
+    if config.getoption("--sample"):
+        items[:] = filter(is_sampled, items)
+    if TESTS_COMPILED_CODE:
+        omitted = tuple(f"tests/client/{test}" for test in SOURCE_ONLY_TESTS)
+        items[:] = [item for item in items if not item.nodeid.startswith(omitted)]
 
 
 class Scopes(LoadScopeScheduling):

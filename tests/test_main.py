@@ -31,7 +31,8 @@ def test_another_missing_module_keeps_its_traceback():
     assert "Traceback" in coord_without("coord.cli.main", "--help").stderr
 
 
-def test_each_package_of_the_extra_is_known_but_the_optional_ones():
+def test_the_install_hint_covers_each_required_package_of_the_server_extra():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     names = {re.match(r"\w+", each)[0] for each in project["optional-dependencies"]["server"]}
-    assert names - SERVER_EXTRA == {"isal", "cryptography"}  # `certificates` names the latter
+    # isal is optional, and `coord certificates` has its own message for a missing cryptography.
+    assert names - SERVER_EXTRA == {"isal", "cryptography"}

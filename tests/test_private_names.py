@@ -32,7 +32,7 @@ def clock_under_a_lock(clock):
     return trio.run(main, clock=clock)
 
 
-def test_trios_clock_is_changed_only_under_its_known_name(monkeypatch):
+def test_the_client_replaces_trios_default_clock_only_if_it_recognizes_the_class(monkeypatch):
     assert clock_under_a_lock(SystemClock()) == "SteadyClock"
     monkeypatch.setattr(SystemClock, "__module__", "elsewhere")
     assert clock_under_a_lock(SystemClock()) == "SystemClock"
@@ -119,7 +119,8 @@ def test_without_the_callbacks_of_a_stack_the_stack_itself_owns_the_block(zk, mo
             return type(block).__enter__(block)
 
     monkeypatch.setattr(self_deadlock, "_STACKS", (Stack.enter_context.__code__,))
-    stack, block = Stack(), zk.lock("/a")
+    stack = Stack()
+    block = zk.lock("/a")
     stack.enter_context(block)
     with pytest.raises(RuntimeError, match="/a"):
         stack.enter_context(zk.lock("/a"))

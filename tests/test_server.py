@@ -69,7 +69,8 @@ class ScriptedStarts:
 @pytest.fixture
 def starts(monkeypatch):
     """Leaves the signals, the limits and the garbage collector of this process alone."""
-    script, open_storage = ScriptedStarts(), Storage.open
+    script = ScriptedStarts()
+    open_storage = Storage.open
 
     def opened(*arguments, **options):
         script.suspects_log.append(options.get("suspects_log"))
@@ -124,7 +125,8 @@ async def test_a_tree_that_is_damaged_at_the_start_is_treated_alike(
         monkeypatch.setattr(server, "Replica", replica)
         raise DamagedTree("the root is damaged")
 
-    file, replica = loopback(tmp_path, count), server.Replica
+    file = loopback(tmp_path, count)
+    replica = server.Replica
     monkeypatch.setattr(server, "Replica", damaged_once)
     with pytest.raises(StopError, match="the root") if count == 1 else nullcontext():
         await starts.run(file)
@@ -148,7 +150,8 @@ async def test_an_overtaken_replica_begins_far_beyond_the_other(starts, tmp_path
 
 
 async def test_the_number_of_rebuilds_is_limited(starts, tmp_path):
-    file, faults = loopback(tmp_path, 3), [DamagedEntry(n) for n in range(RELOADS_MAX + 1)]
+    file = loopback(tmp_path, 3)
+    faults = [DamagedEntry(n) for n in range(RELOADS_MAX + 1)]
     await starts.run(file, *faults[:-1])
     with pytest.raises(StopError, match=f"entry {RELOADS_MAX} of the log"):
         await starts.run(file, *faults)
@@ -281,7 +284,8 @@ def test_tell_and_isro_are_answered_whichever_words_are_listed(built, refused):
 
 
 def test_the_servers_own_figures_are_in_its_answers(built):
-    built.backups.followed_until_s, built.backups.rehearsed_s = 11, 22
+    built.backups.followed_until_s = 11
+    built.backups.rehearsed_s = 22
     built._monitoring.reporter._disk.is_there = True
     assert {"zk_coord_disk_hangs\t1", "zk_coord_files_gone\t0"} <= told(built, "tell")
     built._monitoring.open_files.warning = "files are gone"
@@ -382,7 +386,8 @@ async def test_the_write_ahead_file_waits_for_its_level_and_for_room(
         if len(tried) == 1:
             raise DiskFull
 
-    tried, machine = [], SimpleNamespace(settings=SimpleNamespace(format_level=level))
+    tried = []
+    machine = SimpleNamespace(settings=SimpleNamespace(format_level=level))
     replica = SimpleNamespace(machine=machine, applied=SimpleNamespace(index=applied))
     running = SimpleNamespace(replica=replica, _storage=SimpleNamespace(write_ahead=None))
     monkeypatch.setattr(trio.to_thread, "run_sync", in_thread)
@@ -415,7 +420,8 @@ async def test_a_replica_with_data_does_not_ask_to_join_again(starts, tmp_path, 
 async def test_the_end_closes_a_backup_and_a_checkpoint_and_gives_the_folder_back(
     starts, tmp_path, monkeypatch
 ):
-    done, file = [], loopback(tmp_path, 3)
+    done = []
+    file = loopback(tmp_path, 3)
     monkeypatch.setattr(server.LiveBackups, "end", lambda _self: done.append("backup"))
     monkeypatch.setattr(server.Checkpointer, "stop", lambda _self: done.append("checkpoint"))
     monkeypatch.setattr(server, "give_to_owner", done.append)

@@ -1,1 +1,1 @@
-"""Subtle faults for each module, and the test that finds each: `python -m tests.faults --help`."""
+"""Mutation testing with listed bugs that tests must catch: `python -m tests.faults --help`."""

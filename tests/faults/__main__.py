@@ -1,20 +1,21 @@
 """Put each listed fault into a copy of the checkout, and run the test that must find it.
 
-The server and the client have lists, tests/faults/PACKAGE.toml; the tools have none:
+A fault is a small deliberate bug. tests/faults/*.toml lists faults about consensus, quorums,
+storage, sessions, access and locks:
 
     [[fault]]
-    module = "coord/state/watches.py"
-    what = "A dropped watcher's bytes stay in the total."
-    old = 'self.spent_bytes -= own.spent_bytes'
-    new = 'pass'
-    test = "tests/state/test_watches.py"
+    module = "client/_runtime/proofs.py"
+    what = "A proof that arrives late moves the last proof back."
+    old = 'self.ordered = max(self.ordered, sent_at)'
+    new = 'self.ordered = sent_at'
+    test = "tests/client/test_session.py"
 
 `old` must match once. Keep it to short code without comments; '''...''' holds several lines.
 `test` is a test's id, or files and folders separated by spaces. The runner searches those, and
 writes the id of the first test that fails into the list.
 
 A fault is found if the test fails or hangs with it, and passes without it. An error at import or
-collection is no find. The exit status is 0 if all faults are found.
+collection does not count. The exit status is 0 if all faults are found.
 """
 
 import argparse
@@ -25,11 +26,14 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from tests.faults.catalog import ROOT, ListedFault, listed_faults
+from tests.faults.catalog import ROOT, ListedFault, listed_faults, sample
 from tests.faults.trial import STARTUP_S, CheckoutCopy
 
 SLOW_CASE = re.compile(r"tests/(ensemble|exploration|models|simulation)/[^[]*\[[\w.-]+\]")
-"""The list names one case of such a test. Of other tests it names all cases, which is stabler."""
+"""Matches one parametrized case of a slow test. For these, a fault records the failing case.
+
+For a fast test it records only the function, whose name changes less often than its parameters.
+"""
 
 
 def parse_options() -> argparse.Namespace:
@@ -40,6 +44,8 @@ def parse_options() -> argparse.Namespace:
     add("paths", nargs="*", type=Path, help="modules, folders or lists; default: all")
     add("-k", default="", metavar="TEXT", help="only faults whose `what` contains this text")
     add("--new", action="store_true", help="only faults that name no test yet")
+    add("--sample", type=int, metavar="N", help="only N of the selected faults, chosen by --seed")
+    add("--seed", type=int, default=0, help="seed of the sample; default: 0")
     add("--seconds", type=float, default=90, help="time limit for each test; default: 90")
     add("--verbose", action="store_true", help="print pytest's output")
     add("--list", action="store_true", help="print module, fault and test; run nothing")
@@ -54,7 +60,10 @@ def is_below(paths: list[Path], *candidates: Path) -> bool:
 def try_fault(
     copy: CheckoutCopy, fault: ListedFault, passing: set[str], limit_s: float
 ) -> tuple[str, str]:
-    """Return the verdict and its detail. `passing` holds tests known to pass without a fault."""
+    """Apply a fault and run its test. Return "found", "SURVIVED" or "ERROR", and an explanation.
+
+    `passing` caches the tests that are known to pass on the unchanged code.
+    """
     try:
         with copy.with_fault(fault):
             tests = [fault.test] if fault.names_a_test else fault.test.split()
@@ -75,7 +84,8 @@ def try_fault(
 def try_faults(faults: list[ListedFault], options: argparse.Namespace) -> bool:
     verdicts: Counter[str] = Counter()
     passing: set[str] = set()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # end the fork, remove the copy
+    # Treat SIGTERM like Ctrl-C, so that cleanup kills the running test and removes the copy.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with tempfile.TemporaryDirectory(prefix="coord-faults-") as folder:
         copy = CheckoutCopy(Path(folder))
         for fault in faults:
@@ -98,6 +108,8 @@ def main() -> int:
         and options.k in fault.what
         and not (options.new and fault.names_a_test)
     ]
+    if options.sample is not None:
+        faults = sample(faults, options.sample, options.seed)
     if options.check:
         lines = [f"{x.file.name}: {x.module}: {x.what} {y}" for x in faults for y in x.problems()]
     elif options.list:

@@ -4,6 +4,7 @@ import json
 import re
 import tomllib
 from collections.abc import Iterator
+from hashlib import sha256
 from pathlib import Path
 
 import attrs
@@ -14,7 +15,7 @@ ROOT = FOLDER.parents[1]
 
 @attrs.frozen
 class ListedFault:
-    """One `[[fault]]` table."""
+    """A deliberate bug from a TOML list: `new` replaces `old` in `module`, and `test` must fail."""
 
     file: Path
     module: str
@@ -25,7 +26,7 @@ class ListedFault:
 
     @property
     def names_a_test(self) -> bool:
-        """False while `test` holds files or folders to search."""
+        """Whether `test` is the id of one test, rather than files or folders to search for one."""
         return "::" in self.test
 
     def faulty_source(self, root: Path) -> str:
@@ -38,13 +39,14 @@ class ListedFault:
         return text.replace(self.old, self.new)
 
     def problems(self) -> Iterator[str]:
-        """Say what is out of date, without running anything."""
+        """Yield a message if the source text or the test of this fault no longer exists."""
         try:
             self.faulty_source(ROOT)
         except ValueError as error:
             yield str(error)
         parts = self.test.partition("[")[0].split("::")
-        path, name = ROOT / parts[0], parts[-1]
+        path = ROOT / parts[0]
+        name = parts[-1]
         if not self.names_a_test:
             yield "no test is known to find it"
         elif not path.is_file() or not re.search(
@@ -72,3 +74,11 @@ def _parse(file: Path, text: str) -> list[ListedFault]:
 def listed_faults() -> list[ListedFault]:
     files = sorted(FOLDER.glob("*.toml"))
     return [fault for file in files for fault in _parse(file, file.read_text(encoding="utf-8"))]
+
+
+def sample(faults: list[ListedFault], count: int, seed: int) -> list[ListedFault]:
+    """Choose `count` faults by a hash of the seed and of each fault's description.
+
+    Unlike `random.sample`, this keeps its choice when other faults are removed or reordered.
+    """
+    return sorted(faults, key=lambda x: sha256(f"{seed} {x.what}".encode()).digest())[:count]

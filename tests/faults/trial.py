@@ -32,16 +32,18 @@ NOT_COPIED = shutil.ignore_patterns(
 )
 OPTIONS = ["-x", "-n0", "--assert=plain", "--tb=short", "-p", "no:cacheprovider"]
 MEMORY_BYTES = 3 << 30
-"""A fault may allocate in an endless loop."""
+"""The memory limit of a test run, because faulty code may allocate in an endless loop."""
 STARTUP_S = 120.0
 
 
 class TrialReporter:
-    """The pytest plugin in the fork. It sends (event, detail) to the parent."""
+    """A pytest plugin in the forked child that sends test events to the parent process."""
 
     def __init__(self, parent: Connection, module: str, link: Path) -> None:
-        """`link` will lead to the tests' files, so that the parent can remove them."""
-        self._parent, self._module, self._link = parent, module, link
+        """`link` becomes a symlink to the tests' temporary folder, which the parent removes."""
+        self._parent = parent
+        self._module = module
+        self._link = link
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_configure(self, config: pytest.Config) -> None:
@@ -55,11 +57,11 @@ class TrialReporter:
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
-        """Shorten a search: the module's own test file goes first."""
+        """Run the faulty module's own test file first: it is the likeliest to catch the fault."""
         items.sort(key=lambda item: item.path.stem != f"test_{Path(self._module).stem}")
 
     def pytest_collection_finish(self) -> None:
-        """Import the module now, or a test that imports it late would fail and count as a find."""
+        """Import the faulty module early, so that an import error does not count as a catch."""
         name = re.sub("^client/", "coord/client/", self._module)
         if name.startswith("coord/") and name.endswith(".py") and "__" not in name:
             importlib.import_module(name.removesuffix(".py").replace("/", "."))
@@ -73,7 +75,7 @@ class TrialReporter:
 
 
 class CheckoutCopy:
-    """The temporary copy, and the runs in it."""
+    """A temporary copy of the checkout, in which faults are applied and tests are run."""
 
     def __init__(self, folder: Path) -> None:
         self.root = folder.resolve() / "checkout"
@@ -81,7 +83,7 @@ class CheckoutCopy:
         self._files = folder / "files"
         self._times = itertools.count(int(time.time()) + 1)
         shutil.copytree(ROOT, self.root, symlinks=True, ignore=NOT_COPIED)
-        if (ROOT / ".git").exists():  # some tests unpack an older release
+        if (ROOT / ".git").exists():  # some tests need git's history to unpack an older release
             git = subprocess.check_output(["git", "rev-parse", "--absolute-git-dir"], cwd=ROOT)
             (self.root / ".git").write_bytes(b"gitdir: " + git)
         for library in LIBRARIES:
@@ -91,7 +93,8 @@ class CheckoutCopy:
     @contextmanager
     def with_fault(self, fault: ListedFault) -> Iterator[None]:
         path = self.root / fault.module
-        faulty, original = fault.faulty_source(self.root), path.read_text(encoding="utf-8")
+        faulty = fault.faulty_source(self.root)
+        original = path.read_text(encoding="utf-8")
         if path.suffix == ".py":
             compile(faulty, fault.module, "exec")
         self._write(path, faulty)
@@ -102,7 +105,7 @@ class CheckoutCopy:
 
     def _write(self, path: Path, text: str) -> None:
         path.write_text(text, encoding="utf-8")
-        # Python trusts cached bytecode if the source has the same size and the same second.
+        # Give each write a new mtime: Python reuses cached bytecode if size and mtime are equal.
         os.utime(path, (second := next(self._times), second))
 
     def run(self, arguments: list[str], module: str, limit_s: float) -> tuple[str, str]:
@@ -145,7 +148,8 @@ class CheckoutCopy:
 
     def _follow(self, fork: Connection, limit_s: float) -> tuple[str, str]:
         """Read events until pytest ends: after a failure, fixtures still have to stop servers."""
-        outcome, running = ("error", "no test ran, or all were skipped; try --verbose"), ""
+        outcome = ("error", "no test ran, or all were skipped; try --verbose")
+        running = ""
         is_decided = False
         while fork.poll(limit_s if running else STARTUP_S):
             try:
@@ -157,5 +161,6 @@ class CheckoutCopy:
             if event == "started":
                 running = detail
             elif not is_decided:
-                outcome, is_decided = (event, detail), event != "passed"
+                outcome = (event, detail)
+                is_decided = event != "passed"
         return ("hung", running) if running and not is_decided else outcome

@@ -33,24 +33,6 @@ SOURCES_ONLY = (
     "tests/replica/clients/test_back_pressure.py::test_when_all_have_parked_too_much_only_clients",
 )
 """These list an object's fields, or replace a method or a constant. Compiled code permits none."""
-CLIENT_FILES_OF_SOURCES = (
-    "flavours/test_stubs.py",
-    "inputs/test_acls.py",
-    "test_documentation.py",
-    "test_documented_errors.py",
-)
-CLIENT_TESTS_OF_SOURCES = (
-    "flavours/test_blocking.py::test_the_lock_is_free_after_an_interrupt_at_any_point",
-    "flavours/test_blocking.py::test_an_entry_is_not_done_when_an_interrupt_comes_around_its_body",
-    "flavours/test_exit_and_fork.py::test_a_fork_connects_while_another_thread",
-    "flavours/test_exit_and_fork.py::test_a_thread_that_has_paused_at_exit_begins_no_body",
-    "flavours/test_exit_and_fork.py::test_on_lost_runs_in_the_ending_thread",
-    "flavours/test_lock_blocks.py::test_a_block_is_freed_without_the_garbage_collector",
-    "flavours/test_threads.py::test_a_lock_leaves_nothing_to_the_garbage_collector",
-    "test_changes.py::test_an_older_replica_is_never_sent_the_request",
-    "test_episodes.py::test_a_client_is_as_new_after",
-)
-"""The same, or they need sources, frames or weak references."""
 WAITS = (ast.Await, ast.Yield, ast.YieldFrom, ast.AsyncFor)
 
 
@@ -119,15 +101,6 @@ def test_mypy_takes_no_line_of_the_compiled_client_for_unreachable():
     ours = [str(each) for each in compiled_sources() if each.is_relative_to(ROOT / "coord/client")]
     options = "--warn-unreachable", "--follow-imports=silent", f"--cache-dir={os.devnull}"
     run_python("-m", "mypy", *options, *ours)
-
-
-@pytest.mark.timeout(2400)  # thousands of tests in one process, beside three other workers
-def test_the_compiled_client_passes_the_tests_of_its_sources():
-    """Its code runs in users' processes, on their values and errors."""
-    chosen = [f"--ignore=tests/client/{each}" for each in CLIENT_FILES_OF_SOURCES]
-    chosen += [f"--deselect=tests/client/{each}" for each in CLIENT_TESTS_OF_SOURCES]
-    options = "-n0", "--quick", "--assert=plain"
-    run_python("-m", "pytest", *options, "tests/client", *chosen, COORD_TEST_COMPILED="1")
 
 
 def test_the_compiled_modules_pass_the_tests_of_their_sources():

@@ -58,7 +58,7 @@ def test_a_host_boots_without_waiting_for_a_quorum(tmp_path):
 
 @needs("systemd-analyze")
 @pytest.mark.parametrize("options", [[], ["--secure"]], ids=["open", "secure"])
-def test_systemd_understands_the_gateways_unit(options, tmp_path):
+def test_the_unit_file_of_the_http_gateway_passes_systemd_analyze(options, tmp_path):
     coord_here(
         "init", "--http", *options, "a", "2001:db8::3", "--program=/bin/true", f"-o{tmp_path}"
     )
@@ -97,7 +97,8 @@ def test_prometheus_understands_what_the_board_asks_for(tmp_path):
 @needs("promtool")
 @pytest.mark.parametrize("name", ["alerts.yaml", "alerts_of_days.yaml"])
 def test_alerts_fire_exactly_when_they_should(name, tmp_path):
-    text, path = (ROOT / "tests" / "gates" / name).read_text(), tmp_path / "alerts.yaml"
+    text = (ROOT / "tests" / "gates" / name).read_text()
+    path = tmp_path / "alerts.yaml"
     path.write_text(text.replace("RULES", str(DEPLOYMENT / "alerts.yaml")))
     assert "SUCCESS" in said("promtool", "test", "rules", path)
 
@@ -129,10 +130,12 @@ def test_the_lag_on_the_board_does_not_depend_on_when_each_replica_is_scraped(tm
 
 def objects(file, *command):
     """The objects that kubectl makes of a file, without a cluster, by their kinds."""
-    text, found = said("kubectl", *command, "--local", "-o", "json", "-f", file), {}
+    text = said("kubectl", *command, "--local", "-o", "json", "-f", file)
+    found = {}
     while text := text.strip():
         made, end = json.JSONDecoder().raw_decode(text)
-        found[made["kind"]], text = made, text[end:]
+        found[made["kind"]] = made
+        text = text[end:]
     return found
 
 
@@ -150,7 +153,7 @@ def unknown(written, understood, at=""):
 
 @needs("kubectl")
 @pytest.mark.parametrize("kind", ["StatefulSet", "Deployment"])
-def test_kubernetes_understands_every_field_of_the_pods(kind, tmp_path):
+def test_kubectl_recognizes_every_field_of_the_workload_manifests(kind, tmp_path):
     written = objects(MANIFEST, "label", "checked=yes")[kind]
     path = tmp_path / "written.json"
     path.write_text(json.dumps(written))
@@ -158,7 +161,7 @@ def test_kubernetes_understands_every_field_of_the_pods(kind, tmp_path):
 
 
 @needs("kubectl")
-def test_a_gateways_pod_keeps_serving_while_the_service_removes_it():
+def test_a_gateway_pod_delays_its_shutdown_with_a_prestop_sleep():
     pod = objects(MANIFEST, "label", "checked=yes")["Deployment"]["spec"]["template"]["spec"]
     program, seconds = pod["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
     assert program == "sleep"

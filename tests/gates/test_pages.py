@@ -90,7 +90,8 @@ def test_each_command_has_a_section_with_all_its_options():
 
 def test_a_command_that_a_page_names_is_there():
     """With its options, and those of the shell, so that whoever types it gets what it says."""
-    context, known = click.Context(main), {*options(main), ("backup", "--follow")}
+    context = click.Context(main)
+    known = {*options(main), ("backup", "--follow")}
     named = [
         re.split(r"[\s|;>]+", line)
         for text in PAGES.values()
@@ -155,7 +156,7 @@ def test_no_page_calls_python_by_a_name_that_debian_lacks():
     assert [name for name, text in PAGES.items() if bare.search(text)] == []
 
 
-def test_no_page_shows_an_http_lock_beside_a_path_that_begins_with_locks():
+def test_pages_about_http_locks_use_no_example_znode_under_slash_locks():
     """A reader would take /v1/locks/job for the lock /locks/job, but it is /job."""
     with_http = [name for name, text in PAGES.items() if "/v1/locks" in text]
     assert [name for name in with_http if re.search(r"(?<!\w)/locks/", PAGES[name])] == []

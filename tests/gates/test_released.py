@@ -1,8 +1,8 @@
 """A program, script, file or dashboard that was written for a release works with this version.
 
-released.txt lists the public surface of f6cb2d55, a1749474, 06a257f5 and 9e05330f, and that of
-f347bc7 as far as f6cb2d55 has it under any name. surface.py writes such lists. The keys of the
-configuration are there as the parameters of `Config` and `ReplicaConfig`.
+released.txt lists the public names of the releases f6cb2d55, a1749474, 06a257f5 and 9e05330f. Of
+the first release, f347bc7, it lists the features that f6cb2d55 kept. surface.py generates such
+lists. Configuration keys appear as the parameters of `Config` and `ReplicaConfig`.
 """
 
 from importlib import import_module
@@ -31,7 +31,8 @@ def split(words):
 
 def accepts(present, released):
     """Tell whether every call that fits the released parameters means the same today."""
-    (positions, by_name), (old_positions, old_by_name) = split(present), split(released)
+    positions, by_name = split(present)
+    old_positions, old_by_name = split(released)
     return (
         positions[: len(old_positions)] == old_positions
         and all(

@@ -13,6 +13,7 @@ import pytest
 from coord import jute
 from tests.support.commands import run
 from tests.support.pages import ROOT, blocks, page
+from tests.support.source_only import SOURCE_ONLY_FILES, SOURCE_ONLY_TESTS
 
 SOURCES = sorted(
     path for folder in ("coord", "client", "benchmarks") for path in (ROOT / folder).rglob("*.py")
@@ -25,7 +26,8 @@ SLEEPLESS = [
 ]
 FUNCTION_LINES_MAX = 50
 NAMES_REFUSED = {"util", "utils", "helpers", "helper", "common", "misc", "base", "manager", "core"}
-TOP_LEVEL = {"pyproject.toml", "README.md", "docs", "coord", "client", "tests", "benchmarks"}
+TOP_LEVEL_FILES = {"pyproject.toml", "README.md", "LICENSE"}
+TOP_LEVEL = TOP_LEVEL_FILES | {"docs", "coord", "client", "tests", "benchmarks"}
 LOOKED_AT = (ast.FunctionDef, ast.AsyncFunctionDef, ast.TryStar, ast.Attribute)
 EXITS = {"sys.exit", "exit", "SystemExit"}
 IMPORT_RULES = "import sys; from importlinter.cli import lint_imports; sys.exit(lint_imports())"
@@ -40,6 +42,7 @@ assert ours <= {*lean} and not others, ours | others
 """The client imports no server, and of other packages none but trio, attrs and cattrs."""
 
 
+@pytest.mark.lint
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -67,6 +70,7 @@ def test_an_import_against_the_layers_of_the_client_fails(tmp_path):
     assert "coord.client.connection is not allowed to import coord.client._mirror" in done.stdout
 
 
+@pytest.mark.lint
 def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
     checked = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["mypy"]["files"]
     programs = blocks(page("guide/programs") + page("guide/flavours"), "python")
@@ -80,10 +84,11 @@ def test_mypy_finds_nothing_in_the_sources_and_in_whole_programs(tmp_path):
 
 
 @pytest.mark.parametrize("platform", ["darwin", "win32"])
+@pytest.mark.lint
 def test_mypy_finds_nothing_for_other_systems(platform):
     cache = ROOT / ".mypy_cache"  # one for each, or they would replace each other's
     options = ["--cache-dir", str(cache / platform if cache.exists() else "/dev/null")]
-    options += ["--exclude", "^benchmarks/(uses|fleet)/"]  # they need Debian's servers and Linux
+    options += ["--exclude", "^benchmarks/(uses|fleet)/"]  # these benchmarks run only on Linux
     test_a_tool_finds_nothing(["-m", "mypy", "--platform", platform, *options])
 
 
@@ -99,7 +104,8 @@ def faults_at(node, path):
         case ast.FunctionDef() | ast.AsyncFunctionDef() if length(node) > FUNCTION_LINES_MAX:
             yield f"{node.name} does not fit a screen"
         case ast.TryStar():
-            # Python 3.11.2 wraps what a handler raises in a group, which no `except` catches.
+            # Python 3.11.2 wraps an exception raised inside `except*` in an ExceptionGroup,
+            # so the caller's plain `except` would miss it.
             handling = [x for handler in node.handlers for x in ast.walk(handler)]
             if any(isinstance(x, ast.Raise) and x.exc for x in handling):
                 yield "an exception is raised within an except*: raise it after the statement"
@@ -137,7 +143,7 @@ def faults(path):
 
 
 @pytest.mark.parametrize(("handler", "count"), [("raise B", 1), ("if a: raise b", 1), ("raise", 0)])
-def test_the_gate_finds_a_new_exception_in_the_handler_of_a_group(handler, count):
+def test_raising_a_new_exception_inside_except_star_is_reported(handler, count):
     [node] = ast.parse(f"try: raise A\nexcept* A:\n {handler}").body
     assert len(list(faults_at(node, ROOT))) == count
 
@@ -146,14 +152,20 @@ def test_a_module_keeps_the_rules():
     assert [f"{path}: {fault}" for path in SOURCES + TESTS for fault in faults(path)] == []
 
 
-def test_no_compiled_module_declares_a_record_of_jute():
-    """mypyc turns the annotation `Long` into `int`, which does not tell jute the encoding."""
+def test_no_compiled_module_declares_a_field_with_a_jute_wire_type():
+    """mypyc reduces `Long` to `int`, so the serializer could not tell how to encode the field."""
     patterns = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["coord"]["compiled"]
     kinds = [name for name, kind in vars(jute).items() if get_origin(kind) is Annotated]
     assert {"Long", "Items"} <= {*kinds}
     field = re.compile(rf"^    \w+: (jute\.)?({'|'.join(kinds)})\b", re.MULTILINE)
     paths = [path for pattern in patterns for path in ROOT.glob(pattern)]
     assert [path for path in paths if field.search(path.read_text(encoding="utf-8"))] == []
+
+
+def test_each_test_that_is_excluded_from_the_compiled_run_exists():
+    for listed in (*SOURCE_ONLY_FILES, *SOURCE_ONLY_TESTS):
+        file, _, prefix = listed.partition("::")
+        assert f"def {prefix}" in (ROOT / "tests/client" / file).read_text("utf-8"), listed
 
 
 def test_the_top_level_holds_the_named_things_only():

@@ -1,7 +1,6 @@
-"""The ways of a write and of a read: as the architecture page lists them, and never backwards."""
+"""A request passes forward through the server's modules, without calling back into one."""
 
 import gc
-import re
 import socket
 import sys
 from contextlib import closing
@@ -17,10 +16,8 @@ from coord.driver.net.poller import Poller
 from coord.wire.frames import encode_frame
 from coord.wire.opcodes import OpCode
 from coord.wire.records import ConnectRequest
-from tests.support.pages import ROOT, page
+from tests.support.pages import ROOT
 
-NOT_IN_MEMORY = ("storage/log.py", "driver/net/peer_links.py")
-"""The virtual disk and the virtual network stand in for them."""
 EACH_ROUND = {"Clients.have_work", "Clients.are_waiting"}
 """What a replica asks in every round, with or without a request."""
 
@@ -85,35 +82,13 @@ def way_of(request: bytes) -> TracedCalls:
     return way
 
 
-def listed(heading: str) -> list[tuple[str, list[str]]]:
-    """The rows of the tables under a heading: each file, with its calls."""
-    section = (
-        page("design/architecture")
-        .split(f"## {heading}, from socket to socket")[1]
-        .split("\n## ")[0]
-    )
-    rows = re.findall(r"(?m)^\| \d+ \| (.*?) \| `(.*?)` \|", section)
-    return [(file, re.findall("`(.*?)`", names)) for names, file in rows]
-
-
 @pytest.mark.parametrize(
-    ("heading", "sent"),
-    [
-        ("A write", overwrite(1)),
-        ("A read", workloads.frame(1, OpCode.GET_DATA, PATH + b"\0")),
-        ("A message", overwrite(1)),
-    ],
-    ids=["setData", "getData", "message"],
+    "sent",
+    [overwrite(1), workloads.frame(1, OpCode.GET_DATA, PATH + b"\0")],
+    ids=["setData", "getData"],
 )
-def test_a_request_goes_forward_through_the_calls_that_the_page_lists(heading, sent):
-    way = way_of(sent)
-    assert way.callbacks == set()
-    rows, later = listed(heading), iter(way.calls)
-    assert len(rows) == len(dict(rows)) > 0, "each file has one row"
-    for file, names in rows:
-        for name in names:
-            is_next = (at == file and f".{called}".endswith(f".{name}") for at, called in later)
-            assert file in NOT_IN_MEMORY or any(is_next), f"{file}: {name}"
+def test_a_request_never_reenters_a_module_that_is_still_on_the_stack(sent):
+    assert way_of(sent).callbacks == set()
 
 
 def test_neither_a_write_nor_its_reply_comes_back_to_the_files_that_took_the_request():

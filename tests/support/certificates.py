@@ -34,7 +34,8 @@ class Authority:
         made = self._trustme.issue_cert(
             *(hosts or ("127.0.0.1", "::1", "localhost")), common_name=person, **times
         )
-        certificate, key = self._folder / f"{name}.pem", self._folder / f"{name}.key"
+        certificate = self._folder / f"{name}.pem"
+        key = self._folder / f"{name}.key"
         certificate.write_bytes(b"".join(part.bytes() for part in made.cert_chain_pems))
         made.private_key_pem.write_to_path(key)
         for path in (certificate, key):  # the kernel gives writes within some ms the same time

@@ -16,8 +16,8 @@ from tests.support.processes import PATIENCE_S, PORTS, is_reserved
 from tests.support.systems.stubs import is_like_windows, python_path
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMAND_S = 2400
-"""Some go through all of the sources, beside much else."""
+COMMAND_S = 1200
+"""The time limit of a command. It is long because mypy can take minutes on a busy machine."""
 PEER_OFFSET = 707
 CONSOLE_OFFSET = 1000
 HTTP_OFFSET = 2000

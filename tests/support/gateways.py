@@ -12,7 +12,7 @@ COORD = (sys.executable, "-m", "coord")
 
 
 class GatewayProcess(ServerProcess):
-    """As a context it listens, and is killed in the end."""
+    """An HTTP gateway process. A `with` block starts it, and kills it on exit."""
 
     def __init__(self, folder: Path, hosts: str, coord: Sequence[str] = COORD) -> None:
         [self.port] = reserve_ports(1)
@@ -21,7 +21,7 @@ class GatewayProcess(ServerProcess):
         super().__init__(command, folder / f"gateway.{self.port}", {"PYTHONPATH": python_path()})
 
     def start(self) -> None:
-        """Start it, and wait until it listens."""
+        """Start the gateway, and wait until it listens."""
         before = len(self.output)
         super().start()
         wait_for(lambda: self.url in self.output[before:] or not self.running, "a gateway listens")

@@ -1,8 +1,8 @@
 """Makes this process run coord's sources, even where compiled modules stand beside them.
 
-What the tests see is then what stands in the files; and a known bug can be put into a function,
-which a compiled one does not permit. That the compiled modules do the same is shown by
-`tests/gates/test_compiled.py`; real processes run them wherever they are installed.
+Tests then see the current source files, and can patch functions, which compiled code does not
+allow. `tests/gates/test_compiled.py` and `.ci/run client` test the compiled modules. Processes that
+a test starts use the compiled modules if they are installed.
 """
 
 import sys

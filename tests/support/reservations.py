@@ -1,4 +1,4 @@
-"""Reservations that stay in the queue until a test grants them."""
+"""Creates reservations (locks with a TTL) that wait in a lock's queue until a test grants them."""
 
 from coord.wire.reservations import Stage
 
@@ -6,7 +6,7 @@ HOUR_MS = 3_600_000
 
 
 async def waiting_reservation(zk, path, name):
-    """Join a queue that is not empty; return the `ReservationKey`."""
+    """Queue a reservation for a lock that is already taken, and return its `ReservationKey`."""
     key = await zk._reservations.key(path, name)
     assert await key.reserve(name.encode(), HOUR_MS, HOUR_MS) == Stage.WAITING
     return key

@@ -39,6 +39,6 @@ def ensemble_of(kind: str = "coord", size: int = 3, **more: object) -> Iterator[
 
 
 def print_version(ensemble: ProcessEnsemble) -> None:
-    """Say which ZooKeeper is measured, as the running server tells it."""
+    """Print the version that the running servers report, if they are ZooKeeper."""
     if ensemble.kind == "zookeeper":
         print("ZooKeeper", ensemble.metrics(1)["zk_version"].partition("-")[0], flush=True)

@@ -22,13 +22,13 @@ from tests.support.servers import JVM_BENCHMARK, ZOOKEEPER_JAR, CoordEnsemble, Z
 
 COORD = (sys.executable, "-m", "coord")
 TICK_MS = 2000
-"""The default of both servers."""
+"""The default tick length of both coord and ZooKeeper."""
 NETTY_PARTS = ("codec", "resolver", "transport-native-unix-common")
-"""ZooKeeper needs these for TLS, and the manifest of Debian's jar does not name them."""
+"""Netty jars that ZooKeeper needs for TLS, but that are missing from Debian's class path."""
 
 
 class SecureCoordEnsemble(CoordEnsemble):
-    """Replicas that run the files of `coord init --secure`, moved to free ports.
+    """Replicas that use the configuration that `coord init --secure` writes, but on free ports.
 
     `spare_ports` are those of the console, the metrics and the health checks.
     """
@@ -57,7 +57,8 @@ class SecureCoordEnsemble(CoordEnsemble):
         """Each replica's configuration file, and its original text."""
         self.folder.mkdir(parents=True, exist_ok=True)
         options = [f"--output={self._output}", f"--data-dir={self.folder / 'data'}"]
-        # These ports are below all reserved ones, so `command` replaces nothing else by mistake.
+        # `command` replaces these placeholder ports in the file's text. They are below the range
+        # that tests use, so they cannot be mistaken for a real port.
         options += ["--peer-port=2000", "--admin-port=3000", f"--quorums={self.quorums}"]
         self._run(["init", "--secure", *options, *self.hosts.split(",")], {})
         texts = {file: file.read_text() for file in self._output.glob("*/*.toml")}
@@ -104,7 +105,7 @@ class SecureCoordEnsemble(CoordEnsemble):
 class SecureZooKeeperEnsemble(ZooKeeperEnsemble):
     """ZooKeeper with TLS for clients and between servers, with the same kind of key as coord's.
 
-    It has no closed access. Its plain port is used only for four-letter words.
+    Unlike coord, it requires no login. Its plaintext port is used only for four-letter words.
     """
 
     jars: Sequence[Path] = (

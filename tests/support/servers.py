@@ -150,7 +150,7 @@ class ProcessEnsemble(ABC):
         return ""
 
     def send_word(self, replica: int, word: str, seconds: float) -> str:
-        """The answer to a four-letter word; OSError when nobody answers."""
+        """Send a four-letter word to a replica and return the reply, or raise OSError."""
         return processes.four_letter_word(self.address(replica), word, seconds)
 
     def mode(self, replica: int) -> str | None:
@@ -312,7 +312,8 @@ class CoordEnsemble(ProcessEnsemble):
         return super().serves(replica) and self.metrics(replica).get("zk_coord_serving") == "1"
 
     def goes_on_without(self, replicas: Iterable[int]) -> bool:
-        system, others = parse(self.quorums, self.ids), set(self.ids) - set(replicas)
+        system = parse(self.quorums, self.ids)
+        others = set(self.ids) - set(replicas)
         return system.is_election_quorum(others) and system.is_replication_quorum(others)
 
     def is_alike(self, replicas: Iterable[int] = ()) -> bool:
