@@ -199,6 +199,13 @@ class JavaLikeClient:
         return piece
 
     def _receive(self, stream: ssl.SSLSocket) -> None:
+        """Handle one TLS record. After a reply to a read, go on: more replies may be waiting."""
+        reads_before = -1
+        while self._socket is stream and self._loop.tally.reads > reads_before:
+            reads_before = self._loop.tally.reads
+            self._receive_record(stream)
+
+    def _receive_record(self, stream: ssl.SSLSocket) -> None:
         self._received += self._read(stream)
         while len(self._received) >= (end := 4 + int.from_bytes(self._received[:4])):
             body = self._received[4:end]
