@@ -109,6 +109,14 @@ def test_the_shell_examples_of_the_readme_print_exactly_the_output_that_it_shows
     assert masked(typed_beside_dev("".join(commands))) == masked("".join(outputs))
 
 
+def test_each_request_of_the_http_reference_gets_the_response_that_it_shows():
+    commands, outputs = zip(*examples(page("reference/http"), "sh"), strict=True)
+    etag_or_time = re.compile(r'\b[0-9a-f]+-[0-9a-f]{8,}|(?<="left_ms": )\d+')
+    received = masked(typed_beside_dev("".join(commands)))
+    shown = masked("".join(outputs))
+    assert etag_or_time.sub("N", received) == etag_or_time.sub("N", shown)
+
+
 def test_the_commands_of_the_access_page_keep_one_team_out_of_the_others_locks():
     script = blocks(page("operating/access"), "sh")[0]
     *_, own, foreign = typed_beside_dev(script, "--super-password", "secret").splitlines()

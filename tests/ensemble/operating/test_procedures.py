@@ -81,7 +81,7 @@ def hosts(tmp_path_factory):
 
 
 def test_a_backup_by_hand_and_one_by_cron(hosts):
-    by_hand = re.sub(r"coord-20\S+", "coord-*T*", block("backups", "coord backup check /"))
+    by_hand = block("backups", "mkdir -p /backups")
     hosts.run(1, as_super(hosts), by_hand, "rm /backups/coord-*")
     crontab = block("backups", "* * *").replace("PASSWORD", super_password(hosts))
     *variables, job = crontab.splitlines()
@@ -119,6 +119,15 @@ def test_the_units_follow_and_rehearse_a_backup_that_restores_the_ensemble(hosts
         hosts.run(host, on_others)
     assert "access: closed" in hosts.run(DESK, AT_DESK, HEALTHY)
     assert "world" in hosts.run(DESK, AT_DESK, "coord get /shop/hello")
+
+
+def test_three_sites_are_set_up_and_restored_on_one_machine_without_systemd(empty):
+    text = page("operating/one-machine")
+    empty.run(DESK, "echo 127.0.0.1 localhost > /etc/hosts")
+    output = empty.run(DESK, *blocks(text, "sh"))
+    assert "sites: fra (1), ams (2), lon (3)" in output
+    assert "access is closed" in output
+    assert output.splitlines()[-1] == blocks(text, "output")[-1].strip()
 
 
 def test_a_replica_returns_after_its_disk_is_lost(hosts):
