@@ -82,9 +82,11 @@ class NewEnsemble:
     digest_algorithms: Algorithms = ()
     """The hash algorithms for passwords; empty keeps the state's."""
     access: str = OPEN
-    """The stricter of this mode and the state's applies, so an outdated file opens nothing."""
+    """The access mode in the configuration file. The new ensemble uses the stricter of this mode
+    and the backup's, so an outdated file cannot weaken access control."""
     sites: Sites = attrs.field(factory=Sites)
-    """What this leaves out comes from the state, for the members that have not moved."""
+    """The site settings in the configuration file. Omitted settings come from the backup, but a
+    member keeps its old site only if its address is unchanged."""
 
 
 def restore(
@@ -293,7 +295,10 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
 
 
 def _with_sites(settings: Settings, old: Configuration, founding: NewEnsemble) -> Settings:
-    """Name the new ensemble's sites. A replica at another address may be in another site."""
+    """Return the settings with the sites of the restored ensemble.
+
+    A replica whose address has changed loses its old site, because it may have moved.
+    """
     places = {member.id: member.peer_address for member in old.members}
     unmoved = [each.id for each in founding.members if places.get(each.id) == each.peer_address]
     settings = founding.sites.applied_to(keeping_sites_of(settings, unmoved))

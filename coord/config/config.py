@@ -36,7 +36,7 @@ TLS_PEERS = ("accept", "want", "need")
 REPLICA_ID_MAX = 255
 INT_MAX = (1 << 31) - 1
 BESIDE = "$COORD_CONFIG_DIR/"
-"""A path that begins so lies in the folder of the configuration file, wherever that is copied."""
+"""A path with this prefix is relative to the folder that contains the configuration file."""
 _TAKEN = "is also the address of another key in this file; give each key its own port"
 
 
@@ -129,14 +129,16 @@ class Config:
         default=(), kw_only=True, validator=_accepted_by(site_names)
     )
     leader_by_links: bool | None = attrs.field(default=None, kw_only=True)
-    """None founds an ensemble with this rule on, but differs from no ensemble's setting."""
+    """Whether the leader is placed by measured round trips. If unset (None), a new ensemble turns
+    this on, and the file is not compared with an existing ensemble's setting."""
     readmit: str = attrs.field(default="auto", validator=_one_of(READMIT))
     join: str = ""
     ttl: bool = False
     access: str | None = attrs.field(
         default=None, kw_only=True, validator=attrs.validators.optional(_one_of(ACCESS_MODES))
     )
-    """None founds an open ensemble, but differs from no ensemble's or backup's mode."""
+    """The access mode. If unset (None), a new ensemble is open, and the file is not compared with
+    the mode of an existing ensemble or a backup."""
     super_digest: str = ""
     digest_algorithm: str = attrs.field(default="", kw_only=True)
     super_users: tuple[str, ...] = ()
@@ -189,7 +191,7 @@ class Config:
 
     @property
     def super_schemes(self) -> set[str]:
-        """The schemes by which a super user that the file names can log in."""
+        """The authentication schemes through which a configured super user can log in."""
         named = {user.partition(":")[0] for user in self.super_users} & self.login_schemes
         return named | {"digest"} if hash_size(self.super_digest) else named
 
@@ -306,7 +308,7 @@ class Config:
 
     @property
     def sites(self) -> Sites:
-        """What the file says about sites."""
+        """The configured site of each replica, and the settings for placing the leader."""
         site_of = {item.id: item.site for item in self.replicas if item.site}
         return Sites(site_of, self.leader_sites, self.leader_by_links)
 
@@ -480,7 +482,9 @@ def _translated(found: ZooCfg) -> Config:
 def structure(raw: dict[str, Any]) -> Config:
     """Build a `Config` from parsed TOML; raises ConfigError with every fault found."""
     faults: list[str] = []
-    if "outstanding_max" in raw:  # an operator's own limit, even 0, replaces the default bound
+    # An explicit `outstanding_max`, even 0, turns off the default limit on queued writes
+    # (`write_shares`), unless the file sets that key too.
+    if "outstanding_max" in raw:
         raw = {"write_shares": False, **raw}
     config: Config = _record(Config, raw, "", faults)
     faults = faults or list(_contradictions(config))
@@ -534,7 +538,7 @@ def _site_faults(config: Config) -> Iterator[str]:
     site_of = config.sites.site_of
     if fault := spelling_fault(site_of.values()):
         yield f"replicas: {fault}"
-    # The file of a joining replica need not list the other members.
+    # Skip the check of `leader_sites` for a joining replica: its file need not list all voters.
     if not config.join and (fault := preference_fault(config.leader_sites, site_of, config.voters)):
         yield fault
 

@@ -1,4 +1,4 @@
-"""Finds doors that only look closed: settings that promise more protection than they give."""
+"""Warns of security settings that give less protection than an operator would expect."""
 
 from collections.abc import Iterator
 
@@ -7,7 +7,7 @@ from coord.state.genesis import CLOSED
 
 
 def doubts_of_file(config: Config) -> Iterator[str]:
-    """Warn as far as the file tells. The ensemble may have other settings by now."""
+    """Yield security warnings from the file alone. The ensemble's live settings may differ."""
     return open_doors(
         config, config.access, has_password=bool(config.super_digest), is_alone=config.is_alone
     )
@@ -16,7 +16,10 @@ def doubts_of_file(config: Config) -> Iterator[str]:
 def open_doors(
     config: Config, access: str | None, *, has_password: bool, is_alone: bool
 ) -> Iterator[str]:
-    """Warn of a replica's doors. `has_password`: the ensemble has a super user's password."""
+    """Yield a warning for each weakness in a replica's security settings.
+
+    `has_password` says whether the ensemble has a super user's password.
+    """
     if "digest" in config.require_auth and access != CLOSED:
         yield (
             'require_auth = ["digest"] admits any invented password unless access is closed: add'
@@ -50,7 +53,8 @@ def open_doors(
 
 def _shuts_out_backups(config: Config, *, has_password: bool) -> bool:
     supers = config.super_schemes | ({"digest"} if has_password else set())
-    # Any client's certificate passes `require_auth`, and a password then makes it the super user.
+    # A backup can satisfy `require_auth` with any client certificate, and then log in as the super
+    # user with the password.
     passing = supers | (config.login_schemes & {"x509"})
     is_demanded = bool(config.require_auth) and (has_password or bool(config.super_users))
     return is_demanded and passing.isdisjoint(config.require_auth)

@@ -70,7 +70,10 @@ def _settings(config: Config, settings: Settings) -> Iterator[str]:
 
 
 def _sites(config: Config, settings: Settings, members: Collection[int]) -> Iterator[str]:
-    """Compare only what the file names, because sites are often named later, by commands."""
+    """Yield the site settings that differ between the file and the ensemble.
+
+    Settings that the file omits are skipped, because operators often set them later with commands.
+    """
     for replica, site in config.sites.site_of.items():
         if replica in members:
             in_force = settings.site_of.get(replica, "")

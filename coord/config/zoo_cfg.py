@@ -48,7 +48,8 @@ _ASSIGNMENT: Final = re.compile(
 )
 _VARIABLE: Final = re.compile(r"\$(\w+)|\$\{(\w+)(?::?[-=]([^${}]*))?\}")
 FLAG_VARIABLES: Final = ("KAFKA_OPTS", "SERVER_JVMFLAGS", "JVMFLAGS")
-"""Kafka's and ZooKeeper's start scripts pass these to Java. A later one overrides an earlier."""
+"""The environment variables with JVM flags in Kafka's and ZooKeeper's start scripts. Later
+variables override earlier ones."""
 _SCRIPTS: Final = ("environment", "zookeeper-env.sh", "java.env")
 """The files beside a zoo.cfg from which Debian's service and zkEnv.sh take Java's flags."""
 _WORDS: Final = sorted(word.decode() for word in COMMANDS)

@@ -25,23 +25,26 @@ from coord.state.store import Store, Table
 from coord.status.quorums import counted_voters, needed
 
 CLIENTS_MIN: Final = 100
-"""Fewer clients can all reconnect at once, even with TLS."""
+"""A replica with fewer clients does not drain: they can all reconnect at once, even with TLS."""
 DRAIN_MS: Final = 4900
-"""With the hand-over's 2 s, this leaves 3 s before Docker kills a container that it stops."""
+"""The longest drain. With 2 s for a leader's hand-over, it ends 3 s before `docker stop` kills the
+process."""
 REPLIES_MS: Final = 400
 GAP_MS_MAX: Final = 5
-"""The longest time between two clients' turns, so that a small drain is short."""
+"""The longest pause between closing two connections, so that few clients drain quickly."""
 
 
 def should_drain(replica: Replica) -> bool:
-    """Whether a replica that has announced its stop should drain its clients (rule 1)."""
+    """Whether a stopping replica has enough clients to drain, and the others can serve them."""
     return len(replica.clients.connections) >= CLIENTS_MIN and others_can_serve(replica)
 
 
 def others_can_serve(replica: Replica) -> bool:
     """Whether the voters that are not stopping can commit, and have a leader or can get one."""
     if replica.clients.admission.is_read_only:
-        return False  # no leader has confirmed this replica for seconds, whatever its links show
+        # A read-only replica has not heard from a leader for seconds, so assume that there is no
+        # quorum, even if its peer links are up.
+        return False
     node = replica.node
     system = needed(node.membership)
     voting = counted_voters(replica).counting
@@ -60,7 +63,7 @@ class Drain:
             sorted(replica.clients.connections, key=lambda each: _place_in_line(each, store))
         )
         self._closing: dict[Connection, int] = {}
-        """The connections whose turn has come, and when each is cut off."""
+        """The connections that only await their last replies, each with the time to abort it."""
         self._turn_ms = float(now_ms)
         self._deadline_ms = now_ms + DRAIN_MS
 
@@ -74,7 +77,8 @@ class Drain:
         node = self._replica.node
         if node.established and node.leader != self._replica.id:
             self._take_turns(now_ms)
-        else:  # rule 4
+        else:
+            # Clients need another leader to resume their sessions, so pause the drain.
             node.resign()
             self._turn_ms = now_ms
         for connection, cut_ms in list(self._closing.items()):
@@ -100,7 +104,7 @@ class Drain:
 
 
 def _place_in_line(connection: Connection, store: Store) -> tuple[bool, bool, int]:
-    """Return the sort key for rule 2."""
+    """Return the key for the drain order: owners of ephemeral znodes first, local sessions last."""
     session_id = connection.session_id
     owns_nothing = next(store.rows(Table.EPHEMERALS, number_key(session_id), b""), None) is None
     return owns_nothing, connection.is_local, session_id

@@ -166,7 +166,9 @@ async def hand_over(
     tell: Callable[[Line], None],
     signals: AsyncIterator[int],
 ) -> bool:
-    """Have a leader resign, and wait for a successor while a connected voter is not stopping.
+    """If this replica leads, resign and wait for a successor.
+
+    It waits only while some connected voter is not stopping too.
 
     Return False if the replica must stop at once: it still leads, or a second signal came.
     """

@@ -1,4 +1,4 @@
-"""The way of a request: its body, its checks, its login, its operation and its response."""
+"""The ASGI application: reads, validates, authenticates, executes and answers each request."""
 
 import asyncio
 import socket
@@ -35,11 +35,11 @@ from coord.host.clock import boottime
 DESCRIPTION: Final = "/v1/openapi.json"
 METRICS: Final = "/metrics"
 PAGES: Final = {DESCRIPTION: "getDescription", METRICS: "getMetrics"}
-"""The paths that need neither a login nor the servers, and their names in the metrics."""
+"""URL path -> metrics label, for the pages that need neither a login nor the coord servers."""
 PIECE_BYTES: Final = 32 << 10
-"""A response is written in such pieces, since a transport copies what it cannot send."""
+"""Responses are written in chunks of this size, because asyncio copies all unsent bytes."""
 LAST_S: Final = 1.0
-"""The time for requests to end at a stop."""
+"""How long each stage of a shutdown waits for running requests to finish."""
 
 
 class Gateway:
@@ -53,13 +53,14 @@ class Gateway:
         *,
         access_log: bool = False,
     ) -> None:
-        """hosts: the public names by which callers may reach it; see `browsers`."""
+        """`hosts` lists the public names that are allowed in the Host header; see `browsers`."""
         self._logins, self._limits, self._hosts = logins, limits, hosts
         self._requests = Shares(limits.connections * 3 // 4, "open requests of this login")
         self._memory = Shares(limits.memory_bytes, "large values are on their way")
         self._topics = Topics(limits)
         self._readers: Counter[Response] = Counter()
-        """How many callers are reading each large response. Its memory counts once."""
+        """How many requests are sending each large response. A shared response is charged to the
+        memory limit only once."""
         self._description = respond(200, description())
         self._is_stopping = False
         self._metrics = Metrics()
@@ -69,7 +70,7 @@ class Gateway:
     async def serving(
         self, listener: socket.socket, tls: Certificate | None = None
     ) -> AsyncIterator[Server]:
-        """Serve while a block runs. At its end, requests that wait get a 503."""
+        """Serve HTTP during the `async with` block. On exit, long-polling requests get a 503."""
         server = Server(self, self._limits, tls, self._record_bad_head)
         tasks = [
             asyncio.create_task(each) for each in (server.keep_time(), server.accept(listener))
@@ -104,14 +105,19 @@ class Gateway:
             await self._serve(Request(scope, receive), caller, send)
         except Problem as problem:
             caller.refuse(problem)
-            problem.__traceback__ = None  # its frames keep the body
-            while (await receive())["type"] != "http.disconnect":  # else uvicorn wants an answer
+            problem.__traceback__ = None  # the traceback would keep the request body in memory
+            # The error was sent directly on the socket. Returning before the disconnect would make
+            # uvicorn complain about a missing response.
+            while (await receive())["type"] != "http.disconnect":
                 pass
         finally:
             caller.server.running -= 1
 
     async def _serve(self, request: Request, caller: Connection, send: Send) -> None:
-        """Raises Problem only if the caller is still sending its body."""
+        """Handle one request and send its response, which may be an error.
+
+        If the request is rejected while its body is still arriving, raise the Problem instead.
+        """
         exchange = Exchange(caller.address, boottime(), request.method)
         route = _route_of(request, exchange)
         with ExitStack() as held:
@@ -130,10 +136,11 @@ class Gateway:
                 if not caller.heads.is_owed:
                     self._record(exchange, response)
                     raise
-            except Exception as error:  # noqa: BLE001  (other callers go on)
+            except Exception as error:  # noqa: BLE001  (a bug must fail only this request)
                 log_bug(f"the operation {exchange.operation}", error)
                 response = Problem("bug", "the gateway has failed: report its log").response
-            # A waiter that hangs up ends with a 503, which must not look like an outage.
+            # A long poll whose caller disconnects ends with a 503 internally. Record it as a
+            # disconnect, so that the metrics do not suggest an outage.
             has_left = caller.is_lost and exchange.may_wait and response.status_code == 503
             self._record(exchange, None if has_left else response)
             caller.await_caller()
@@ -143,7 +150,7 @@ class Gateway:
             caller.note_answered()
 
     def _record(self, exchange: Exchange, response: Response | None) -> None:
-        """Count and log a request. It has no response if its caller has hung up."""
+        """Count and log a finished request. `response` is None if the caller disconnected."""
         if response is not None:
             exchange.code = code_of(response)
             exchange.status = response.status_code
@@ -158,7 +165,7 @@ class Gateway:
 
     def _metrics_page(self, server: Server) -> Response:
         gauges = {
-            "coord_http_open_requests": server.running - 1,  # without this one
+            "coord_http_open_requests": server.running - 1,  # excludes this /metrics request
             "coord_http_connections": len(server.connections),
             "coord_http_connections_max": self._limits.connections,
             "coord_http_logins": self._logins.count,
@@ -168,7 +175,10 @@ class Gateway:
         return respond(200, self._metrics.page(gauges).encode(), {"content-type": CONTENT_TYPE})
 
     async def _body(self, request: Request, caller: Connection, held: ExitStack) -> bytes:
-        """Read the body as it is, whatever its type: `curl -d` calls everything a form."""
+        """Read the raw request body, within the limits on size and memory.
+
+        Content-Type is ignored, because `curl -d` labels any data as a form.
+        """
         headers, body = request.headers, bytearray()
         declared = int(headers.get("content-length", 0))
         if not declared and "transfer-encoding" not in headers:
@@ -207,13 +217,16 @@ class Gateway:
             if isinstance(login.error, SessionClosedRequireSaslAuth) and not call.may_have_written:
                 cause = login.error
             if credential and isinstance(cause, NoAuth | SessionClosedRequireSaslAuth):
-                self._logins.without_rights.note(caller.address)  # an unknown name ends here
+                # An unknown user name shows up as a denied request, so log it as a failed login.
+                self._logins.without_rights.note(caller.address)
             if problem := refusal(cause, has_login=bool(credential)):
                 raise problem from None
             if isinstance(error, TimeoutError | ClientClosed | ZooKeeperError):
                 raise self._failure(error, call, login) from None
             raise
-        if operation.query:  # the health check needs no right
+        # Skip the health check, the only operation without parameters. It needs no permission, so
+        # its success says nothing about the login.
+        if operation.query:
             self._logins.note_served(login)
         if len(response.body) > SMALL_BYTES:
             self._count_reader(response, login, 1)
@@ -223,13 +236,18 @@ class Gateway:
     async def _perform(
         self, operation: Operation, call: Call, login: Login, caller: Connection
     ) -> Response:
-        """Run an operation until its time is up, its login fails, or a waiter's caller leaves."""
+        """Run an operation's handler with a timeout.
+
+        The handler is cancelled early if the login's session fails, or if a long-polling caller
+        disconnects.
+        """
         if login.trouble or (call.wait and caller.is_lost):
             raise TimeoutError
         if call.wait and call.holder:
             caller.note_contender()
         async with asyncio.timeout(call.wait + self._limits.work_s) as limit:
-            share = login, bool(call.wait)  # waiters must not block renewals
+            # Long polls have a separate quota, so that they cannot block the user's lock renewals.
+            share = login, bool(call.wait)
             self._requests.take(share, 1)
             login.requests.add(limit)
             caller.on_loss = (lambda: interrupt(limit)) if call.wait else None
@@ -242,7 +260,7 @@ class Gateway:
                 login.used_at, caller.on_loss = monotonic(), None
 
     def _failure(self, error: Exception, call: Call, login: Login) -> Problem:
-        """Return the problem for a request to which the servers gave no answer."""
+        """Return the HTTP error for a request that timed out or whose session failed."""
         if isinstance(error, AuthFailed):
             self._logins.note_failure(login, error)
         if login.is_refused and (isinstance(error, AuthFailed) or not call.may_have_written):
@@ -265,7 +283,7 @@ class Gateway:
 
 
 def _route_of(request: Request, exchange: Exchange) -> str:
-    """Return a request's route. If the route exists, name it in the exchange."""
+    """Return a request's route. If it is a known route, note it for the log and the metrics."""
     path: str = request.scope["path"]
     route = "/".join([*path.split("/", 3)[:3], "{path}"])
     route = route if route in ROUTES else path
@@ -311,5 +329,5 @@ async def _send(response: Response, caller: Connection, send: Send) -> None:
     while len(body) - at > PIECE_BYTES and not caller.is_lost:
         piece = body[at : (at := at + PIECE_BYTES)]
         await send({"type": "http.response.body", "body": piece, "more_body": True})
-        await asyncio.sleep(0)  # other callers get a turn, and a loss gets noticed
+        await asyncio.sleep(0)  # let other requests run, and let asyncio notice a disconnect
     await send({"type": "http.response.body", "body": body[at:]})

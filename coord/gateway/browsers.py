@@ -1,8 +1,8 @@
-"""Keeps web pages out, which run inside the network that the gateway trusts.
+"""Rejects requests from browsers, so that a web page cannot reach an internal gateway.
 
-A browser marks a page's requests with Origin or Sec-Fetch-Site. It may send neither in a GET to the
-page's own host, whose name the page's owner can point at the gateway (DNS rebinding). So without
-TLS, the Host must be one that no public DNS server controls, or one that the operator has named.
+A browser adds Origin or Sec-Fetch-Site to a page's requests. It may omit both in a GET to the
+page's own host name, which an attacker can point at the gateway (DNS rebinding). So without TLS,
+the Host header must have a name that public DNS cannot control, or that the operator has allowed.
 """
 
 import re
@@ -16,11 +16,12 @@ from coord.gateway.problems import Problem
 _PORT: Final = re.compile(r":\d*$")
 _PRIVATE: Final = re.compile(r"[\d.]+|\[.*\]|[^.]*|.*\.(localhost|internal|svc|cluster\.local)")
 _SERVICE: Final = re.compile(r"[a-z0-9-]{1,63}\.[a-z0-9-]{1,63}")
-"""Kubernetes' SERVICE.NAMESPACE, which cannot be told from a public name such as shop.dev."""
+"""Matches Kubernetes' SERVICE.NAMESPACE. Such a host is rejected with a hint, because it looks the
+same as a public name such as shop.dev."""
 
 
 def refuse_pages(headers: Headers, hosts: Collection[str]) -> None:
-    """Raise Problem if a web page may have sent a request. A host "*" allows all."""
+    """Raise Problem if a request may come from a web page. "*" in `hosts` allows any Host."""
     if "origin" in headers or "sec-fetch-site" in headers:
         raise Problem(
             "forbidden",

@@ -1,4 +1,4 @@
-"""The certificate that the gateway shows to callers: its renewal and its expiry."""
+"""The gateway's TLS certificate: reloads it after a renewal, and warns before it expires."""
 
 import asyncio
 import logging
@@ -22,7 +22,7 @@ class _Lifetime(NamedTuple):
 class _Loaded(NamedTuple):
     context: ssl.SSLContext
     lifetimes: list[_Lifetime]
-    """Of the certificates in the chain. The first to expire comes first."""
+    """The validity periods of the chain's certificates, sorted by expiry."""
 
 
 class Certificate:
@@ -48,13 +48,13 @@ class Certificate:
         }
 
     async def watch(self) -> None:
-        """Check the files until cancelled. Open connections would hide an expiry."""
+        """Check periodically for expiry and renewal, even while no new connection arrives."""
         while True:
             self.check(time.time())
             await asyncio.sleep(CHECK_EVERY_S)
 
     def check(self, now_s: float) -> None:
-        """Log a coming expiry once, and the renewal that averts it."""
+        """Warn once if the certificate expires soon, and log when it has been renewed."""
         warning = self._warning(now_s)
         if warning == self._logged:
             return
@@ -83,8 +83,8 @@ def _load(certificate: Path, key: Path | None) -> _Loaded:
 
 
 def _lifetimes(path: Path) -> list[_Lifetime]:
-    """Return the lifetimes of a file's first certificate, and of its signers in that file."""
-    from cryptography import x509  # large, and not needed without TLS
+    """Return the validity periods of a PEM file's first certificate and of its issuers there."""
+    from cryptography import x509  # imported late: it is large, and only TLS needs it
 
     try:
         text = read_pem(path) if path.is_file() else b""  # a pipe cannot be read twice
@@ -92,7 +92,9 @@ def _lifetimes(path: Path) -> list[_Lifetime]:
         chain = held[:1]
         for signed in chain:  # the list grows during the loop
             chain += [each for each in held if each.subject == signed.issuer and each not in chain]
-    except (OSError, ValueError, x509.InvalidVersion):  # OpenSSL accepts more, so keep serving
+    except (OSError, ValueError, x509.InvalidVersion):
+        # OpenSSL has loaded this file, and is more lenient than `cryptography`. Keep serving,
+        # without expiry warnings.
         _log.warning("cannot read the dates of %s: watch its expiry by other means", path)
         return []
     return sorted(

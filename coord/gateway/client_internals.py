@@ -1,6 +1,6 @@
-"""The only module of the gateway that names the client's private members and modules.
+"""Wraps every private part of the client library that the gateway uses.
 
-Check it, and the users of what it returns, when you change the client's inner parts.
+When you change the client's internals, check this module and the code that uses its results.
 """
 
 from collections.abc import Awaitable, Callable
@@ -43,7 +43,7 @@ Result = TypeVar("Result")
 
 
 def trio_client(proxy: Any) -> Client:
-    """Return the client for Trio behind a client for asyncio."""
+    """Return the Trio client that an asyncio client wraps."""
     zk: Client = proxy._target
     return zk
 
@@ -82,7 +82,10 @@ def lock_queue(zk: Client, path: str) -> LockQueue:
 
 
 def events_with_gaps(zk: Client, path: str) -> Events:
-    """Return a subtree's events for a reader that does not mind gaps, so the client may move."""
+    """Watch a subtree for a consumer that tolerates missed events.
+
+    The client then remains free to move to another replica.
+    """
     events = Events(zk._calls, zk._full(path), recursive=True)
     events._stream.shows_gaps = False
     return events

@@ -1,7 +1,8 @@
-"""Accepts callers for uvicorn, and bounds what each can take. uvicorn alone would wait for ever.
+"""Accepts HTTP connections for uvicorn, and adds the timeouts and limits that uvicorn lacks.
 
-1. Whenever it is the caller's turn to send or to read, its connection has a deadline.
-2. When all places are taken, the connection that has waited longest for its caller is closed.
+1. A connection has a deadline whenever the gateway waits for the caller to send or to read.
+2. At the connection limit, the gateway evicts the connection whose caller has kept it waiting
+   longest.
 """
 
 import asyncio
@@ -25,13 +26,16 @@ from coord.gateway.problems import Problem
 from coord.gateway.transports import Encrypting, Joining
 
 SILENCE_S: Final = (5, 5)
-"""After so many silent seconds TCP probes a caller's host, once a second for so many more."""
+"""TCP keep-alive settings: the idle seconds before the first probe, and the number of probes, which
+are sent one second apart."""
 CONTENDER_SILENCE_S: Final = (1, 3)
-"""The same in a lock's queue: a host that has vanished unnoticed is granted its whole time."""
+"""Faster TCP keep-alive for callers that wait for a lock. If a dead host were granted the lock, it
+would block the lock for the whole TTL."""
 
 
 def _probe(sock: socket.socket, idle_s: int, probes: int) -> None:
-    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"  # macOS
+    # macOS calls this option TCP_KEEPALIVE.
+    idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"
     with suppress(OSError, AttributeError):
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in ((idle, idle_s), ("TCP_KEEPINTVL", 1), ("TCP_KEEPCNT", probes)):
@@ -39,12 +43,15 @@ def _probe(sock: socket.socket, idle_s: int, probes: int) -> None:
 
 
 class Connection(asyncio.BufferedProtocol):
-    """Stands between a socket and uvicorn's protocol. A request finds it in its state."""
+    """Wraps uvicorn's HTTP protocol for one socket, and adds TLS, deadlines and header limits.
+
+    The application finds this object in the ASGI scope's `state`.
+    """
 
     def __init__(self, server: "Server", sock: socket.socket, host: str) -> None:
         self.server, self._socket = server, sock
         self.address = host.removeprefix("::ffff:") if "." in host else host
-        """The caller's IP address. A listener at [::] gets an IPv4 address with that prefix."""
+        """The caller's IP address, without the "::ffff:" that a dual-stack socket adds to IPv4."""
         self._transport: Joining
         self.heads = Heads()
         self._http = HttpToolsProtocol(server.config, server.state, {"connection": self})
@@ -53,7 +60,7 @@ class Connection(asyncio.BufferedProtocol):
         self.on_loss: Callable[[], object] | None = None
 
     def await_caller(self, *, is_idle: bool = False) -> None:
-        """Begin the caller's turn (rule 1)."""
+        """Start the timeout within which the caller must send or read."""
         self.await_gateway()
         self._is_idle, limits = is_idle, self.server.limits
         if not self.is_lost:
@@ -61,27 +68,27 @@ class Connection(asyncio.BufferedProtocol):
             self.server.deadlines[self] = monotonic() + seconds
 
     def await_gateway(self) -> None:
-        """End the caller's turn."""
+        """Cancel the caller's timeout, because the caller now waits for the gateway."""
         self.server.deadlines.pop(self, None)
         self._is_idle = False
 
     def note_answered(self) -> None:
-        """End a request."""
+        """Mark the oldest request as answered, and start the timeout for the next request."""
         del self.heads.unanswered[0]
         self.await_caller(is_idle=not self.heads.unanswered)
 
     def note_contender(self) -> None:
-        """From now on, notice sooner if the caller's host vanishes."""
+        """Switch to faster TCP keep-alive, because this caller waits for a lock."""
         if not self._is_contender:
             self._is_contender = True
             _probe(self._socket, *CONTENDER_SILENCE_S)
 
     def expect_body(self) -> None:
-        """Keep the next head until its body is written."""
+        """Buffer the next response's headers, so that they are sent together with its body."""
         self._transport.keeps_next = True
 
     def abort(self) -> None:
-        """Close at once."""
+        """Close the connection immediately, and discard unsent data."""
         self._forget()
         self._transport.abort()
 
@@ -91,7 +98,7 @@ class Connection(asyncio.BufferedProtocol):
         self.server.connections.discard(self)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin."""
+        """Set up the transport and uvicorn's protocol, and start the first request's timeout."""
         plain, tls = cast("asyncio.Transport", transport), self.server.tls
         plain.set_write_buffer_limits(SMALL_BYTES)
         self._transport = Joining(plain) if tls is None else Encrypting(plain, tls.context())
@@ -104,7 +111,7 @@ class Connection(asyncio.BufferedProtocol):
         return self.server.buffer
 
     def buffer_updated(self, count: int) -> None:
-        """Pass the caller's bytes on."""
+        """Decrypt and validate the received bytes, then pass them to uvicorn."""
         if self._is_deaf or not (data := self._transport.decoded(self.server.buffer[:count])):
             return
         if self._is_idle:
@@ -114,15 +121,18 @@ class Connection(asyncio.BufferedProtocol):
             self._http.data_received(self.heads.checked(data))
         except Problem as problem:
             self.server.on_bad_head(self, problem)
-            if is_pipelined:  # a refusal would pass as the answer to an earlier request
+            # An earlier request is still unanswered. The caller would mistake an error response for
+            # the response to that request.
+            if is_pipelined:
                 self.abort()
             else:
                 self.refuse(problem)
 
     def refuse(self, problem: Problem) -> None:
-        """Answer past uvicorn, and discard further input until the caller closes or its time is up.
+        """Send an error response directly, bypassing uvicorn, and discard all further input.
 
-        To close at once would reset the connection before the caller has read the answer.
+        The socket stays open until the caller closes it or times out. Closing it now would reset
+        the connection before the caller has read the response.
         """
         self._is_deaf, response = True, problem.response
         status = f"HTTP/1.1 {response.status_code} {HTTPStatus(response.status_code).phrase}"
@@ -131,19 +141,20 @@ class Connection(asyncio.BufferedProtocol):
         self._transport.write_eof()
 
     def connection_lost(self, _error: Exception | None) -> None:
-        """Tell uvicorn, and the request that waits."""
+        """Notify uvicorn of the disconnect, and cancel a long poll on this connection."""
         self._forget()
-        self._http.connection_lost(None)  # after an error it would keep its timer
-        del self._http  # ends a cycle, which would keep unread bodies
+        # If given an error, uvicorn would not cancel its keep-alive timer.
+        self._http.connection_lost(None)
+        del self._http  # breaks a reference cycle that would keep unread request bodies in memory
         if self.on_loss is not None:
             self.on_loss()
 
     def pause_writing(self) -> None:
-        """Pass back pressure on."""
+        """Tell uvicorn to stop writing, because the send buffer is full."""
         self._http.pause_writing()
 
     def resume_writing(self) -> None:
-        """End the back pressure."""
+        """Tell uvicorn that it may write again."""
         self._http.resume_writing()
 
 
@@ -159,7 +170,7 @@ class Server:
     ) -> None:
         self.limits, self.tls = limits, tls
         self.on_bad_head = on_bad_head
-        """Is told of a request that is refused before it reaches the application."""
+        """Called for each request that is rejected before it reaches the ASGI application."""
         self.config = Config(
             application,
             interface="asgi3",
@@ -167,7 +178,7 @@ class Server:
             lifespan="off",
             log_config=None,
             log_level="error",
-            access_log=False,  # a query has a holder's id
+            access_log=False,  # uvicorn would log query strings, which contain secret holder IDs
             proxy_headers=False,
             timeout_keep_alive=round(limits.idle_s) + 1,
         )
@@ -175,21 +186,23 @@ class Server:
         self.state = ServerState()
         self.date = b""
         self.running = 0
-        """How many requests the application has."""
+        """The number of requests that the application is handling now."""
         self.buffer = memoryview(bytearray(SMALL_BYTES))
         self.connections: set[Connection] = set()
         self.deadlines: dict[Connection, float] = {}
-        """Of those whose caller has the turn, in the order in which they got it."""
+        """The deadline of each connection that waits for its caller, longest wait first."""
 
     async def accept(self, listener: socket.socket) -> None:
         """Accept callers until cancelled."""
         listener.settimeout(0)
         async with asyncio.TaskGroup() as opening:
             while True:
-                for _ in range(64):  # an accept that need not wait lets nothing else run
+                # Yield after each batch: `sock_accept` does not yield to other tasks while
+                # connections are pending.
+                for _ in range(64):
                     try:
                         sock, address = await asyncio.get_running_loop().sock_accept(listener)
-                    except OSError:  # such as a lack of descriptors, which passes
+                    except OSError:  # usually temporary, such as running out of file descriptors
                         await asyncio.sleep(0.01)
                     else:
                         opening.create_task(self._open(sock, address[0]))
@@ -208,7 +221,7 @@ class Server:
             next(iter(self.deadlines)).abort()
 
     async def keep_time(self) -> None:
-        """Enforce the deadlines, and keep the header Date, until cancelled."""
+        """Once a second, close timed-out connections and refresh the cached Date header."""
         while True:
             self.date, now = formatdate(usegmt=True).encode(), monotonic()
             for late in [each for each, deadline in self.deadlines.items() if deadline < now]:
@@ -216,7 +229,7 @@ class Server:
             await asyncio.sleep(1)
 
     async def finish(self, seconds: float) -> None:
-        """Wait for the requests that have begun, but no longer than this."""
+        """Wait up to `seconds` for the running requests to finish."""
         until = monotonic() + seconds
-        while self.running and monotonic() < until:  # noqa: ASYNC110  (only at a stop)
+        while self.running and monotonic() < until:  # noqa: ASYNC110  (polls only at shutdown)
             await asyncio.sleep(0.01)

@@ -21,7 +21,10 @@ class Contenders(Source):
     waiters_max: ClassVar = 100
 
     async def read(self, zk: Client) -> View:
-        """Describe the lock. The tag leaves out the time left, so renewals wake nobody."""
+        """Read the lock's holders and waiters.
+
+        The ETag does not cover the remaining TTL, so a renewal does not wake long polls.
+        """
         lock = await describe(lock_queue(zk, self.path), self.path, self.waiters_max)
         names = [
             [(each.name, each.token, each.data) for each in side]
@@ -39,7 +42,11 @@ class Contenders(Source):
 
 
 class Holder(Contenders):
-    """Only the holder. A waiter must hear of its refusal soon, to keep its place."""
+    """Reads only a lock's holder, for the 409 response to a failed acquire.
+
+    That response must be quick, because the caller keeps its place in the queue only if it retries
+    soon.
+    """
 
     waiters_max: ClassVar = 0
 

@@ -1,11 +1,12 @@
-"""A copy of a subtree, which saves reading the unchanged znodes again.
+"""Caches a subtree, so that repeated reads fetch only the changed znodes.
 
-A watch does not report a changed ACL or grant, nor a new or deleted znode that the login may not
-read. The replica counts these changes in its *permissions version*. So a copy is valid only if:
+A watch does not report a changed ACL or grant, nor the creation or deletion of a znode that the
+user may not read. The replica counts these changes in its *permissions version*. So a cached copy
+is valid only if:
 
-1. its watch was set before the version was first read, and the znodes were read after that;
-2. the watch was never lost, because versions of two connections cannot be compared;
-3. the replica still reports the same version after the copy's latest read.
+1. the watch was set first, then the version was read, and then the znodes;
+2. the watch was never lost, because versions from two connections cannot be compared;
+3. the replica still reports the same version after the latest read of znodes.
 """
 
 from collections.abc import Callable
@@ -30,15 +31,19 @@ SIGHT: Final = Sight(
     relists=True,
 )
 SPARE_CREATES: Final = 100
-"""A copy is given up when its unread creates outnumber its znodes by more than this. That bounds
-its memory between two reads, and reading everything then costs little more than an update."""
+"""A cached subtree is invalidated when its pending create events outnumber its znodes by more than
+this. That bounds its memory between requests, and a full read then costs little more than an
+update."""
 
 
 class TreeCopy(CountingFeed):
-    """The znodes that one login sees below a path. After an error, call `leave` and drop it."""
+    """A cache of the znodes that one user can read below a path.
+
+    If a method raises, call `leave` to remove the watch, and discard the cache.
+    """
 
     def __init__(self, zk: Client, path: str, check_size: Callable[[int], None]) -> None:
-        """check_size: gets the bytes that a read has fetched so far, and raises to stop it."""
+        """`check_size` is called with the bytes fetched so far, and raises to abort the read."""
         super().__init__(zk, path, SIGHT)
         self._zk = zk
         self._check_size = check_size
@@ -49,12 +54,12 @@ class TreeCopy(CountingFeed):
 
     @property
     def is_reusable(self) -> bool:
-        """Whether `update` may succeed."""
+        """Whether the cache may be updated incrementally, instead of being read again in full."""
         changes_silently = f"{self.path}/".startswith(f"{RESERVED}/")
         return self._version is not None and self.mirror.era == self._era and not changes_silently
 
     async def fill(self) -> None:
-        """Read all znodes."""
+        """Set the watch, note the permissions version, and read the whole subtree."""
         while not self.has_watch:
             await self.work()
         self._era = self.mirror.era
@@ -62,10 +67,12 @@ class TreeCopy(CountingFeed):
         while not self.mirror.is_visited:
             await self._read_more()
         self._is_filled = True
-        self.mirror.relists = False  # from now on, the version tells of unreadable znodes
+        # Children need not be listed again: from now on, the permissions version reveals new or
+        # deleted znodes that this user cannot read.
+        self.mirror.relists = False
 
     async def update(self) -> bool:
-        """Read the changed znodes; return whether the copy is valid. The caller syncs first."""
+        """Fetch the changed znodes, and return whether the cache is valid. Sync before this."""
         mirror = self.mirror
         heard = mirror.heard
         self.received_bytes = 0
@@ -75,7 +82,7 @@ class TreeCopy(CountingFeed):
         return await self._permissions_version() == self._version and self.is_reusable
 
     def push(self, change: Change) -> None:
-        """Note an event for the next `update`."""
+        """Queue a watch event for `update`. Invalidate the cache if too many creates pile up."""
         super().push(change)
         if self._is_filled and change.kind == EventType.NODE_CREATED:
             self._unread_creates += 1
@@ -83,9 +90,10 @@ class TreeCopy(CountingFeed):
                 self.mirror.rest()
 
     def visible(self) -> tuple[dict[str, Znode], list[str]]:
-        """Return the znodes and the unreadable paths that a walk from the root finds.
+        """Return the znodes and the unreadable paths that are reachable through readable parents.
 
-        Events also name znodes below an unreadable one. An answer must not depend on those.
+        Watch events can add znodes below an unreadable parent to the cache. They are left out, so
+        that the response equals that of an uncached read.
         """
         znodes: dict[str, Znode] = {}
         for path, znode in sorted(self.mirror.nodes.znodes.items()):
@@ -95,10 +103,10 @@ class TreeCopy(CountingFeed):
 
     async def _read_more(self) -> None:
         await self.work()
-        self._check_size(self.received_bytes // 2)  # it may read a znode again
+        self._check_size(self.received_bytes // 2)  # halved, because a znode may be fetched twice
 
     async def _permissions_version(self) -> str | None:
-        """Return None if the server has no such version, as ZooKeeper and coord 0.5."""
+        """Return the replica's counter of permission changes; None on ZooKeeper and coord 0.5."""
         abilities = await calls_of(self._zk).find(ABILITIES_PATH)
         words = [] if abilities is None else abilities.data.decode().split()
         return next((word for word in words if word.startswith(PERMISSIONS_VERSION)), None)

@@ -1,4 +1,4 @@
-"""/v1/data: a znode's bytes, its children or its subtree; and writes with conditions."""
+"""Handlers for /v1/data: reads of a znode, its children or its subtree, and writes."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -37,13 +37,16 @@ from coord.wire.numbers import AS_WRITTEN, CreateFlag, OpCode, WatcherType
 from coord.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetDataRequest
 
 ZNODE_BYTES: Final = 1 << 10
-"""The memory of a znode in a copy, beside its path and data."""
+"""The estimated memory overhead of one cached znode, in addition to its path and data."""
 COPY_BYTES: Final = 32 << 10
-"""The memory of an empty copy, with its topic and its watch."""
+"""The estimated fixed memory overhead of one cached subtree, including its watch."""
 
 
 def tag_of(stat: Stat | None) -> str:
-    """Return the ETag of a znode's data. The time tells apart the zxids of two ensembles."""
+    """Return the ETag of a znode's data.
+
+    It includes the mtime, because another ensemble may use the same zxid for different data.
+    """
     return MISSING if stat is None else f'"{stat.mzxid:x}-{stat.mtime_ms:x}"'
 
 
@@ -61,9 +64,10 @@ class Value(Source):
     """The bytes of a znode."""
 
     async def read(self, zk: Client) -> View:
-        """Read them."""
+        """Sync, then read the znode's data and compute its ETag."""
         data, stat = await zk.get(self.path, sync=True)
-        # The servers' own znodes change without their Stat.
+        # Znodes below /zookeeper can change while their Stat stays the same, so their ETag is a
+        # hash of the data.
         is_own = full_path(zk, self.path).startswith("/zookeeper/")
         tag = _digest(data) if is_own else tag_of(stat)
         return View(tag, respond(200, data, {"etag": tag}))
@@ -75,7 +79,7 @@ class Children(Source):
     watches: ClassVar[WatcherType] = WatcherType.CHILDREN
 
     async def read(self, zk: Client) -> View:
-        """Count them, then list them."""
+        """List the children, after checking that there are not too many."""
         stat = await zk.exists(self.path, sync=True)
         if stat is not None and stat.num_children > (most := 10 * self.limits.tree_znodes):
             raise Problem("too-large", f"{self.path} has over {most} children: use `coord ls`")
@@ -84,7 +88,7 @@ class Children(Source):
 
 
 class Subtree(Source):
-    """A subtree at one moment. While it has a valid copy, it reads only what has changed."""
+    """Reads a consistent snapshot of a subtree. With a valid cache, it fetches only changes."""
 
     is_tree: ClassVar = True
 
@@ -92,10 +96,10 @@ class Subtree(Source):
         super().__init__(path, limits)
         self._copy: TreeCopy | None = None
         self._views: dict[int, View] = {}
-        """The latest view, under the number of the copy's state that it shows."""
+        """The last rendered response, keyed by the version of the cache that it was built from."""
 
     async def read(self, zk: Client) -> View:
-        """Sync and count the znodes. Then update the copy, or read everything."""
+        """Sync and check the subtree's size. Then update the cache, or refill it if invalid."""
         count = 1 + await zk.get_all_children_number(self.path, sync=True)
         self._refuse_above(count, 0)
         copy = self._copy
@@ -113,7 +117,7 @@ class Subtree(Source):
         return view
 
     def drop_copy(self) -> None:
-        """Free the copy and its watch."""
+        """Discard the cached subtree and remove its watch."""
         if (copy := self._copy) is not None:
             copy.leave()
         self._copy = None
@@ -121,7 +125,7 @@ class Subtree(Source):
         self.copy_bytes = 0
 
     async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
-        """Watch all znodes that the view shows."""
+        """Call `changed` for each event in the subtree, except on coord's bookkeeping znodes."""
         root = self.path.rstrip("/")
         async with events_with_gaps(zk, self.path) as events:
             async for event in events:
@@ -170,7 +174,10 @@ async def delete(call: Call, login: Login, _topics: Topics) -> Response:
 
 
 async def _write(zk: Client, call: Call, data: bytes | None) -> Stat | None:
-    """Put, or without data delete. After a conflict, judge the conditions again."""
+    """Write a znode, or delete it if `data` is None.
+
+    If a concurrent write interferes, evaluate the request's preconditions again and retry.
+    """
     is_conditional = call.if_match is not None or call.if_none_match is not None
     if not (is_conditional or call.lock or call.holder or call.token):
         await before_write(zk, call)
@@ -190,7 +197,8 @@ async def _write(zk: Client, call: Call, data: bytes | None) -> Stat | None:
             raise missing(call.path)
         full = full_path(zk, call.path)
         if stat is not None and is_conditional:
-            # A version would also fit a znode that was deleted and created again meanwhile.
+            # Check the mzxid. A version check could also pass for a znode that was deleted and
+            # re-created since the read.
             written = CheckRequest(f"{full}{AS_WRITTEN}{stat.mzxid}", -1)
             checks.append(MultiOperation(OpCode.CHECK, written))
         writes = await _writes(calls_of(zk), full, data, exists=stat is not None)
@@ -208,13 +216,16 @@ async def _write(zk: Client, call: Call, data: bytes | None) -> Stat | None:
 async def _writes(
     calls: Calls, path: str, data: bytes | None, *, exists: bool
 ) -> list[MultiOperation]:
-    """Return the parts of a transaction. It has the parents too, so a refused one makes none."""
+    """Return the operations of a multi that sets, creates or deletes a znode.
+
+    Missing ancestors are created in the same multi, so a rejected write leaves none behind.
+    """
     if data is None:
         return [MultiOperation(OpCode.DELETE, DeleteRequest(path, -1))]
     if exists:
         return [MultiOperation(OpCode.SET_DATA, SetDataRequest(path, data, -1))]
     new = {path: data}
-    with suppress(NoAuth):  # an ancestor with an ACL exists
+    with suppress(NoAuth):  # NoAuth means that this ancestor exists, so the search can stop
         while await calls.exists(path := parent_of(path)) is None:
             new[path] = b""
     acl, flag = calls.default_acl, CreateFlag.PERSISTENT

@@ -1,6 +1,7 @@
-"""Checks what a caller sends before uvicorn gets it.
+"""Validates incoming HTTP before uvicorn parses it.
 
-uvicorn bounds neither a head nor a pipeline, and its answer to invalid HTTP names no cause.
+uvicorn limits neither the size of a request's head (request line and headers) nor the number of
+pipelined requests, and its response to invalid HTTP does not say what is wrong.
 """
 
 import re
@@ -23,25 +24,30 @@ _MALFORMED: Final = (
 
 
 class Heads:
-    """The requests of one connection. httptools calls the methods `on_…`."""
+    """Enforces the limits on headers and pipelining for one connection.
+
+    The `on_…` methods are callbacks of the httptools parser.
+    """
 
     def __init__(self) -> None:
         self._parser = HttpRequestParser(self)
-        self._parser.set_dangerous_leniencies(lenient_data_after_close=True)  # ignores such data
+        # Ignore bytes that follow a request with `Connection: close`, instead of failing.
+        self._parser.set_dangerous_leniencies(lenient_data_after_close=True)
         self._room, self._fields = HEAD_BYTES_MAX, 0
         self._is_between, self._is_crowded = True, False
         self.unanswered: list[int] = []
-        """About how many bytes each request has, oldest first."""
+        """The approximate buffered bytes of each unanswered request, oldest first."""
 
     @property
     def is_owed(self) -> bool:
-        """Whether a whole request has no answer yet."""
+        """Whether a fully received request is still waiting for its response."""
         return len(self.unanswered) > (0 if self._is_between else 1)
 
     def checked(self, data: bytes) -> bytes:
-        """Return the bytes for uvicorn, or raise Problem."""
+        """Return the bytes to pass to uvicorn. Raises Problem for bad HTTP or exceeded limits."""
         if self._is_between:
-            # Java's client offers an upgrade to HTTP/2. httptools would drop that request's body.
+            # Strip the Upgrade header. Java's client offers HTTP/2 with it, and httptools would
+            # then drop the request's body.
             head, gap, rest = data.partition(b"\r\n\r\n")
             data = _UPGRADE.sub(b"", head) + gap + rest if gap else data
         rest = data
@@ -63,7 +69,7 @@ class Heads:
         return data
 
     def on_message_begin(self) -> None:
-        """Count a request."""
+        """Start tracking a new request."""
         self._is_between, self._fields = False, 0
         self.unanswered.append(0)
 
@@ -73,11 +79,11 @@ class Heads:
         self._is_crowded |= self._fields > FIELDS_MAX
 
     def on_body(self, _piece: bytes = b"") -> None:
-        """Begin to count anew: the limit also bounds what stands between and behind chunks."""
+        """Reset the header byte limit, which also applies to chunk headers and trailers."""
         self._room = HEAD_BYTES_MAX
 
     on_headers_complete = on_body
 
     def on_message_complete(self) -> None:
-        """Expect a head."""
+        """Reset the header byte limit for the next request."""
         self._is_between, self._room = True, HEAD_BYTES_MAX

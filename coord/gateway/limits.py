@@ -11,40 +11,45 @@ from coord.gateway.problems import Problem
 SMALL_BYTES: Final = 16 << 10
 """A body up to this size is never refused for lack of memory."""
 BODY_BYTES_MAX: Final = 1_000_000
-"""With its path and a guard, it fits the servers' least limit for a request."""
+"""Leaves room for the path and a lock check within the smallest request limit of a server."""
 PATH_LENGTH_MAX: Final = 1024
-"""In characters. With a chroot, their bytes fit the limit for a reservation's path."""
+"""In characters. Even in UTF-8 and with a chroot, such a path fits the servers' limit for the path
+of a reservation."""
 FIELDS_MAX: Final = 100
-"""Headers of a request, and tags of a condition. Parsed, a tiny one takes 25 times its size."""
+"""The most headers in a request, and the most ETags in a conditional header. A byte limit is not
+enough, because a tiny field takes 25 times its size once parsed."""
 
 
 @frozen
 class Limits:
-    """The limits that depend on the machine, or on time."""
+    """The gateway's capacity limits and timeouts."""
 
     connections: int = 16_000
-    """Three quarters of them may be at work or waiting."""
+    """The most open connections. Up to three quarters of them may have a request in progress."""
     logins: int = 256
     memory_bytes: int = 256 << 20
-    """For bodies that are being received or sent."""
+    """The total memory for large bodies that are being received or sent."""
     tree_znodes: int = 10_000
     tree_bytes: int = 8 << 20
     copies_bytes: int = 256 << 20
-    """For the copies of followed subtrees."""
+    """The total memory for cached subtrees."""
     copy_s: float = 30.0
-    """A copy outlives its last request by this long, so that a caller can apply a change."""
+    """How long a subtree stays cached after its last request. This gives a caller time to apply a
+    change before it polls again."""
     idle_s: float = 120.0
-    """For connections and logins. Go keeps a connection for 90 s, and should close it first."""
+    """The idle timeout of connections and sessions. It exceeds the 90 s of Go's HTTP client, so
+    that the client closes an idle connection first."""
     transfer_s: float = 30.0
-    """For a caller to send a head, to send a body, or to read a response."""
+    """The time that a caller has to send its headers, to send its body, or to read a response."""
     quorum_s: float = 3.0
-    """For the servers to show that they have a quorum. An election usually takes less."""
+    """Requests fail if the servers show no sign of a quorum for this long. An election usually
+    takes less."""
     work_s: float = 20.0
-    """For a request, besides its `wait`."""
+    """The timeout for handling a request, in addition to its `wait` parameter."""
 
 
 class Shares:
-    """A resource of which each caller may have half of what the others leave."""
+    """Shares a resource fairly: each user may take half of what the others are not using."""
 
     def __init__(self, total: int, what: str) -> None:
         self._free = total
@@ -52,7 +57,7 @@ class Shares:
         self._used: Counter[Hashable] = Counter()
 
     def take(self, who: Hashable, amount: int) -> None:
-        """Take an amount, or raise Problem. A negative amount gives back."""
+        """Charge `amount` to `who`, or raise Problem if over quota. Negative amounts release."""
         if amount > 0 and self._used[who] + amount > self._free - amount:
             raise Problem("busy", f"too many {self._what}: retry, or use another gateway")
         self._free -= amount
@@ -62,7 +67,7 @@ class Shares:
 
     @contextmanager
     def taken(self, who: Hashable, amount: int = 1) -> Iterator[None]:
-        """Take an amount while a block runs."""
+        """Charge `amount` to `who` for the duration of a `with` block."""
         self.take(who, amount)
         try:
             yield

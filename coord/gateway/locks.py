@@ -1,4 +1,7 @@
-"""/v1/locks: takes, renews and releases reservations. No hold depends on a connection."""
+"""Handlers for /v1/locks: acquire, renew and release.
+
+These locks are reservations: they last for a TTL, and do not depend on any connection or session.
+"""
 
 import json
 from typing import Final
@@ -22,7 +25,7 @@ from coord.wire.multi import MultiOperation
 from coord.wire.reservations import DATA_BYTES_MAX
 
 CLOCK_RATE: Final = 0.99
-"""The caller's clock may be this much slower than the gateway's."""
+"""Allows for clock drift in `valid_ms`: the caller's clock may be 1% slower than the gateway's."""
 
 
 def _lost(path: str, token: int) -> Problem:
@@ -34,13 +37,19 @@ def _lost(path: str, token: int) -> Problem:
 
 
 async def before_write(zk: Client, call: Call) -> None:
-    """Wait for a connection. A request that fails before it has one has changed nothing."""
+    """Wait for a server connection, then note that the request may have written.
+
+    A request that times out during this wait can be reported as having changed nothing.
+    """
     await calls_of(zk).loop.room()
     call.may_have_written = True
 
 
 async def guard_of(zk: Client, call: Call) -> tuple[MultiOperation, ...]:
-    """Return the checks for the hold that a write names, if any. Raises Problem if it is lost."""
+    """Return the multi checks that make a write conditional on holding a lock.
+
+    The result is empty if the request names no lock. Raises Problem if the lock is already lost.
+    """
     if not any(named := (call.lock, call.holder, call.token)):
         return ()
     if not all(named):

@@ -1,13 +1,14 @@
-"""One client, and so one session, for each login that callers use.
+"""A pool of coord clients, with one session for each login (user name and password).
 
-1. A client sheds the identities of the gateway's address and certificate, and has no login but its
-   caller's. The servers judge every password and every request.
-2. Sessions own nothing, so an idle one may end at any time. When all places are taken, a login that
-   the servers have never served goes first. If none is idle, an address with over half gives way.
-3. Logins that wait for the servers' verdict are limited by address and name. A login that was
-   served before is exempt, so wrong passwords cannot keep it out.
-4. While a login has requests, its client syncs twice a second. If that takes too long and no write
-   commits, its requests fail, and new ones are refused until a sync succeeds.
+1. Each client drops the identities of the gateway's IP address and certificate, and authenticates
+   only as its caller. The servers verify every password and authorize every request.
+2. The sessions own no znodes, so an idle session can be closed at any time. A full pool first
+   evicts idle logins that never had a successful request. If no login is idle, it evicts from an IP
+   address that has more than half of the pool.
+3. Logins that await verification are limited per address and user name. A login that has succeeded
+   before is exempt, so password guessing cannot lock it out.
+4. While a login has requests, its client syncs twice a second to check for a quorum. If a sync
+   hangs and no write commits, all requests of the login fail until a sync succeeds.
 """
 
 import asyncio
@@ -36,25 +37,27 @@ SILENT_LOOKS: Final = 10
 UNJUDGED_OF_A_NAME: Final = 4
 SERVED_KEPT: Final = 10_000
 READS_AT_ONCE: Final = 16
-"""Of one login. This bounds the memory of replies whose size is not known yet."""
+"""The most concurrent reads per login. This bounds the memory for replies, whose size is unknown in
+advance."""
 TREES_AT_ONCE: Final = 4
-"""The same for subtrees. They may be slow, and must not hold up other reads."""
+"""The most concurrent subtree reads per login. They have a separate limit because they can be slow,
+and must not block other reads."""
 NO_QUORUM: Final = "the gateway reaches no replica with a quorum (see `coord status`)"
 
 
 def interrupt(limit: asyncio.Timeout) -> None:
-    """Let a request's time run out now."""
+    """Cancel a request by making its timeout expire now."""
     if not limit.expired():
         limit.reschedule(0)
 
 
 class Login:
-    """The client of one name and password."""
+    """The coord client that all requests with the same user name and password share."""
 
     def __init__(self, key: bytes, origin: tuple[str, bytes]) -> None:
         self.key = key
         self.origin = origin
-        """The address of its first caller, and the user's name."""
+        """The IP address that first used this login, and the user name."""
         self.zk: Any = None
         self.judged = asyncio.Event()
         self.requests: set[asyncio.Timeout] = set()
@@ -62,9 +65,9 @@ class Login:
         self.reading_trees = asyncio.Semaphore(TREES_AT_ONCE)
         self.used_at = monotonic()
         self.trouble = ""
-        """Why requests fail at present."""
+        """The reason why this login's requests are being rejected; "" while it is healthy."""
         self.error: ZooKeeperError | None = None
-        """The error that has ended its client."""
+        """The fatal error of this login's client, if any."""
         self.is_refused = False
 
     async def run(self, work: Callable[..., Awaitable[Result]], *arguments: object) -> Result:
@@ -72,14 +75,14 @@ class Login:
         return await run_in_trio(self.zk, work, *arguments)
 
     def fail(self, trouble: str) -> None:
-        """End the present requests, and refuse new ones."""
+        """Cancel this login's running requests, and reject new ones with the given reason."""
         self.trouble = trouble
         for each in self.requests:
             interrupt(each)
 
 
 class Logins:
-    """All clients of a gateway."""
+    """The gateway's pool of coord clients, one for each user name and password."""
 
     def __init__(self, config: ClientConfig, connect: Connect, limits: Limits) -> None:
         self._config = attrs.evolve(
@@ -104,7 +107,10 @@ class Logins:
         return len(self._open)
 
     def get(self, credential: bytes, address: str) -> Login:
-        """Return the login, which may still be connecting. Raises Problem."""
+        """Return the pooled login for a credential, or start one in the background.
+
+        Raises Problem if a limit on logins is reached.
+        """
         key = sha256(credential).digest()
         if (login := self._open.get(key)) is not None:
             return login
@@ -168,17 +174,19 @@ class Logins:
                 self._drop(login)
         except ZooKeeperError as error:
             self.note_failure(login, error)
-        except Exception as error:  # noqa: BLE001  (other callers go on)
+        except Exception as error:  # noqa: BLE001  (a bug must fail only this login)
             log_bug("a client of the gateway", error)
         finally:
             self._drop(login)
 
     def note_failure(self, login: Login, error: ZooKeeperError) -> None:
-        """Give up a login whose client cannot go on. The next request starts anew."""
+        """Remove a login from the pool after a fatal error. The next request reconnects."""
         login.error = error
         login.is_refused = isinstance(error, AuthFailed) and not isinstance(error, AnonymousRefused)
         if login.is_refused:
-            if not login.judged.is_set():  # its caller may have left before this verdict
+            # Log the wrong password here, because the caller may have disconnected before the
+            # servers rejected it.
+            if not login.judged.is_set():
                 self.wrong_passwords.note(login.origin[0])
             self._served.pop(login.key, None)
         self._drop(login, error.reason or str(error))
@@ -192,7 +200,11 @@ class Logins:
         login.trouble = ""
 
     async def _fail_in_silence(self, login: Login) -> None:
-        """Count looks, not seconds: a stall of this process says nothing about the servers."""
+        """Fail the login's requests if the zxid does not advance for `quorum_s`.
+
+        This counts polls instead of elapsed time, so that a stall of the gateway is not mistaken
+        for a lost quorum.
+        """
         loop = calls_of(trio_client(login.zk)).loop
         silent = 0
         while silent < SILENT_LOOKS:

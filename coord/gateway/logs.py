@@ -14,11 +14,12 @@ from typing import Final
 from coord.frozen import define
 
 HUNG_UP: Final = 499
-"""The status of a request whose caller left before the answer, as in nginx's log."""
+"""The status logged when the caller disconnects before the response, as in nginx."""
 PERIOD_S: Final = 60
 LINES_IN_A_PERIOD: Final = 50
 _MISPLACED_QUERY: Final = re.compile(r"([?&;#%]|holder=).*", re.DOTALL)
-"""A caller that escapes or mistypes the "?" puts its holder ID into the path."""
+"""Matches a query string that ended up in the path, because the caller escaped or mistyped the "?".
+The log omits it, since it may contain a secret holder ID."""
 
 _log = logging.getLogger("coord.http")
 _access_log = logging.getLogger("coord.http.access")
@@ -35,12 +36,12 @@ class Exchange:
     arrived: float
     method: str = "-"
     path: str = "-"
-    """Known only for a route of the gateway. Any other text could be a secret."""
+    """The URL path, set only if it matches a route. An unknown path could contain a secret."""
     operation: str = "other"
     may_wait: bool = False
     status: int = HUNG_UP
     code: str = ""
-    """The code of the problem, if the answer is one."""
+    """The error code of the response, such as "not-found"; "" on success."""
     body_bytes: int = 0
 
 
@@ -75,7 +76,7 @@ class FailedLogins:
         self._addresses: set[str] = set()
 
     def note(self, address: str) -> None:
-        """Log a failure, unless this period has a line for the address, or too many lines."""
+        """Log a failed login, unless this minute's log has the address already or is full."""
         if (now_s := self._now_s()) >= self._period_end_s:
             self._period_end_s = now_s + PERIOD_S
             self._addresses.clear()

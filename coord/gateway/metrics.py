@@ -62,7 +62,8 @@ class Metrics:
         self._started_s = time.time()
         self._requests: Counter[tuple[str, int]] = Counter()
         self._problems = dict.fromkeys(STATUS_OF, 0)
-        """All codes begin at 0, or Prometheus would miss the first increase."""
+        """Every error code is exported from the start as 0. Otherwise Prometheus would miss the
+        first increase."""
         self._durations: defaultdict[str, _Histogram] = defaultdict(_Histogram)
 
     def count(self, exchange: Exchange, seconds: float) -> None:
@@ -74,7 +75,7 @@ class Metrics:
             self._durations[exchange.operation].add(seconds)
 
     def page(self, gauges: Mapping[str, float]) -> str:
-        """Return the counts, together with the present values of some of `METRICS`."""
+        """Render the /metrics page from the counters and the given gauge values."""
         samples: dict[str, Iterable[Sample]] = {
             "coord_http_requests_total": [
                 (f'{{operation="{operation}",status="{status}"}}', count)

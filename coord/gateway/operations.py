@@ -25,7 +25,7 @@ class Operation(NamedTuple):
     name: str
     answer: Callable[[Call, Login, Topics], Awaitable[Response]]
     statuses: tuple[int, ...]
-    """Besides `ANYWHERE`."""
+    """The HTTP statuses that this operation can return, in addition to `COMMON_STATUSES`."""
     query: tuple[str, ...] = ()
     required: tuple[str, ...] = ()
     is_conditional: bool = True
@@ -145,7 +145,10 @@ def _query(operation: Operation) -> list[Schema]:
     required = operation.required
 
     def group(names: tuple[str, ...], **rule: object) -> None:
-        """Only an object, whose members stand in the query, can say which ones go together."""
+        """Combine query parameters into one object schema.
+
+        OpenAPI has no other way to say that parameters depend on each other.
+        """
         members = {name: schemas.pop(name) for name in names}
         schemas["hold"] = {**_object("", **members), **rule, "additionalProperties": False}
 

@@ -1,4 +1,4 @@
-"""Parses a request's path, query and headers. No message repeats a holder's id or a password."""
+"""Parses a request's path, query and headers. Errors never quote a holder ID or a password."""
 
 import re
 from base64 import b64decode
@@ -38,16 +38,16 @@ class Call:
     holder: str = ""
     token: int = 0
     may_have_written: bool = False
-    """Set before a write is sent. From then on, the outcome of a failure is unknown."""
+    """Set before a write is sent. If the request fails later, the write may have committed."""
 
     def expects(self, tag: str) -> bool:
-        """Whether If-Match permits a tag. A weak tag never matches."""
+        """Whether the ETag satisfies If-Match, or that header is absent. Weak ETags never match."""
         if self.if_match is None:
             return True
         return _is_among(tag, [each for each in self.if_match if not each.startswith("W/")])
 
     def knows(self, tag: str) -> bool:
-        """Whether If-None-Match names a tag. A proxy that compresses may have weakened it."""
+        """Whether If-None-Match lists the ETag. Ignores W/, which a compressing proxy may add."""
         known = [each.removeprefix("W/") for each in self.if_none_match or ()]
         return _is_among(tag.removeprefix("W/"), known)
 
@@ -57,7 +57,10 @@ def _is_among(tag: str, tags: list[str]) -> bool:
 
 
 def tags_in(lines: list[str]) -> list[str] | None:
-    """Return the tags of a header; None without it. A shell may have taken their quotes."""
+    """Parse the ETags of a conditional header; return None if the header is absent.
+
+    Unquoted ETags are accepted, because a shell may have stripped the quotes.
+    """
     if not lines:
         return None
     found = re.findall(r'(W/)?("[^"]*"|[^\s,"]+)', ",".join(lines))
@@ -80,7 +83,10 @@ def credential_in(lines: list[str]) -> bytes:
 
 @lru_cache
 def path_in(raw: bytes) -> str:
-    """Return the path behind /v1/NAME, decoded once. %2F is a slash, since no name has one."""
+    """Return the znode path that follows /v1/NAME in a URL, percent-decoded once.
+
+    %2F counts as a separator, because a znode's name cannot contain a slash.
+    """
     if re.search(rb"%(?![0-9a-fA-F]{2})", raw):
         raise ValueError('the path has a "%" that begins no escape: write "%25" for it')
     try:
@@ -127,7 +133,7 @@ def _token(text: str) -> int:
 
 
 class Parameter(NamedTuple):
-    """A parameter of the query, which fills the field of `Call` with its name."""
+    """A query parameter. Its parsed value goes into the field of `Call` with the same name."""
 
     parse: Callable[[str], object]
     schema: dict[str, Any]
@@ -168,7 +174,11 @@ QUERY: Final = {
 
 
 def query_in(raw: bytes, allowed: Collection[str], required: Collection[str]) -> dict[str, Any]:
-    """Return the values by name. A misspelt `token` must not turn a renewal into a take."""
+    """Parse a query string; raise ValueError for invalid, repeated or missing parameters.
+
+    Unknown names are errors too: ignoring a misspelt `token` would turn a lock renewal into an
+    acquire.
+    """
     found: dict[str, Any] = {}
     try:
         pairs = parse_qsl(raw.decode(), keep_blank_values=True, errors="strict")

@@ -1,12 +1,15 @@
-"""Regular expressions for the OpenAPI description, which has no other way to bound a text."""
+"""Regular expressions for valid paths, ETags and durations in the OpenAPI description.
+
+OpenAPI has no other way to give the range of a duration such as "30s".
+"""
 
 from typing import Final
 
 _CHARACTER: Final = r" -\-0-~\u00a0-\ud7ff\uf900-\uffef"
-"""Those that a name may have, except the dot."""
+"""The characters that are allowed in a znode's name, except the dot."""
 _NAME: Final = rf"(\.{{0,2}}[{_CHARACTER}]|\.{{3}})[.{_CHARACTER}]*"
 PATH: Final = f"{_NAME}(/{_NAME})*"
-"""Without its first slash."""
+"""Matches a znode path without its leading slash."""
 ETAG: Final = '(W/)?"([0-9a-f-]+|missing)"'
 
 
@@ -21,7 +24,10 @@ def _below(limit: int, least_digits: int = 1) -> str:
 
 
 def _up_to(most: int, unit: str, rest: str = "", *, digits: int = 1) -> str:
-    """Match 1 to `most` of a unit: whole, with a fraction, or with a `rest` in smaller units."""
+    """Return a regex for durations from 1 to `most` units, such as "2h", "2.5h" or "2h30m".
+
+    `rest` is the regex for the smaller units that may follow.
+    """
     between = rf"{_below(most, digits)}(\.[0-9]+{unit}|{unit}{rest})"
     zeros = "(0m)?(0s)?" if rest else ""  # Go writes "1h0m0s"
     return rf"{between}|{most}(\.0+)?{unit}{zeros}"
@@ -50,5 +56,5 @@ TTL: Final = "|".join(
 
 
 def text_like(pattern: str, **more: object) -> dict[str, object]:
-    """Return the schema of a text."""
+    """Return the JSON schema of a string that fully matches the pattern."""
     return {"type": "string", "pattern": f"^({pattern})$", **more}

@@ -44,7 +44,8 @@ _INERT: Final = {
     "x-content-type-options": "nosniff",
     "content-security-policy": "sandbox; default-src 'none'",
 }
-"""No cache keeps a value, and no browser runs one."""
+"""Headers on every response, which stop proxies from caching znode data and browsers from executing
+it."""
 _REFUSALS: Final[dict[type[Exception], tuple[str, str]]] = {
     client.NotEmpty: ("conflict", "the znode has children: delete those first"),
     client.NoChildrenForEphemerals: ("conflict", "an ancestor is ephemeral: use another path"),
@@ -56,7 +57,8 @@ _REFUSALS: Final[dict[type[Exception], tuple[str, str]]] = {
     MarshallingError: ("too-large", "this is too large for the servers: split it"),
     ValueError: ("bad-request", ""),
 }
-"""The client's errors that are the caller's business -> a code, and a better text."""
+"""Client exceptions that mean a rejected request -> the error code and message for the HTTP caller.
+An empty message stands for the exception's own text."""
 
 
 def respond(
@@ -72,15 +74,15 @@ def respond(
 
 
 def shown(data: bytes) -> dict[str, str]:
-    """Return data as a member of a JSON object: as text if they are UTF-8."""
+    """Return znode data for JSON: under "data" if it is UTF-8, otherwise under "base64"."""
     try:
         return {"data": data.decode()}
     except UnicodeDecodeError:
         return {"base64": b64encode(data).decode()}
 
 
-class Problem(Exception):  # noqa: N818  (the RFC's word)
-    """A refusal. Its text says what to do."""
+class Problem(Exception):  # noqa: N818  (RFC 9457 calls an HTTP error a "problem")
+    """An exception that carries an HTTP error response. `detail` tells the caller what to do."""
 
     def __init__(
         self, code: str, detail: str, headers: Mapping[str, str] = {}, **members: object
@@ -98,7 +100,7 @@ def code_of(response: Response) -> str:
 
 
 def refusal(error: Exception, *, has_login: bool) -> Problem | None:
-    """Return the problem for an error of the client; None if the servers have refused nothing."""
+    """Map a client exception to an HTTP error; None if it is no rejection, such as a timeout."""
     if isinstance(error, client.NoAuth) and has_login:
         return Problem("forbidden", error.reason or f"an ACL forbids this user: check {error}")
     if isinstance(error, client.SessionClosedRequireSaslAuth) and has_login:

@@ -28,7 +28,7 @@ _log = logging.getLogger("coord.http")
 
 
 def listen(address: Address) -> socket.socket:
-    """Return a listening socket. [::] means all addresses, also without IPv6. Raises OSError."""
+    """Return a listening socket. Without IPv6, [::] falls back to 0.0.0.0. Raises OSError."""
     try:
         return _listen(address)
     except OSError as error:
@@ -68,11 +68,14 @@ async def serve(
     for number in (signal.SIGTERM, signal.SIGINT):
         try:
             loop.add_signal_handler(number, stop.set)
-        except NotImplementedError:  # Windows
+        except NotImplementedError:  # asyncio has no signal handlers on Windows
             signal.signal(number, lambda *_: loop.call_soon_threadsafe(stop.set))
-    if not _log.isEnabledFor(logging.DEBUG):  # else each guessed password logs its new session
+    # The client logs each new session at INFO, so password guessing would flood the log.
+    if not _log.isEnabledFor(logging.DEBUG):
         logging.getLogger("coord.client").setLevel(max(logging.WARNING, _log.getEffectiveLevel()))
-    gc.set_threshold(50_000)  # else each burst of requests scans all that wait
+    # Collect garbage less often. Otherwise each burst of requests makes the collector scan the
+    # objects of all long polls.
+    gc.set_threshold(50_000)
     address = Address(*listener.getsockname()[:2])
     if tls is None and not (address.ip and address.ip.is_loopback):
         _log.warning("passwords and values travel in clear: give --certificate and --key")

@@ -1,13 +1,16 @@
-"""Shares reads and watches. A *topic* is what one login sees at one path in one form.
+"""Shares reads and watches between GET requests for the same resource.
 
-1. One task reads a topic, always behind a sync. So its views never go back in time.
-2. A request gets a view whose read began after the request came. Requests that come during a read
-   share the next one.
-3. While requests wait, one watch starts a read after each change. All get the same response.
-4. A request may begin to wait without a read if it knows the latest tag of a watched topic. A 304
-   still follows rule 2, because a watch does not tell of a changed ACL.
-5. A source may keep a copy between reads, but only while callers follow the topic, and only within
-   the login's share of the memory for copies. Without a copy it reads everything each time.
+A *topic* is a login, a path and a kind of read (data, children, subtree or lock). A *view* is the
+result of one read: an ETag and a response.
+
+1. One task reads each topic, and syncs before every read. So views never go back in time.
+2. A request gets a view whose read began after the request arrived. Requests that arrive during a
+   read share the next read.
+3. Long polls share one watch. Each change triggers one read, whose response goes to all of them.
+4. A long poll skips its initial read if it has the latest ETag of a watched topic. A 304 still
+   needs a fresh read, because a watch does not report ACL changes.
+5. A subtree stays cached between reads only while callers poll it, and only within the login's
+   quota of cache memory. Without a cache, each read fetches the whole subtree.
 """
 
 import asyncio
@@ -26,22 +29,26 @@ from coord.gateway.parameters import MISSING, Call
 from coord.gateway.problems import Problem, respond
 
 LINGER_S: Final = 2.0
-"""A watch outlives its last request by this long, since most callers ask again at once."""
+"""How long a watch is kept after its last request, since most callers poll again at once."""
 LONG_WAIT_S: Final = 5.0
-"""Such waits for a subtree end on a full second, so that they share the read for their 304."""
+"""Long polls on a subtree that wait at least this long have their deadline rounded up to a whole
+second. They then time out together, and share the read that precedes their 304."""
 _ENCODING_SUFFIXES: Final = ('-gzip"', '-br"', '-zstd"', '-deflate"')
 """Some proxies append one of these to the ETag of a compressed response."""
 
 
 class View(NamedTuple):
-    """A topic at one moment."""
+    """The result of one read: the ETag and the HTTP response."""
 
     tag: str
     response: Response
 
 
 class Source:
-    """Reads one form of a path. Its async methods run in the Trio thread."""
+    """Base class that reads and watches a resource: a znode, its children, a subtree or a lock.
+
+    The async methods run in the client's Trio thread.
+    """
 
     watches: ClassVar[WatcherType] = WatcherType.DATA
     is_tree: ClassVar = False
@@ -50,25 +57,27 @@ class Source:
         self.path = path
         self.limits = limits
         self.copy_bytes = 0
-        """The memory that it keeps for the next read."""
+        """The estimated size of the data that this source caches between reads."""
 
     def drop_copy(self) -> None:
-        """Free that memory. The topic calls this between reads."""
+        """Discard the cached data, if any. Never called during a read."""
 
     async def read(self, zk: Client) -> View:
-        """Return a view with every write that has ended before this call."""
+        """Read the resource. The result includes every write that completed before this call."""
         raise NotImplementedError
 
     async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
         """Call `changed` once the watch is set, and whenever the view may have changed."""
-        # One-time watches: a client cannot have a persistent one beside that of a subtree.
+        # Use one-time watches. A persistent watch would conflict with a recursive watch that the
+        # same client may have on this path.
         calls, path = calls_of(zk), full_path(zk, self.path)
         waiter = calls.watches.wait_for(path, self.watches)
         try:
             while True:
                 waiter.lower_flag()
                 if await calls.exists(path, watch=True) and self.watches == WatcherType.CHILDREN:
-                    with suppress(NoNode):  # then the first watch has fired
+                    # If the znode was just deleted, the `exists` watch has fired.
+                    with suppress(NoNode):
                         await calls.children(path, watch=True)
                 changed()
                 await waiter.wait()
@@ -77,7 +86,7 @@ class Source:
 
 
 class Topic:
-    """The requests for one source."""
+    """Serves all of a login's requests for one resource with shared reads and one watch."""
 
     def __init__(self, login: Login, source: Source, copies: Shares) -> None:
         self._login, self._source = login, source
@@ -87,18 +96,22 @@ class Topic:
         """Whether a caller has sent `wait` or If-None-Match, and so is likely to ask again."""
         self._loop = asyncio.get_running_loop()
         self._asking: list[asyncio.Future[View | Exception]] = []
-        """Those that take the next view that is begun."""
+        """The requests that wait for the result of the next read to start."""
         self._waiting: dict[asyncio.Future[View | Exception], Call] = {}
-        """Those that take any view which they do not know."""
+        """The long polls. Each waits for an ETag that is not in its If-None-Match."""
         self._due = asyncio.Event()
         self._watch: asyncio.Task[None] | None = None
         self._linger: asyncio.TimerHandle | None = None
         self._tag = ""
-        """That of the latest view; "" if a change may have gone unread."""
+        """The ETag from the latest read; "" if the resource may have changed without a new read."""
         self._users = 0
 
     async def view(self, call: Call | None) -> View:
-        """Return a fresh view. A call waits up to its `wait` for one that it does not know."""
+        """Return an up-to-date ETag and response.
+
+        If the request's If-None-Match has that ETag, first wait up to `call.wait` seconds for a
+        change.
+        """
         self._users += 1
         if call is not None and (call.wait or call.if_none_match):
             self._is_followed = True
@@ -114,7 +127,7 @@ class Topic:
             while not (self._tag and call.knows(self._tag)):
                 if not call.knows((view := await self._fresh()).tag):
                     return view
-                del view  # a request that waits must keep no body
+                del view  # do not keep the response body in memory during the long poll
             return await self._other(call, until)
         finally:
             self._users -= 1
@@ -157,13 +170,13 @@ class Topic:
 
         try:
             await self._login.run(self._source.watch, changed)
-        except Exception as error:  # noqa: BLE001  (the requests raise it)
+        except Exception as error:  # noqa: BLE001  (re-raised in the waiting requests)
             self._watch = None
             self._due.set()
             self._publish(error, [])
 
     async def serve(self, forget: Callable[[], object]) -> None:
-        """Read whenever that is due, until nobody asks any more."""
+        """Read whenever a request or the watch asks for it. Once unused, call `forget` and end."""
         try:
             while self._users or (self._linger and (self._tag or self._source.copy_bytes)):
                 await self._due.wait()
@@ -171,8 +184,9 @@ class Topic:
                 if self._users:
                     asking, self._asking = self._asking, []
                     self._publish(await self._read(), asking)
-                    del asking  # its futures keep the body
-                    await asyncio.sleep(0)  # lets those requests leave, or begin to wait
+                    del asking  # these futures would keep the response body in memory
+                    # Let the woken requests finish or start their long polls.
+                    await asyncio.sleep(0)
                 else:
                     self._tag = ""
         finally:
@@ -186,13 +200,13 @@ class Topic:
         turn = self._login.reading_trees if self._source.is_tree else self._login.reading
         try:
             async with turn, asyncio.timeout(self._source.limits.work_s):
-                if not self._users:  # all have given up before its turn
+                if not self._users:  # all requests ended while this read waited for the semaphore
                     return TimeoutError()
                 view = await self._login.run(self._source.read)
         except NoNode:
             self._drop_copy()
             return View(MISSING, missing(self._source.path).response)
-        except Exception as error:  # noqa: BLE001  (the requests raise it)
+        except Exception as error:  # noqa: BLE001  (re-raised in the waiting requests)
             self._drop_copy()
             return error
         if self._source.copy_bytes and self._is_followed:
@@ -202,7 +216,7 @@ class Topic:
         return view
 
     def _keep_copy(self) -> None:
-        """Charge the copy to the login, or drop it if the login's share is used up."""
+        """Charge the cached subtree to the login's memory quota, or evict it if it does not fit."""
         self._copy_share.close()
         try:
             self._copy_share.enter_context(self._copies.taken(self._login, self._source.copy_bytes))
@@ -230,7 +244,7 @@ def _unwrapped(news: View | Exception) -> View:
 
 
 class Topics:
-    """The topics that are in use."""
+    """The registry of active `Topic` objects, by login, kind of read and path."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
@@ -239,7 +253,7 @@ class Topics:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def of(self, login: Login, form: type[Source], path: str) -> Topic:
-        """Return a topic, which must be used at once."""
+        """Get or create a topic. Use it before the next `await`: an unused topic removes itself."""
         key = login, form, path
         if (topic := self._open.get(key)) is None:
             topic = self._open[key] = Topic(login, form(path, self._limits), self._copies)

@@ -9,20 +9,21 @@ from coord.gateway.limits import SMALL_BYTES
 
 
 class Joining:
-    """A transport that can send a head together with its body: one packet instead of two."""
+    """Wraps a transport, to send a response's headers and body in one packet instead of two."""
 
     def __init__(self, transport: asyncio.Transport) -> None:
         self._transport = transport
-        self.is_closing = transport.is_closing  # asked for each response
+        # uvicorn calls this for each response, so avoid the slower `__getattr__`.
+        self.is_closing = transport.is_closing
         self._head = b""
         self.keeps_next = self._has_ended = False
 
     def decoded(self, received: memoryview) -> bytes:
-        """Return the HTTP in bytes from the socket."""
+        """Return the plaintext of received bytes. Without TLS, they are unchanged."""
         return bytes(received)
 
     def write(self, data: bytes) -> None:
-        """Send bytes, or keep them for the next write."""
+        """Send the bytes. If `keeps_next` is set, buffer them until the next write instead."""
         if self.keeps_next:
             self.keeps_next, self._head = False, data
         elif not self._has_ended:
@@ -43,7 +44,7 @@ class Joining:
 
 
 class Encrypting(Joining):
-    """The same with TLS. That of asyncio takes 256 KiB for each connection."""
+    """Adds TLS to the transport. asyncio's own TLS would take 256 KiB per connection."""
 
     def __init__(self, transport: asyncio.Transport, context: ssl.SSLContext) -> None:
         super().__init__(transport)
@@ -74,7 +75,7 @@ class Encrypting(Joining):
                 self._transport.write(self._outgoing.read())
 
     def write_eof(self) -> None:
-        """Send the last alert, and do not wait for that of the caller."""
+        """Send TLS close_notify and half-close, without waiting for the caller's close_notify."""
         if not (self._has_ended or self._transport.is_closing()):
             with suppress(ssl.SSLError):
                 self._tls.unwrap()

@@ -1,1 +1,1 @@
-"""The past of znodes, read from the folder of `coord backup --follow`."""
+"""Past versions of znodes, from a replica's own history or from `coord backup --follow`."""

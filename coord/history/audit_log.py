@@ -35,7 +35,7 @@ def with_audit(history: ZnodeHistory, logs: Iterable[Path]) -> ZnodeHistory:
 
 
 def _joined(replayed: Author, logged: Author | None) -> Author:
-    """Return the logged author. Only the replay knows the ACL that may have proven a login."""
+    """Prefer the audit log's author, but keep the logins that the replay verified by an ACL."""
     if logged is None:
         return replayed
     proven = set(replayed.users) - set(replayed.claimed)

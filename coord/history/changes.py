@@ -24,7 +24,7 @@ class Action(StrEnum):
     SESSION_EXPIRED = "deleted: its session expired"
     SESSION_ENDED = "deleted: its session had ended"
     TTL_OVER = "deleted: its time to live was over"
-    """Also of a reservation: the commands of earlier releases refuse an action that is new."""
+    """Also used for an expired reservation, because older clients reject an unknown action."""
     EMPTIED = "deleted: the container was empty"
     FOUND = "found in a backup"
     MISSING = "missing in a backup"
@@ -75,16 +75,16 @@ class Author:
     address: str = ""
     """The client's IP address, with the port if an audit log has it; "" if unknown."""
     claimed: tuple[str, ...] = attrs.field(default=(), eq=False)
-    """Those of the `users` that nothing proves: see `claimed_users`."""
+    """The `users` whose passwords were never verified: see `claimed_users`."""
 
     @property
     def shown_users(self) -> list[str]:
-        """The users, with a note on each that is only a claim."""
+        """The users for display, with a note after each unverified name."""
         return [f"{u} (claimed, not verified)" if u in self.claimed else u for u in self.users]
 
     @classmethod
     def of(cls, session: int, encoded_identities: bytes, acl: bytes = OPEN_ACL) -> "Author":
-        """Read the identities that travel with a write, to a znode that had this ACL."""
+        """Build the author from a write's identities. The znode's `acl` may verify a login."""
         ids = identities_of(encoded_identities)
         users = (
             f"{i.scheme}:{user_name(i)}" for i in ids if i.scheme not in (*HOST_SCHEMES, "super")
@@ -120,5 +120,5 @@ class Gap:
     """None: all time after `since_ms`."""
     reason: str
     zxids: tuple[int, int] | None = attrs.field(default=None, eq=False)
-    """The states between these two zxids are not known; None for a gap without an end, and for
-    one in which no persistent znode lacks a change."""
+    """The tree's states between these two zxids are unknown. None if the gap is still open, or if
+    it affects only non-persistent znodes."""

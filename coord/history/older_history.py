@@ -1,7 +1,7 @@
-"""Applies the marks of `forget` to the followed backup that coord 0.4 kept as its history.
+"""Applies `coord history forget` to history files in the format of coord 0.4.
 
-Checksums chain its entries, so no single value can be removed. If the files may contain a path that
-must be forgotten, the replica drops all of them.
+That format is a backup followed by log entries. Checksums chain the entries, so no single value can
+be erased. If the files may contain a path that must be forgotten, the replica deletes all of them.
 """
 
 import re
@@ -17,7 +17,7 @@ from coord.zookeeper.export import state_in
 
 
 def drop_if_marked(folder: Path, marks: Sequence[ForgetMark]) -> None:
-    """Remove the followed backup if it may contain a path that one of the marks names."""
+    """Delete the 0.4-format history if it may contain a path that must be forgotten."""
     files = older_files_in(folder)
     if marks and any(_may_contain(each, marks) for each in files):
         replace(folder / OLDER_DROPPED, b"%d" % marks[-1].zxid)
@@ -26,7 +26,7 @@ def drop_if_marked(folder: Path, marks: Sequence[ForgetMark]) -> None:
 
 
 def dropped_zxid(folder: Path) -> int:
-    """Return the zxid of the newest mark when the followed backup was dropped, or -1."""
+    """Return the zxid of the `forget` request that deleted the 0.4-format history, or -1."""
     try:
         return int((folder / OLDER_DROPPED).read_bytes())
     except (OSError, ValueError):
@@ -34,7 +34,10 @@ def dropped_zxid(folder: Path) -> int:
 
 
 def _may_contain(file: Path, marks: Sequence[ForgetMark]) -> bool:
-    """A file that cannot be searched may contain any path. Receipts are empty."""
+    """Return whether a file may contain a path that must be forgotten.
+
+    If the file is unreadable, or is of another kind and not empty, assume that it does.
+    """
     try:
         if file.suffix == ".backup":
             return _backup_contains(file, marks)
@@ -51,7 +54,11 @@ def _backup_contains(backup: Path, marks: Sequence[ForgetMark]) -> bool:
 
 
 def _log_may_contain(log: Path, marks: Sequence[ForgetMark]) -> bool:
-    """Search the bytes. A replay would miss refused writes, and those after a gap."""
+    """Search a log's raw bytes for the paths that must be forgotten.
+
+    Replaying the log would miss rejected writes and writes after a gap, whose values are in the
+    file too.
+    """
     records = FollowedFiles(log.parent).records(int(log.stem))
     if any(isinstance(each, Damage) and not each.is_torn_end for each in records):
         return True

@@ -1,4 +1,4 @@
-"""Reads the changes of a znode or a subtree from a replica's own history, a stretch at a time."""
+"""Streams the changes of a znode or a subtree from a replica's history files."""
 
 from collections.abc import Iterator, Sequence
 from heapq import merge
@@ -26,10 +26,11 @@ FLEETING_LOST: Final = (
 
 @frozen
 class OwnReader:
-    """One query's view of the folder.
+    """Reads a replica's history folder for one query.
 
-    The `zxids` of its gaps begin with -1: no copy of the tree follows a gap, so no earlier state is
-    known. A gap of the fleeting share has no `zxids`, because no release lacks anything there.
+    A gap's `zxids` start at -1: the history has no snapshots, so no state before a gap can be
+    reconstructed. A gap that affects only non-persistent znodes has no `zxids`, because published
+    configuration can still be reconstructed across it.
     """
 
     folder: Path
@@ -38,7 +39,7 @@ class OwnReader:
     since: WantedState
     last_zxid: int
     marks: Sequence[ForgetMark]
-    """Those that the files may still lack."""
+    """The `forget` requests not yet applied to the files. The reader applies them as it reads."""
 
     def events(self) -> Iterator[ZnodeChange | Gap]:
         """Yield the changes oldest first, and the gaps in any order."""
@@ -51,7 +52,7 @@ class OwnReader:
                         yield each
                 zxid, time_ms = older.zxid, older.time_ms
             except FollowedBackupError:
-                pass  # a gap follows
+                pass  # the unreadable 0.4-format history is reported as a gap below
         shares = (self._share(each, zxid, time_ms) for each in (LASTING, FLEETING))
         yield from merge(*shares, key=lambda each: 0 if isinstance(each, Gap) else each.zxid)
         for subtree, (lost, lost_ms) in Removed.read(self.folder).losses.items():
@@ -67,7 +68,7 @@ class OwnReader:
         return path == self.path or (self.is_recursive and path.startswith(_below(self.path)))
 
     def _share(self, share: str, known: int, time_ms: int | None) -> Iterator[ZnodeChange | Gap]:
-        """Yield what follows the zxid `known`."""
+        """Yield the changes and gaps after the zxid `known` from one series of segment files."""
         last = known
         for segment in segments_in(self.folder, share):
             for _ensemble, stretch in stretches_in(segment):

@@ -1,8 +1,10 @@
-"""Answers one query of a replica's own history, in a process of its own, and decodes the answer.
+"""The subprocess that answers a history query, and the client's decoder for its answer.
 
-The process and the replica exchange lines of JSON: the job, the paths whose live ACLs it needs,
-those ACLs, and the answer. The process holds one stretch of each share, and the answer. Only the
-followed backup of earlier releases needs more, up to `MEMORY_BYTES_MAX`.
+The replica and the subprocess exchange lines of JSON. The replica sends the query, the subprocess
+asks for the current ACLs of some paths, the replica sends them, and the subprocess answers.
+
+The subprocess streams the files, so it keeps little more than the answer in memory. Only a history
+in the format of coord 0.4 needs more, up to `MEMORY_BYTES_MAX`.
 """
 
 import json
@@ -39,12 +41,14 @@ from coord.wire.records import Id
 from coord.wire.requests import HistoryRequest
 
 ANSWER_BYTES_MAX: Final = 32 << 20
-"""Of data and paths. A longer answer loses its oldest changes."""
+"""The size limit for changes of persistent znodes in one answer. Beyond it, the oldest changes are
+left out."""
 FLEETING_BYTES_MAX: Final = 16 << 20
-"""The same for znodes that are not persistent, so that they push no release out of an answer."""
+"""A separate limit for non-persistent znodes, so that lock traffic cannot push configuration
+changes out of an answer."""
 CHANGE_BYTES: Final = 400
 MEMORY_BYTES_MAX: Final = 1 << 30
-"""The process shares its host, and often its container's memory, with the replica."""
+"""Limits the query subprocess, which competes with the replica for the host's memory."""
 NICENESS: Final = 10
 NARROW: Final = "narrow the time with --since and --until"
 
@@ -52,7 +56,7 @@ NARROW: Final = "narrow the time with --since and --until"
 def request_for(
     path: str, since: WantedState, until: WantedState, *, is_recursive: bool
 ) -> HistoryRequest:
-    """Return the request for the first piece of an answer."""
+    """Build the history request that fetches the first chunk of the answer."""
     bounds = (since.time_ms, since.zxid, until.time_ms, until.zxid)
     first_ms, first, last_ms, last = (-1 if each is None else each for each in bounds)
     return HistoryRequest(path, is_recursive, first_ms, first, last_ms, last, 0)
@@ -64,21 +68,24 @@ def _bound(time_ms: int, zxid: int) -> WantedState:
 
 @frozen
 class Query:
-    """A request, with what the replica knew when it came."""
+    """A history request, with the replica's state at the time when the request arrived."""
 
     folder: Path
     request: HistoryRequest
     who: tuple[Id, ...]
     zxid: int
     record: bytes | None
-    """Of the request's path, at that zxid."""
+    """The stored record of the requested znode at `zxid`; empty or None if it does not exist."""
     marks: Sequence[ForgetMark] = ()
     lack: str = ""
-    """Why the folder lacks the newest writes."""
+    """Why the newest writes are missing from the history files; "" if the files are up to date."""
 
 
 def shown_to(query: Query, look_up: Callable[[list[str]], Live]) -> ZnodeHistory:
-    """Return the history as far as the reader may see it; raises NoAuth for its root."""
+    """Return the history, without the versions that ACLs hide from the requesting user.
+
+    Raises NoAuth if that user may not read the requested path itself.
+    """
     request, top = query.request, query.request.path
     since = _bound(request.since_ms, request.since_zxid)
     until = _bound(request.until_ms, request.until_zxid)
@@ -113,15 +120,17 @@ def shown_to(query: Query, look_up: Callable[[list[str]], Live]) -> ZnodeHistory
 
 
 class _Window:
-    """The newest changes within the bounds that fit into an answer, and all gaps."""
+    """Collects all gaps, and as many of the newest matching changes as fit into an answer."""
 
     def __init__(self, top: str) -> None:
         self._top = top
         self.has_top = self.is_partial = False
-        """Whether the root has a change, and whether a change was left out that may be newer."""
+        """`has_top`: the requested path itself has a change. `is_partial`: an omitted change may be
+        newer than a kept change, so the kept changes may not show a znode's final ACL."""
         self.gaps: list[Gap] = []
         self._kept: tuple[deque[tuple[int, int, ZnodeChange]], ...] = deque(), deque()
-        """Number, size and change: the persistent ones, and the others."""
+        """Two queues of (sequence number, size, change): for persistent znodes, and for all other
+        znodes."""
         self._room = [ANSWER_BYTES_MAX, FLEETING_BYTES_MAX]
         self._cuts: dict[int, Gap] = {}
         self._count = 0
@@ -153,7 +162,11 @@ class _Window:
         return [each for _number, _size, each in merge(*self._kept)]
 
     def told_gaps(self, lack: str) -> list[Gap]:
-        """Return the gaps. That of the fleeting share is told only where it may matter."""
+        """Return the gaps to report to the user.
+
+        If the answer has only persistent znodes, leave out the recorded gaps that affect only
+        non-persistent znodes.
+        """
         is_lasting = bool(self._kept[0]) and not self._kept[1]
         gaps = [e for e in self.gaps if e.until_ms is not None and (e.zxids or not is_lasting)]
         ends = [each for each in self.gaps if each.until_ms is None]
@@ -167,7 +180,10 @@ class _Window:
 def _about(
     paths: set[str], changes: list[ZnodeChange], events: Iterable[ZnodeChange | Gap]
 ) -> Iterator[ZnodeChange]:
-    """Yield the changes of those znodes at the paths that lived during one of the `changes`."""
+    """Yield the events that are needed to check read access to `changes`.
+
+    These are the changes of znodes at `paths` whose lifetimes may overlap with those in `changes`.
+    """
     czxids = sorted(side.czxid for each in changes for side in (each.before, each.after) if side)
     for each in events:
         if isinstance(each, ZnodeChange) and each.path in paths:
@@ -182,7 +198,7 @@ def _concerns(gap: Gap, since: WantedState, until: WantedState) -> bool:
 
 
 def _interleaved(changes: list[ZnodeChange], gaps: list[Gap]) -> list[ZnodeChange | Gap]:
-    """Put each gap before the first change that follows it, or that a backup shows after it."""
+    """Merge gaps and changes into one list, with each gap before the first later change."""
     events: list[ZnodeChange | Gap] = list(changes)
     places = [
         next((n for n, e in enumerate(changes) if _follows(e, gap)), len(changes)) for gap in gaps
@@ -204,7 +220,7 @@ def _follows(change: ZnodeChange, gap: Gap) -> bool:
 
 
 def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
-    """Return the answer as JSON's types."""
+    """Run a query, and return its result or its error as a dict for JSON encoding."""
     try:
         past = shown_to(query, look_up)
     except NoAuth:
@@ -216,8 +232,9 @@ def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
             "error": query.lack
             or f"the replica cannot read its history, so check that folder and its disk: {error}"
         }
-    # Earlier commands would take a forgotten version for an empty one, and write it back.
-    # So it travels under a key that they ignore, and counts as closed to them.
+    # An older client would mistake an erased value for an empty value, and a revert would write
+    # that back. So erased versions use keys that older clients ignore, and `closed_zxid` makes
+    # those clients treat them as unreadable.
     events, closed = [attrs.asdict(each) for each in past.events], past.closed_zxid
     for each in events:
         for side in ("before", "after"):
@@ -237,7 +254,7 @@ def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
 
 
 def decoded(text: bytes, path: str, own: Callable[[str], str]) -> ZnodeHistory:
-    """Return the history in an answer, or raise its error. `own` takes the chroot off a path."""
+    """Decode a replica's answer, or raise the error in it. `own` strips the client's chroot."""
     told = json.loads(text)
     if "is_refused" in told:
         raise NoAuth(path)
@@ -282,14 +299,14 @@ def _ask_replica(paths: list[str]) -> Live:
 
 
 def main() -> None:
-    """Do one job."""
+    """Read one query from standard input, and write the answer to standard output."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that temporary files are removed
     if sys.platform != "win32":
         os.nice(NICENESS)
     if sys.platform == "linux":
         import resource
 
-        with suppress(ValueError):  # the limit is lower already
+        with suppress(ValueError):  # the existing hard limit is already lower
             resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     job = json.loads(sys.stdin.readline())
     request, who = HistoryRequest(**job["request"]), tuple(Id(*each) for each in job["who"])

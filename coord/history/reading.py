@@ -40,14 +40,14 @@ class NoSuchVersion(LookupError):  # noqa: N818 - says what is wrong
 
 @frozen
 class ZnodeHistory:
-    """What a folder knows of a path."""
+    """The recorded changes of a znode or a subtree, and the gaps in that record."""
 
     path: str
     events: list[ZnodeChange | Gap]
     latest: ZnodeVersion | None
     """The znode after the folder's last entry; None if it does not exist then."""
     closed_zxid: int = -1
-    """The last change that is left out, wholly or partly, because the reader may not see it."""
+    """The zxid of the newest change that ACLs hide from the user, wholly or partly; -1 if none."""
 
     def version(self, number: int | None = None, *, zxid: int | None = None) -> ZnodeVersion:
         """Return the version with this number, or the one that this zxid wrote."""
@@ -125,10 +125,10 @@ class FolderReader:
         self.states: Znodes = {}
         """The znodes after the events so far."""
         self.zxid = self.time_ms = 0
-        """Where the folder ends, once all events are read."""
+        """The zxid and time of the last recorded write. Valid once `events` is exhausted."""
 
     def events(self, since: WantedState) -> Iterator[ZnodeChange | Gap]:
-        """Go through all events, from the newest backup before `since` on."""
+        """Yield all changes and gaps, starting at the newest backup before `since`."""
         ensemble, index, zxid, time_ms = "", 0, 0, None
         faults = [str(each) for each in self._files.unusable.values()]
         for backup in self._backups_from(since):

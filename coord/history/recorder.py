@@ -54,7 +54,8 @@ class WriteOutcome(Audience):
         self.events: list[tuple[Action, bytes, bytes]] = []
         """Action, path and ACL; a multi has one event for each part except its checks."""
         self.swept_sessions: list[tuple[int, list[tuple[Action, bytes, bytes]]]] = []
-        """The ended sessions whose last znodes the write deleted first, with those events."""
+        """For each ended session whose remaining ephemeral znodes were deleted just before this
+        write: its id and the delete events."""
         self.error = 0
 
     def changed(self, event: int, path: bytes, zxid: int, acl: bytes) -> None:  # noqa: ARG002
@@ -63,7 +64,7 @@ class WriteOutcome(Audience):
             self.events.append((_ACTIONS[event], path, acl))
 
     def swept(self, session_id: int) -> None:
-        """Set the events so far apart: they are the session's, whoever wrote."""
+        """Attribute the events so far to the ended session, not to the author of the write."""
         self.swept_sessions.append((session_id, self.events))
         self.events = []
 
@@ -75,7 +76,7 @@ class WriteOutcome(Audience):
 
 
 class ChangeRecorder:
-    """Brings the state of a backup forward, as far as a scope needs it."""
+    """Replays log entries on a backup, and records the changes of the requested znodes."""
 
     def __init__(self, store: Store, scope: ReplayScope) -> None:
         scope.rewind()
@@ -85,10 +86,12 @@ class ChangeRecorder:
         self._origins = [machine.origin(replica) for replica in range(256)]
         self._ended = set(machine.ending)  # the sessions whose end may concern the scope
         rows = map(machine.reservations.get, reserved_owners(store))
-        self._reserved = {row.path for row in rows if row}  # until the first ELAPSE
-        self._identities = b""  # of the write that is being noted
+        # The lock paths that are reserved in the backup. The first ELAPSE entry checks whether they
+        # affect the requested znodes.
+        self._reserved = {row.path for row in rows if row}
+        self._identities = b""  # the identities behind the write that is being recorded
         if machine.partly_deleted:
-            scope.take_all()  # any write may delete the rest
+            scope.take_all()  # any write may finish deleting an ended session's ephemeral znodes
         self.zxid = machine.zxid
         self.time_ms = machine.time_ms
         self.changes: list[ZnodeChange] = []
@@ -158,7 +161,7 @@ class ChangeRecorder:
             scope.cover(fields)
         elif (
             opcode == OpCode.PLACE  # a migration's copy of a znode, which can raise the zxid
-            or opcode == OpCode.CHANGE_USER  # a grant creates znodes
+            or opcode == OpCode.CHANGE_USER  # granting access to a path can create znodes
             or (opcode == Internal.SWEEP and fields[0] in self._ended)
             or (opcode == Internal.COUNTED and not scope.skips(fields[0] + b"/"))
         ):
@@ -166,7 +169,10 @@ class ChangeRecorder:
         return False
 
     def _skips_locks(self, paths: set[bytes]) -> bool:
-        """Whether the reservations at these paths can be skipped; if not, nothing can."""
+        """Return whether the replay may skip the reservations at these lock paths.
+
+        If any of them affects the scope, switch to replaying every write.
+        """
         if all(self._scope.skips(path) and self._scope.skips(path + b"/") for path in paths):
             return True
         self._scope.take_all()
@@ -219,7 +225,11 @@ class ChangeRecorder:
     def _note_multi(
         self, events: list[tuple[Action, bytes, bytes]], parts: list[Part], author: Author | None
     ) -> None:
-        """A multi may write one znode several times; the store has only the last version."""
+        """Record each step of a multi.
+
+        A multi may write one znode several times and the store keeps only the last version, so the
+        earlier versions are rebuilt from the request.
+        """
         writes = [fields for opcode, fields in parts if opcode != OpCode.CHECK]
         last = {path: number for number, (_action, path, _acl) in enumerate(events)}
         for number, (action, path, acl) in enumerate(events):

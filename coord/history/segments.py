@@ -1,17 +1,21 @@
-"""The files of a replica's own history.
+"""The files in which a replica records the history of its znodes.
 
-    lasting.NUMBER, fleeting.NUMBER     the *segments* of the two shares: stretches of changes
-    removed.json                        what the history has lost or forgotten on purpose
-    NUMBER.backup, NUMBER.log           a followed backup, as earlier releases kept it
-    older-dropped                       the zxid of the `forget` that removed that followed backup
+The history has two *shares*, each with its own size limit. The *lasting* share has the changes of
+persistent znodes. The *fleeting* share has those of all other znodes, such as locks.
 
-A stretch is `CRC-32 u32 | ensemble, after, last, first_ms, last_ms, length i64 | changes`.
+    lasting.NUMBER, fleeting.NUMBER  the append-only segment files of the two shares
+    removed.json                     what was evicted, and how far `forget` has been applied
+    NUMBER.backup, NUMBER.log        history in the format of coord 0.4
+    older-dropped                    the zxid of the `forget` that deleted the 0.4-format history
+
+A segment is a sequence of *stretches*. A stretch is the batch of changes in one range of zxids:
+
+    CRC-32 u32 | ensemble, after, last, first_ms, last_ms, length i64 | changes
 
 Rules
-
-1. Each stretch of a share begins at the zxid where the one before it ends. Else there is a gap.
-2. A segment ends at its first damaged stretch, so damage and a torn end are gaps like any other.
-3. Each start of the replica begins new segments. Only `coord.history.tidying` rewrites one.
+1. Each stretch begins at the zxid where the previous one ends. Otherwise readers report a gap.
+2. Readers stop at a segment's first damaged stretch, so corruption and torn writes become gaps.
+3. The replica opens new segments at each start. Only `coord.history.tidying` rewrites segments.
 """
 
 import json
@@ -39,17 +43,17 @@ _CHECKSUM_BYTES: Final = 4
 
 
 def segments_in(folder: Path, share: str) -> list[Path]:
-    """Return the segments of a share, oldest first."""
+    """Return the segment files of one share (`LASTING` or `FLEETING`), oldest first."""
     return sorted(folder.glob(f"{share}.{'[0-9]' * 10}"))
 
 
 def older_files_in(folder: Path) -> list[Path]:
-    """Return the files of the followed backup, oldest first."""
+    """Return the history files in the format of coord 0.4, oldest first."""
     return sorted(folder.glob("[0-9]*"))
 
 
 def size_of(files: list[Path]) -> int:
-    """Return the bytes of those files that still exist."""
+    """Return the total size of the files in bytes, ignoring files that were deleted."""
     size = 0
     for each in files:
         with suppress(FileNotFoundError):
@@ -58,14 +62,15 @@ def size_of(files: list[Path]) -> int:
 
 
 def encoded(ensemble: int, it: Stretch) -> bytes:
-    """Return a stretch as a segment has it."""
+    """Encode a batch of changes for a segment file: checksum, header and changes."""
     head = _HEAD.pack(ensemble, it.after, it.last, it.first_ms, it.last_ms, len(it.changes))
     return b"".join([crc32(it.changes, crc32(head)).to_bytes(_CHECKSUM_BYTES), head, it.changes])
 
 
 def stretches_in(segment: Path) -> Iterator[tuple[int, Stretch]]:
-    """Yield each stretch with the number of its ensemble."""
-    with suppress(FileNotFoundError), segment.open("rb") as file:  # removed, as the oldest
+    """Yield (ensemble id, batch of changes) from a segment, up to the first damaged batch."""
+    # The segment may have been evicted since it was listed.
+    with suppress(FileNotFoundError), segment.open("rb") as file:
         size = os.fstat(file.fileno()).st_size
         while True:
             checksum, head = file.read(_CHECKSUM_BYTES), file.read(_HEAD.size)
@@ -79,7 +84,7 @@ def stretches_in(segment: Path) -> Iterator[tuple[int, Stretch]]:
 
 
 def replace(path: Path, content: bytes) -> None:
-    """Replace a file in one step, durably."""
+    """Replace a file atomically and durably."""
     draft = path.with_name(DRAFT)
     with open(draft, "wb", opener=_private) as file:
         file.write(content)
@@ -95,16 +100,16 @@ def _private(path: str, flags: int) -> int:
 
 @attrs.define
 class Removed:
-    """What a history has lost or forgotten on purpose."""
+    """The durable record of what was evicted from the history or erased by `forget`."""
 
     forgotten_zxid: int = 0
-    """The marks up to this zxid are applied to the files."""
+    """All `forget` requests up to this zxid have been applied to the files."""
     losses: dict[str, tuple[int, int]] = attrs.field(factory=dict)
-    """Subtree -> zxid and time of the last lasting change there that had to make room."""
+    """Subtree -> zxid and time of the newest evicted change of a persistent znode in it."""
 
     @classmethod
     def read(cls, folder: Path) -> "Removed":
-        """Raises OSError, and ValueError for a damaged file."""
+        """Load the record. Raises OSError, or ValueError if the checksum is wrong."""
         try:
             text = (folder / _REMOVED).read_bytes()
         except FileNotFoundError:
@@ -116,13 +121,16 @@ class Removed:
         return cls(forgotten_zxid, {path: (zxid, ms) for path, (zxid, ms) in losses.items()})
 
     def write(self, folder: Path) -> None:
-        """Store it durably."""
+        """Save the record durably, with a checksum."""
         body = json.dumps([self.forgotten_zxid, self.losses]).encode()
         replace(folder / _REMOVED, b"%d\n%s" % (crc32(body), body))
 
 
 class ShareWriter:
-    """Appends to one share. It blocks, and raises OSError and StorageError."""
+    """Appends changes to one series of segment files.
+
+    Its methods block on disk I/O, and may raise OSError or StorageError.
+    """
 
     def __init__(self, folder: Path, share: str, segment_bytes: int) -> None:
         self.folder, self._share, self._segment_bytes = folder, share, segment_bytes
@@ -139,12 +147,15 @@ class ShareWriter:
         return 0, 0
 
     def seal(self) -> int:
-        """Write no more to the segments so far; return the number of the last one."""
+        """Make the next append start a new segment, and return the current segment's number."""
         self._filled = 0
         return self._number
 
     def append(self, ensemble: int, stretches: list[Stretch]) -> None:
-        """Store durably what is new. A restart applies entries again that the history has."""
+        """Append changes durably, skipping the zxids that are already stored.
+
+        Such duplicates occur when the replica replays its log after a restart.
+        """
         pieces: list[bytes] = []
         last, size = self.last, 0
         for each in stretches:
@@ -156,7 +167,7 @@ class ShareWriter:
                 self._ensemble, self.last, pieces, size = ensemble, last, [], 0
 
     def clashes(self, ensemble: int, after: int) -> bool:
-        """Tell whether the share is of another ensemble, whose zxids this one uses again."""
+        """Return whether the files are from another ensemble and overlap the new zxids."""
         return ensemble != self._ensemble and after < self.last
 
     def clear(self) -> None:
@@ -169,12 +180,15 @@ class ShareWriter:
         if it.after < last:
             starts = (start for zxid, _path, start, _end in spans_in(changes) if zxid > last)
             changes = changes[next(starts, len(changes)) :]
-        # The lasting share tells the gaps of the whole history.
+        # Only the files for persistent znodes record a range of missed zxids. Readers apply that
+        # gap to the whole history.
         after = max(last, it.after) if self._share == LASTING else last
         return Stretch(after, it.last, it.first_ms, it.last_ms, changes)
 
     def _write(self, pieces: list[bytes], size: int) -> None:
-        filled, self._filled = self._filled, 0  # after a failure, nothing may follow the torn end
+        # If this write fails, the next write must start a new segment, because readers stop at a
+        # torn record.
+        filled, self._filled = self._filled, 0
         self._number += not filled
         path = self.folder / f"{self._share}.{self._number:010}"
         with open(path, "ab", opener=_private) as file:
@@ -188,7 +202,7 @@ class ShareWriter:
             self._filled = filled + size
 
     def keep(self, bytes_max: int) -> None:
-        """Remove the oldest segments, until the share has at most this size."""
+        """Delete the oldest segments until the remaining ones take at most `bytes_max`."""
         for segment in segments_in(self.folder, self._share) if self.size > bytes_max else ():
             if self.size <= bytes_max:
                 return
@@ -198,14 +212,18 @@ class ShareWriter:
                 self.seal()
 
     def measure(self) -> None:
-        """Take the size from the files, after they were rewritten."""
+        """Recompute `size` from the files, after compaction has rewritten them."""
         self.size = size_of(segments_in(self.folder, self._share))
 
 
 def append(
     ensemble: int, taken: list[tuple[Stretch, Stretch]], lasting: ShareWriter, fleeting: ShareWriter
 ) -> bool:
-    """Store what `UnwrittenChanges` gave. Return whether the history had to begin anew."""
+    """Append the batches from `UnwrittenChanges.take` to the history files.
+
+    Return True if the old history was deleted first, because it came from another ensemble with
+    overlapping zxids.
+    """
     is_anew = bool(taken) and lasting.clashes(ensemble, taken[0][0].after)
     if is_anew:
         for each in older_files_in(lasting.folder):
@@ -214,7 +232,8 @@ def append(
         Removed().write(lasting.folder)
         fleeting.clear()
         lasting.clear()
-    # The lasting share comes second, because it says how far the history is whole.
+    # Write the persistent znodes' changes last. Their last zxid marks how far the history is
+    # complete, so it must not be ahead of the other files after a crash.
     fleeting.append(ensemble, [each for _, each in taken])
     lasting.append(ensemble, [each for each, _ in taken])
     return is_anew

@@ -1,12 +1,12 @@
-"""Decides which transactions leave a full history: the oldest of the subtree that uses most.
+"""Chooses what to evict from a full history: the oldest transactions of the largest subtree.
 
 Rules
-
-1. Bytes are counted for each path down to `DEPTH`. If there are too many, the small ones count as
-   their parents'.
-2. Room is made in `STEPS` steps. Each goes down from the root to the child that uses most, as long
-   as that child uses more than the znode itself with its small children. That subtree gets a debt.
-3. A transaction leaves whole if it touches a subtree that is in debt.
+1. Usage is counted per path, down to `DEPTH` levels. If there are too many counters, small ones are
+   merged into their parents.
+2. The bytes to free are assigned in `STEPS` equal parts. For each part, descend from the root into
+   the largest child, as long as that child uses more than its parent's own changes and small
+   children together. The part is added to that subtree's *debt*: the bytes that it must free.
+3. A transaction that touches a subtree with a debt is evicted as a whole.
 """
 
 from typing import Final
@@ -19,11 +19,12 @@ PATH_BYTES_MAX: Final = 512
 STEPS: Final = 256
 COUNTS_MAX: Final = 20_000
 LOSSES_MAX: Final = 256
-"""Beyond that, losses are told for the parent."""
+"""Evictions are recorded for at most this many subtrees. Beyond that, records are merged into a
+common ancestor."""
 
 
 def subtree_of(path: bytes) -> bytes:
-    """Return the path or ancestor under which a znode is counted."""
+    """Return the path that a znode's usage is charged to: its own, or a shorter ancestor's."""
     end = 0
     for _ in range(DEPTH):
         found = path.find(ROOT, end + 1)
@@ -36,17 +37,20 @@ def subtree_of(path: bytes) -> bytes:
 
 
 class Shares:
-    """Counts all lasting changes, and then sifts them, both oldest first."""
+    """Evicts changes in two passes over the history, each from oldest to newest.
+
+    Call `count` on every batch, then `make_room` once, then `evict` on every batch.
+    """
 
     def __init__(self) -> None:
         self.total = 0
         self._counts: dict[bytes, int] = {}
         self._debts: dict[bytes, int] = {}
         self._debtors: dict[bytes, list[bytes]] = {}
-        """A cache: subtree -> those at or above it that had a debt."""
+        """Caches, for each subtree, which of its ancestors (or itself) were chosen for eviction."""
 
     def count(self, changes: bytes) -> None:
-        """Add encoded changes to the counts."""
+        """Add the size of each encoded change to the usage of its subtree."""
         self.total += len(changes)
         for _zxid, path, start, end in spans_in(changes):
             subtree = subtree_of(path)
@@ -59,7 +63,7 @@ class Shares:
                 self._counts[subtree] = self._counts.get(subtree, 0) + size
 
     def make_room(self, wanted: int) -> None:
-        """Distribute debts of so many bytes (rule 2)."""
+        """Decide how many of the `wanted` bytes each subtree must free, largest subtree first."""
         step = wanted // STEPS + 1
         used: dict[bytes, int] = {}
         for path, size in self._counts.items():
@@ -76,7 +80,10 @@ class Shares:
                 used[each] -= step
 
     def sift(self, changes: bytes, time_ms: int, losses: dict[str, tuple[int, int]]) -> bytes:
-        """Return the changes that stay. Note the others in `losses`, with the stretch's time."""
+        """Return the encoded changes without the evicted transactions.
+
+        For each affected subtree, record the newest evicted zxid and `time_ms` in `losses`.
+        """
         if not self._debts:
             return changes
         spans, first = spans_in(changes), 0
@@ -102,7 +109,7 @@ class Shares:
         return b"".join(kept)
 
     def _debtor_of(self, path: bytes) -> bytes:
-        """Return the nearest subtree that is in debt; b"" if there is none."""
+        """Return the nearest enclosing subtree that must still free bytes; b"" if none must."""
         subtree = subtree_of(path)
         debtors = self._debtors.get(subtree)
         if debtors is None:
@@ -146,13 +153,16 @@ def _note(losses: dict[str, tuple[int, int]], subtree: str, loss: tuple[int, int
 
 
 def _fold(losses: dict[str, tuple[int, int]]) -> None:
-    """Join the losses of the deepest subtree that has many, until there are few enough."""
+    """Merge eviction records into common ancestors until at most `LOSSES_MAX` remain.
+
+    Deep ancestors with many records are preferred.
+    """
     while len(losses) > LOSSES_MAX:
         families: dict[str, list[str]] = {}
         for path in losses:
             for above in _upwards(path.encode())[1:]:
                 families.setdefault(above.decode(), []).append(path)
-        # The root comes last: its loss is a gap for everybody.
+        # Merge into the root only as a last resort: every query would then report a gap.
         ranked = [
             (top != "/" and len(its) > 1, min(len(its), LOSSES_MAX // 4), len(top), top)
             for top, its in families.items()

@@ -1,4 +1,7 @@
-"""Reads one change as `coord.state.unwritten_changes` encodes it, and removes its values."""
+"""Decodes the changes in history files, and erases their values for `coord history forget`.
+
+`coord.state.unwritten_changes` defines the encoding.
+"""
 
 from collections.abc import Sequence
 from struct import Struct
@@ -17,7 +20,7 @@ from coord.wire.numbers import OpCode
 _HEAD: Final = Struct(">iqqqii")
 _BEFORE: Final = 1
 _AFTER: Final = 2
-"""The bits of `StoredChange.has_values`."""
+"""Bits of `StoredChange.has_values`: whether the data before and after the change is stored."""
 _SESSION_ENDS: Final[dict[int, Action]] = {
     OpCode.CLOSE_SESSION: Action.SESSION_CLOSED,
     Internal.EXPIRE: Action.SESSION_EXPIRED,
@@ -41,7 +44,7 @@ class StoredChange(NamedTuple):
 
     @classmethod
     def at(cls, changes: bytes, start: int) -> "StoredChange":
-        """Decode the change that begins here."""
+        """Decode the change at the byte offset `start`."""
         fields, at = list(_HEAD.unpack_from(changes, start)[1:]), start + _HEAD.size
         for _ in range(5):
             end = at + 4 + int.from_bytes(changes[at : at + 4])
@@ -50,12 +53,12 @@ class StoredChange(NamedTuple):
         return cls(*fields)
 
     def encoded(self) -> bytes:
-        """The opposite of `at`."""
+        """Encode the change in the format that `at` decodes."""
         rest = b"".join(len(each).to_bytes(4) + each for each in self[5:])
         return _HEAD.pack(_HEAD.size + len(rest), *self[:5]) + rest
 
     def forgetting(self, marks: Sequence[ForgetMark]) -> "StoredChange":
-        """Return the change without the values that the marks cover."""
+        """Return a copy of the change, with the values erased that `forget` requests cover."""
         sides, has_values = [], self.has_values
         for bit, record in ((_BEFORE, self.before), (_AFTER, self.after)):
             is_covered = record and any(each.covers(self.zxid, self.path, record) for each in marks)
@@ -64,7 +67,7 @@ class StoredChange(NamedTuple):
         return self._replace(has_values=has_values, before=sides[0], after=sides[1])
 
     def told(self) -> ZnodeChange:
-        """Return the change as a history has it."""
+        """Convert the stored fields to the `ZnodeChange` that queries return."""
         sides = self._version(self.before, _BEFORE), self._version(self.after, _AFTER)
         path = self.path.decode()
         return ZnodeChange(path, self._action(), self.time_ms, self.zxid, *sides, self._author())
@@ -96,7 +99,7 @@ class StoredChange(NamedTuple):
 
 
 def after_forgetting(changes: bytes, marks: Sequence[ForgetMark]) -> bytes:
-    """Return encoded changes without the values that the marks cover."""
+    """Return the encoded changes, with the values erased that `forget` requests cover."""
     marks = [each for each in marks if each.path in changes]
     if not marks:
         return changes

@@ -1,10 +1,12 @@
-"""Rewrites a replica's history in a process of its own: to make room, and to forget.
+"""The subprocess that compacts a replica's history: it evicts changes and applies `forget`.
 
-The process reads its job as JSON from standard input. It may be killed at any moment:
+It reads its job as JSON from standard input. It is safe to kill at any moment:
 
-1. A loss is noted before its changes leave, and marks count as applied only at the end.
-2. Joined segments take the name of the first. Readers skip what the others repeat.
-3. It may outlive a killed replica. So it locks the folder, and the next one waits for it.
+1. It records an eviction before it removes the changes, and records `forget` requests as applied
+   only after it has rewritten all files.
+2. A merged segment replaces the first of its sources. If the other sources survive a crash, readers
+   skip their duplicate changes.
+3. It locks the folder, because it may outlive a killed replica. The next compaction waits for it.
 """
 
 import json
@@ -41,7 +43,10 @@ SEGMENT_BYTES_MAX: Final = 8 << 20
 
 
 class Bounds:
-    """How `history_bytes_max` is divided. What is left is room for writes during a tidying."""
+    """Divides `history_bytes_max` among the kinds of history files.
+
+    Some space stays unassigned, for changes that arrive during a compaction.
+    """
 
     def __init__(self, bytes_max: int) -> None:
         sixteenth = bytes_max // 16
@@ -52,12 +57,20 @@ class Bounds:
         self._sixteenth = sixteenth
 
     def fleeting(self, others: int) -> int:
-        """Return the fleeting share. It yields to the followed backup of earlier releases."""
+        """Return the byte limit for the history of non-persistent znodes.
+
+        The limit shrinks if the other files, including those of coord 0.4, take too many bytes
+        (`others`).
+        """
         return max(self._sixteenth, min(4 * self._sixteenth, 15 * self._sixteenth - others))
 
 
 def tidy(folder: Path, bounds: Bounds, sealed: dict[str, int], marks: Sequence[ForgetMark]) -> None:
-    """Tidy the segments of each share up to its number in `sealed`."""
+    """Compact the history: evict changes if it is too large, and apply `forget` requests.
+
+    `sealed` has the number of the last closed segment of each share. Later segments are left alone,
+    because the replica appends to them.
+    """
     removed, shares = Removed.read(folder), Shares()
     lasting, fleeting = (
         [each for each in segments_in(folder, share) if int(each.suffix[1:]) <= sealed[share]]
@@ -81,7 +94,7 @@ def tidy(folder: Path, bounds: Bounds, sealed: dict[str, int], marks: Sequence[F
 
 
 def _remove_leftovers(folder: Path) -> None:
-    """Remove what killed processes have left: it may hold any value."""
+    """Delete temporary files of killed processes, which may hold values that must be erased."""
     for each in (folder / DRAFT, *folder.glob(".*.backup.*")):
         each.unlink(missing_ok=True)
     for unpacked in folder.glob(".export-*"):
@@ -89,7 +102,7 @@ def _remove_leftovers(folder: Path) -> None:
 
 
 def _age_out(folder: Path, bytes_max: int) -> None:
-    """Remove the oldest backups of the followed backup, each with its logs."""
+    """Delete the oldest 0.4-format backups and their logs until the rest fits `bytes_max`."""
     while (files := older_files_in(folder)) and size_of(files) > bytes_max:
         backups = [each.name[:10] for each in files if each.suffix == ".backup"]
         for each in files:
@@ -140,15 +153,16 @@ class _Rewriter:
 
 
 def marks_in(texts: list[str]) -> list[ForgetMark]:
-    """Decode the marks of a job."""
+    """Decode the hex-encoded `forget` requests that the replica passes to a subprocess."""
     return [jute.decode_all(ForgetMark, bytes.fromhex(each)) for each in texts]
 
 
 def main() -> None:
-    """Do one job."""
+    """Run the compaction job that arrives on standard input."""
     job = json.load(sys.stdin)
     try:
-        unix.flock(os.open(job["folder"], os.O_RDONLY), unix.LOCK_EX)  # until the process ends
+        # The lock is held until this process exits.
+        unix.flock(os.open(job["folder"], os.O_RDONLY), unix.LOCK_EX)
         tidy(Path(job["folder"]), Bounds(job["bytes_max"]), job["sealed"], marks_in(job["marks"]))
     except (OSError, StorageError, ValueError) as error:
         sys.exit(str(error))

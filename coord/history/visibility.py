@@ -1,13 +1,14 @@
-"""Decides which versions of a history a reader may see.
+"""Decides by ACLs which past versions of a znode a user may read.
+
+A znode is identified by its path and its czxid, so a re-created path is a different znode.
 
 Rules
-
-1. A version needs READ by its own ACL, and by the *last ACL* of its znode: the live one, or that at
-   its delete. A znode is a path with a czxid.
-2. If a gap hides the last ACL, only the super user sees the version.
-3. It also needs READ by the ACL of the newest znode at its path.
-4. In a recursive history, the last two ACLs must also allow it for each folder from the root of
-   the history down to the version.
+1. The user needs READ in the version's own ACL, and in the znode's *last ACL*. That is the current
+   ACL, or the ACL at the time when the znode was deleted.
+2. If the last ACL is unknown because of a gap, only the super user may read the version.
+3. The user also needs READ on the newest znode at the same path.
+4. In a recursive query, the checks of the last ACL and of the newest znode also apply to each
+   ancestor, up to the requested path.
 """
 
 from bisect import bisect_right
@@ -29,7 +30,7 @@ _NEVER: Final = 1 << 63
 
 @attrs.define
 class _Life:
-    """What a history tells of one znode."""
+    """The last recorded state of one znode. A re-created path gets a new instance."""
 
     czxid: int
     last_zxid: int
@@ -48,7 +49,7 @@ def upwards(path: str, top: str) -> Iterator[str]:
 
 
 class Visibility:
-    """Learns the last ACLs from the events of a history, then judges its versions."""
+    """Checks one user's read access to past versions. Call `learn` with the events first."""
 
     def __init__(self, who: tuple[Id, ...], top: str, live: Live) -> None:
         self._who, self._top, self._live = who, top, live
@@ -56,7 +57,7 @@ class Visibility:
         self._gap_zxid = self._fleeting_gap_ms = -1
 
     def learn(self, events: Iterable[ZnodeChange | Gap]) -> None:
-        """Take the changes oldest first, up to the end of the history."""
+        """Record each znode's last ACL. Pass the changes oldest first, including the newest."""
         for each in events:
             if isinstance(each, ZnodeChange):
                 self._note(each)
@@ -72,7 +73,8 @@ class Visibility:
             if lives and lives[-1].czxid == version.czxid:
                 lives.pop()
             is_deleted = change.after is None and change.action != Action.MISSING
-            # What a backup shows after a gap tells nothing of the ACL within that gap.
+            # This change was inferred from a backup after a gap. The ACL may have changed within
+            # the gap, so the old version's ACL must not count as the last one.
             is_guess = change.action in (Action.FOUND, Action.MISSING) and version is change.before
             zxid = -2 if is_guess else change.zxid
             is_persistent = version.kind == NodeKind.PERSISTENT
@@ -82,13 +84,16 @@ class Visibility:
             )
 
     def is_closed(self, path: str) -> bool:
-        """Tell whether the newest znode at a path forbids reading (rule 3)."""
+        """Return whether the ACL of the newest znode at this path denies the user READ."""
         if path in self._live:
             return not may_read(self._live[path][1], self._who)
         return path in self._lives and not self._lives[path][-1].is_readable
 
     def shown(self, path: str, version: ZnodeVersion | None) -> ZnodeVersion | None:
-        """Return the version as the reader may see it, or None."""
+        """Return the version, or None if the user may not read it.
+
+        Password hashes in its ACL are masked unless the user has ADMIN.
+        """
         if version is None or SUPER in self._who:
             return version
         if not may_read(acl := version.encoded_acl, self._who):
@@ -99,7 +104,7 @@ class Visibility:
         return version if is_admin else attrs.evolve(version, encoded_acl=masked_acl(acl))
 
     def _allows(self, path: str, zxid: int) -> bool:
-        """Judge by the znode that had a path at a zxid."""
+        """Return whether the user may read the znode that was at `path` at the time of `zxid`."""
         if self.is_closed(path):
             return False
         if path in self._live and self._live[path][0] <= zxid:
@@ -111,6 +116,7 @@ class Visibility:
         life = lives[at - 1]
         if life.is_deleted:
             return life.is_readable and life.last_zxid >= zxid
-        # Without a gap, it was deleted only while this query ran.
+        # The znode is gone, but its delete is not recorded. Unless a gap hides the delete, it
+        # happened during this query, and the last recorded ACL can be trusted.
         is_fleeting_lost = not life.is_persistent and life.last_ms <= self._fleeting_gap_ms
         return life.is_readable and life.last_zxid > self._gap_zxid and not is_fleeting_lost

@@ -16,8 +16,9 @@ BuiltinImporter.exec_module(_time)
 
 _UNNAMED: Final = 7 if sys.platform == "linux" else getattr(_time, "CLOCK_MONOTONIC", None)
 BOOT: Final[Any] = getattr(_time, "CLOCK_BOOTTIME", _UNNAMED)
-"""A clock that counts sleep. Linux has it as number 7, even where Python lacks the name, as some
-builds of conda-forge do. On macOS, CLOCK_MONOTONIC counts sleep. Windows has neither clock."""
+"""The id of a clock that keeps running while the machine is suspended. On Linux that is
+CLOCK_BOOTTIME (7), which some conda-forge builds of Python do not define. On macOS it is
+CLOCK_MONOTONIC. Windows has neither."""
 
 
 def monotonic() -> float:

@@ -26,8 +26,8 @@ TRY_AGAIN_S: Final = 1.0
 """Unusable files are read again after this long even if unchanged: a new certificate may be refused
 only because this host's clock is behind."""
 SOON_S: Final = 30 * 86400
-"""The warning begins this long before the expiry, or in the last fifth of the lifetime if that is
-shorter. Tools that renew short-lived certificates act earlier than that."""
+"""A certificate's expiry warning begins this long before the expiry, or in the last fifth of its
+lifetime if that is shorter. Tools that renew short-lived certificates act before then."""
 _NOT_ASCII: Final = bytes([0, *range(128, 256)])
 
 
@@ -113,7 +113,7 @@ def pem_faults(
 
 
 def expiry_warning(began_s: float, end_s: float, now_s: float) -> str:
-    """Return what to say after a certificate's name if it expires soon; "" otherwise."""
+    """Return a warning to print after a certificate's name if it expires soon; "" otherwise."""
     if end_s - now_s >= min(SOON_S, (end_s - began_s) / 5):
         return ""
     end = f"{datetime.fromtimestamp(end_s, UTC):%Y-%m-%d %H:%M} UTC"
@@ -211,7 +211,7 @@ def _stamp(path: Path) -> tuple[int, ...]:
 
 
 def read_pem(path: Path) -> bytes:
-    """Return a PEM file as OpenSSL gets it. Raises OSError."""
+    """Read a PEM file, converted to ASCII for OpenSSL if necessary. Raises OSError."""
     return _as_ascii(path) or path.read_bytes()
 
 

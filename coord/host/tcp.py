@@ -27,7 +27,7 @@ def round_trip_of(sock: "trio.socket.SocketType") -> float:
 
 
 def _info_of(sock: "socket.socket | trio.socket.SocketType", size: int) -> bytes:
-    """Return the first bytes of Linux's `tcp_info`. BSD's TCP_INFO has other numbers."""
+    """Return the first `size` bytes of Linux's `tcp_info`; b"" on an error or another system."""
     option = getattr(socket, "TCP_INFO", None) if sys.platform == "linux" else None
     try:
         return b"" if option is None else sock.getsockopt(socket.IPPROTO_TCP, option, size)

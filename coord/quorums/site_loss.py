@@ -14,7 +14,7 @@ from coord.quorums.system import QuorumSystem
 
 
 class SiteLoss(StrEnum):
-    """The worst that the loss of a site does. Where writes can be lost, they also stop."""
+    """The worst outcome of losing a site. `WRITES_LOST` implies that writes stop too."""
 
     NOTHING = "nothing"
     WRITES_STOP = "writes stop"
@@ -40,7 +40,7 @@ def voters_by_site(voters: Sequence[int], site_of: Mapping[int, str]) -> dict[st
 
 
 def site_losses(system: QuorumSystem, site_of: Mapping[int, str]) -> dict[str, SiteLoss]:
-    """Return the verdict for each site that has a voter. A voter without a site survives."""
+    """Return the outcome of losing each site. Voters without a site are assumed to survive."""
     sites = voters_by_site(system.members, site_of)
     return {site: _loss(system, mask_of(voters)) for site, voters in sites.items()}
 
@@ -55,7 +55,10 @@ def _loss(system: QuorumSystem, lost: int) -> SiteLoss:
 
 
 def matters_only_with_leader(system: QuorumSystem, site: Sequence[int]) -> bool:
-    """Tell whether a leader outside the site goes on committing, though none could be elected."""
+    """Return whether losing the site stops writes only if the leader is lost with it.
+
+    That is so if the remaining voters form a replication quorum but no election quorum.
+    """
     left = set(system.members) - set(site)
     fast = system.replicates_fast
     if fast is not None and fast.holds(mask_of(site)):
@@ -64,7 +67,7 @@ def matters_only_with_leader(system: QuorumSystem, site: Sequence[int]) -> bool:
 
 
 def site_verdicts(system: QuorumSystem, site_of: Mapping[int, str]) -> list[str]:
-    """Say what the loss of each site does, in one sentence per verdict; [] without sites."""
+    """Describe the effect of losing each site, in one sentence per outcome; [] without sites."""
     losses = site_losses(system, site_of)
     voters = voters_by_site(system.members, site_of)
     alike: dict[str, list[str]] = {}

@@ -186,7 +186,8 @@ def _nameless(folder: Path) -> tuple[int, None] | None:
     """
     if sys.platform != "linux" or not hasattr(os, "O_DIRECTORY"):
         return None
-    # Some builds of Python lack the name. On the few processors with another number, `open` fails.
+    # Some Python builds lack os.O_TMPFILE, so fall back to its usual Linux value. On the few
+    # architectures with another value, `open` fails and this function returns None.
     nameless = getattr(os, "O_TMPFILE", 0o20000000 | os.O_DIRECTORY)
     with suppress(OSError):
         descriptor = os.open(folder, nameless | os.O_WRONLY, 0o600)

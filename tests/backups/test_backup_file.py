@@ -139,8 +139,8 @@ def test_a_foreign_file_and_a_backup_of_a_newer_coord_are_named(backup):
 
 
 @pytest.mark.parametrize(("left", "has_flag"), [(0, True), (0, False), (1, True)])
-def test_a_file_has_its_name_only_when_it_is_whole(tmp_path, monkeypatch, left, has_flag):
-    if not has_flag:  # as in some builds of Python
+def test_a_backup_file_gets_its_final_name_only_when_completely_written(tmp_path, monkeypatch, left, has_flag):
+    if not has_flag:  # some builds of Python lack os.O_TMPFILE
         monkeypatch.delattr(os, "O_TMPFILE", raising=False)
     if left:  # where the file system, as that of a share, knows no files without a name
         monkeypatch.setattr(os, "O_TMPFILE", os.O_DIRECTORY, raising=False)

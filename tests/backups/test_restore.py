@@ -284,7 +284,7 @@ def test_a_restore_keeps_observers_and_lets_the_other_voters_catch_up(backup, tm
 
 
 @pytest.mark.parametrize("is_rescued", [False, True])
-def test_a_new_ensemble_frees_the_space_of_readers_reports(tmp_path, is_rescued):
+def test_config_reader_reports_stop_counting_against_quotas_after_a_restore_or_rescue(tmp_path, is_rescued):
     folder = "/a/app.coord-readers"
     stats = "/zookeeper/quota/a/zookeeper_stats"
     restored_settings(
@@ -351,7 +351,7 @@ def test_a_restore_keeps_the_settings_that_it_does_not_name(tmp_path, has_ttl, f
         ("open", {}, "open"),
     ],
 )
-def test_a_restore_may_close_access_but_never_opens_it(tmp_path, stored, named, wanted):
+def test_a_restore_uses_the_stricter_access_mode_of_the_backup_and_the_config(tmp_path, stored, named, wanted):
     settings, _ = restored_settings(tmp_path, SETTINGS.with_access(stored), **named)
     assert settings.access == wanted
 
@@ -367,7 +367,7 @@ def test_a_restore_warns_if_its_passwords_need_another_algorithm(tmp_path, named
     assert [each.split()[-1] for each in warnings] == advice.split()
 
 
-def test_sites_survive_a_rescue_and_a_restore_except_where_a_replica_has_moved(tmp_path, backup):
+def test_rescue_and_restore_keep_the_site_of_each_replica_whose_address_is_unchanged(tmp_path, backup):
     one, two, three = config(tmp_path).members
     sites = Sites({1: "fra", 2: "ams", 3: "lon"}, ("ams", "fra"), leader_by_links=False)
     first = tmp_path / "first"

@@ -306,7 +306,7 @@ def test_a_file_tells_whether_its_replica_is_alone_and_has_other_voters(
         ({}, {"leader_sites": ["fra"]}, "move it above the first"),
     ],
 )
-def test_a_mistake_about_sites_is_explained(keys, own, fault):
+def test_invalid_site_settings_are_rejected_with_an_explanation(keys, own, fault):
     replicas = [{"id": 1, "peer": "a:2888", "client": "a:2181", **own}]
     with pytest.raises(ConfigError, match=fault):
         structure({"id": 1, "data_dir": "/d", "replicas": replicas, **keys})

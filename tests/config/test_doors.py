@@ -1,4 +1,4 @@
-"""The key `access`, and the warnings of doors that only look closed."""
+"""Validation of the `access` key, and warnings about weak security settings."""
 
 from pathlib import Path
 
@@ -33,7 +33,7 @@ SASL = {"require_auth": ("sasl",), "sasl_users": {"bob": "secret"}}
         {"access": "closed", "super_users": ["sasl:bob"]},
     ],
 )
-def test_access_is_refused_where_nobody_could_be_a_super_user(keys):
+def test_a_config_that_restricts_access_is_rejected_if_no_super_user_can_log_in(keys):
     with pytest.raises(ConfigError, match="needs a super user"):
         structure(RAW | keys)
 
@@ -47,11 +47,11 @@ def test_access_is_refused_where_nobody_could_be_a_super_user(keys):
         {"access": "warn", "super_users": ["sasl:bob"], "sasl_users": {"bob": "secret"}},
     ],
 )
-def test_access_is_accepted_with_a_super_user_or_where_none_is_needed(keys):
+def test_the_access_key_is_accepted_with_a_super_user_or_when_open_or_joining(keys):
     assert structure(RAW | keys).access == keys["access"]
 
 
-def test_an_unknown_mode_is_refused():
+def test_an_unknown_access_mode_is_rejected():
     with pytest.raises(ConfigError, match='"open", "warn" or "closed", not \'shut\''):
         structure(RAW | {"access": "shut"})
 
@@ -69,7 +69,7 @@ def test_an_unknown_mode_is_refused():
         ({"admin_address": Address("0.0.0.0", 8181)}, "admin_address has no TLS"),
     ],
 )
-def test_a_door_that_only_looks_closed_gets_a_warning(keys, words):
+def test_each_misleading_security_setting_gets_a_warning(keys, words):
     [warning] = doubts_of_file(attrs.evolve(SECURE, **keys))
     assert words in warning
 
@@ -87,17 +87,17 @@ def test_a_door_that_only_looks_closed_gets_a_warning(keys, words):
         {"client_address": Address("127.0.0.1", 2182), "admin_address": Address("::1", 8181)},
     ],
 )
-def test_a_closed_door_or_one_that_is_plainly_open_gets_none(keys):
+def test_a_secure_or_deliberately_open_config_gets_no_security_warning(keys):
     assert [*doubts_of_file(attrs.evolve(SECURE, **keys))] == []
 
 
-def test_the_ensembles_settings_count_and_not_the_files():
+def test_security_warnings_use_the_live_ensemble_settings_instead_of_the_file():
     config = attrs.evolve(SECURE, access=None, super_digest="", tls_authority=None, **SASL)
     backups, links = open_doors(config, "closed", has_password=True, is_alone=False)
     assert ("coord backup" in backups, "links between replicas" in links) == (True, True)
 
 
-def test_the_check_of_a_file_warns_and_succeeds(tmp_path):
+def test_serve_check_prints_security_warnings_but_exits_with_0(tmp_path):
     file = tmp_path / "coord.toml"
     file.write_text(
         f'id = 1\ndata_dir = "{tmp_path}/data"\nrequire_auth = ["digest"]\n'

@@ -44,7 +44,7 @@ def test_password_hashes_are_hidden_and_another_replicas_text_is_quoted():
     )
 
 
-def test_sites_are_compared_only_if_the_file_names_them():
+def test_site_settings_count_as_config_drift_only_if_the_file_sets_them():
     replicas = [{**REPLICAS[0], "site": "fra"}, *REPLICAS[1:]]
     keys = {"leader_sites": ["fra"], "leader_by_links": False}
     config = structure({"id": 1, "data_dir": "/d", "replicas": replicas, **keys})
@@ -58,7 +58,7 @@ def test_sites_are_compared_only_if_the_file_names_them():
     )
 
 
-def test_access_is_compared_only_if_the_file_names_it():
+def test_the_access_mode_counts_as_config_drift_only_if_the_file_sets_it():
     settings = Settings(11, b"", b"", super_digest=None, ttl_nodes=False).with_access("closed")
     closed = attrs.evolve(RULING, settings=jute.encode(settings))
     assert drift(FILE, closed) == drift(attrs.evolve(FILE, access="closed"), closed) == ()

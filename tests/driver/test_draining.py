@@ -67,7 +67,8 @@ async def terminate(*stops, after_200_ms=lambda: None):
     async with trio.open_nursery() as nursery:
         for stop in stops:
             nursery.start_soon(stop.run)
-        await trio.sleep(STEP_MS / 2000)  # so that the ensemble and the drains take turns
+        # Offset by half a step, so that the ensemble and the drains run alternately.
+        await trio.sleep(STEP_MS / 2000)
         passed_ms = 0
         while any(stop.took_ms is None for stop in stops):
             stops[0].ensemble.run(STEP_MS)
@@ -78,7 +79,7 @@ async def terminate(*stops, after_200_ms=lambda: None):
 
 
 @pytest.mark.parametrize(("clients", "spread_ms"), [(CLIENTS_MIN, 500), (1200, 4500)])
-async def test_connections_close_evenly_within_five_seconds(clients, spread_ms):
+async def test_a_drain_closes_client_connections_evenly_within_five_seconds(clients, spread_ms):
     ensemble = led()
     stop = Stop(ensemble, ensemble.followers[0], clients)
     await terminate(stop)
@@ -91,7 +92,7 @@ async def test_connections_close_evenly_within_five_seconds(clients, spread_ms):
 
 
 @pytest.mark.parametrize("has_local_sessions", [False, True])
-async def test_owners_of_ephemeral_znodes_move_first(has_local_sessions):
+async def test_a_drain_disconnects_owners_of_ephemeral_znodes_first(has_local_sessions):
     ensemble = led(has_local_sessions=has_local_sessions)
     stop = Stop(ensemble, ensemble.followers[0])
     owners = stop.clients[9::10]
@@ -104,7 +105,7 @@ async def test_owners_of_ephemeral_znodes_move_first(has_local_sessions):
 
 
 async def test_a_leader_hands_over_and_keeps_voting_while_it_drains():
-    ensemble = led(3, "simple L=3 R=1")  # the election needs its vote
+    ensemble = led(3, "simple L=3 R=1")  # electing a successor needs the old leader's vote
     stop = Stop(ensemble, ensemble.leader)
 
     def check():
@@ -115,7 +116,7 @@ async def test_a_leader_hands_over_and_keeps_voting_while_it_drains():
     assert len(stop.closed_ms) == CLIENTS_MIN
 
 
-async def test_an_observer_drains():
+async def test_a_stopping_observer_drains_its_clients_too():
     stop = Stop(led(observers=1), 4)
     await terminate(stop)
     assert len(stop.closed_ms) == CLIENTS_MIN
@@ -148,7 +149,7 @@ async def test_a_request_that_is_never_answered_does_not_delay_the_stop():
         (1, "majority", 0, CLIENTS_MIN),
     ],
 )
-async def test_a_replica_with_few_clients_or_a_needed_vote_stops_at_once(
+async def test_a_replica_skips_the_drain_if_it_has_few_clients_or_the_quorum_needs_it(
     voters, quorums, down, clients
 ):
     ensemble = led(voters, quorums)
@@ -184,7 +185,7 @@ async def test_the_drain_ends_when_the_others_lose_their_quorum():
     assert stop.lines[-1].text.startswith("the other replicas cannot serve")
 
 
-async def test_an_ensemble_that_is_stopped_as_a_whole_does_not_wait():
+async def test_stopping_all_replicas_at_once_skips_the_drain():
     ensemble = led(observers=1)
     stops = [Stop(ensemble, number) for number in (1, 2, 3, 4)]
     await terminate(*stops)
@@ -200,7 +201,7 @@ async def test_a_leader_does_not_hand_over_to_a_replica_that_drains(place):
     assert max(stop.took_ms for stop in stops) < 1000
 
 
-async def test_a_stopping_replica_votes_but_does_not_stand():
+async def test_a_stopping_replica_votes_but_does_not_become_a_candidate():
     ensemble = led()
     leader = ensemble.leader
     for number in ensemble.followers:
@@ -211,14 +212,14 @@ async def test_a_stopping_replica_votes_but_does_not_stand():
     assert ensemble.await_leader() == leader
 
 
-async def test_two_stopping_replicas_do_not_count_on_each_other():
+async def test_stopping_two_of_three_replicas_ends_both_drains_because_no_quorum_remains():
     ensemble = led()
     stops = [Stop(ensemble, number) for number in ensemble.followers]
     await terminate(*stops)
     assert max(stop.took_ms for stop in stops) < 50
 
 
-async def test_a_replica_that_finds_itself_leading_during_a_drain_resigns_first():
+async def test_a_draining_replica_that_is_leader_resigns_before_it_disconnects_clients():
     ensemble = led()
     stop = Stop(ensemble, ensemble.leader)
     stop.replica.announce_stop()
@@ -227,7 +228,7 @@ async def test_a_replica_that_finds_itself_leading_during_a_drain_resigns_first(
     ensemble.await_leader(other_than=stop.number)
 
 
-async def test_a_stop_is_announced_on_new_links_and_forgotten_after_the_restart():
+async def test_a_newly_connected_peer_learns_that_a_replica_is_stopping_until_it_restarts():
     ensemble = led()
     own, other = ensemble.followers
     ensemble.stop(other)

@@ -96,7 +96,7 @@ async def test_a_busy_loop_pauses_more_often_while_another_task_has_work(
     assert busy_ms < paused[-1] - paused[-2] <= busy_ms + 2
 
 
-async def test_the_loop_does_not_linger_when_a_confirmation_of_reads_is_due():
+async def test_the_loop_polls_without_blocking_when_a_read_confirmation_is_due():
     replica, lingered = GatheringReplica(), []
     replica.due_ms = replica.reads_due_ms = 0
     loop = loop_of(replica)

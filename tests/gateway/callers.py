@@ -1,4 +1,4 @@
-"""Calls a gateway with the standard library, which sends a target exactly as it is written."""
+"""An HTTP client for tests. It uses `http.client`, which sends URLs without normalizing them."""
 
 import json
 import socket
@@ -12,7 +12,8 @@ PATIENT = """
 import functools, coord.gateway.process as process
 process.Limits = functools.partial(process.Limits, quorum_s=60, work_s=60)
 """
-"""For `coord_after`: a gateway that takes no stall of a busy machine for a lost quorum."""
+"""Set-up code for `coord_after`. It raises the gateway's timeouts, so that a stall of a busy test
+machine is not mistaken for a lost quorum."""
 
 
 class Answer:
@@ -36,7 +37,7 @@ class Answer:
 
 
 class Caller(ExitStack):
-    """Each request has a connection of its own. All are closed at the end of the block."""
+    """An HTTP client that opens one connection per request, and closes all of them on exit."""
 
     def __init__(self, port, tls=None):
         super().__init__()

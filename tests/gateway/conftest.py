@@ -1,4 +1,4 @@
-"""Gateways in threads of this process, before an ensemble in memory."""
+"""Fixtures that run gateways in threads, connected to an in-memory ensemble."""
 
 import asyncio
 import logging
@@ -42,7 +42,7 @@ class Running(Caller):
         self._ended.result(PATIENCE_S)
 
     def until_waiting(self, count):
-        """Wait until so many requests wait for a change."""
+        """Block until the gateway has exactly `count` long polls waiting for a change."""
         topics = self.gateway._topics._open
         wait_for(lambda: sum(len(t._waiting) for t in [*topics.values()]) == count, "the waiters")
 

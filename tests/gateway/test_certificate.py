@@ -11,7 +11,7 @@ EXPIRING = "coord_http_certificate_expiring"
 
 
 @pytest.mark.parametrize(("lifetime_days", "warned_days"), [(730, 30), (10, 2)])
-def test_it_warns_once_when_the_end_comes_near(tmp_path, caplog, lifetime_days, warned_days):
+def test_a_certificate_close_to_expiry_is_logged_once(tmp_path, caplog, lifetime_days, warned_days):
     began = LATER - timedelta(lifetime_days)
     certificate = Certificate(*Authority(tmp_path).sign("a", not_before=began, not_after=LATER))
     due_s = (LATER - timedelta(warned_days)).timestamp()
@@ -23,7 +23,7 @@ def test_it_warns_once_when_the_end_comes_near(tmp_path, caplog, lifetime_days, 
     assert f"a.pem ends at {LATER:%Y-%m-%d %H:%M} UTC" in warning
 
 
-def test_only_a_usable_renewal_ends_the_warning(tmp_path):
+def test_the_expiry_warning_clears_only_when_the_renewed_certificate_matches_the_key(tmp_path):
     authority = Authority(tmp_path)
     path, key = authority.sign("a", not_after=LONG_AGO)
     certificate = Certificate(path, key)
@@ -37,7 +37,7 @@ def test_only_a_usable_renewal_ends_the_warning(tmp_path):
 
 
 @pytest.mark.parametrize("encoding", ["ascii", "utf-16"])
-def test_the_file_may_also_hold_the_key_and_an_unrelated_certificate(tmp_path, encoding):
+def test_the_expiry_check_ignores_a_key_and_an_unrelated_certificate_in_the_pem_file(tmp_path, encoding):
     authority = Authority(tmp_path)
     path, key = authority.sign("a")
     expired, _key = authority.sign("b", not_after=LONG_AGO)

@@ -1,4 +1,4 @@
-"""One caller does not stop the others."""
+"""Limits and timeouts that stop one HTTP caller from blocking the others."""
 
 import io
 import socket
@@ -20,17 +20,18 @@ def is_closed(sock):
     return True
 
 
-def test_the_largest_body_passes_and_a_larger_one_is_refused_at_once(http):
+def test_a_body_at_the_size_limit_is_accepted_and_a_larger_body_gets_413(http):
     largest = bytes(BODY_BYTES_MAX)
     assert http("PUT data/a", largest).status == 201
-    assert http("PUT data/a", iter([largest])).status == 204  # chunked
+    # An iterator is sent with chunked encoding.
+    assert http("PUT data/a", iter([largest])).status == 204
     assert http("GET data/a").body == largest
     for body in (largest * 9, iter([largest, b"1"])):
         assert http("PUT data/a", body).problem == (413, "too-large")
     assert Answer(http.raw(PUT + b"content-length: 1000001\r\n\r\n")).status == 413
 
 
-def test_an_offer_of_http2_loses_no_body(http):
+def test_a_request_with_an_http2_upgrade_header_keeps_its_body(http):
     offer = PUT + b"Connection: Upgrade\r\nUpgrade: h2c\r\ncontent-length: 1\r\n\r\n"
     assert Answer(http.raw(offer + b"1")).status == 201
     used = http.raw(GET)
@@ -43,8 +44,8 @@ def test_an_offer_of_http2_loses_no_body(http):
 
 
 @pytest.mark.parametrize("head_bytes", [100, 32 << 10])
-def test_a_head_and_a_large_body_may_come_in_one_piece(http, head_bytes):
-    """On Windows, the loop passes on many buffers before it lets the application read."""
+def test_headers_and_a_large_body_that_arrive_in_one_burst_are_accepted(http, head_bytes):
+    """On Windows, asyncio delivers many buffers in a row before the application can read any."""
     sock, body = http.raw(GET), bytes(200_000)
     assert Answer(sock).status == 404
     [connection], [task] = http.server.connections, http.logins._tasks.values()
@@ -60,21 +61,21 @@ def test_a_head_and_a_large_body_may_come_in_one_piece(http, head_bytes):
     assert http("GET data/a").body == body
 
 
-def test_a_refusal_does_not_pass_as_the_answer_to_an_earlier_request(http):
+def test_invalid_http_behind_an_unanswered_request_closes_the_connection_without_a_response(http):
     waiting = http.begin("GET data/?wait=5m", if_none_match="*")
     http.until_waiting(1)
     waiting.sendall(b"nonsense")
     assert is_closed(waiting)
 
 
-def test_a_slow_caller_is_closed_and_writes_nothing(start, zk):
+def test_an_incomplete_request_times_out_and_writes_no_znode(start, zk):
     http = start(transfer_s=0.1)
     slow = [http.raw(each) for each in (b"", PUT, PUT + b"content-length: 2\r\n\r\n1")]
     assert all(map(is_closed, slow))
     assert zk.exists("/a", sync=True) is None
 
 
-def test_an_endless_head_or_pipeline_is_cut_off(http):
+def test_oversized_headers_get_431_and_too_many_pipelined_requests_get_429(http):
     assert Answer(http.raw((PUT + b"x: ").ljust(32768, b"x"))).problem == (431, "large-head")
     assert Answer(http.raw(GET * 100)).problem == (429, "busy")
 
@@ -86,14 +87,14 @@ def test_too_many_headers_are_refused_and_write_nothing(http, end):
 
 
 @pytest.mark.parametrize("header", ["", "upgrade: h2c\r\n"])
-@pytest.mark.parametrize("target", ["a?lock=/grüße", "a b"])  # curl sends a query as it is typed
-def test_a_target_without_its_escapes_gets_a_problem(http, target, header):
+@pytest.mark.parametrize("target", ["a?lock=/grüße", "a b"])  # curl does not percent-encode a query
+def test_a_url_with_unescaped_characters_gets_400_with_advice_on_escaping(http, target, header):
     answer = Answer(http.raw(f"PUT /v1/data/{target} HTTP/1.1\r\nhost: a\r\n{header}\r\n".encode()))
     assert answer.problem == (400, "bad-request")
     assert "%20" in answer.json["detail"]
 
 
-def test_silent_connections_give_way_and_waiters_do_not(start):
+def test_the_connection_limit_evicts_idle_connections_but_not_long_polls(start):
     http = start(connections=8)
     waiting = http.begin("GET data/a?wait=5m", if_none_match='"missing"')
     http.until_waiting(1)
@@ -103,7 +104,7 @@ def test_silent_connections_give_way_and_waiters_do_not(start):
     assert is_closed(silent[0])
 
 
-def test_unfinished_bodies_take_only_their_share_of_memory(start):
+def test_a_stalled_upload_that_fills_the_memory_quota_blocks_only_large_uploads(start):
     http = start(memory_bytes=2 * BODY_BYTES_MAX)
     slow = http.raw(PUT + b"content-length: 1000000\r\n\r\n" + bytes(20_000))
     wait_for(lambda: http.gateway._memory._used, "the first bytes")
@@ -113,16 +114,16 @@ def test_unfinished_bodies_take_only_their_share_of_memory(start):
     wait_for(lambda: http("PUT data/a", bytes(20_000)).status == 204, "free memory")
 
 
-def test_a_request_behind_a_refused_body_leaves_no_task(start):
+def test_a_request_pipelined_after_a_rejected_upload_leaks_no_task(start):
     http = start(memory_bytes=0)
     with http.raw(PUT + b"content-length: 17000\r\n\r\n" + bytes(17_000) + GET) as sock:
         assert Answer(sock).problem == (429, "busy")
     wait_for(lambda: not http.server.running, "the end of both requests")
 
 
-def test_unread_responses_take_only_their_share_of_memory(start, zk):
+def test_an_unread_large_response_uses_up_only_the_memory_quota_of_its_own_login(start, zk):
     zk.put_many({f"/a/{number}": bytes(BODY_BYTES_MAX) for number in range(3)})
-    http = start(memory_bytes=50 * BODY_BYTES_MAX)  # in JSON, these take 18 MB
+    http = start(memory_bytes=50 * BODY_BYTES_MAX)  # the three values take 18 MB as JSON
     (deaf := http.begin("GET data/a?tree")).recv(1, socket.MSG_PEEK)
     assert http("GET data/a?tree").problem == (429, "busy")
     assert http("GET data/a/0", login="ann:a").status == 200

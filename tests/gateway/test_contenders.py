@@ -25,7 +25,7 @@ def servers(request, monkeypatch):
         yield servers
 
 
-def test_a_waiter_is_no_holder_and_its_grant_wakes_a_waiting_get(http):
+def test_the_first_waiter_is_shown_as_holder_only_once_granted_which_wakes_long_polls(http):
     before = http("GET locks/l")
     assert before.json["holder"] is None
     assert [each["data"] for each in before.json["waiters"]] == ["a"]

@@ -1,4 +1,4 @@
-"""A followed subtree costs reads in proportion to its changes, and answers as a whole read does."""
+"""The subtree cache fetches only changed znodes, and gives the same response as a full read."""
 
 import random
 from concurrent.futures import ThreadPoolExecutor
@@ -13,7 +13,7 @@ from tests.gateway.callers import Answer
 from tests.support.processes import PATIENCE_S, wait_for
 
 ZNODES = 50
-"""Those of /app, with itself."""
+"""The number of znodes in the subtree /app, including /app itself."""
 
 
 @pytest.fixture(autouse=True)
@@ -46,7 +46,7 @@ def reads_to_follow(http, servers):
     return reads(servers) - before
 
 
-def test_a_304_reads_no_znode_and_a_change_reads_one(http, servers, zk):
+def test_polling_a_cached_subtree_fetches_only_the_changed_znode(http, servers, zk):
     tag = follow(http).tag
     before = reads(servers)
     assert http("GET data/app?tree&wait=10ms", if_none_match=tag).status == 304
@@ -58,7 +58,7 @@ def test_a_304_reads_no_znode_and_a_change_reads_one(http, servers, zk):
     assert reads(servers) == before + 1
 
 
-def test_a_copy_outlives_changes_between_two_requests(http, servers, zk, ann):
+def test_the_subtree_cache_stays_valid_when_znodes_change_between_requests(http, servers, zk, ann):
     ann.create("/app/secret")
     http("GET data/app?tree&wait=10ms", if_none_match="*")
     zk.create("/app/new")
@@ -68,7 +68,7 @@ def test_a_copy_outlives_changes_between_two_requests(http, servers, zk, ann):
     assert reads_to_follow(http, servers) <= 1
 
 
-def test_a_copy_shows_changes_that_fire_no_watch(http, ann):
+def test_a_cached_subtree_reflects_acl_changes_and_unreadable_znodes_that_fire_no_watch(http, ann):
     follow(http)
     ann.create("/app/secret")
     assert follow(http).json["unreadable"] == ["/secret"]
@@ -80,7 +80,7 @@ def test_a_copy_shows_changes_that_fire_no_watch(http, ann):
     assert "/1/open" not in follow(http).json["znodes"]
 
 
-def test_a_copy_answers_as_a_whole_read_does(http, start, ann):
+def test_cached_and_uncached_subtree_reads_agree_after_random_changes(http, start, ann):
     without_copies = start(copies_bytes=0)
     ann.create("/t", acl=OPEN_ACL)
     ann.create("/private")
@@ -99,7 +99,7 @@ def test_a_copy_answers_as_a_whole_read_does(http, start, ann):
         assert follow(http, "t").body == follow(without_copies, "t").body
 
 
-def test_a_copy_never_shows_half_a_transaction(http, zk):
+def test_a_cached_subtree_never_shows_a_partly_applied_transaction(http, zk):
     def write():
         for number in range(100):
             zk.put_many({"/app/1": b"%d" % number, "/app/2": b"%d" % number})
@@ -113,40 +113,42 @@ def test_a_copy_never_shows_half_a_transaction(http, zk):
     assert follow(http).json["znodes"]["/1"]["data"] == "99"
 
 
-def test_each_login_has_its_own_copy(http, ann):
+def test_cached_subtrees_are_not_shared_between_logins(http, ann):
     ann.create("/app/secret")
     for _ in range(2):
         assert "/secret" in follow(http, login="ann:a").json["znodes"]
         assert "/secret" not in follow(http, login="ann:wrong").json["znodes"]
 
 
-def test_a_copy_is_not_trusted_on_a_new_connection(http, servers, ann):
+def test_the_subtree_cache_is_invalidated_when_the_gateway_reconnects(http, servers, ann):
     follow(http)
     ann.create("/app/secret")
-    servers.disconnect()  # the next connection counts hidden creates from 0
+    # The new connection's permissions version restarts at 0, and so equals the cached version
+    # although an unreadable znode was created.
+    servers.disconnect()
     assert follow(http).json["unreadable"] == ["/secret"]
 
 
-def test_a_server_without_a_permissions_version_is_read_whole(http, servers, monkeypatch):
+def test_subtrees_are_not_cached_if_the_server_reports_no_permissions_version(http, servers, monkeypatch):
     monkeypatch.setattr("coord.operations.queries._ABILITIES_PATH", b"")
     follow(http)
     assert reads_to_follow(http, servers) >= ZNODES
 
 
-def test_a_tree_beyond_the_memory_for_copies_is_read_whole(start, servers):
+def test_a_subtree_too_large_for_the_cache_is_read_in_full_each_time(start, servers):
     http = start(copies_bytes=10_000)
     follow(http)
     assert reads_to_follow(http, servers) >= ZNODES
 
 
-def test_a_copy_does_not_collect_creates_without_limit(http, servers, zk):
+def test_the_subtree_cache_is_invalidated_when_too_many_create_events_pile_up(http, servers, zk):
     follow(http)
     creates = ZNODES + SPARE_CREATES + 1
     zk.put_many({f"/app/new{number}": b"" for number in range(creates)})
     assert reads_to_follow(http, servers) >= ZNODES + creates
 
 
-def test_a_copy_that_nobody_follows_frees_its_memory_and_its_watch(start, servers):
+def test_an_idle_subtree_cache_frees_its_memory_and_removes_its_watch(start, servers):
     http = start(copy_s=0.01)
     follow(http)
     wait_for(lambda: servers.requests[OpCode.REMOVE_WATCHES], "the end of the watch")

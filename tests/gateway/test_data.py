@@ -1,4 +1,4 @@
-"""/v1/data without waiting."""
+"""Reads and writes at /v1/data, without long polling."""
 
 import pytest
 
@@ -21,7 +21,7 @@ def test_bytes_are_put_read_and_deleted(http, zk):
     assert http("DELETE data/a/b").problem == http("GET data/a/b").problem == (404, "not-found")
 
 
-def test_a_write_obeys_its_conditions(http):
+def test_put_and_delete_honour_if_match_and_if_none_match(http):
     assert http("PUT data/a/b", b"0", if_match="*").problem == (412, "changed")
     assert http("GET data/a").status == 404
     tag = http("PUT data/a/b", b"1", if_none_match="*").tag
@@ -37,7 +37,7 @@ def test_a_write_obeys_its_conditions(http):
 
 
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
-def test_the_refusal_of_a_tag_that_a_proxy_has_changed_names_compression(http, method):
+def test_the_412_for_an_etag_altered_by_a_proxy_mentions_compression(http, method):
     tag = http("PUT data/a", b"1").tag
     for header in (f"W/{tag}", '"other", W/"older"', f'{tag[:-1]}-gzip"'):
         refused = http(f"{method} data/a", if_match=header)
@@ -46,11 +46,11 @@ def test_the_refusal_of_a_tag_that_a_proxy_has_changed_names_compression(http, m
     assert "compression" not in http(f"{method} data/a", if_match='"other"').json["detail"]
 
 
-def test_no_proxy_is_blamed_for_the_weak_tag_of_a_lock(http):
+def test_if_match_on_a_lock_explains_that_lock_etags_are_always_weak(http):
     assert "always weak" in http("GET locks/l", if_match=http("GET locks/l").tag).json["detail"]
 
 
-def test_a_znode_that_is_created_again_has_another_tag(http):
+def test_a_recreated_znode_has_a_different_etag(http):
     tag = http("PUT data/a", b"1").tag
     http("DELETE data/a")
     assert http("PUT data/a", b"1").tag != tag
@@ -58,12 +58,12 @@ def test_a_znode_that_is_created_again_has_another_tag(http):
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE"])
-def test_if_match_refuses_a_znode_that_is_created_again_meanwhile(http, zk, monkeypatch, method):
+def test_if_match_fails_if_the_znode_is_recreated_between_the_check_and_the_commit(http, zk, monkeypatch, method):
     tag, commit = http("PUT data/a", b"1").tag, data.commit
 
     async def late(*arguments):
         await zk._target.delete("/a")
-        await zk._target.create("/a", b"new")  # with the same version
+        await zk._target.create("/a", b"new")  # the new znode has version 0, as the old one had
         return await commit(*arguments)
 
     monkeypatch.setattr(data, "commit", late)
@@ -71,14 +71,14 @@ def test_if_match_refuses_a_znode_that_is_created_again_meanwhile(http, zk, monk
     assert http("GET data/a").body == b"new"
 
 
-def test_if_match_is_refused_below_its_format_level(http, monkeypatch):
+def test_a_write_with_if_match_gets_501_if_the_servers_are_too_old(http, monkeypatch):
     tag = http("PUT data/", b"1", if_match="*").tag
     monkeypatch.setattr("coord.operations.nodes.CHECKED_MZXID_LEVEL", 99)
     assert http("PUT data/", b"2", if_match=tag).problem == (501, "old-servers")
     assert http("GET data/").body == b"1"
 
 
-def test_the_tag_of_a_quotas_count_follows_its_data(http, zk):
+def test_the_etag_of_a_quota_stats_znode_changes_with_its_data(http, zk):
     zk.create("/a")
     zk.put("/zookeeper/quota/a/zookeeper_limits", b"count=9,bytes=-1")
     zk.put("/zookeeper/quota/a/zookeeper_stats", b"count=0,bytes=0")
@@ -89,7 +89,7 @@ def test_the_tag_of_a_quotas_count_follows_its_data(http, zk):
     assert http(line).tag != before.tag
 
 
-def test_children_and_a_tree(http, zk):
+def test_get_lists_child_names_with_children_and_returns_the_subtree_with_tree(http, zk):
     files = {"/": b"", "/b": b"\xff", "/a": "ä".encode()}
     zk.put_many({f"/app{path}".rstrip("/"): value for path, value in files.items()})
     assert http("GET data/app?children").json == {"children": ["a", "b"]}
@@ -101,7 +101,7 @@ def test_children_and_a_tree(http, zk):
     assert [*http("GET data?tree").json["znodes"]] == ["/", "/app", "/app/a", "/app/b"]
 
 
-def test_a_tree_names_what_the_caller_may_not_read(http, servers, zk):
+def test_a_subtree_response_lists_unreadable_paths_without_their_data(http, servers, zk):
     zk.put("/app/open", b"1")
     with servers.connect(auth="digest:ann:a", default_acl="auth::cdrwa") as ann:
         ann.put("/app/secret", b"2")
@@ -123,7 +123,7 @@ def test_paths_are_below_the_chroot(start, servers, zk):
     assert [*http("GET data/?tree").json["znodes"]] == ["/", "/a"]
 
 
-def test_a_lost_reply_is_decided_or_called_unknown(http, servers):
+def test_after_a_lost_reply_a_plain_put_succeeds_and_a_conditional_put_reports_outcome_unknown(http, servers):
     http("PUT data/a", b"1")
     servers.drop_next_reply(None, OpCode.SET_DATA)
     tag = http("PUT data/a", b"2").tag

@@ -1,4 +1,4 @@
-"""/v1/locks, and writes that name a hold."""
+"""/v1/locks, and writes that are conditional on holding a lock."""
 
 import ctypes
 import logging
@@ -16,7 +16,7 @@ from tests.support.processes import wait_for
 
 
 def take(http, holder, ttl="1h", body=b""):
-    """Return the query that names the hold."""
+    """Acquire the lock /l, and return the query string with its holder ID and token."""
     token = http(f"PUT locks/l?holder={holder}&ttl={ttl}", body).json["token"]
     return f"holder={holder}&token={token}"
 
@@ -25,7 +25,7 @@ def queued(http, count):
     wait_for(lambda: len(http("GET locks/l").json["waiters"]) == count, "the queue")
 
 
-def test_a_hold_is_taken_renewed_and_released_at_any_gateway(start, zk):
+def test_a_lock_acquired_at_one_gateway_can_be_renewed_and_released_at_another(start, zk):
     first, second = start(), start()
     hold = take(first, "a", body=b"host 7")
     first.stop()
@@ -42,7 +42,7 @@ def test_a_hold_is_taken_renewed_and_released_at_any_gateway(start, zk):
     assert second("GET locks/l").json == {"holder": None, "waiters": []}
 
 
-def test_valid_ms_counts_from_the_request_also_after_a_wait(http):
+def test_a_locks_valid_ms_counts_from_the_request_and_includes_the_time_spent_waiting(http):
     ended = take(http, "a", ttl="3s")
     sent = boottime()
     valid = http("PUT locks/l?holder=b&ttl=1s&wait=5m").json["valid_ms"] / 1000
@@ -51,7 +51,7 @@ def test_valid_ms_counts_from_the_request_also_after_a_wait(http):
     assert http(f"PUT locks/l?{ended}").problem == (410, "lost")
 
 
-def test_asking_again_keeps_the_place(http, zk):
+def test_retrying_a_timed_out_acquire_keeps_the_place_in_the_lock_queue(http, zk):
     with zk.lock("/l"):
         assert http("PUT locks/l?holder=a&ttl=1h&wait=10ms").status == 409
         [place] = http("GET locks/l").json["waiters"]
@@ -73,18 +73,21 @@ def fall_silent(sock):
         pytest.skip("only root may filter a TCP socket on this kernel")
 
 
-def test_a_waiter_whose_host_dies_is_not_granted(http, zk, monkeypatch):
-    monkeypatch.setattr("coord.gateway.connections.SILENCE_S", (3600, 5))  # that of other callers
+def test_a_waiter_whose_host_dies_is_not_granted_the_lock(http, zk, monkeypatch):
+    # Slow down the ordinary keep-alive, so that only the faster keep-alive for lock waiters can
+    # detect the dead host.
+    monkeypatch.setattr("coord.gateway.connections.SILENCE_S", (3600, 5))
     with zk.lock("/l"):
         waiting = http.begin("PUT locks/l?holder=a&ttl=1h&wait=5m")
         queued(http, 1)
         fall_silent(waiting)
         wait_for(lambda: not http.gateway._requests._used, "the end of the request")
-    assert http("DELETE locks/l?holder=a").status == 204  # a holder would get 409
+    # The status would be 409 if the dead waiter had been granted the lock.
+    assert http("DELETE locks/l?holder=a").status == 204
 
 
 @pytest.mark.parametrize("how", ["disconnects", "deletes"])
-def test_a_waiter_that_leaves_is_not_granted(http, start, zk, how):
+def test_a_waiter_that_disconnects_or_cancels_is_not_granted_the_lock(http, start, zk, how):
     with zk.lock("/l"):
         waiting = http.begin("PUT locks/l?holder=a&ttl=1h&wait=5m")
         queued(http, 1)
@@ -96,7 +99,7 @@ def test_a_waiter_that_leaves_is_not_granted(http, start, zk, how):
     assert http("PUT locks/l?holder=b&ttl=1h&wait=5m").status == 200
 
 
-def test_an_election_is_followed_and_renewals_wake_nobody(http):
+def test_a_long_poll_on_a_lock_wakes_when_the_holder_changes_but_not_on_renewal(http):
     following = http.begin("GET locks/l?wait=5m", if_none_match=http("GET locks/l").tag)
     http.until_waiting(1)
     hold = take(http, "a", body=b"10.0.0.1")
@@ -109,7 +112,7 @@ def test_an_election_is_followed_and_renewals_wake_nobody(http):
     assert Answer(following).json["holder"] is None
 
 
-def test_a_follower_sees_each_leader_update_its_data(http, zk):
+def test_a_long_poll_on_an_election_wakes_when_the_leader_updates_its_data(http, zk):
     for _ in range(2):
         with zk.lead("/l", b"starting") as term:
             for address in ("host:80", "host:81"):
@@ -121,7 +124,7 @@ def test_a_follower_sees_each_leader_update_its_data(http, zk):
                 assert Answer(following).json["holder"]["data"] == address
 
 
-def test_a_write_that_names_a_hold_needs_it(start, servers):
+def test_a_write_guarded_by_a_lock_succeeds_only_while_that_token_holds_the_lock(start, servers):
     http = start(f"{servers.hosts}/team")
     hold = take(http, "a")
     assert [http(f"PUT data/a/b?lock=/l&{hold}").status for _ in "12"] == [201, 204]
@@ -131,7 +134,7 @@ def test_a_write_that_names_a_hold_needs_it(start, servers):
     assert http(f"DELETE data/a/b?lock=l&{hold}").problem == (410, "lost")
 
 
-def test_a_hold_that_ends_just_before_the_write_makes_not_even_parents(http, zk, monkeypatch):
+def test_a_guarded_write_creates_no_parents_if_the_lock_is_lost_just_before_the_commit(http, zk, monkeypatch):
     hold, commit = take(http, "a"), data.commit
 
     async def late(*arguments):
@@ -143,14 +146,14 @@ def test_a_hold_that_ends_just_before_the_write_makes_not_even_parents(http, zk,
     assert http("GET data/a").status == 404
 
 
-def test_an_id_is_in_no_log_and_no_answer(http, caplog):
+def test_the_secret_holder_id_appears_in_no_log_line_or_response(http, caplog):
     caplog.set_level(logging.DEBUG)
     take(http, "SECRET")
     lines = ["GET locks/l", "GET data/l?tree", "PUT locks/l?holder=b&ttl=1h"]
     assert "SECRET" not in str([http(each).body for each in lines]) + caplog.text
 
 
-def test_an_incomplete_request_takes_nothing(http):
+def test_an_invalid_lock_request_is_rejected_and_leaves_the_lock_free(http):
     for query in ("ttl=1h", "holder=&ttl=1h", "holder=a", "holder=a&ttl=8d", "holder=a&token="):
         assert http(f"PUT locks/l?{query}").problem == (400, "bad-request")
     assert http("PUT locks/?holder=a&ttl=1h").problem == (400, "bad-request")
@@ -158,7 +161,7 @@ def test_an_incomplete_request_takes_nothing(http):
     assert http("GET locks/l").json["holder"] is None
 
 
-def test_callers_that_were_refused_or_hung_up_do_not_block_a_free_lock(http, zk, monkeypatch):
+def test_waiters_that_timed_out_or_disconnected_do_not_block_a_free_lock(http, zk, monkeypatch):
     monkeypatch.setattr("coord.client.recipes._locking.reserving.WAIT_SECONDS", 3600)
     with zk.lock("/l"):
         assert http("PUT locks/l?holder=a&ttl=1h&wait=10ms").status == 409

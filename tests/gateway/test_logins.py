@@ -1,4 +1,4 @@
-"""Whose rights a caller has, and how its session begins and ends."""
+"""Authentication of HTTP callers, and the gateway's pool of sessions."""
 
 import attrs
 import pytest
@@ -11,7 +11,7 @@ from tests.gateway.callers import Answer
 from tests.support.processes import wait_for
 
 
-def test_a_caller_has_its_own_login_and_not_the_gateways(start, servers):
+def test_requests_use_the_callers_credentials_and_never_those_of_the_gateway(start, servers):
     with servers.connect(auth="digest:ann:ä:1", default_acl="auth::cdrwa") as ann:
         ann.put("/a", b"1")
     http = start(ClientConfig(servers.hosts, auth="digest:ann:ä:1"))
@@ -21,7 +21,7 @@ def test_a_caller_has_its_own_login_and_not_the_gateways(start, servers):
     assert (refused.status, refused.headers["www-authenticate"][:5]) == (401, "Basic")
 
 
-def test_a_caller_that_require_auth_refuses_is_told_how_to_log_in(http, servers):
+def test_an_anonymous_request_under_require_auth_gets_401_with_login_instructions(http, servers):
     for number in (1, 2, 3):
         servers._target._running(number).replica.clients.require_auth = frozenset({"digest"})
     refused = http("GET data/")
@@ -38,7 +38,7 @@ def test_a_caller_that_require_auth_refuses_is_told_how_to_log_in(http, servers)
         (refused_identity("anonymous"), (503, "unavailable")),
     ],
 )
-def test_the_type_of_an_error_tells_a_wrong_password_from_old_servers(http, error, problem):
+def test_a_wrong_password_gets_401_and_servers_too_old_for_the_gateway_get_503(http, error, problem):
     def refuse(_config):
         raise error
 
@@ -46,7 +46,7 @@ def test_the_type_of_an_error_tells_a_wrong_password_from_old_servers(http, erro
     assert http("GET data/", login="ann:wrong").problem == problem
 
 
-def test_a_login_has_one_session_until_it_is_idle(start, servers):
+def test_requests_with_the_same_login_share_one_session_that_closes_when_idle(start, servers):
     http = start(idle_s=0.1)
     waiting = [http.begin("GET data/?wait=5m", login="a:b", if_none_match="*") for _ in range(9)]
     http.until_waiting(9)
@@ -57,7 +57,7 @@ def test_a_login_has_one_session_until_it_is_idle(start, servers):
     assert http("GET data/", login="a:b").status == 200
 
 
-def test_idle_logins_give_way_and_busy_ones_do_not(start):
+def test_a_full_session_pool_evicts_idle_logins_but_not_those_with_open_requests(start):
     http = start(logins=4)
     assert {http("GET data/", login=f"u{number}:p").status for number in range(9)} == {200}
     for number in range(4):
@@ -66,7 +66,7 @@ def test_idle_logins_give_way_and_busy_ones_do_not(start):
     assert http("GET data/", login="late:p").problem == (429, "busy")
 
 
-def test_guesses_keep_out_neither_the_owner_nor_other_users(start, servers):
+def test_password_guessing_locks_out_neither_the_real_user_nor_other_users(start, servers):
     http = start(idle_s=0.1)
     http("GET data/", login="ann:right")
     wait_for(lambda: not http.logins._tasks, "the end of the session")
@@ -83,18 +83,19 @@ def test_guesses_keep_out_neither_the_owner_nor_other_users(start, servers):
     assert [Answer(each).status for each in good] == [200, 200]
 
 
-def test_one_login_gets_only_its_share_of_the_waits(start):
+def test_a_login_at_its_long_poll_limit_can_still_write_and_other_logins_can_still_poll(start):
     http = start(connections=16)
     for _ in range(6):
         http.begin("GET data/?wait=5m", login="ann:a", if_none_match="*")
     http.until_waiting(6)
     assert http("GET data/?wait=5m", login="ann:a", if_none_match="*").problem == (429, "busy")
     assert http("GET data/?wait=1ms", login="bob:b", if_none_match="*").status == 304
-    assert http("PUT data/a", login="ann:a").status == 201  # as a renewal must
+    # Requests without `wait`, such as lock renewals, must still succeed.
+    assert http("PUT data/a", login="ann:a").status == 201
 
 
 @pytest.mark.parametrize(("fault", "repair"), [("stop", "start"), ("pause", "resume")])
-def test_without_a_quorum_even_a_waiter_gets_503(start, servers, fault, repair):
+def test_losing_the_quorum_fails_new_requests_and_open_long_polls_with_503(start, servers, fault, repair):
     http = start(quorum_s=20)
     waiting = http.begin("GET data/?wait=5m", if_none_match="*")
     http.until_waiting(1)

@@ -17,19 +17,19 @@ from coord.gateway.logs import LINES_IN_A_PERIOD, PERIOD_S, FailedLogins, log_bu
         ("/ann:hidden@host/v1/health", "-"),
     ],
 )
-def test_the_access_log_omits_even_a_misplaced_secret(http, caplog, target, path):
+def test_the_access_log_omits_secrets_even_if_they_end_up_in_the_url_path(http, caplog, target, path):
     http(f"PUT {target}", b"hidden", login="ann:hidden")
     assert [each.access["path"] for each in caplog.records if hasattr(each, "access")] == [path]
     assert "hidden" not in caplog.text
 
 
-def test_a_malformed_login_is_logged_without_its_text(http, caplog):
+def test_a_malformed_authorization_header_is_logged_without_its_value(http, caplog):
     assert http("GET data/", authorization="Bearer hidden").status == 401
     assert "refused the login of the caller at 127.0.0.1" in caplog.text
     assert "hidden" not in caplog.text
 
 
-def test_an_address_that_keeps_failing_gets_one_line_in_each_period(caplog):
+def test_repeated_login_failures_from_one_address_are_logged_once_per_period(caplog):
     seconds = range(3 * PERIOD_S)
     failures = FailedLogins("wrong", iter(seconds).__next__)
     for _ in seconds:
@@ -37,7 +37,7 @@ def test_an_address_that_keeps_failing_gets_one_line_in_each_period(caplog):
     assert len(caplog.messages) == 3
 
 
-def test_many_addresses_get_a_bounded_number_of_lines(caplog):
+def test_login_failures_from_many_addresses_log_a_bounded_number_of_lines(caplog):
     failures = FailedLogins("wrong", lambda: 0)
     for number in range(250):
         failures.note(f"192.0.2.{number}")
@@ -45,7 +45,7 @@ def test_many_addresses_get_a_bounded_number_of_lines(caplog):
     assert "Further addresses are not logged" in caplog.messages[-1]
 
 
-def test_a_bug_is_logged_with_its_type_and_place_but_not_its_text(caplog):
+def test_an_internal_error_is_logged_with_type_and_traceback_but_without_its_message(caplog):
     holder = "hidden"
     with pytest.raises(ValueError, match=holder) as caught:
         int(holder)

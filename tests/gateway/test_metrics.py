@@ -1,4 +1,4 @@
-"""What `/metrics` counts, and what it keeps to itself."""
+"""`/metrics` counts requests, and reveals no paths or user names."""
 
 import shutil
 import subprocess
@@ -17,7 +17,7 @@ def scrape(http):
     return {name.removeprefix("coord_http_"): float(value) for name, value in samples}
 
 
-def test_each_request_counts_once_and_names_no_path_or_user(http):
+def test_metrics_count_each_request_once_and_reveal_no_path_or_user(http):
     http("PUT locks/hidden-lock?holder=hidden&ttl=1m", login="hidden:hidden")
     http("GET data/hidden")
     http("HEAD data/hidden")
@@ -38,7 +38,7 @@ def test_each_request_counts_once_and_names_no_path_or_user(http):
     assert "hidden" not in str(found)
 
 
-def test_a_waiter_that_hangs_up_is_neither_an_outage_nor_slow(http):
+def test_an_abandoned_long_poll_counts_as_499_and_not_in_error_or_latency_metrics(http):
     waiting = http.begin("GET data/?wait=5m", if_none_match="*")
     http.until_waiting(1)
     assert scrape(http)["open_requests"] == 1
@@ -59,7 +59,7 @@ def test_the_metrics_need_no_quorum(start, servers):
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed")
-def test_prometheus_accepts_the_page(http):
+def test_the_metrics_page_passes_promtool(http):
     http("GET health")
     answer = http("GET /metrics")
     assert answer.headers.get_all("content-type") == ["text/plain; version=0.0.4; charset=utf-8"]

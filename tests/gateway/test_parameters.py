@@ -1,4 +1,4 @@
-"""A request means one thing, or is refused with its cause."""
+"""Parsing of paths, queries and headers, and the errors for invalid requests."""
 
 import re
 from contextlib import suppress
@@ -14,7 +14,7 @@ DURATIONS = [("wait", 0, 600), ("ttl", 1, 7 * 86_400)]
 
 
 def is_accepted(name, text):
-    """Return the verdict of the parser, which must be that of the description."""
+    """Return whether the parser accepts a value, and assert that the OpenAPI pattern agrees."""
     parsed = None
     with suppress(ValueError):
         parsed = QUERY[name].parse(text)
@@ -22,7 +22,7 @@ def is_accepted(name, text):
     return parsed is not None
 
 
-def test_the_description_tells_exactly_which_paths_are_valid():
+def test_the_openapi_path_pattern_accepts_the_same_paths_as_the_parser():
     assert sum(is_accepted("lock", f"a{chr(code)}a") for code in range(0x10010)) == 57_007
     for length in range(7):
         for letters in product("a./", repeat=length):
@@ -41,13 +41,13 @@ def test_an_ordinary_duration_is_accepted_exactly_within_its_bounds(name, least,
 
 @pytest.mark.parametrize(("name", "least", "most"), DURATIONS)
 @given(strategies.data())
-def test_each_described_duration_is_within_its_bounds(name, least, most, data):
+def test_every_duration_that_matches_the_openapi_pattern_is_within_the_allowed_range(name, least, most, data):
     text = data.draw(strategies.from_regex(QUERY[name].schema["pattern"], fullmatch=True))
     assert least <= seconds_of(text) <= most
 
 
 @pytest.mark.parametrize("flag", ["tree", "children"])
-def test_a_flag_is_accepted_as_http_libraries_write_it(http, flag):
+def test_boolean_parameters_accept_true_and_false_in_any_case_and_1_and_0(http, flag):
     for text in ("true", "True", "TRUE", "1"):
         assert http(f"GET data/?{flag}={text}").json == http(f"GET data/?{flag}").json
     for text in ("false", "False", "0"):
@@ -55,7 +55,7 @@ def test_a_flag_is_accepted_as_http_libraries_write_it(http, flag):
     assert http(f"GET data/?{flag}=2").problem == (400, "bad-request")
 
 
-def test_a_path_is_decoded_once(http, zk):
+def test_a_path_is_percent_decoded_exactly_once(http, zk):
     paths = {"a%2Fb": "/a/b", "a%252Fb": "/a%2Fb", "q%3F%23": "/q?#", "%C3%A4%20+": "/ä +"}
     for written, path in paths.items():
         assert http(f"PUT data/{written}", written.encode()).status == 201
@@ -79,23 +79,23 @@ def test_a_path_is_decoded_once(http, zk):
         ("a?wait=1e999", "to 10m"),
     ],
 )
-def test_a_refusal_names_its_cause(http, target, cause):
+def test_an_invalid_path_or_query_gets_400_with_the_cause(http, target, cause):
     answer = http(f"GET data/{target}")
     assert answer.problem == (400, "bad-request")
     assert cause in answer.json["detail"]
 
 
-def test_a_wrong_route_or_method_names_the_right_ones(http):
+def test_the_error_for_an_unknown_route_or_method_lists_the_valid_ones(http):
     assert "/v1/data/" in http("GET kv/a").json["detail"]
     posted = http("POST data/a", b"1")
     assert (posted.status, posted.headers["allow"]) == (405, "GET, PUT, DELETE, HEAD")
 
 
-def test_a_condition_has_at_most_100_tags(http):
+def test_a_conditional_header_with_more_than_100_etags_gets_431(http):
     assert http("GET data/", if_none_match="a," * 100).status == 200
     assert http("GET data/", if_none_match="a," * 101).problem == (431, "large-head")
 
 
-def test_an_odd_login_does_not_pass_as_none(http):
+def test_a_malformed_authorization_header_gets_401_instead_of_anonymous_access(http):
     for header in ("Bearer YTpi", "Basic !", "Basic YQ==", ""):
         assert http("GET data/", authorization=header).problem == (401, "login")

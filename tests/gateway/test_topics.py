@@ -1,4 +1,4 @@
-"""Requests that wait for a change, and fresh reads."""
+"""Long polls, the sharing of reads and watches, and the freshness of responses."""
 
 import asyncio
 
@@ -14,7 +14,7 @@ FORMS = ["", "children&", "tree&"]
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_a_waiter_sees_a_znode_come_change_and_go(http, zk, form):
+def test_a_long_poll_wakes_when_a_znode_is_created_changed_or_deleted(http, zk, form):
     def change():
         with zk.transaction() as both:
             both.set_data("/a", b"1")
@@ -32,22 +32,24 @@ def test_a_waiter_sees_a_znode_come_change_and_go(http, zk, form):
     assert statuses == [200, 200, 404]
 
 
-def test_waiters_share_one_watch_and_one_read(http, servers, zk):
+def test_long_polls_on_the_same_znode_share_one_watch_and_one_read(http, servers, zk):
     tag = http("PUT data/a", b"1").tag
     looks = servers.requests[OpCode.EXISTS]
     waiting = [http.begin("GET data/a?wait=5m", if_none_match=tag) for _ in range(50)]
     http.until_waiting(50)
     wait_for(lambda: servers.requests[OpCode.EXISTS] > looks, "the watch")
-    for _ in range(2):  # behind the watch's reply, and behind the read that follows it
+    # Two round trips ensure that the watch is set and that the read which it triggers has finished.
+    for _ in range(2):
         http("GET data/a")
     reads = servers.requests[OpCode.GET_DATA]
     zk.set("/a", b"2")
     assert {Answer(each).body for each in waiting} == {b"2"}
     assert servers.requests[OpCode.GET_DATA] == reads + 1
-    assert servers.requests[OpCode.EXISTS] == looks + 2  # each sets the watch
+    # One `exists` set the watch, and one set it again after the change.
+    assert servers.requests[OpCode.EXISTS] == looks + 2
 
 
-def test_all_forms_of_one_path_are_watched_side_by_side(start, servers, zk):
+def test_long_polls_on_data_children_and_subtree_of_one_path_work_independently(start, servers, zk):
     http = start(copy_s=0.1)
     zk.create("/a")
     lines = [f"GET data/a?{form}wait=5m" for form in FORMS]
@@ -61,7 +63,7 @@ def test_all_forms_of_one_path_are_watched_side_by_side(start, servers, zk):
     assert Answer(value).body == b"1"
 
 
-def test_a_caller_that_leaves_frees_its_watch(http, servers):
+def test_the_watch_is_removed_when_the_last_long_poll_disconnects(http, servers):
     waiting = http.begin("GET data/?wait=5m", if_none_match="*")
     wait_for(lambda: servers.requests[OpCode.GET_DATA] > 1, "the read that follows the watch")
     waiting.close()
@@ -69,7 +71,7 @@ def test_a_caller_that_leaves_frees_its_watch(http, servers):
     assert not http.gateway._topics._open
 
 
-def test_a_watched_tree_obeys_a_changed_acl_at_once(http, servers, zk):
+def test_reads_of_a_watched_subtree_reflect_an_acl_change_immediately(http, servers, zk):
     zk.create("/a")
     with servers.connect(auth="digest:ann:a", default_acl="auth::cdrwa") as ann:
         ann.put("/a/b", b"1")
@@ -86,7 +88,7 @@ def test_a_watched_tree_obeys_a_changed_acl_at_once(http, servers, zk):
     assert [*Answer(waiting).json["znodes"]] == ["/", "/c"]
 
 
-def test_a_change_during_a_new_session_is_not_missed(http, servers, zk):
+def test_a_long_poll_sees_a_change_made_while_the_gateway_replaces_an_expired_session(http, servers, zk):
     waiting = http.begin("GET data/a?wait=5m", if_none_match='"missing"')
     http.until_waiting(1)
     [login] = http.logins._open.values()
@@ -96,7 +98,7 @@ def test_a_change_during_a_new_session_is_not_missed(http, servers, zk):
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_a_gateway_at_a_lagging_replica_does_not_go_back_in_time(start, servers, form):
+def test_a_gateway_on_a_lagging_replica_never_returns_stale_data(start, servers, form):
     behind = next(each for each in servers.replicas if each != servers.leader)
     first, second = start(f"replica:{servers.leader}"), start(f"replica:{behind}")
     line = f"GET data/a?{form}wait=5m"
@@ -115,7 +117,7 @@ def test_a_gateway_at_a_lagging_replica_does_not_go_back_in_time(start, servers,
     assert Answer(waiting).status == 404
 
 
-def test_a_read_waits_for_its_turn_as_long_as_its_caller_does(start, servers):
+def test_a_queued_read_runs_if_its_request_still_waits_and_is_skipped_if_it_timed_out(start, servers):
     http = start(work_s=0.5)
     wait_for(lambda: http("GET health").status == 200, "a session")
     [login] = http.logins._open.values()
@@ -124,14 +126,15 @@ def test_a_read_waits_for_its_turn_as_long_as_its_caller_does(start, servers):
     wait_for(lambda: http.gateway._topics._open, "the first read")
     assert http("GET data/b").problem == (503, "unavailable")
     for topic in [*http.gateway._topics._open.values()]:
-        topic._source.limits = Limits(work_s=PATIENCE_S)  # the read itself may be slow
+        # On a busy machine, the read itself may take longer than 0.5 s.
+        topic._source.limits = Limits(work_s=PATIENCE_S)
     http.logins._tasks[login].get_loop().call_soon_threadsafe(login.reading.release)
     assert Answer(patient).status == 404
     wait_for(lambda: not http.gateway._topics._open, "the end of both topics")
     assert servers.requests[OpCode.GET_DATA] == reads + 1
 
 
-def test_a_stop_answers_the_waiters(http):
+def test_gateway_shutdown_answers_open_long_polls_with_503(http):
     waiting = http.begin("GET data/?wait=5m", if_none_match="*")
     http.until_waiting(1)
     http.stop()

@@ -1,4 +1,4 @@
-"""A replica's own history, written by a script of `tests.operations.shell`."""
+"""A test fixture that runs scripts of `tests.operations.shell` and records their history."""
 
 import json
 from base64 import b64encode
@@ -26,7 +26,10 @@ ANY_TIME = WantedState()
 
 
 class OwnFolder:
-    """The caller puts `machine` in the place of the shell's."""
+    """A history folder with a state machine that records into it.
+
+    The caller must install `machine` as the shell's state machine.
+    """
 
     def __init__(self, folder, shell, budget=BUDGET):
         self.folder, self.bounds, self.shell = folder, Bounds(1 << 20), shell
@@ -40,7 +43,7 @@ class OwnFolder:
         self.fleeting = ShareWriter(self.folder, FLEETING, self.bounds.segment)
 
     def run(self, script):
-        """Return the zxid after the script."""
+        """Run a script, write its changes to the history, and return the last zxid."""
         self.shell.run(script)
         self.write(self.unwritten.take())
         return self.machine.zxid
@@ -106,7 +109,7 @@ def _text(data):
 
 @pytest.fixture
 def own(tmp_path):
-    """Connection 1 is Ann's, and 2 a stranger's."""
+    """A history whose connection 1 is logged in as Ann, and whose connection 2 is anonymous."""
     made = OwnFolder(tmp_path, MachineShell())
     made.shell.server.machine = made.machine
     made.run("login ann; 2: whoami")

@@ -1,4 +1,4 @@
-"""A replica's own history tells what a followed backup tells, and names what it lacks."""
+"""Reading a replica's history files: their changes, their gaps, and the format of coord 0.4."""
 
 import json
 import random
@@ -20,7 +20,7 @@ __all__ = ["own"]
 
 
 def upgraded(night, folder, budget=BUDGET):
-    """Let the night's replica keep its own history from now on."""
+    """Simulate an upgrade from 0.4: the replica records its history in `folder` from now on."""
     folder.mkdir(exist_ok=True)
     made = OwnFolder(folder, night.replica, budget)
     night.replica.server.machine._machine = made.machine
@@ -28,7 +28,11 @@ def upgraded(night, folder, budget=BUDGET):
 
 
 def facts(events):
-    """Of a version within a multi, a replay knows no kind. It sees a quota's usage later."""
+    """Return the fields on which the recorded history and a log replay must agree.
+
+    Node kinds and quota statistics are left out: a replay lacks the kind within a multi, and sees
+    quota usage later.
+    """
     return [
         (e.path, e.action, e.zxid, e.time_ms, e.author, e.author and e.author.claimed,
          [each and (each.data, each.version, each.encoded_acl) for each in (e.before, e.after)])
@@ -38,9 +42,10 @@ def facts(events):
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_it_tells_what_a_replay_of_the_log_tells(tmp_path, monkeypatch, seed):
+def test_recorded_history_equals_the_history_from_replaying_the_log(tmp_path, monkeypatch, seed):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    budget = Budget(1, 1, 2000) if seed % 2 else BUDGET  # sessions end in slices
+    # With a tiny budget, deleting a session's ephemeral znodes takes several entries.
+    budget = Budget(1, 1, 2000) if seed % 2 else BUDGET
     monkeypatch.setattr(recorder, "BUDGET", budget)
     night = FollowedNight(tmp_path, "create /a; create /b; auth digest ann:pw")
     own = upgraded(night, tmp_path / "own", budget)
@@ -60,9 +65,10 @@ def night(tmp_path, monkeypatch):
     made.close()
 
 
-def test_what_the_release_before_recorded_is_told_as_before_and_goes_on(night):
+def test_old_format_history_stays_readable_and_is_continued_after_an_upgrade(night):
     own = upgraded(night, night.folder)
-    night.run("set /app both")  # the new release applies it again at its start
+    # Recorded in both formats, as when the upgraded replica replays its log.
+    night.run("set /app both")
     own.write(own.unwritten.take())
     before = read_history(night.folder, "/app", is_recursive=True).events
     assert own.history("/app", ()).events == own.history("/app").events
@@ -72,7 +78,7 @@ def test_what_the_release_before_recorded_is_told_as_before_and_goes_on(night):
     assert own.changes("/app")[-1].after.data == b"new"
 
 
-def test_it_is_dropped_by_a_forget(night):
+def test_forget_deletes_old_format_history_that_contains_the_path(night):
     own = upgraded(night, night.folder)
     own.run("set /app new")
     own.forget("/app")
@@ -96,7 +102,7 @@ def test_it_is_dropped_by_a_forget(night):
         ("/", True, True),
     ],
 )
-def test_a_forget_drops_it_only_if_it_may_contain_the_path(
+def test_forget_deletes_old_format_history_only_if_it_may_contain_the_path(
     tmp_path, monkeypatch, path, is_recursive, is_dropped
 ):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
@@ -113,7 +119,7 @@ def test_a_forget_drops_it_only_if_it_may_contain_the_path(
 
 
 @pytest.mark.parametrize("kind", ["log", "backup"])
-def test_any_forget_drops_it_if_damage_may_hide_the_path(night, kind):
+def test_forgetting_any_path_deletes_old_format_history_that_is_corrupt(night, kind):
     for file in night.folder.glob(f"*.{kind}"):
         file.write_bytes(file.read_bytes().replace(b"app", b"apq"))
     own = upgraded(night, night.folder)
@@ -122,7 +128,7 @@ def test_any_forget_drops_it_if_damage_may_hide_the_path(night, kind):
     assert older_files_in(own.folder) == []
 
 
-def test_it_ages_out_when_its_room_is_needed(night):
+def test_old_format_history_is_evicted_when_its_space_is_needed(night):
     own = upgraded(night, night.folder)
     own.run("set /app new")
     own.tidy()
@@ -132,7 +138,7 @@ def test_it_ages_out_when_its_room_is_needed(night):
     assert (older_files_in(own.folder), own.gaps("/app")[0].zxids[0]) == ([], -1)
 
 
-def test_entries_that_a_restart_applies_again_are_kept_once(own):
+def test_entries_replayed_after_a_restart_are_not_recorded_twice(own):
     own.shell.run("create /a 0; create:1 /e 0")
     first = own.unwritten.take()
     own.write(first)
@@ -145,7 +151,7 @@ def test_entries_that_a_restart_applies_again_are_kept_once(own):
     assert [e.path for e in own.changes("/")[1:]] == ["/a", "/e", "/a", "/e"]
 
 
-def test_damage_is_a_gap_that_no_revert_crosses(own):
+def test_a_corrupt_segment_is_reported_as_a_gap_that_makes_all_earlier_states_unknown(own):
     own.run("create /a 0")
     own.restart()
     lost = own.run("set /a 1")
@@ -160,7 +166,7 @@ def test_damage_is_a_gap_that_no_revert_crosses(own):
     ]
 
 
-def test_an_ensemble_that_uses_the_zxids_of_another_again_begins_anew(own):
+def test_history_is_cleared_when_a_new_ensemble_reuses_recorded_zxids(own):
     own.run("create /old; create:1 /e")
     own.forget("/old")
     own.tidy()
@@ -172,7 +178,7 @@ def test_an_ensemble_that_uses_the_zxids_of_another_again_begins_anew(own):
     assert Removed.read(own.folder) == Removed()
 
 
-def test_a_disk_that_falls_behind_costs_large_values_first_and_then_a_gap(own, monkeypatch):
+def test_a_full_write_buffer_drops_large_values_first_and_then_leaves_a_gap(own, monkeypatch):
     monkeypatch.setattr(unwritten_changes, "BYTES_MAX", 30_000)
     own.run(f"create /a; set /a {'x' * 35_000}; set /a y; create /small kept")
     assert (own.changes("/a")[-1].before.is_forgotten, own.values("/small")) == (True, {"kept"})
@@ -181,7 +187,7 @@ def test_a_disk_that_falls_behind_costs_large_values_first_and_then_a_gap(own, m
     assert own.gaps("/small")[-1].zxids == (-1, lost)
 
 
-def test_a_long_answer_loses_its_oldest_transactions_whole(own, monkeypatch):
+def test_an_oversized_answer_omits_its_oldest_whole_transactions_and_reports_a_gap(own, monkeypatch):
     monkeypatch.setattr(queries, "ANSWER_BYTES_MAX", 1500)
     own.run("create /a; create /a/b")
     cut = own.run("multi set /a 1 + set /a/b 1")

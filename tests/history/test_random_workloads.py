@@ -130,7 +130,7 @@ def reserve_at_random(night, chance, paths):
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_so_it_is_with_reservations_from_before_and_after_the_backup(tmp_path, monkeypatch, seed):
+def test_replayed_history_matches_the_replica_with_reservations_before_and_after_the_backup(tmp_path, monkeypatch, seed):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     chance, night = random.Random(seed), FollowedNight(tmp_path, "create /a; create /b")
     for _ in range(5):

@@ -28,7 +28,7 @@ def test_writes_beside_and_below_a_znode_are_skipped():
     assert (scope.is_stale, scope.is_whole) == (False, False)
 
 
-def test_a_report_depends_on_the_whole_tree_where_its_user_may_have_other_reports():
+def test_a_write_to_a_config_readers_report_makes_the_replay_cover_the_whole_tree():
     scope = ReplayScope(b"/app", is_recursive=True)
     scope.cover([(OpCode.SET_DATA, [b"/app/db.coord-readers/web", b"", -1])])
     assert scope.is_whole

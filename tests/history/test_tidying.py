@@ -1,4 +1,4 @@
-"""What leaves a full history, and what `forget` removes."""
+"""Compaction of the history: eviction when it is full, and erasing values with `forget`."""
 
 import json
 
@@ -24,7 +24,7 @@ def release(own, root, count=20):
         own.run(f"multi set {root}/a {number} + set {root}/b {number}")
 
 
-def test_locks_push_out_only_older_locks_even_below_a_release(own, monkeypatch):
+def test_lock_traffic_evicts_only_lock_history_and_not_config_history_in_the_same_subtree(own, monkeypatch):
     monkeypatch.setattr(queries, "FLEETING_BYTES_MAX", 10_000)
     start = own.machine.zxid
     release(own, "/shop")
@@ -51,7 +51,7 @@ def test_locks_push_out_only_older_locks_even_below_a_release(own, monkeypatch):
     ],
     ids=["beside", "in one parent", "a queue", "transactions"],
 )
-def test_the_subtree_that_uses_most_makes_room(own, monkeypatch, noise):
+def test_a_full_history_evicts_from_the_largest_subtree_and_spares_the_others(own, monkeypatch, noise):
     monkeypatch.setattr(shares, "COUNTS_MAX", 100)
     monkeypatch.setattr(shares, "LOSSES_MAX", 16)
     start = own.run("create /noisy; create /teams; create /teams/noisy")
@@ -66,7 +66,7 @@ def test_the_subtree_that_uses_most_makes_room(own, monkeypatch, noise):
     assert len(Removed.read(own.folder).losses) <= 16
 
 
-def test_transactions_leave_whole_and_oldest_first(own):
+def test_eviction_removes_whole_transactions_oldest_first(own):
     own.run("create /a; create /b")
     zxids = [own.run(f"multi set /a {KILO * 5} + set /b {n}") for n in range(200)]
     told = [[e.zxid for e in own.changes(path) if e.zxid >= zxids[0]] for path in ("/a", "/b")]
@@ -75,7 +75,7 @@ def test_transactions_leave_whole_and_oldest_first(own):
     assert own.gaps("/b")[-1].zxids == (-1, told[0][0] - 1)
 
 
-def test_a_tidying_that_was_killed_before_it_removed_joined_segments_repeats_nothing(own):
+def test_segments_left_by_an_interrupted_compaction_cause_no_duplicate_changes(own):
     for number in range(3):
         own.run(f"create /a{number}")
         own.restart()
@@ -89,7 +89,7 @@ def test_a_tidying_that_was_killed_before_it_removed_joined_segments_repeats_not
 
 
 @pytest.mark.parametrize("flags", [0, 1], ids=["persistent", "ephemeral"])
-def test_a_forgotten_value_leaves_the_answers_at_once_and_then_the_files(own, flags):
+def test_forget_hides_a_value_from_queries_at_once_and_compaction_erases_it_from_disk(own, flags):
     own.run(f"create /other kept; create:{flags} /db secret; set /db harmless")
     before = own.changes("/db")
     own.forget("/db")
@@ -106,7 +106,7 @@ def test_a_forgotten_value_leaves_the_answers_at_once_and_then_the_files(own, fl
     assert (told.version(1).data, told.closed_zxid) == (b"harmless", -1)
 
 
-def test_a_value_that_a_crash_has_left_behind_is_forgotten_too(own):
+def test_forget_also_erases_values_in_torn_segments_and_leftover_temporary_files(own):
     own.run("create /db secret")
     segment = segments_in(own.folder, LASTING)[-1]
     segment.write_bytes(segment.read_bytes()[:-1])
@@ -119,14 +119,14 @@ def test_a_value_that_a_crash_has_left_behind_is_forgotten_too(own):
     assert not own.holds(b"secret")
 
 
-def test_a_mark_spares_the_znodes_that_its_author_may_not_administer(own):
+def test_recursive_forget_skips_znodes_on_which_the_user_lacks_admin_permission(own):
     own.run("create /app open; create /app/ann hers sasl:ann:31; create /apple fruit")
     own.forget("/app", 2, is_recursive=True)
     own.tidy()
     assert own.values("/") == {"hers", "fruit"}
 
 
-def test_a_released_command_takes_a_forgotten_version_for_a_closed_one(own):
+def test_a_forgotten_version_appears_unreadable_instead_of_empty_to_older_clients(own):
     own.run("create /db secret")
     zxid = own.run("set /db harmless")
     own.forget("/db")
@@ -137,7 +137,7 @@ def test_a_released_command_takes_a_forgotten_version_for_a_closed_one(own):
     assert set(told["latest"]) == released
 
 
-def test_an_answer_tells_why_the_files_still_have_a_forgotten_value(own):
+def test_a_query_reports_why_a_forgotten_value_is_not_yet_erased_from_disk(own):
     own.run("create /db secret")
     own.forget("/db")
     own.lack = "the disk has failed"

@@ -1,4 +1,4 @@
-"""Who sees which version."""
+"""How ACLs decide which past versions of a znode a user may read."""
 
 import pytest
 
@@ -24,7 +24,7 @@ SECRET = 'create /app ""; create /app/dir ""; create /app/dir/db secret'
     ],
 )
 @pytest.mark.parametrize("is_bounded", [False, True])
-def test_what_was_closed_last_stays_closed(own, script, is_bounded):
+def test_restricting_an_acl_hides_earlier_versions_even_after_the_znode_is_deleted(own, script, is_bounded):
     zxid = own.run(SECRET)
     until = WantedState(zxid=zxid if is_bounded else None)
     own.run(script)
@@ -33,21 +33,21 @@ def test_what_was_closed_last_stays_closed(own, script, is_bounded):
     assert "secret" in own.values("/app", ANN, WantedState(), until)
 
 
-def test_a_folder_that_cannot_be_listed_does_not_hide_a_znode_that_is_named(own):
+def test_an_unreadable_parent_does_not_hide_the_history_of_a_child_queried_directly(own):
     own.run(f"{SECRET}; setacl /app/dir {CLOSE}")
     assert own.values("/app/dir/db", ()) == {"secret"}
     with pytest.raises(NoAuth):
         own.history("/app/dir", ())
 
 
-def test_what_was_open_at_its_delete_stays_open(own):
+def test_history_stays_readable_if_the_znode_was_readable_when_it_was_deleted(own):
     own.run(f"{SECRET}; setacl /app/dir/db {CLOSE}; setacl /app/dir/db :31")
     own.run("delete /app/dir/db; delete /app/dir")
     assert own.values("/app", ()) == {"secret"}
 
 
 @pytest.mark.parametrize("later", ["whoami", "set /app x"], ids=["paused", "resumed"])
-def test_the_live_acl_counts_although_the_history_has_missed_it(own, later):
+def test_the_current_acl_hides_old_versions_even_if_the_acl_change_was_not_recorded(own, later):
     own.run(SECRET)
     own.miss(f"setacl /app/dir/db {CLOSE}")
     own.run(later)
@@ -58,7 +58,7 @@ def test_the_live_acl_counts_although_the_history_has_missed_it(own, later):
 
 
 @pytest.mark.parametrize("later", ["whoami", "set /app x", "create /app/dir/db new"])
-def test_only_the_super_user_sees_a_znode_that_was_deleted_in_a_gap(own, later):
+def test_only_the_super_user_sees_the_history_of_a_znode_whose_delete_was_not_recorded(own, later):
     own.run(SECRET)
     own.miss("delete /app/dir/db")
     own.run(later)

@@ -39,6 +39,6 @@ print(replica_loop.CLOCK, *clock.boottime.args)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the number is Linux's")
-def test_sleep_is_counted_also_by_a_python_that_does_not_name_that_clock():
+def test_the_boot_time_clock_is_used_even_if_python_lacks_its_constant():
     done = run(sys.executable, "-c", WITHOUT_THE_NAME)
     assert done.stdout.split() == ["7", "7"], done.stderr

@@ -54,7 +54,7 @@ def test_unsent_bytes_are_limited_also_by_a_python_that_does_not_name_the_option
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the number is Linux's")
-def test_silence_is_limited_also_by_a_python_that_does_not_name_the_option(monkeypatch):
+def test_tcp_user_timeout_is_set_even_if_python_lacks_its_constant(monkeypatch):
     number = getattr(socket, "TCP_USER_TIMEOUT", 18)
     monkeypatch.delattr(socket, "TCP_USER_TIMEOUT", raising=False)
     with socket.socket() as sock:

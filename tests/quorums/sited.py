@@ -19,7 +19,8 @@ SYSTEMS = [
     ("ABC", "majority"),
     ("ABC", "weighted 1=3 2=1 3=1 R=3"),
 ]
-"""A layout has the site of each voter, in the order of their ids."""
+"""Pairs of layout and quorum system. The layout "AAB" puts voters 1 and 2 into site A, and voter 3
+into site B."""
 
 
 def sites(layout):

@@ -1,4 +1,4 @@
-"""What the loss of a site does: the verdicts, and simulated ensembles that bear them out."""
+"""The predicted effect of losing a site, checked against simulated ensembles."""
 
 import pytest
 
@@ -14,7 +14,7 @@ from tests.quorums.sited import ANY_TWO, SYSTEMS, sited_ensemble, sites, timed_w
 
 
 def cut_off(layout, quorums, site, leader_site):
-    """Cut a site off, and return what is seen to happen."""
+    """Partition a site from a simulated ensemble, and return the observed `SiteLoss`."""
     ensemble, clients = sited_ensemble(layout, quorums, leader_site)
     inside = {voter for voter in clients if layout[voter - 1] == site}
     ensemble.network.isolate(inside)
@@ -30,7 +30,7 @@ def cut_off(layout, quorums, site, leader_site):
 
 
 @pytest.mark.parametrize(("layout", "quorums"), SYSTEMS)
-def test_cutting_off_each_site_does_what_the_verdict_says(layout, quorums):
+def test_partitioning_each_site_in_a_simulation_has_the_predicted_outcome(layout, quorums):
     system = parse(quorums, sites(layout))
     voters = voters_by_site(system.members, sites(layout))
     for site, verdict in site_losses(system, sites(layout)).items():
@@ -40,18 +40,18 @@ def test_cutting_off_each_site_does_what_the_verdict_says(layout, quorums):
         assert (seen is SiteLoss.NOTHING) == is_harmless
 
 
-def test_a_fast_quorum_within_a_site_can_lose_writes():
+def test_losing_a_site_that_contains_a_fast_quorum_can_lose_acknowledged_writes():
     system = parse("simple L=5 R=4 F=3", range(1, 6))
     assert site_losses(system, sites("AAABC"))["A"] is SiteLoss.WRITES_LOST
 
 
-def test_sites_with_the_same_verdict_share_a_sentence_and_the_worst_comes_first():
+def test_the_site_loss_report_groups_sites_by_outcome_and_lists_the_worst_first():
     worst, best = site_verdicts(parse("simple L=4 R=2", range(1, 6)), sites("CAABB"))
     assert worst.startswith("if site A or B is lost: writes stop, and acknowledged writes can be")
     assert best == "if site C is lost: nothing is lost, and writes go on"
 
 
-def test_only_the_sites_of_voters_have_verdicts():
+def test_the_site_loss_report_skips_sites_without_voters_and_lists_voters_without_a_site():
     system = parse(ANY_TWO, range(1, 6))
     assert site_verdicts(system, {}) == site_verdicts(system, {6: "A"}) == []
     assert "voters without a site (4, 5)" in site_verdicts(system, sites("AAB"))[-1]

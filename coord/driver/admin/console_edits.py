@@ -202,11 +202,12 @@ class ConsoleEdits:
         return self._console.json_page(request, status, answer)
 
     def _require_grant(self, request: AdminRequest, path: bytes) -> None:
-        """Refuse before any answer can tell whether the znode exists."""
+        """Check the user's grant first, so that no other error reveals whether the znode exists."""
         visitor = self._console.visitor(request.authorization)
         if request.path == f"{ROOT}/history":
             visitor.require(path, TO_READ)
-        elif visitor.access.is_closed:  # while access is `warn`, the write itself is counted
+        elif visitor.access.is_closed:
+            # In `warn` mode, the write counts the missing grant itself, so do not count it twice.
             visitor.require(path, TO_WRITE)
 
     def _tree(self, request: AdminRequest) -> VisibleTree:

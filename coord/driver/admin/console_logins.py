@@ -1,6 +1,6 @@
-"""Judges the password of a request to the admin address, no faster than that of a client.
+"""Verifies passwords at the admin HTTP address, with the same throttling as at client ports.
 
-`coord.replica.clients.logins` has the rules, and remembers the wrong passwords of both.
+`coord.replica.clients.logins` computes the delays, and counts the wrong passwords from both.
 """
 
 import trio
@@ -24,14 +24,14 @@ class ConsoleLogins:
         self._rests_until = 0.0
 
     async def judge(self, request: AdminRequest) -> None:
-        """Wait as long as a login must, and judge it; raises NotShownError if it is refused."""
+        """Verify the request's password after any backoff. Raises NotShownError if rejected."""
         replica, credential = self._replica, credential_in(request.authorization)
         if credential is None or not replica.machine.access.is_used:
             return
         host, waited_ms = host_of(request.peer), 0
         while True:
-            # A right password queues too. Else a quick answer would tell a guesser, who could then
-            # leave before its wrong guesses are judged.
+            # Correct passwords queue too. Otherwise an attacker would know that a slow response
+            # means a wrong guess, and could disconnect before the guess is counted.
             async with self._turn:
                 await trio.sleep_until(self._rests_until)
                 wait_ms = replica.clients.logins.wait_ms(credential, host, replica.machine)

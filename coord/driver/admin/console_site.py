@@ -81,7 +81,7 @@ class AdminSite:
                 _console_file(name)
 
     async def _answer(self, request: AdminRequest) -> Page:
-        """Judge the request's login, or drop it: no page may see a password that is not judged."""
+        """Verify or strip the request's credentials, so that no handler sees unverified ones."""
         is_closed = self._monitoring.replica.machine.access.is_closed
         places = (ROOT, "/commands/") if is_closed else ROOT
         if not (request.path.startswith(places) and self._console.rules.is_own(request.host)):

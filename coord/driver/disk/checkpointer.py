@@ -30,7 +30,8 @@ CHECKPOINT_AFTER_MS: Final = 60_000
 SHORT_DISK_AFTER_MS: Final = 1000
 """Replaces that time on a nearly full disk: deletes free space only once they are checkpointed."""
 HISTORY_WAIT_MS: Final = 5000
-"""A checkpoint waits at most this long for the history: backups and snapshots wait with it."""
+"""The longest that a checkpoint waits for the znode history to be written. The wait is bounded
+because it also delays backups and snapshots."""
 SLICE_S: Final = 0.001
 
 
@@ -66,8 +67,9 @@ class Checkpointer:
         self._segment_after_bytes = 0
         self._needed = (0, 0)
         self.history_index = sys.maxsize
-        """The replica's own history has the entries up to this one. A checkpoint of later ones
-        waits, because only a restart that applies them again can make up for a crash."""
+        """The last log index whose changes are in the history files. A checkpoint beyond this index
+        waits, because after a crash the history can recover only the entries that are replayed from
+        the log."""
         self._frozen_index = 0
         self.disk_reserve = DiskReserve()
         """The server replaces it by the replica's, which is built later."""

@@ -1,14 +1,13 @@
-"""Keeps a replica's own history, and answers `coord history` from it.
+"""Records a replica's history of znode changes, and answers `coord history` from it.
 
 Rules
-
-1. The state machine encodes each change. A thread appends them to the segments, a few times a
-   second. A checkpoint waits a little for that, so that after a crash the log supplies the rest.
-2. The fleeting share loses its oldest segments. A process of its own makes room in the lasting
-   share, and applies the marks of `forget`. No query runs meanwhile.
-3. A fault of the history never stops the replica. The history pauses, and tells its readers why.
-4. A process of its own answers each query, into a file. The client fetches that file piece by
-   piece, and a query that it abandons is dropped.
+1. The state machine encodes each change, and a thread appends the changes to segment files a few
+   times a second. Checkpoints wait briefly for that, so log replay restores the rest after a crash.
+2. For non-persistent znodes, the oldest segments are deleted to free space. A compaction subprocess
+   evicts changes of persistent znodes and applies `forget` requests. No query runs meanwhile.
+3. An error in the history never stops the replica. Recording pauses, and queries report why.
+4. A subprocess answers each query into a temporary file, which the client fetches in chunks. An
+   abandoned query is dropped.
 """
 
 import io
@@ -94,31 +93,35 @@ class HistoryKeeper:
         self._bounds, self._checkpointer, self._complain = Bounds(bytes_max), checkpointer, complain
         self._fault = ""
         self._taken: list[tuple[Stretch, Stretch]] = []
-        """What is being written. After a fault it is written again."""
+        """The batches of changes that are being written. They are kept for a retry after an
+        error."""
         self._written_index = self._forgotten_zxid = self._older_bytes = 0
         self._wake = trio.Event()
         self._is_tidying = False
         self._is_stale = False
-        """Whether the files were tidied since their sizes were measured."""
+        """Whether a compaction has rewritten the files since their sizes were measured."""
         checkpointer.history_index = 0
 
     def wake_if_behind(self) -> float:
-        """Wake the task if there are new entries. Return the seconds until the next call."""
+        """Wake the writer if new entries were applied. Return the seconds until the next check."""
         if self._checkpointer.applied_index != self._written_index:
             self._wake.set()
         return LOOK_EVERY_S
 
     def new_marks(self) -> list[ForgetMark]:
-        """Return the marks that are not applied to the files yet."""
+        """Return the `forget` requests that have not been applied to the history files yet."""
         marks = self.replica.machine.forget_marks.all
         return [each for each in marks if each.zxid > self._forgotten_zxid]
 
     async def lack(self) -> str:
-        """Wait until the files have all that is applied now; return why they have not, or ""."""
+        """Wait until the history files reflect all entries applied so far.
+
+        Return "" on success, or the reason why the files are still behind.
+        """
         index, marks = self._checkpointer.applied_index, self.new_marks()
         self._wake.set()
         with trio.move_on_after(WRITTEN_WITHIN_S):
-            while not self._fault and (  # noqa: ASYNC110 - it is rare
+            while not self._fault and (  # noqa: ASYNC110 - only queries poll
                 self._written_index < index or (marks and self._forgotten_zxid < marks[-1].zxid)
             ):
                 await trio.sleep(POLL_S)
@@ -126,14 +129,14 @@ class HistoryKeeper:
         return "the replica has not written the newest changes to its history yet: try again"
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Record changes until cancelled. After an error, pause and then retry."""
         while True:
             reason = ""
             try:
                 shares = await trio.to_thread.run_sync(self._open)
                 async with trio.open_nursery() as nursery:
                     await self._follow(nursery, *shares)
-            except* Exception as group:  # noqa: BLE001 - rule 3
+            except* Exception as group:  # noqa: BLE001 - must not stop the replica
                 reason = str(group.exceptions[0])
             self._pause(reason)
             await trio.sleep(PAUSE_S)
@@ -151,7 +154,9 @@ class HistoryKeeper:
         self._older_bytes = size_of(older_files_in(self.folder))
         writer = partial(ShareWriter, self.folder, segment_bytes=self._bounds.segment)
         lasting, removed = writer(LASTING), Removed.read(self.folder)
-        if removed.forgotten_zxid > lasting.last:  # the log may bring a value before its mark
+        # Log replay may append a value again that a later `forget` has erased, so that `forget`
+        # must be applied again too.
+        if removed.forgotten_zxid > lasting.last:
             removed.forgotten_zxid = lasting.last
             removed.write(self.folder)
         self._forgotten_zxid = removed.forgotten_zxid
@@ -194,7 +199,7 @@ class HistoryKeeper:
     async def _write(
         self, taken: list[tuple[Stretch, Stretch]], lasting: ShareWriter, fleeting: ShareWriter
     ) -> None:
-        """Append the changes, if any, and keep the fleeting share within its bound."""
+        """Append the changes, and evict old segments of non-persistent znodes if necessary."""
         configuration, marks = self.replica.configuration, [*self.replica.machine.forget_marks.all]
         ensemble = _ensemble_of(configuration) if configuration else 0
         may_remove, is_stale, self._is_stale = not self._is_tidying, self._is_stale, False
@@ -203,7 +208,9 @@ class HistoryKeeper:
             if is_stale:
                 lasting.measure()
                 fleeting.measure()
-            for each in chain(*taken):  # they may have waited while a mark was applied
+            # These changes may have been in memory while a `forget` was applied to the files, so
+            # erase their values too.
+            for each in chain(*taken):
                 later = [mark for mark in marks if mark.zxid > each.after]
                 each.changes = after_forgetting(each.changes, later)
             if append(ensemble, taken, lasting, fleeting):
@@ -257,12 +264,12 @@ class _Query:
 
 
 class HistoryQueries:
-    """Answers the requests of `coord history` at one replica (rule 4)."""
+    """Answers `coord history`: runs each query in a subprocess, and serves the result in chunks."""
 
     def __init__(self, keeper: HistoryKeeper, nursery: trio.Nursery) -> None:
         self._keeper, self._nursery = keeper, nursery
         self._queries: dict[int, _Query] = {}
-        """By session."""
+        """Session id -> the session's running query."""
 
     def piece(self, caller: Caller, request: HistoryRequest) -> bytes | None:
         """Return a piece of the answer, b"" at its end, or None if it is not ready yet."""
@@ -334,7 +341,7 @@ class HistoryQueries:
                 await self._converse(process.stdio, job, file)
                 await process.wait()
             except trio.BrokenResourceError:
-                pass  # its status tells why
+                pass  # the subprocess has died; its exit status is checked below
             finally:
                 with trio.CancelScope(shield=True):
                     process.terminate()
@@ -355,10 +362,15 @@ class HistoryQueries:
         await trio.to_thread.run_sync(file.write, piece)
         while more := await job.receive_some(PIECE_BYTES):
             await trio.to_thread.run_sync(file.write, more)
-        await trio.to_thread.run_sync(file.flush)  # else a full disk would raise in `piece`
+        # Flush now, so that a full disk fails this query instead of raising later in `piece`.
+        await trio.to_thread.run_sync(file.flush)
 
     async def _live_acls(self, paths: list[str]) -> tuple[list[str], list[tuple[int, int, int]]]:
-        """Return the ACLs, and for each znode: its path's number, its czxid, its ACL's number."""
+        """Look up the current ACLs of the paths, for the query subprocess.
+
+        Return the distinct ACLs, and for each existing znode: (index in `paths`, czxid, index of
+        its ACL).
+        """
         acls: dict[bytes, int] = {}
         found, work = [], 0
         for number, path in enumerate(paths):

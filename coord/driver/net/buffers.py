@@ -45,7 +45,7 @@ class SendBuffer:
     __slots__ = ("_offset", "_parts", "_send", "unsent_bytes")
 
     def __init__(self, sock: socket.socket) -> None:
-        self._send = sock.send  # looked up once
+        self._send = sock.send  # saves an attribute lookup on each send
         self._parts: list[bytes] = []
         self._offset = 0
         """The bytes of the first part that are sent."""

@@ -37,7 +37,7 @@ class HandshakeLog:
         self._by_reason: dict[str, _Failures] = {}
 
     def note(self, host: str, reason: str) -> None:
-        """Log or count one failure."""
+        """Log a failed handshake, or only count it if enough hosts were logged for this reason."""
         failures = self._by_reason.setdefault(reason, _Failures())
         failures.latest_at = self._clock()
         if host in failures.named:
@@ -52,7 +52,7 @@ class HandshakeLog:
         failures.counted_host = host
 
     def summarise(self) -> None:
-        """Log the counts that are due, and forget the reasons that have ceased."""
+        """Log the summaries that are due, and drop the failure reasons not seen recently."""
         now = self._clock()
         for reason, failures in list(self._by_reason.items()):
             seconds = now - failures.counted_since

@@ -1,18 +1,19 @@
-"""Runs the TLS handshakes of accepted connections in the replica's loop, within a budget of time.
+"""Runs the TLS handshakes of accepted connections in the replica's loop, within a time budget.
 
-A handshake costs as much as a hundred small requests, and after a restart thousands of clients ask
-for one at once. Each of them gives up after a few seconds, and tries again.
+A handshake costs as much as a hundred small requests, and after a restart thousands of clients
+connect at once. Each of them times out after a few seconds, and retries.
 
 Rules
-1. In each round of the loop, handshakes may take as long as all other work has taken since their
-   last turn. Under overload they get half of the time; requests and heartbeats get the other half.
-2. A handshake that has begun goes before all that have not, so the work spent on it is not lost.
-3. No handshake begins for a caller that has left, or that has sent nothing yet.
-4. Handshakes begin in the order of arrival. While the first caller has waited over LONG_WAIT_S, the
-   last goes first. Otherwise a long queue would serve only callers that are about to give up.
+1. In each round of the loop, handshakes may take as long as all other work has taken since they
+   last ran. Under overload they get half of the time; requests and heartbeats get the other half.
+2. Handshakes in progress have priority over new ones, so the work spent on them is not wasted.
+3. No handshake starts for a caller that has disconnected, or that has sent nothing yet.
+4. The queue is FIFO, but LIFO while its oldest caller has waited longer than LONG_WAIT_S. Otherwise
+   a long queue would serve only callers that are about to time out.
 5. Clients and peers have separate queues, budgets and limits, so no peer waits behind clients.
-6. One host gets at most half of each limit, so its stalled handshakes keep no other host out.
-7. A caller that has sent nothing is closed without a report. Clients measure their distance so.
+6. One host gets at most half of each limit, so its stalled handshakes cannot block other hosts.
+7. A connection that never sends a byte is not logged. Clients open such connections to measure the
+   round-trip time.
 """
 
 import os
@@ -41,12 +42,13 @@ from coord.frozen import frozen
 from coord.host import tcp
 
 TURN_S_MIN: Final = 0.005
-"""The budget when the loop has little else to do. The clients of one turn share a log write."""
+"""The least time for handshakes in one round of the loop. It allows several handshakes, whose new
+sessions then share one log write."""
 TURN_S_MAX: Final = 0.05
-"""Bounds the delay of a heartbeat, also after a stall of the process."""
+"""The most time for handshakes in one round of the loop, which bounds the delay of heartbeats."""
 LONG_WAIT_S: Final = 1.0
 BEGUN_MAX: Final = 1000
-"""A handshake takes about 50 KiB once it has begun. Further callers wait."""
+"""The most handshakes in progress, at about 50 KiB each. Further connections wait in a queue."""
 TOO_MANY: Final = (
     "too many TLS handshakes are under way; the other side should try again later. If this lasts,"
     " add replicas or observers"
@@ -67,14 +69,14 @@ class TlsPort:
 
     context: Callable[[], ssl.SSLContext]
     admit: Callable[[TlsSocket, str], None]
-    """Takes a connection whose handshake is done, and the caller's address."""
+    """Called after a successful handshake, with the connection and the remote address."""
     refused: Callable[[str, str], None]
-    """Takes the address of a caller whose handshake has failed, and the reason."""
+    """Called after a failed handshake, with the remote address and the reason."""
     callers_max: int
 
 
 class _Host:
-    """The unfinished handshakes of one host (rule 6)."""
+    """Counts one host's unfinished handshakes, to enforce the per-host limits."""
 
     def __init__(self) -> None:
         self.callers = 0
@@ -104,23 +106,26 @@ class _Caller(Handler):
         return trio.current_time() - self.accepted_at > LONG_WAIT_S
 
     def is_silent(self) -> bool:
-        """Whether it has sent nothing so far."""
+        """Whether the remote side has sent no byte so far."""
         try:
             return self.tls is None and not self.socket.recv(1, socket.MSG_PEEK)
         except OSError:  # nothing has arrived, or only a reset
             return True
 
     def has_left(self) -> bool:
-        """Whether it has closed the connection. Only Linux tells that while input is unread."""
+        """Whether the remote side has disconnected. With unread input, only Linux reports that."""
         if tcp.state_of(self.socket) in (tcp.ESTABLISHED, b""):
             return False
         first = self.socket.recv(1, socket.MSG_PEEK)
-        return not first or first[0] in RECORD_TYPES  # the log should name a caller without TLS
+        # If the input is not TLS, let the handshake run and fail, so that the log gives that
+        # reason.
+        return not first or first[0] in RECORD_TYPES
 
 
 def _pop_next(queue: OrderedDict[_Caller, None]) -> _Caller:
     first = next(iter(queue))
-    return queue.popitem(last=first.has_waited_long)[0]  # rule 4
+    # Under overload, serve the newest caller, because the oldest is about to time out.
+    return queue.popitem(last=first.has_waited_long)[0]
 
 
 class Handshakes(Handler):
@@ -146,9 +151,10 @@ class Handshakes(Handler):
         self._to_begin: OrderedDict[_Caller, None] = OrderedDict()
         self._to_continue: OrderedDict[_Caller, None] = OrderedDict()
         self._waiting_since: float | None = None
-        """Since when handshakes have waited for their next turn; None: none can advance."""
+        """When runnable handshakes began to wait for the loop; None if no handshake is runnable."""
         self._has_timer = False
-        # The bell is always readable. While the poller watches it, each round calls `ready`.
+        # `_bell` is a descriptor that is always readable. Watching it makes the poller call `ready`
+        # in every round of the loop.
         self._bell, self._button = open_bell()
         os.write(self._button, RING)
         poller.add(self._bell, self, 0)
@@ -157,7 +163,8 @@ class Handshakes(Handler):
         """Take a new connection. Raises OSError if the poller cannot watch it."""
         caller = _Caller(sock, address, self._enqueue)
         host = self._hosts.get(caller.host) or _Host()
-        if host.callers >= self._port.callers_max - len(self._callers):  # rule 6
+        # A host may use at most half of the capacity that other hosts leave free.
+        if host.callers >= self._port.callers_max - len(self._callers):
             sock.close()
             self._port.refused(address, TOO_MANY)
             return
@@ -185,7 +192,7 @@ class Handshakes(Handler):
             self._poller.change(self._bell, READ)
 
     def ready(self, _events: int) -> None:
-        """Advance handshakes until this round's budget is spent (rule 1)."""
+        """Advance handshakes until the time budget for this round of the loop is spent."""
         if self._waiting_since is None:
             return
         now = self._clock()
@@ -200,16 +207,18 @@ class Handshakes(Handler):
             self._poller.change(self._bell, 0)
 
     def _next_caller(self) -> _Caller:
-        if self._to_continue:  # rule 2
+        if self._to_continue:  # handshakes in progress have priority over new ones
             return self._to_continue.popitem(last=False)[0]
         return _pop_next(self._to_begin)
 
     def _serve(self, caller: _Caller) -> None:
         """Advance one handshake. An error in it closes only this connection."""
         try:
-            if caller.is_silent():  # rule 7: only the connection's end has made it readable
+            # Closed without sending a byte: a latency probe, so do not log it.
+            if caller.is_silent():
                 self._disconnect(caller)
-            elif caller.tls is None and caller.has_left():  # rule 3
+            elif caller.tls is None and caller.has_left():
+                # Do not spend a handshake on a closed connection.
                 self._refuse(caller, OVERLOADED if caller.has_waited_long else LEFT)
             else:
                 self._advance(caller)
@@ -225,7 +234,8 @@ class Handshakes(Handler):
     def _advance(self, caller: _Caller) -> None:
         if caller.tls is None:
             host = self._hosts[caller.host]
-            if host.begun >= self._places_per_host:  # rule 6
+            # The host is at its limit of concurrent handshakes.
+            if host.begun >= self._places_per_host:
                 host.held_back[caller] = None
                 return
             caller.tls = TlsSocket(caller.socket, self._port.context())
@@ -247,7 +257,7 @@ class Handshakes(Handler):
             deadline = oldest.accepted_at + HANDSHAKE_S
             if trio.current_time() < deadline:
                 await trio.sleep_until(deadline)
-            elif oldest.is_silent():  # rule 7
+            elif oldest.is_silent():  # a connection that never sent a byte is not logged
                 self._disconnect(oldest)
             else:
                 is_queued = oldest in self._to_begin or oldest in self._hosts[oldest.host].held_back
@@ -285,7 +295,7 @@ class Handshakes(Handler):
             self._disconnect(caller)
 
     def close(self) -> None:
-        """Close those connections, and leave the poller."""
+        """Close all connections with unfinished handshakes, and unregister from the poller."""
         self.disconnect_all()
         self._poller.remove(self._bell)
         for descriptor in {self._bell, self._button}:

@@ -157,7 +157,8 @@ class TlsSocket:
             # With a buffer, `read` returns a count, whatever its type stub says.
             while piece := cast("int", self._tls.read(len(view) - size, view[size:])):
                 size += piece
-                if not self._incoming.pending:  # saves a read that would raise an exception
+                # No input is left, so another read would only raise SSLWantReadError.
+                if not self._incoming.pending:
                     return size, False
         except ssl.SSLWantReadError:
             return size, False
@@ -266,7 +267,7 @@ def timeout_text(seconds: float) -> str:
 
 def failure_text(error: OSError) -> str:
     """Describe the error of a handshake."""
-    if isinstance(error, ssl.SSLZeroReturnError):  # it has sent close_notify
+    if isinstance(error, ssl.SSLZeroReturnError):  # the other side has sent close_notify
         return CLOSED_EARLY
     if isinstance(error, ssl.SSLError):
         return f"{reason_of(error)}. The TLS handshake has failed: check both sides' certificates"

@@ -52,7 +52,7 @@ def plan(
 
 
 def baselines(voters: Sequence[int], site_of: Mapping[int, str], current: str) -> list[str]:
-    """Return the systems that an operator wants to compare with, even if others beat them."""
+    """Return the quorum systems that a plan always lists for comparison, even if not optimal."""
     found = [current] if current else []
     if two_sites := any_two_sites(voters, site_of):
         found += ["majority", two_sites]
@@ -60,7 +60,10 @@ def baselines(voters: Sequence[int], site_of: Mapping[int, str], current: str) -
 
 
 def any_two_sites(voters: Sequence[int], site_of: Mapping[int, str]) -> str:
-    """Return the plainest text for "a copy in any two sites"; "" with fewer than two sites."""
+    """Return the simplest quorum specification that commits once any two sites have a write.
+
+    Return "" if there are fewer than two sites.
+    """
     sites = voters_by_site(voters, site_of)
     if len(sites) < 2:
         return ""

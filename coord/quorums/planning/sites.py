@@ -1,4 +1,4 @@
-"""Sites in the planner: finds them in a table of delays, and computes the figures of each."""
+"""Infers sites from measured delays, and computes each site's latency and effect of failure."""
 
 from collections.abc import Mapping, Sequence
 from itertools import combinations, pairwise
@@ -16,30 +16,31 @@ NOISE_MS = 0.3
 GAP = 3
 """Round trips between sites are at least this many times as long as those within a site."""
 WITHIN_SITE_MS = 5.0
-"""The longest round trip within a site, if the delays have no such gap."""
+"""The longest round trip within a site, if no jump by the factor `GAP` separates the delays."""
 WITHIN_SITE_MAX_MS = 10.0
-"""The longest round trip within a site, if they have one."""
+"""The longest round trip within a site, even if a jump by the factor `GAP` comes above it."""
 
 
 @attrs.frozen
 class SiteFigures:
-    """What a quorum system means for one site."""
+    """One site's write latencies under a quorum system, and the effect of losing the site."""
 
     name: str
     voters: tuple[int, ...]
     loss: SiteLoss
     loss_needs_leader: bool
-    """The loss does its harm only if the leader is in this site."""
+    """Whether losing this site is harmless as long as the leader is in another site."""
     write_ms: dict[str, float]
-    """The leader's site -> the mean wait of this site's clients. Empty without delays."""
+    """The leader's site -> the mean write latency of clients in this site. Empty if the network
+    delays are unknown."""
     fast_write_ms: float | None
-    """Their wait on the fast path; None without delays or without fast quorums."""
+    """The mean write latency on the fast path; None without known delays or fast quorums."""
 
 
 def site_figures(
     system: QuorumSystem, site_of: Mapping[int, str], delays: Delays | None
 ) -> tuple[SiteFigures, ...]:
-    """Return the figures of each site. Its clients are spread evenly over its voters."""
+    """Analyse each site, assuming that its clients are spread evenly over its voters."""
     sites = voters_by_site(system.members, site_of)
     rows = {name: [system.members.index(voter) for voter in sites[name]] for name in sites}
     found = []
@@ -74,7 +75,11 @@ def infer_sites(voters: Sequence[int], delays: Delays) -> dict[int, str]:
 
 
 def _longest_within_site(trips: Sequence[float]) -> float:
-    """Return the round trip below the widest gap, so that zones are found as well as regions."""
+    """Return the longest round trip that still counts as within one site.
+
+    The threshold is at the largest relative jump in the sorted round trips, so it works for nearby
+    zones as well as for distant regions.
+    """
     steps = pairwise(sorted(max(trip, NOISE_MS) for trip in trips))
     gaps = [
         (longer / shorter, shorter)

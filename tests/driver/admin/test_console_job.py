@@ -59,7 +59,7 @@ def test_a_history_hides_both_changes_that_touch_a_closed_version(tmp_path, monk
 
 
 @pytest.mark.parametrize("is_recorded", [True, False])
-def test_a_new_znode_does_not_open_the_closed_one_before_it(tmp_path, monkeypatch, is_recorded):
+def test_recreating_a_path_does_not_expose_the_history_of_the_unreadable_znode_it_replaces(tmp_path, monkeypatch, is_recorded):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     with closing(FollowedNight(tmp_path)) as night:
         night.run("set /app secret")

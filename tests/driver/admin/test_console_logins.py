@@ -1,4 +1,4 @@
-"""The admin address is no faster way to guess a password than a client's connection."""
+"""Password guessing is throttled at the admin address just as at the client port."""
 
 import pytest
 import trio
@@ -21,7 +21,7 @@ async def judged(logins, login, host="[::9]"):
 
 
 @pytest.mark.parametrize(("mode", "status"), [("closed", 401), ("open", 200)])
-async def test_after_a_wrong_password_each_login_of_that_name_and_host_waits(
+async def test_a_wrong_password_delays_further_logins_of_the_same_user_from_the_same_host(
     autojump_clock, mode, status
 ):
     replica = TwoTeams(mode).replica
@@ -35,7 +35,7 @@ async def test_after_a_wrong_password_each_login_of_that_name_and_host_waits(
 
 
 @pytest.mark.parametrize("name", ["shop", "super"])
-async def test_guesses_side_by_side_wait_as_long_as_those_in_a_row(autojump_clock, name):
+async def test_concurrent_password_guesses_get_the_same_backoff_as_sequential_guesses(autojump_clock, name):
     logins, times = ConsoleLogins(TwoTeams().replica), []
 
     async def guess(number):
@@ -47,7 +47,7 @@ async def test_guesses_side_by_side_wait_as_long_as_those_in_a_row(autojump_cloc
     assert [each >= 1000 for each in times] == [False] * 4 + [True] * 4
 
 
-async def test_slow_hashes_take_turns_also_from_different_hosts(autojump_clock):
+async def test_password_hashing_is_rate_limited_across_all_hosts(autojump_clock):
     logins = ConsoleLogins(TwoTeams().replica)
     async with trio.open_nursery() as nursery:
         began = trio.current_time()
@@ -56,7 +56,7 @@ async def test_slow_hashes_take_turns_also_from_different_hosts(autojump_clock):
     assert trio.current_time() - began == pytest.approx(0.036)
 
 
-async def test_a_right_password_does_not_overtake_the_guesses_that_wait(autojump_clock):
+async def test_a_correct_password_waits_behind_queued_wrong_guesses(autojump_clock):
     logins = ConsoleLogins(TwoTeams().replica)
     await judged(logins, "digest shop:pw")
     async with trio.open_nursery() as nursery:
@@ -65,5 +65,5 @@ async def test_a_right_password_does_not_overtake_the_guesses_that_wait(autojump
         assert await judged(logins, "digest shop:pw") == (200, 133)
 
 
-async def test_the_login_of_a_proxy_is_not_judged(autojump_clock):
+async def test_basic_credentials_meant_for_a_proxy_are_neither_verified_nor_delayed(autojump_clock):
     assert await judged(ConsoleLogins(TwoTeams().replica), "Basic shop:x") == (200, 0)

@@ -69,7 +69,7 @@ def test_on_a_small_volume_a_checkpoint_is_due_earlier(checkpointer):
     checkpointer.stop()
 
 
-def test_a_checkpoint_waits_until_the_history_has_its_entries(checkpointer):
+def test_a_checkpoint_waits_until_its_entries_are_written_to_the_history_files(checkpointer):
     (entry,) = history(1)
     for checkpointer.history_index in (0, 1):
         checkpointer.keep(10**9, 0, position_after(entry), b"")
@@ -77,7 +77,7 @@ def test_a_checkpoint_waits_until_the_history_has_its_entries(checkpointer):
     checkpointer.stop()
 
 
-def test_a_history_that_hangs_delays_a_checkpoint_only_for_a_while(checkpointer):
+def test_a_checkpoint_stops_waiting_for_a_stalled_history_writer_after_a_timeout(checkpointer):
     (entry,) = history(1)
     checkpointer.history_index = 0
     for waited_ms in (0, HISTORY_WAIT_MS, HISTORY_WAIT_MS + 1):
@@ -86,7 +86,7 @@ def test_a_history_that_hangs_delays_a_checkpoint_only_for_a_while(checkpointer)
     checkpointer.stop()
 
 
-def test_a_large_memtable_does_not_wait_for_the_history(checkpointer):
+def test_a_checkpoint_does_not_wait_for_the_history_writer_if_the_memtable_is_full(checkpointer):
     (entry,) = history(1)
     checkpointer.history_index = 0
     checkpointer.disk_reserve.data.under_way_bytes_max = 1000

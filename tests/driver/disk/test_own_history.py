@@ -1,4 +1,4 @@
-"""The tasks that write a replica's history and answer from it, while the disk fails them."""
+"""Recording and querying a replica's history when the disk is full or fails."""
 
 import json
 import os
@@ -66,14 +66,14 @@ def forget(own, held, path):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it needs /dev/full")
-async def test_an_answer_that_finds_no_room_is_an_error_only_for_its_reader(keeper, monkeypatch):
+async def test_a_full_disk_fails_the_history_query_without_crashing_the_replica(keeper, monkeypatch):
     monkeypatch.setattr("tempfile.TemporaryFile", lambda **_: open("/dev/full", "r+b"))  # noqa: SIM115
     async with running(keeper) as nursery:
         keeper.folder.mkdir(exist_ok=True)
         assert "No space left" in (await answer_of(keeper, nursery, "/"))["error"]
 
 
-async def test_any_fault_only_pauses_the_history_and_frees_the_checkpoints(keeper, held):
+async def test_an_unexpected_error_pauses_history_recording_and_unblocks_checkpoints(keeper, held):
     keeper.replica.settings = None
     apply(held, 1)
     async with running(keeper):
@@ -81,7 +81,7 @@ async def test_any_fault_only_pauses_the_history_and_frees_the_checkpoints(keepe
     assert held.history_index == sys.maxsize
 
 
-async def test_a_nearly_full_disk_forgets_and_takes_no_new_changes(keeper, own, held):
+async def test_a_nearly_full_disk_defers_recording_but_still_erases_forgotten_values(keeper, own, held):
     async with running(keeper):
         own.shell.run("create /db written")
         apply(held, 1)
@@ -96,7 +96,7 @@ async def test_a_nearly_full_disk_forgets_and_takes_no_new_changes(keeper, own, 
         assert [own.holds(each) for each in (b"waiting", b"later")] == [False, True]
 
 
-async def test_a_mark_beyond_the_end_of_the_files_is_applied_again_after_a_start(keeper, own, held):
+async def test_a_forget_newer_than_the_last_recorded_change_is_applied_again_after_a_restart(keeper, own, held):
     own.folder.mkdir()
     Removed(forgotten_zxid=own.machine.zxid + 2).write(own.folder)
     async with running(keeper):
@@ -108,7 +108,7 @@ async def test_a_mark_beyond_the_end_of_the_files_is_applied_again_after_a_start
         assert not own.holds(b"secret")
 
 
-async def test_a_history_that_cannot_be_tidied_stops_growing(keeper, own, held, monkeypatch):
+async def test_history_stops_growing_while_compaction_fails_and_catches_up_afterwards(keeper, own, held, monkeypatch):
     monkeypatch.setattr(own_history, "PAUSE_S", 0)
     async with running(keeper):
         await until(keeper, keeper.folder.exists)
@@ -124,7 +124,7 @@ async def test_a_history_that_cannot_be_tidied_stops_growing(keeper, own, held, 
         assert own.holds(b"/a29")
 
 
-async def test_a_tidying_waits_for_that_of_a_killed_replica(keeper, own, held, monkeypatch):
+async def test_compaction_waits_for_the_folder_lock_held_by_an_earlier_compaction_process(keeper, own, held, monkeypatch):
     monkeypatch.setattr(own_history, "WRITTEN_WITHIN_S", 3)
     async with running(keeper):
         own.shell.run("create /db secret")

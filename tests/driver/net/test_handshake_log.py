@@ -1,10 +1,10 @@
-"""A crowd's failed handshakes take a few lines of the log."""
+"""Many failed TLS handshakes produce only a few log lines."""
 
 from coord.driver.bug_containment import SAID_AGAIN_S
 from coord.driver.net.handshake_log import FIRST_SUMMARY_S, HOSTS_NAMED, HandshakeLog
 
 
-def test_a_thousand_hosts_are_summarised_and_hide_no_other_reason(mock_clock):
+def test_failures_from_many_hosts_are_summarised_and_a_different_reason_is_still_logged(mock_clock):
     lines = []
     log = HandshakeLog(lines.append, mock_clock.current_time)
     for number in range(1000):
@@ -20,7 +20,7 @@ def test_a_thousand_hosts_are_summarised_and_hide_no_other_reason(mock_clock):
     ]
 
 
-def test_summaries_of_a_lasting_failure_become_rare(mock_clock):
+def test_the_interval_between_log_summaries_grows_while_handshakes_keep_failing(mock_clock):
     lines = []
     log = HandshakeLog(lines.append, mock_clock.current_time)
     for second in range(3600):
@@ -30,7 +30,7 @@ def test_summaries_of_a_lasting_failure_become_rare(mock_clock):
     assert len(lines) == HOSTS_NAMED + 10
 
 
-def test_a_host_is_named_again_only_after_a_long_pause(mock_clock):
+def test_a_failing_host_is_logged_again_only_after_a_long_time_without_failures(mock_clock):
     lines = []
     log = HandshakeLog(lines.append, mock_clock.current_time)
     for pause_s, count in [(0, 1), (SAID_AGAIN_S, 1), (SAID_AGAIN_S + 1, 2)]:

@@ -28,7 +28,7 @@ from tests.support.certificates import Authority
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 COST_S = 1.01 * TURN_S_MIN
-"""What the beginning of a handshake takes here, so that the smallest budget covers only one."""
+"""The simulated cost of starting a handshake. The smallest time budget allows exactly one."""
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +42,7 @@ def good(authority):
 
 
 class Port:
-    """`Handshakes` with its callers. Their names stand for their addresses."""
+    """A test harness around `Handshakes`. Each caller's name serves as its address."""
 
     def __init__(self, good, nursery, sockets, callers_max=100, begun_max=100):
         self.good = good
@@ -109,7 +109,7 @@ async def opened(good, **limits):
 @pytest.mark.parametrize(
     ("other_work_s", "budget_s"), [(0, TURN_S_MIN), (0.03, 0.03), (5, TURN_S_MAX)]
 )
-async def test_a_crowd_gets_as_much_time_as_all_other_work(good, other_work_s, budget_s):
+async def test_queued_handshakes_get_as_much_time_per_round_as_other_work_within_bounds(good, other_work_s, budget_s):
     async with opened(good) as port:
         for number in range(40):
             port.call(f"host{number}")
@@ -121,7 +121,7 @@ async def test_a_crowd_gets_as_much_time_as_all_other_work(good, other_work_s, b
             assert budget_s <= port.now - before < budget_s + COST_S
 
 
-async def test_a_begun_handshake_goes_before_the_crowd(good):
+async def test_a_handshake_in_progress_has_priority_over_new_connections(good):
     async with opened(good) as port:
         first = port.call("first")
         port.settle()
@@ -135,7 +135,7 @@ async def test_a_begun_handshake_goes_before_the_crowd(good):
 
 
 @pytest.mark.parametrize(("waited_s", "served"), [(0, 0), (2 * LONG_WAIT_S, 2)])
-async def test_the_last_caller_goes_first_only_once_the_wait_is_long(good, waited_s, served):
+async def test_the_handshake_queue_switches_from_fifo_to_lifo_after_a_long_wait(good, waited_s, served):
     async with opened(good) as port:
         callers = [port.call(f"host{number}") for number in range(3)]
         port.round()
@@ -145,7 +145,7 @@ async def test_the_last_caller_goes_first_only_once_the_wait_is_long(good, waite
 
 
 @pytest.mark.parametrize(("waited_s", "reason"), [(0, LEFT), (2 * LONG_WAIT_S, OVERLOADED)])
-async def test_no_handshake_begins_for_a_caller_that_has_left(good, waited_s, reason):
+async def test_no_handshake_starts_for_a_client_that_has_already_disconnected(good, waited_s, reason):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         theirs = socket.create_connection(listener.getsockname())
         ours = listener.accept()[0]
@@ -155,12 +155,12 @@ async def test_no_handshake_begins_for_a_caller_that_has_left(good, waited_s, re
         theirs.close()
         while tcp.state_of(ours) == tcp.ESTABLISHED:
             select.select([ours], [], [])
-        if tcp.state_of(ours):  # only Linux tells
+        if tcp.state_of(ours):  # only Linux reports the TCP state
             port.settle()
             assert (port.begun, port.refused) == (0, {"gone": reason})
 
 
-async def test_a_silent_caller_takes_no_place_and_is_closed_in_time(good):
+async def test_a_connection_that_sends_nothing_uses_no_handshake_slot_and_times_out(good):
     async with opened(good, begun_max=1) as port:
         silent = port.connect("silent")
         port.finish(port.call("next"))
@@ -169,7 +169,7 @@ async def test_a_silent_caller_takes_no_place_and_is_closed_in_time(good):
         assert (port.admitted, port.refused) == (["next"], {})
 
 
-async def test_a_caller_that_stops_within_its_handshake_is_reported(good):
+async def test_a_stalled_handshake_is_reported_as_a_timeout(good):
     async with opened(good) as port:
         port.call("stuck")
         port.settle()
@@ -178,7 +178,7 @@ async def test_a_caller_that_stops_within_its_handshake_is_reported(good):
 
 
 @pytest.mark.parametrize("resets", [False, True])
-async def test_a_caller_that_leaves_without_a_byte_is_not_reported(good, resets):
+async def test_a_connection_closed_without_sending_a_byte_is_not_reported_as_a_failure(good, resets):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         theirs = socket.create_connection(listener.getsockname())
         ours = listener.accept()[0]
@@ -192,7 +192,7 @@ async def test_a_caller_that_leaves_without_a_byte_is_not_reported(good, resets)
 
 
 @pytest.mark.parametrize("end", ["success", "failure", "timeout"])
-async def test_a_handshake_that_has_ended_frees_its_place(good, end):
+async def test_a_handshake_frees_its_slot_on_success_failure_or_timeout(good, end):
     async with opened(good, begun_max=1) as port:
         first = port.call("first")
         await trio.sleep(LONG_WAIT_S / 2)
@@ -209,7 +209,7 @@ async def test_a_handshake_that_has_ended_frees_its_place(good, end):
         assert "second" in port.admitted
 
 
-async def test_a_caller_is_refused_only_while_the_limit_is_reached(good):
+async def test_connections_are_rejected_only_while_pending_handshakes_are_at_the_limit(good):
     async with opened(good, callers_max=1) as port:
         first = port.call("first")
         assert port.connect("second").recv(1) == b""
@@ -218,7 +218,7 @@ async def test_a_caller_is_refused_only_while_the_limit_is_reached(good):
         assert (port.admitted, port.refused) == (["first", "third"], {"second": TOO_MANY})
 
 
-async def test_a_refused_caller_gets_the_alert_although_its_input_was_unread(
+async def test_a_rejected_client_receives_the_tls_alert_even_if_the_server_has_unread_input(
     good, authority, tmp_path
 ):
     async with opened(good) as port:
@@ -247,7 +247,7 @@ async def test_an_error_in_a_handshake_closes_only_its_connection(good, error, t
 
 
 @pytest.mark.parametrize("limit", ["callers_max", "begun_max"])
-async def test_a_host_that_leaves_its_handshakes_half_done_keeps_no_other_out(good, limit):
+async def test_stalled_handshakes_from_one_host_do_not_block_other_hosts(good, limit):
     async with opened(good, **{limit: 4}) as port:
         for number in range(1, 9):
             with suppress(ConnectionError):
@@ -261,7 +261,7 @@ async def test_a_host_that_leaves_its_handshakes_half_done_keeps_no_other_out(go
         assert port.admitted == ["other", "stuck:9"]
 
 
-async def test_callers_beyond_the_share_of_their_host_get_their_turns(good):
+async def test_handshakes_over_the_per_host_limit_are_queued_and_complete_in_order(good):
     async with opened(good, begun_max=2) as port:
         names = [f"proxy:{number}" for number in range(1, 6)]
         callers = [port.call(name) for name in names]
@@ -272,7 +272,7 @@ async def test_callers_beyond_the_share_of_their_host_get_their_turns(good):
         assert port.admitted == names
 
 
-async def test_a_stop_disconnects_callers_at_every_stage(good):
+async def test_disconnect_all_closes_connections_at_every_stage_of_the_handshake(good):
     async with opened(good, begun_max=2) as port:
         silent = port.connect("silent")
         callers = [port.call(name) for name in ("a:1", "a:2", "a:3", "b:1", "c:1")]
@@ -286,7 +286,7 @@ async def test_a_stop_disconnects_callers_at_every_stage(good):
 
 
 @pytest.mark.parametrize("alerts", [(90, 0), (0,)], ids=["user_canceled", "close_notify"])
-async def test_the_log_blames_no_certificate_when_a_caller_gives_up_with_an_alert(good, alerts):
+async def test_a_client_that_cancels_with_a_tls_alert_is_not_logged_as_a_certificate_error(good, alerts):
     async with opened(good) as port:
         caller = port.call("impatient")
         for alert in alerts:

@@ -29,7 +29,7 @@ from tests.support.certificates import Authority
 from tests.support.processes import reserve_ports
 
 
-async def test_clients_that_finish_no_handshake_keep_no_replica_out(tmp_path, monkeypatch):
+async def test_stalled_client_handshakes_do_not_block_connections_from_peers(tmp_path, monkeypatch):
     monkeypatch.setattr("coord.driver.net.listeners.CLIENT_HANDSHAKES_MAX", 1)
     files = Authority(tmp_path).files("replica")
     tls = keys_of(files) | {"tls_client_address": f"127.0.0.1:{reserve_ports(1)[0]}"}

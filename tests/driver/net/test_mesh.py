@@ -236,7 +236,7 @@ async def test_a_silent_link_is_dialled_anew_once_its_peer_answers_a_probe(tmp_p
     ):
         links = listeners.replica.links
         before = links.ready[1]
-        option = getattr(socket, "TCP_USER_TIMEOUT", 18)  # Linux's number
+        option = getattr(socket, "TCP_USER_TIMEOUT", 18)  # 18 is this option's value on Linux
         kept_ms = before.transport._socket.getsockopt(socket.IPPROTO_TCP, option)
         assert kept_ms == 10_000  # as long a process may be stopped, or wait for its disk
         fall_silent(before)

@@ -120,14 +120,14 @@ def test_plain_text_is_recognised_by_its_first_bytes(pair, good, said):
         acceptor.shake_hands()
 
 
-async def test_a_caller_that_sends_no_first_byte_is_cut(pair, autojump_clock):
+async def test_a_connection_that_sends_nothing_is_closed_after_the_handshake_timeout(pair, autojump_clock):
     with pytest.raises(HandshakeError, match="TLS handshake"):
         await speaks_tls(pair[1])
     assert trio.current_time() == pytest.approx(HANDSHAKE_S, abs=0.1)
     assert pair[0].recv(1) == b""
 
 
-async def test_a_dialled_handshake_that_does_not_finish_in_time_is_cut(pair, good, autojump_clock):
+async def test_an_outgoing_handshake_that_times_out_closes_its_socket(pair, good, autojump_clock):
     with pytest.raises(tls.MuteError, match="within 2 s"):
         await shake_hands(TlsSocket(pair[0], good.peer_dialer, "127.0.0.1"), 2)
     assert pair[0].fileno() == -1

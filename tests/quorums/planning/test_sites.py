@@ -22,7 +22,7 @@ def is_close(planned_ms, measured_ms):
 
 
 @pytest.mark.parametrize(("layout", "quorums"), SYSTEMS)
-def test_the_latencies_are_those_of_a_simulated_ensemble(layout, quorums):
+def test_predicted_write_latencies_per_site_match_a_simulated_ensemble(layout, quorums):
     for leader_site in sorted(set(layout)):
         ensemble, clients = sited_ensemble(layout, quorums, leader_site)
         for site in figures(layout, quorums).values():
@@ -34,23 +34,23 @@ def test_the_latencies_are_those_of_a_simulated_ensemble(layout, quorums):
     ("quorums", "site", "lock_ms"),
     [("simple L=4 R=2", "A", 4), (ANY_TWO, "A", 92), (ANY_TWO, "B", 92)],
 )
-def test_two_writes_take_as_long_as_a_lock_took_on_real_servers(quorums, site, lock_ms):
+def test_the_predicted_time_of_two_writes_matches_a_lock_cycle_measured_on_real_servers(quorums, site, lock_ms):
     assert is_close(2 * figures("AABBC", quorums)[site].write_ms["A"], lock_ms)
 
 
 @pytest.mark.parametrize("layout", ["A", "ABC", "AABBC", "ABCAB", "ABBBB", "ABCDA"])
 @pytest.mark.parametrize("within", [0, 0.2, 3])
-def test_regions_are_inferred(layout, within):
+def test_distant_sites_are_inferred_from_network_delays(layout, within):
     assert infer_sites(list(sites(layout)), delays(layout, within)) == sites(layout)
 
 
 @pytest.mark.parametrize(("apart", "inferred"), [(0.6, "AABB"), (0.2, "AAAA")])
-def test_zones_are_inferred_but_jitter_is_not(apart, inferred):
+def test_nearby_zones_are_inferred_as_sites_but_jitter_does_not_split_a_site(apart, inferred):
     assert infer_sites([1, 2, 3, 4], delays("AABB", 0.03, {"AB": apart})) == sites(inferred)
 
 
 @pytest.mark.parametrize("layout", ["AB", "ABC", "ABCD", "AABBB", "ABCAB", "AAAABC", "ABCDAB"])
-def test_a_copy_in_any_two_sites_is_found_for_any_layout_and_any_ids(layout):
+def test_the_plan_offers_quorums_that_commit_in_any_two_sites_for_every_layout(layout):
     site_of = {3 * voter: site for voter, site in sites(layout).items()}
     voters = list(site_of)
     found = plan(voters, Assumptions(delays=delays(layout), site_of=site_of), Objective.LOAD)
