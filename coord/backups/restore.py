@@ -213,8 +213,10 @@ class Rescue:
 
     def carry_out(self) -> Path:
         """Found a new ensemble with this state; return the folder that keeps the old one."""
-        storage, old = self._storage, self.survivor.configuration
-        folder, before = storage.folder, storage.log.tree
+        storage = self._storage
+        old = self.survivor.configuration
+        folder = storage.folder
+        before = storage.log.tree
         assert before is not None, "an opened data folder must have a tree"
         kept = folder.path / f"{KEPT}.{shown_number(old.ensemble)}"
         name = folder.new_tree()
@@ -261,7 +263,8 @@ def _is_last(configuration: Configuration, replica: int, lost: Disks) -> bool:
 
 def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
     """Make a tree the state of a new ensemble; return the settings that the tree had before."""
-    log, replica = storage.log, storage.folder.replica_id
+    log = storage.log
+    replica = storage.folder.replica_id
     with closing(TreeStore.open(storage.folder.tree_path(name))) as tree:
         bring_up_to_date(tree, log, log.last_index)
         old = Configuration.decode(tree.configuration)

@@ -203,7 +203,8 @@ class Config:
     @property
     def reached(self) -> tuple[str, str] | None:
         """The peer and client address to tell other replicas; None if `peer` is a wildcard."""
-        peer, client = self.own.peer, self.own.client
+        peer = self.own.peer
+        client = self.own.client
         if peer.is_wildcard and not self.is_alone:
             return None
         return str(peer), "" if client is None or client.is_wildcard else str(client)
@@ -211,7 +212,8 @@ class Config:
     @property
     def listen(self) -> Address | None:
         """The address for clients without TLS; None if there is none."""
-        tls, told = self.tls_client_address, self.own.client
+        tls = self.tls_client_address
+        told = self.own.client
         if self.client_address is None and tls and told and tls.port == told.port:
             return None
         return self.client_address or told
@@ -366,7 +368,9 @@ _READERS: dict[object, Callable[[object], object]] = {
 
 def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> Any:
     """Build `cls` from a table, or add to `faults` and return None. `where` is the table's key."""
-    fields, values, before = attrs.fields_dict(cls), {}, len(faults)
+    fields = attrs.fields_dict(cls)
+    values = {}
+    before = len(faults)
     above = f"{where}." if where else ""
     for name, field in fields.items():
         if name in raw:
@@ -613,7 +617,9 @@ def _console_faults(config: Config) -> Iterator[str]:
 
 def _shared_addresses(config: Config, places: list[str], *, is_member: bool) -> Iterator[str]:
     taken = {*places, str(config.client_address)}
-    tls, admin, metrics = config.tls_client_address, config.admin_address, config.metrics_address
+    tls = config.tls_client_address
+    admin = config.admin_address
+    metrics = config.metrics_address
     if tls is not None and str(tls) in taken:
         # This replica's `client` may name its TLS address, unless it also listens there in clear.
         is_told = is_member and str(tls) == str(config.own.client) != str(config.listen)

@@ -169,7 +169,8 @@ def _self_handshake(files: CredentialFiles, made: Contexts) -> Mapping[str, Any]
         dialer = _context(ssl.PROTOCOL_TLS_CLIENT, files, ssl.CERT_REQUIRED)
         listener = made.peer_listener
     dialer.check_hostname = False
-    to_listener, to_dialer = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_listener = ssl.MemoryBIO()
+    to_dialer = ssl.MemoryBIO()
     ends = [
         dialer.wrap_bio(to_dialer, to_listener),
         listener.wrap_bio(to_listener, to_dialer, server_side=True),
@@ -198,7 +199,8 @@ def _is_address(name: str, host: str) -> bool:
 
 def _is_name(name: str, host: str) -> bool:
     """A wildcard matches the first label only."""
-    name, host = name.lower().rstrip("."), host.lower().rstrip(".")
+    name = name.lower().rstrip(".")
+    host = host.lower().rstrip(".")
     if name.startswith("*."):
         first, _dot, host = host.partition(".")
         return bool(first) and name[2:] == host
@@ -232,7 +234,8 @@ def subjects_of(certificate: Mapping[str, Any], der: bytes | None) -> tuple[str,
     """
     if der is None:
         return ()
-    numbered, named = [], []
+    numbered = []
+    named = []
     subject = certificate.get("subject", ())
     for name, numbers in zip(subject, _subject_in_numbers(der), strict=True):
         texts = [f"{KEYWORDS.get(kind, kind)}={_escaped(value)}" for kind, value in name]
@@ -258,7 +261,8 @@ def _elements(der: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Yield a pair for each DER element: the whole element, and its content."""
     at = 0
     while at < len(der):
-        start, length = at + 2, der[at + 1]
+        start = at + 2
+        length = der[at + 1]
         if length > _LONG:  # the low bits count the bytes of the length
             start += length - _LONG
             length = int.from_bytes(der[at + 2 : start])

@@ -57,7 +57,8 @@ def _settings(config: Config, settings: Settings) -> Iterator[str]:
     if config.access is not None:
         yield from _compared("access", config.access, settings.access)
     if config.digest_algorithms:
-        named, used = config.digest_algorithms, settings.digest_algorithms
+        named = config.digest_algorithms
+        used = settings.digest_algorithms
         yield from _compared("digest_algorithm", ",".join(named), ",".join(used))
     # The file may omit `super_digest`. It is a password's hash, so the message omits its value.
     if config.super_digest not in ("", settings.super_digest):

@@ -75,7 +75,8 @@ def java_flags(folder: Path) -> str:
         return variables.get(use[1] or use[2]) or use[3] or use[0]
 
     def assigned(assignment: re.Match[str]) -> str:
-        name, value = assignment[1], _VARIABLE.sub(value_of, assignment[2])
+        name = assignment[1]
+        value = _VARIABLE.sub(value_of, assignment[2])
         variables[name] = value.strip("\"'")
         return "" if name == "CLIENT_JVMFLAGS" else f"{name}={value}"
 
@@ -308,7 +309,8 @@ class ZooCfg:
         """Set the listening addresses: all of the host's, unless the file names one."""
         host, _, port = own.partition(";")[2].strip().rpartition(":")
         elsewhere = (self._take("clientPortAddress", ANYWHERE), self._take("clientPort"))
-        host, port = host or elsewhere[0], port or elsewhere[1]
+        host = host or elsewhere[0]
+        port = port or elsewhere[1]
         if not port:
             self.faults.append("clientPort: is missing; add a line such as clientPort=2181")
         found["client_address"] = f"{_bracketed(host)}:{port}"
@@ -321,7 +323,8 @@ class ZooCfg:
         host, port = self._metrics_place()
         metrics = f"{_bracketed(host or ANYWHERE)}:{port}" if port else ""
         is_on = self._take("admin.enableServer").lower()
-        admin_host, admin_port = self._take("admin.serverAddress"), self._take("admin.serverPort")
+        admin_host = self._take("admin.serverAddress")
+        admin_port = self._take("admin.serverPort")
         if not (is_on or admin_host or admin_port or wants_tls):
             return metrics, ""  # the admin address serves /metrics too, on the port that is scraped
         if is_on == "false" or not (is_on or admin_host or admin_port):

@@ -60,7 +60,7 @@ class Drain:
         self._replica = replica
         store = replica.machine.store
         self._waiting = deque(
-            sorted(replica.clients.connections, key=lambda each: _place_in_line(each, store))
+            sorted(replica.clients.connections, key=lambda each: _drain_order(each, store))
         )
         self._closing: dict[Connection, int] = {}
         """The connections that only await their last replies, each with the time to abort it."""
@@ -103,7 +103,7 @@ class Drain:
                 self._turn_ms += gap_ms
 
 
-def _place_in_line(connection: Connection, store: Store) -> tuple[bool, bool, int]:
+def _drain_order(connection: Connection, store: Store) -> tuple[bool, bool, int]:
     """Return the key for the drain order: owners of ephemeral znodes first, local sessions last."""
     session_id = connection.session_id
     owns_nothing = next(store.rows(Table.EPHEMERALS, number_key(session_id), b""), None) is None

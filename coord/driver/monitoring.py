@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.config import Config
-from coord.config.doors import doubts_of_file, open_doors
+from coord.config.security_warnings import security_warnings, warnings_for_file
 from coord.driver.bug_containment import FAILED_ANSWER, Containment
 from coord.driver.disk.folder_chores import OpenFiles
 from coord.driver.disk.live_backups import LiveBackups
@@ -76,16 +76,17 @@ class Monitoring:
             files_gone=bool(self.open_files.warning),
             followed_until_s=self._backups.followed_until_s,
             rehearsed_s=self._backups.rehearsed_s,
-            open_doors=tuple(self._open_doors()),
+            open_doors=tuple(self._security_warnings()),
         )
         return Status(self.replica, facts)
 
-    def _open_doors(self) -> Iterator[str]:
-        settings, is_alone = self.replica.machine.settings, not self.replica.node.others
+    def _security_warnings(self) -> Iterator[str]:
+        settings = self.replica.machine.settings
+        is_alone = not self.replica.node.others
         if not settings.password_key:  # the ensemble is not founded yet
-            return doubts_of_file(self._config)
+            return warnings_for_file(self._config)
         has_password = bool(settings.super_digest)
-        return open_doors(
+        return security_warnings(
             self._config, settings.access, has_password=has_password, is_alone=is_alone
         )
 

@@ -81,7 +81,9 @@ class ReplicaLoop:
         self.share_thread()  # the other tasks are starting
         self.round(0.0)
         started()
-        replica, linger_s, yielded_ms = self._replica, 0.0, clock_ms()
+        replica = self._replica
+        linger_s = 0.0
+        yielded_ms = clock_ms()
         alone_linger_s = min(ALONE_LINGER_MS, replica.tick_every_ms) / 1000
         while not self._is_stopping:
             has_more = self.round(linger_s)
@@ -98,7 +100,8 @@ class ReplicaLoop:
                     linger_s = min(linger_s, max(0, reads_ms - self._last_round_ms) / 1000)
             else:
                 await self._sleep()
-                linger_s, yielded_ms = 0.0, clock_ms()
+                linger_s = 0.0
+                yielded_ms = clock_ms()
             if self._last_round_ms - yielded_ms > (BUSY_MS if is_shared else ALONE_BUSY_MS):
                 await trio.lowlevel.checkpoint()
                 yielded_ms = clock_ms()
@@ -181,7 +184,8 @@ class ReplicaLoop:
 
     def _write(self) -> None:
         """Write all waiting Persists in one log write, in the loop or in a thread."""
-        log, persists = self._log, self._unwritten
+        log = self._log
+        persists = self._unwritten
         trim_to = self._checkpointer.trim_to(self._replica.transfers.lowest_index)
         if not log.stage(persists, trim_to, self._checkpointer.configuration):
             self._is_held = True

@@ -37,7 +37,8 @@ class DiskSpace:
 
     def measure(self) -> float:
         """Measure the volumes. Return the seconds until the next call: few if one may fill soon."""
-        storage, tree = self._storage, self._storage.tree
+        storage = self._storage
+        tree = self._storage.tree
         with contextlib.suppress(OSError):  # the previous figures stay
             # `ulimit -v` may limit the tree's file more than its volume does.
             total, free = map(min, volume_bytes(storage.folder.path), storage.map_space())

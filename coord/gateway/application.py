@@ -19,10 +19,10 @@ from coord.client import (
     SessionClosedRequireSaslAuth,
     ZooKeeperError,
 )
-from coord.gateway.browsers import refuse_pages
+from coord.gateway.browsers import reject_browsers
 from coord.gateway.certificate import Certificate
 from coord.gateway.connections import Connection, Server
-from coord.gateway.limits import BODY_BYTES_MAX, SMALL_BYTES, Limits, Shares
+from coord.gateway.limits import BODY_BYTES_MAX, SMALL_BYTES, FairQuota, Limits
 from coord.gateway.logins import Login, Logins, interrupt
 from coord.gateway.logs import Exchange, log_access, log_bug
 from coord.gateway.metrics import CONTENT_TYPE, Metrics
@@ -36,9 +36,9 @@ DESCRIPTION: Final = "/v1/openapi.json"
 METRICS: Final = "/metrics"
 PAGES: Final = {DESCRIPTION: "getDescription", METRICS: "getMetrics"}
 """URL path -> metrics label, for the pages that need neither a login nor the coord servers."""
-PIECE_BYTES: Final = 32 << 10
+CHUNK_BYTES: Final = 32 << 10
 """Responses are written in chunks of this size, because asyncio copies all unsent bytes."""
-LAST_S: Final = 1.0
+SHUTDOWN_GRACE_S: Final = 1.0
 """How long each stage of a shutdown waits for running requests to finish."""
 
 
@@ -54,9 +54,11 @@ class Gateway:
         access_log: bool = False,
     ) -> None:
         """`hosts` lists the public names that are allowed in the Host header; see `browsers`."""
-        self._logins, self._limits, self._hosts = logins, limits, hosts
-        self._requests = Shares(limits.connections * 3 // 4, "open requests of this login")
-        self._memory = Shares(limits.memory_bytes, "large values are on their way")
+        self._logins = logins
+        self._limits = limits
+        self._hosts = hosts
+        self._requests = FairQuota(limits.connections * 3 // 4, "open requests of this login")
+        self._memory = FairQuota(limits.memory_bytes, "large values are on their way")
         self._topics = Topics(limits)
         self._readers: Counter[Response] = Counter()
         """How many requests are sending each large response. A shared response is charged to the
@@ -73,7 +75,8 @@ class Gateway:
         """Serve HTTP during the `async with` block. On exit, long-polling requests get a 503."""
         server = Server(self, self._limits, tls, self._record_bad_head)
         tasks = [
-            asyncio.create_task(each) for each in (server.keep_time(), server.accept(listener))
+            asyncio.create_task(each)
+            for each in (server.enforce_timeouts(), server.accept(listener))
         ]
         if tls is not None:
             tasks.append(asyncio.create_task(tls.watch()))
@@ -86,16 +89,16 @@ class Gateway:
             await asyncio.wait(tasks)
             listener.close()
             for each in server.connections:
-                if each.on_loss is not None:
-                    each.on_loss()
-            await server.finish(LAST_S)
+                if each.on_disconnect is not None:
+                    each.on_disconnect()
+            await server.finish(SHUTDOWN_GRACE_S)
             await self._topics.close()
             await self._logins.close()
-            await server.finish(LAST_S)
+            await server.finish(SHUTDOWN_GRACE_S)
             for each in [*server.connections]:
                 each.abort()
             await asyncio.sleep(0)
-            await server.finish(LAST_S)
+            await server.finish(SHUTDOWN_GRACE_S)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -123,7 +126,7 @@ class Gateway:
         with ExitStack() as held:
             try:
                 body = await self._body(request, caller, held)
-                caller.await_gateway()
+                caller.cancel_timeout()
                 response = await self._answer(request, route, body, exchange, held)
             except ClientDisconnect:
                 self._record(exchange, None)
@@ -133,7 +136,7 @@ class Gateway:
                 if response.status_code == 401 and "authorization" in request.headers:
                     self._metrics.failed_logins += 1
                     self._logins.wrong_passwords.note(caller.address)
-                if not caller.heads.is_owed:
+                if not caller.heads.is_response_pending:
                     self._record(exchange, response)
                     raise
             except Exception as error:  # noqa: BLE001  (a bug must fail only this request)
@@ -143,7 +146,7 @@ class Gateway:
             # disconnect, so that the metrics do not suggest an outage.
             has_left = caller.is_lost and exchange.may_wait and response.status_code == 503
             self._record(exchange, None if has_left else response)
-            caller.await_caller()
+            caller.start_timeout()
             if response.body and request.method != "HEAD":
                 caller.expect_body()
             await _send(response, caller, send)
@@ -179,11 +182,12 @@ class Gateway:
 
         Content-Type is ignored, because `curl -d` labels any data as a form.
         """
-        headers, body = request.headers, bytearray()
+        headers = request.headers
+        body = bytearray()
         declared = int(headers.get("content-length", 0))
         if not declared and "transfer-encoding" not in headers:
             return b""
-        caller.await_caller()
+        caller.start_timeout()
         if declared <= BODY_BYTES_MAX:
             async for piece in request.stream():
                 if len(body) <= SMALL_BYTES < len(body) + len(piece):
@@ -199,7 +203,7 @@ class Gateway:
     async def _answer(
         self, request: Request, route: str, body: bytes, exchange: Exchange, held: ExitStack
     ) -> Response:
-        refuse_pages(request.headers, self._hosts)
+        reject_browsers(request.headers, self._hosts)
         caller: Connection = request.state.connection
         if route in PAGES:
             _method_among({"GET"}, request)
@@ -241,7 +245,7 @@ class Gateway:
         The handler is cancelled early if the login's session fails, or if a long-polling caller
         disconnects.
         """
-        if login.trouble or (call.wait and caller.is_lost):
+        if login.failure or (call.wait and caller.is_lost):
             raise TimeoutError
         if call.wait and call.holder:
             caller.note_contender()
@@ -250,14 +254,15 @@ class Gateway:
             share = login, bool(call.wait)
             self._requests.take(share, 1)
             login.requests.add(limit)
-            caller.on_loss = (lambda: interrupt(limit)) if call.wait else None
+            caller.on_disconnect = (lambda: interrupt(limit)) if call.wait else None
             try:
-                await login.judged.wait()
+                await login.verified.wait()
                 return await operation.answer(call, login, self._topics)
             finally:
                 self._requests.take(share, -1)
                 login.requests.remove(limit)
-                login.used_at, caller.on_loss = monotonic(), None
+                login.used_at = monotonic()
+                caller.on_disconnect = None
 
     def _failure(self, error: Exception, call: Call, login: Login) -> Problem:
         """Return the HTTP error for a request that timed out or whose session failed."""
@@ -265,7 +270,7 @@ class Gateway:
             self._logins.note_failure(login, error)
         if login.is_refused and (isinstance(error, AuthFailed) or not call.may_have_written):
             return Problem("login", "the password is wrong, or was dropped: send the present one")
-        why = "the gateway is stopping" if self._is_stopping else login.trouble
+        why = "the gateway is stopping" if self._is_stopping else login.failure
         why = why or "the gateway got no answer from the servers"
         if not call.may_have_written:
             return Problem("unavailable", f"{why}. Nothing was changed: retry, at any gateway")
@@ -325,9 +330,10 @@ def _parsed(request: Request, route: str, body: bytes, arrived: float) -> tuple[
 async def _send(response: Response, caller: Connection, send: Send) -> None:
     headers = [(b"date", caller.server.date), *response.raw_headers]
     await send({"type": "http.response.start", "status": response.status_code, "headers": headers})
-    body, at = response.body, 0
-    while len(body) - at > PIECE_BYTES and not caller.is_lost:
-        piece = body[at : (at := at + PIECE_BYTES)]
+    body = response.body
+    at = 0
+    while len(body) - at > CHUNK_BYTES and not caller.is_lost:
+        piece = body[at : (at := at + CHUNK_BYTES)]
         await send({"type": "http.response.body", "body": piece, "more_body": True})
         await asyncio.sleep(0)  # let other requests run, and let asyncio notice a disconnect
     await send({"type": "http.response.body", "body": body[at:]})

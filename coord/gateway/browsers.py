@@ -20,7 +20,7 @@ _SERVICE: Final = re.compile(r"[a-z0-9-]{1,63}\.[a-z0-9-]{1,63}")
 same as a public name such as shop.dev."""
 
 
-def refuse_pages(headers: Headers, hosts: Collection[str]) -> None:
+def reject_browsers(headers: Headers, hosts: Collection[str]) -> None:
     """Raise Problem if a request may come from a web page. "*" in `hosts` allows any Host."""
     if "origin" in headers or "sec-fetch-site" in headers:
         raise Problem(

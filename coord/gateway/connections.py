@@ -23,17 +23,17 @@ from coord.gateway.certificate import Certificate
 from coord.gateway.heads import Heads
 from coord.gateway.limits import SMALL_BYTES, Limits
 from coord.gateway.problems import Problem
-from coord.gateway.transports import Encrypting, Joining
+from coord.gateway.transports import PlainTransport, TlsTransport
 
-SILENCE_S: Final = (5, 5)
+KEEP_ALIVE: Final = (5, 5)
 """TCP keep-alive settings: the idle seconds before the first probe, and the number of probes, which
 are sent one second apart."""
-CONTENDER_SILENCE_S: Final = (1, 3)
+LOCK_WAITER_KEEP_ALIVE: Final = (1, 3)
 """Faster TCP keep-alive for callers that wait for a lock. If a dead host were granted the lock, it
 would block the lock for the whole TTL."""
 
 
-def _probe(sock: socket.socket, idle_s: int, probes: int) -> None:
+def _set_keep_alive(sock: socket.socket, idle_s: int, probes: int) -> None:
     # macOS calls this option TCP_KEEPALIVE.
     idle = "TCP_KEEPIDLE" if hasattr(socket, "TCP_KEEPIDLE") else "TCP_KEEPALIVE"
     with suppress(OSError, AttributeError):
@@ -49,25 +49,27 @@ class Connection(asyncio.BufferedProtocol):
     """
 
     def __init__(self, server: "Server", sock: socket.socket, host: str) -> None:
-        self.server, self._socket = server, sock
+        self.server = server
+        self._socket = sock
         self.address = host.removeprefix("::ffff:") if "." in host else host
         """The caller's IP address, without the "::ffff:" that a dual-stack socket adds to IPv4."""
-        self._transport: Joining
+        self._transport: PlainTransport
         self.heads = Heads()
         self._http = HttpToolsProtocol(server.config, server.state, {"connection": self})
-        self._is_idle = self._is_deaf = self._is_contender = False
+        self._is_idle = self._discards_input = self._is_contender = False
         self.is_lost = False
-        self.on_loss: Callable[[], object] | None = None
+        self.on_disconnect: Callable[[], object] | None = None
 
-    def await_caller(self, *, is_idle: bool = False) -> None:
+    def start_timeout(self, *, is_idle: bool = False) -> None:
         """Start the timeout within which the caller must send or read."""
-        self.await_gateway()
-        self._is_idle, limits = is_idle, self.server.limits
+        self.cancel_timeout()
+        self._is_idle = is_idle
+        limits = self.server.limits
         if not self.is_lost:
             seconds = limits.idle_s if is_idle else limits.transfer_s
             self.server.deadlines[self] = monotonic() + seconds
 
-    def await_gateway(self) -> None:
+    def cancel_timeout(self) -> None:
         """Cancel the caller's timeout, because the caller now waits for the gateway."""
         self.server.deadlines.pop(self, None)
         self._is_idle = False
@@ -75,17 +77,17 @@ class Connection(asyncio.BufferedProtocol):
     def note_answered(self) -> None:
         """Mark the oldest request as answered, and start the timeout for the next request."""
         del self.heads.unanswered[0]
-        self.await_caller(is_idle=not self.heads.unanswered)
+        self.start_timeout(is_idle=not self.heads.unanswered)
 
     def note_contender(self) -> None:
         """Switch to faster TCP keep-alive, because this caller waits for a lock."""
         if not self._is_contender:
             self._is_contender = True
-            _probe(self._socket, *CONTENDER_SILENCE_S)
+            _set_keep_alive(self._socket, *LOCK_WAITER_KEEP_ALIVE)
 
     def expect_body(self) -> None:
         """Buffer the next response's headers, so that they are sent together with its body."""
-        self._transport.keeps_next = True
+        self._transport.buffers_next = True
 
     def abort(self) -> None:
         """Close the connection immediately, and discard unsent data."""
@@ -93,18 +95,21 @@ class Connection(asyncio.BufferedProtocol):
         self._transport.abort()
 
     def _forget(self) -> None:
-        self.is_lost = self._is_deaf = True
+        self.is_lost = self._discards_input = True
         self.server.deadlines.pop(self, None)
         self.server.connections.discard(self)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Set up the transport and uvicorn's protocol, and start the first request's timeout."""
-        plain, tls = cast("asyncio.Transport", transport), self.server.tls
+        plain = cast("asyncio.Transport", transport)
+        tls = self.server.tls
         plain.set_write_buffer_limits(SMALL_BYTES)
-        self._transport = Joining(plain) if tls is None else Encrypting(plain, tls.context())
+        self._transport = (
+            PlainTransport(plain) if tls is None else TlsTransport(plain, tls.context())
+        )
         self._http.connection_made(cast("asyncio.Transport", self._transport))
         self.server.connections.add(self)
-        self.await_caller()
+        self.start_timeout()
 
     def get_buffer(self, _size: int) -> memoryview:
         """Return the buffer that all connections share."""
@@ -112,11 +117,13 @@ class Connection(asyncio.BufferedProtocol):
 
     def buffer_updated(self, count: int) -> None:
         """Decrypt and validate the received bytes, then pass them to uvicorn."""
-        if self._is_deaf or not (data := self._transport.decoded(self.server.buffer[:count])):
+        if self._discards_input or not (
+            data := self._transport.decoded(self.server.buffer[:count])
+        ):
             return
         if self._is_idle:
-            self.await_caller()
-        is_pipelined = self.heads.is_owed
+            self.start_timeout()
+        is_pipelined = self.heads.is_response_pending
         try:
             self._http.data_received(self.heads.checked(data))
         except Problem as problem:
@@ -134,7 +141,8 @@ class Connection(asyncio.BufferedProtocol):
         The socket stays open until the caller closes it or times out. Closing it now would reset
         the connection before the caller has read the response.
         """
-        self._is_deaf, response = True, problem.response
+        self._discards_input = True
+        response = problem.response
         status = f"HTTP/1.1 {response.status_code} {HTTPStatus(response.status_code).phrase}"
         head = [status.encode(), *map(b": ".join, response.raw_headers), b"connection: close"]
         self._transport.write(b"\r\n".join([*head, b"", response.body]))
@@ -146,8 +154,8 @@ class Connection(asyncio.BufferedProtocol):
         # If given an error, uvicorn would not cancel its keep-alive timer.
         self._http.connection_lost(None)
         del self._http  # breaks a reference cycle that would keep unread request bodies in memory
-        if self.on_loss is not None:
-            self.on_loss()
+        if self.on_disconnect is not None:
+            self.on_disconnect()
 
     def pause_writing(self) -> None:
         """Tell uvicorn to stop writing, because the send buffer is full."""
@@ -168,7 +176,8 @@ class Server:
         tls: Certificate | None,
         on_bad_head: Callable[[Connection, Problem], None],
     ) -> None:
-        self.limits, self.tls = limits, tls
+        self.limits = limits
+        self.tls = tls
         self.on_bad_head = on_bad_head
         """Called for each request that is rejected before it reaches the ASGI application."""
         self.config = Config(
@@ -209,7 +218,7 @@ class Server:
                 await asyncio.sleep(0)
 
     async def _open(self, sock: socket.socket, host: str) -> None:
-        _probe(sock, *SILENCE_S)
+        _set_keep_alive(sock, *KEEP_ALIVE)
         with suppress(OSError):
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         loop = asyncio.get_running_loop()
@@ -220,10 +229,11 @@ class Server:
         if len(self.connections) > self.limits.connections and self.deadlines:
             next(iter(self.deadlines)).abort()
 
-    async def keep_time(self) -> None:
+    async def enforce_timeouts(self) -> None:
         """Once a second, close timed-out connections and refresh the cached Date header."""
         while True:
-            self.date, now = formatdate(usegmt=True).encode(), monotonic()
+            self.date = formatdate(usegmt=True).encode()
+            now = monotonic()
             for late in [each for each, deadline in self.deadlines.items() if deadline < now]:
                 late.abort()
             await asyncio.sleep(1)

@@ -31,10 +31,11 @@ class Contenders(Source):
             for side in (lock.holders, lock.waiting)
         ]
         tag = f'W/"{blake2b(repr(names).encode(), digest_size=12).hexdigest()}"'
-        holders, waiters = [*map(_told, lock.holders)], [*map(_told, lock.waiting)]
-        told = {"holder": holders[0] if holders else None, "waiters": waiters}
+        holders = [*map(_contender_json, lock.holders)]
+        waiters = [*map(_contender_json, lock.waiting)]
+        content = {"holder": holders[0] if holders else None, "waiters": waiters}
         sharing = {"other_holders": holders[1:]} if holders[1:] else {}
-        return View(tag, respond(200, {**told, **sharing}, {"etag": tag}))
+        return View(tag, respond(200, {**content, **sharing}, {"etag": tag}))
 
     async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
         """Call `changed` once the watches are set, and whenever the view may have changed."""
@@ -51,7 +52,7 @@ class Holder(Contenders):
     waiters_max: ClassVar = 0
 
 
-def _told(each: Contending) -> dict[str, object]:
+def _contender_json(each: Contending) -> dict[str, object]:
     left = {} if each.seconds_left is None else {"left_ms": int(each.seconds_left * 1000)}
     return {"token": each.token, **shown(each.data), **left}
 

@@ -25,7 +25,7 @@ from coord.gateway.client_internals import (
 )
 from coord.wire.numbers import ABILITIES_PATH, PERMISSIONS_VERSION, EventType
 
-SIGHT: Final = Sight(
+TREE_FILTER: Final = Sight(
     hides=lambda below: is_mark(below) or is_report(below),
     may_omit=lambda below, _is_alone: is_sequential(below),
     relists=True,
@@ -36,7 +36,7 @@ this. That bounds its memory between requests, and a full read then costs little
 update."""
 
 
-class TreeCopy(CountingFeed):
+class SubtreeCache(CountingFeed):
     """A cache of the znodes that one user can read below a path.
 
     If a method raises, call `leave` to remove the watch, and discard the cache.
@@ -44,7 +44,7 @@ class TreeCopy(CountingFeed):
 
     def __init__(self, zk: Client, path: str, check_size: Callable[[int], None]) -> None:
         """`check_size` is called with the bytes fetched so far, and raises to abort the read."""
-        super().__init__(zk, path, SIGHT)
+        super().__init__(zk, path, TREE_FILTER)
         self._zk = zk
         self._check_size = check_size
         self._version: str | None = None

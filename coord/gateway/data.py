@@ -25,7 +25,7 @@ from coord.client.releases import release_of
 from coord.client.transactions import commit
 from coord.client.znodes import is_mark, parent_of, stat_of
 from coord.gateway.client_internals import Calls, calls_of, events_with_gaps, full_path
-from coord.gateway.copies import SIGHT, TreeCopy
+from coord.gateway.copies import TREE_FILTER, SubtreeCache
 from coord.gateway.limits import Limits
 from coord.gateway.locks import before_write, guard_of
 from coord.gateway.logins import Login
@@ -38,7 +38,7 @@ from coord.wire.requests import CheckRequest, CreateRequest, DeleteRequest, SetD
 
 ZNODE_BYTES: Final = 1 << 10
 """The estimated memory overhead of one cached znode, in addition to its path and data."""
-COPY_BYTES: Final = 32 << 10
+CACHE_BYTES: Final = 32 << 10
 """The estimated fixed memory overhead of one cached subtree, including its watch."""
 
 
@@ -94,7 +94,7 @@ class Subtree(Source):
 
     def __init__(self, path: str, limits: Limits) -> None:
         super().__init__(path, limits)
-        self._copy: TreeCopy | None = None
+        self._cache: SubtreeCache | None = None
         self._views: dict[int, View] = {}
         """The last rendered response, keyed by the version of the cache that it was built from."""
 
@@ -102,38 +102,40 @@ class Subtree(Source):
         """Sync and check the subtree's size. Then update the cache, or refill it if invalid."""
         count = 1 + await zk.get_all_children_number(self.path, sync=True)
         self._refuse_above(count, 0)
-        copy = self._copy
-        if copy is None or not await copy.update():
-            self.drop_copy()
-            copy = self._copy = TreeCopy(zk, self.path, partial(self._refuse_above, 0))
-            await copy.fill()
-        if (view := self._views.get(copy.mirror.published)) is None:
-            view = self._rendered(copy)
-            self._views = {copy.mirror.published: view}
-            content = _size_of(copy.mirror.nodes.znodes) + len(view.response.body)
-            self.copy_bytes = COPY_BYTES + count * ZNODE_BYTES + content
-        if not copy.is_reusable:
-            self.drop_copy()
+        cache = self._cache
+        if cache is None or not await cache.update():
+            self.drop_cache()
+            cache = self._cache = SubtreeCache(zk, self.path, partial(self._refuse_above, 0))
+            await cache.fill()
+        if (view := self._views.get(cache.mirror.published)) is None:
+            view = self._rendered(cache)
+            self._views = {cache.mirror.published: view}
+            content = _size_of(cache.mirror.nodes.znodes) + len(view.response.body)
+            self.cache_bytes = CACHE_BYTES + count * ZNODE_BYTES + content
+        if not cache.is_reusable:
+            self.drop_cache()
         return view
 
-    def drop_copy(self) -> None:
+    def drop_cache(self) -> None:
         """Discard the cached subtree and remove its watch."""
-        if (copy := self._copy) is not None:
-            copy.leave()
-        self._copy = None
+        if (cache := self._cache) is not None:
+            cache.leave()
+        self._cache = None
         self._views = {}
-        self.copy_bytes = 0
+        self.cache_bytes = 0
 
     async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
         """Call `changed` for each event in the subtree, except on coord's bookkeeping znodes."""
         root = self.path.rstrip("/")
         async with events_with_gaps(zk, self.path) as events:
             async for event in events:
-                if not (isinstance(event, Event) and SIGHT.hides(event.path.removeprefix(root))):
+                if not (
+                    isinstance(event, Event) and TREE_FILTER.hides(event.path.removeprefix(root))
+                ):
                     changed()
 
-    def _rendered(self, copy: TreeCopy) -> View:
-        tree, unreadable = copy.visible()
+    def _rendered(self, cache: SubtreeCache) -> View:
+        tree, unreadable = cache.visible()
         if not tree:
             raise NoNode(self.path)
         self._refuse_above(len(tree), _size_of(tree))
@@ -191,7 +193,7 @@ async def _write(zk: Client, call: Call, data: bytes | None) -> Stat | None:
         call.may_have_written = False
         checks = [*(await guard_of(zk, call))]
         stat = await zk.exists(call.path, sync=True)
-        if not call.expects(tag := tag_of(stat)) or call.knows(tag):
+        if not call.passes_if_match(tag := tag_of(stat)) or call.has_etag(tag):
             raise changed(tag, call)
         if stat is None and data is None:
             raise missing(call.path)
@@ -228,6 +230,7 @@ async def _writes(
     with suppress(NoAuth):  # NoAuth means that this ancestor exists, so the search can stop
         while await calls.exists(path := parent_of(path)) is None:
             new[path] = b""
-    acl, flag = calls.default_acl, CreateFlag.PERSISTENT
+    acl = calls.default_acl
+    flag = CreateFlag.PERSISTENT
     requests = [CreateRequest(each, new[each], acl, flag) for each in reversed(new)]
     return [MultiOperation(OpCode.CREATE2, each) for each in requests]

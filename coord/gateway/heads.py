@@ -33,26 +33,29 @@ class Heads:
         self._parser = HttpRequestParser(self)
         # Ignore bytes that follow a request with `Connection: close`, instead of failing.
         self._parser.set_dangerous_leniencies(lenient_data_after_close=True)
-        self._room, self._fields = HEAD_BYTES_MAX, 0
-        self._is_between, self._is_crowded = True, False
+        self._room = HEAD_BYTES_MAX
+        self._fields = 0
+        self._is_between_requests = True
+        self._has_too_many_headers = False
         self.unanswered: list[int] = []
         """The approximate buffered bytes of each unanswered request, oldest first."""
 
     @property
-    def is_owed(self) -> bool:
+    def is_response_pending(self) -> bool:
         """Whether a fully received request is still waiting for its response."""
-        return len(self.unanswered) > (0 if self._is_between else 1)
+        return len(self.unanswered) > (0 if self._is_between_requests else 1)
 
     def checked(self, data: bytes) -> bytes:
         """Return the bytes to pass to uvicorn. Raises Problem for bad HTTP or exceeded limits."""
-        if self._is_between:
+        if self._is_between_requests:
             # Strip the Upgrade header. Java's client offers HTTP/2 with it, and httptools would
             # then drop the request's body.
             head, gap, rest = data.partition(b"\r\n\r\n")
             data = _UPGRADE.sub(b"", head) + gap + rest if gap else data
         rest = data
         while rest:
-            piece, rest = rest[: self._room], rest[self._room :]
+            piece = rest[: self._room]
+            rest = rest[self._room :]
             self._room -= len(piece)
             try:
                 self._parser.feed_data(piece)
@@ -60,7 +63,7 @@ class Heads:
                 raise Problem("bad-request", "speak HTTP/1.1: omit the header Upgrade") from None
             except HttpParserError:
                 raise Problem("bad-request", _MALFORMED) from None
-            if self._is_crowded or not self._room:
+            if self._has_too_many_headers or not self._room:
                 raise Problem("large-head", _LARGE)
         if (queued := len(self.unanswered) - 1) > 0:
             self.unanswered[-1] += len(data)
@@ -70,13 +73,14 @@ class Heads:
 
     def on_message_begin(self) -> None:
         """Start tracking a new request."""
-        self._is_between, self._fields = False, 0
+        self._is_between_requests = False
+        self._fields = 0
         self.unanswered.append(0)
 
     def on_header(self, _name: bytes, _value: bytes) -> None:
         """Count a header."""
         self._fields += 1
-        self._is_crowded |= self._fields > FIELDS_MAX
+        self._has_too_many_headers |= self._fields > FIELDS_MAX
 
     def on_body(self, _piece: bytes = b"") -> None:
         """Reset the header byte limit, which also applies to chunk headers and trailers."""
@@ -86,4 +90,5 @@ class Heads:
 
     def on_message_complete(self) -> None:
         """Reset the header byte limit for the next request."""
-        self._is_between, self._room = True, HEAD_BYTES_MAX
+        self._is_between_requests = True
+        self._room = HEAD_BYTES_MAX

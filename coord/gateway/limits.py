@@ -48,7 +48,7 @@ class Limits:
     """The timeout for handling a request, in addition to its `wait` parameter."""
 
 
-class Shares:
+class FairQuota:
     """Shares a resource fairly: each user may take half of what the others are not using."""
 
     def __init__(self, total: int, what: str) -> None:

@@ -64,7 +64,7 @@ async def put(call: Call, login: Login, topics: Topics) -> Response:
     """Take a lock, or with `token` renew it. Others see the body of a take."""
     if len(call.body) > DATA_BYTES_MAX:
         raise Problem("too-large", f"a lock's body may have {DATA_BYTES_MAX} bytes: shorten it")
-    if (granted := await login.run(_hold, call)) is not None:
+    if (granted := await login.run(_acquire_or_renew, call)) is not None:
         valid = (granted.sent_at - call.arrived) * CLOCK_RATE + granted.deadline - granted.sent_at
         return respond(200, {"token": granted.token, "valid_ms": max(0, int(valid * 1000))})
     if call.token:
@@ -78,7 +78,7 @@ async def put(call: Call, login: Login, topics: Topics) -> Response:
     )
 
 
-async def _hold(zk: Client, call: Call) -> Granted | None:
+async def _acquire_or_renew(zk: Client, call: Call) -> Granted | None:
     path = full_lock_path(zk, call.path)
     await before_write(zk, call)
     if call.token:
@@ -92,11 +92,11 @@ async def _hold(zk: Client, call: Call) -> Granted | None:
 
 async def delete(call: Call, login: Login, _topics: Topics) -> Response:
     """Leave a lock's queue, or with `token` release the hold."""
-    await login.run(_give_up, call)
+    await login.run(_release_or_leave, call)
     return respond(204)
 
 
-async def _give_up(zk: Client, call: Call) -> None:
+async def _release_or_leave(zk: Client, call: Call) -> None:
     path = full_lock_path(zk, call.path)
     await before_write(zk, call)
     if call.token:

@@ -24,7 +24,7 @@ import attrs
 from coord.client import Auth, AuthFailed, Client, ClientConfig, ZooKeeperError
 from coord.client.errors import AnonymousRefused
 from coord.gateway.client_internals import calls_of, run_in_trio, trio_client
-from coord.gateway.limits import Limits, Shares
+from coord.gateway.limits import FairQuota, Limits
 from coord.gateway.logs import FailedLogins, log_bug
 from coord.gateway.problems import Problem
 
@@ -32,9 +32,9 @@ Result = TypeVar("Result")
 Connect = Callable[[ClientConfig], AbstractAsyncContextManager[Any]]
 """Opens a client for asyncio, without waiting for a session."""
 
-PULSE_S: Final = 0.5
-SILENT_LOOKS: Final = 10
-UNJUDGED_OF_A_NAME: Final = 4
+SYNC_EVERY_S: Final = 0.5
+QUORUM_POLLS: Final = 10
+UNVERIFIED_PER_USER: Final = 4
 SERVED_KEPT: Final = 10_000
 READS_AT_ONCE: Final = 16
 """The most concurrent reads per login. This bounds the memory for replies, whose size is unknown in
@@ -59,12 +59,12 @@ class Login:
         self.origin = origin
         """The IP address that first used this login, and the user name."""
         self.zk: Any = None
-        self.judged = asyncio.Event()
+        self.verified = asyncio.Event()
         self.requests: set[asyncio.Timeout] = set()
         self.reading = asyncio.Semaphore(READS_AT_ONCE)
         self.reading_trees = asyncio.Semaphore(TREES_AT_ONCE)
         self.used_at = monotonic()
-        self.trouble = ""
+        self.failure = ""
         """The reason why this login's requests are being rejected; "" while it is healthy."""
         self.error: ZooKeeperError | None = None
         """The fatal error of this login's client, if any."""
@@ -74,9 +74,9 @@ class Login:
         """Run `work(zk, *arguments)` in the Trio thread, with the client for Trio."""
         return await run_in_trio(self.zk, work, *arguments)
 
-    def fail(self, trouble: str) -> None:
+    def fail(self, failure: str) -> None:
         """Cancel this login's running requests, and reject new ones with the given reason."""
-        self.trouble = trouble
+        self.failure = failure
         for each in self.requests:
             interrupt(each)
 
@@ -93,7 +93,7 @@ class Logins:
         self._open: dict[bytes, Login] = {}
         self._tasks: dict[Login, asyncio.Task[None]] = {}
         self._served: dict[bytes, None] = {}
-        self._unjudged = Shares(limits.logins // 2, "new logins from this address")
+        self._unverified = FairQuota(limits.logins // 2, "new logins from this address")
         self.wrong_passwords = FailedLogins(
             "wrong password, or malformed Authorization. Correct that program's login"
         )
@@ -117,15 +117,15 @@ class Logins:
         login = Login(key, (address, credential.partition(b":")[0]))
         with ExitStack() as refused:
             if credential and key not in self._served:
-                unjudged = [each.origin for each in self._tasks if not each.judged.is_set()]
-                if unjudged.count(login.origin) >= UNJUDGED_OF_A_NAME:
+                unverified = [each.origin for each in self._tasks if not each.verified.is_set()]
+                if unverified.count(login.origin) >= UNVERIFIED_PER_USER:
                     raise Problem("busy", "other passwords of this user are being tried: retry")
-                refused.enter_context(self._unjudged.taken(address))
+                refused.enter_context(self._unverified.taken(address))
             if len(self._open) >= self._limits.logins:
-                self._make_room(address)
+                self._evict_one(address)
             trial = refused.pop_all()
         self._open[key] = login
-        task = self._tasks[login] = asyncio.create_task(self._keep(login, credential, trial))
+        task = self._tasks[login] = asyncio.create_task(self._run_client(login, credential, trial))
         task.add_done_callback(lambda _task: self._tasks.pop(login))
         task.add_done_callback(lambda _task: trial.close())
         return login
@@ -143,7 +143,7 @@ class Logins:
             self._drop(login, "the gateway is stopping")
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
-    def _make_room(self, address: str) -> None:
+    def _evict_one(self, address: str) -> None:
         idle = [each for each in self._open.values() if not each.requests]
         counts = Counter(each.origin[0] for each in self._open.values())
         [(greediest, most)] = counts.most_common(1)
@@ -160,15 +160,15 @@ class Logins:
             if self._tasks[login] is not asyncio.current_task():
                 self._tasks[login].cancel()
 
-    async def _keep(self, login: Login, credential: bytes, trial: ExitStack) -> None:
+    async def _run_client(self, login: Login, credential: bytes, trial: ExitStack) -> None:
         auth = [Auth("anonymous", b""), *([Auth("digest", credential)] if credential else [])]
         try:
             async with self._connect(attrs.evolve(self._config, auth=auth)) as login.zk:
                 await self._reach_quorum(login)
-                login.judged.set()
+                login.verified.set()
                 trial.close()
                 while login.requests or monotonic() < login.used_at + self._limits.idle_s:
-                    await asyncio.sleep(PULSE_S)
+                    await asyncio.sleep(SYNC_EVERY_S)
                     if login.requests:
                         await self._reach_quorum(login)
                 self._drop(login)
@@ -186,20 +186,20 @@ class Logins:
         if login.is_refused:
             # Log the wrong password here, because the caller may have disconnected before the
             # servers rejected it.
-            if not login.judged.is_set():
+            if not login.verified.is_set():
                 self.wrong_passwords.note(login.origin[0])
             self._served.pop(login.key, None)
         self._drop(login, error.reason or str(error))
 
     async def _reach_quorum(self, login: Login) -> None:
-        timer = asyncio.create_task(self._fail_in_silence(login))
+        timer = asyncio.create_task(self._fail_without_quorum(login))
         try:
             await login.run(_sync)
         finally:
             timer.cancel()
-        login.trouble = ""
+        login.failure = ""
 
-    async def _fail_in_silence(self, login: Login) -> None:
+    async def _fail_without_quorum(self, login: Login) -> None:
         """Fail the login's requests if the zxid does not advance for `quorum_s`.
 
         This counts polls instead of elapsed time, so that a stall of the gateway is not mistaken
@@ -207,9 +207,9 @@ class Logins:
         """
         loop = calls_of(trio_client(login.zk)).loop
         silent = 0
-        while silent < SILENT_LOOKS:
+        while silent < QUORUM_POLLS:
             zxid = loop.zxid
-            await asyncio.sleep(self._limits.quorum_s / SILENT_LOOKS)
+            await asyncio.sleep(self._limits.quorum_s / QUORUM_POLLS)
             silent = silent + 1 if loop.zxid == zxid else 0
         login.fail(NO_QUORUM)
 

@@ -37,7 +37,7 @@ async def _health(_call: Call, login: Login, _topics: Topics) -> Response:
     return respond(200, {"status": "ok"})
 
 
-ANYWHERE: Final = (400, 401, 403, 404, 413, 429, 431, 501, 503)
+COMMON_STATUSES: Final = (400, 401, 403, 404, 413, 429, 431, 501, 503)
 _GUARD: Final = ("lock", "holder", "token")
 _TAKE: Final = ("holder", "ttl", "wait", "token")
 ROUTES: Final = {
@@ -169,7 +169,7 @@ def _described(route: str, method: str) -> Schema:
     if operation.is_conditional:
         names = ("If-Match", "If-None-Match")
         parameters += [{"name": name, "in": "header", "schema": _TEXT} for name in names]
-    statuses = sorted(operation.statuses + ANYWHERE)
+    statuses = sorted(operation.statuses + COMMON_STATUSES)
     return {
         "operationId": operation.name,
         "summary": operation.answer.__doc__ or "",
@@ -181,12 +181,12 @@ def _described(route: str, method: str) -> Schema:
 
 def _response(operation: Operation, method: str, status: int) -> Schema:
     codes = " or ".join(code for code, its in STATUS_OF.items() if its == status)
-    told: Schema = {"description": codes or HTTPStatus(status).phrase}
+    content: Schema = {"description": codes or HTTPStatus(status).phrase}
     if codes or status == 200:
         bodies = {PROBLEM: _named("Problem")} if codes else _RESULTS[operation.name]
-        told["content"] = {kind: {"schema": schema} for kind, schema in bodies.items()}
+        content["content"] = {kind: {"schema": schema} for kind, schema in bodies.items()}
     if operation.is_conditional and (status in (404, 412) or (not codes and method != "DELETE")):
-        told["headers"] = {"ETag": {"required": status != 404, "schema": text_like(ETAG)}}
+        content["headers"] = {"ETag": {"required": status != 404, "schema": text_like(ETAG)}}
     if status < 300 and (links := _LINKS.get(operation.name)):
-        told["links"] = {to: {"operationId": to, "parameters": links[to]} for to in links}
-    return told
+        content["links"] = {to: {"operationId": to, "parameters": links[to]} for to in links}
+    return content

@@ -40,13 +40,13 @@ class Call:
     may_have_written: bool = False
     """Set before a write is sent. If the request fails later, the write may have committed."""
 
-    def expects(self, tag: str) -> bool:
+    def passes_if_match(self, tag: str) -> bool:
         """Whether the ETag satisfies If-Match, or that header is absent. Weak ETags never match."""
         if self.if_match is None:
             return True
         return _is_among(tag, [each for each in self.if_match if not each.startswith("W/")])
 
-    def knows(self, tag: str) -> bool:
+    def has_etag(self, tag: str) -> bool:
         """Whether If-None-Match lists the ETag. Ignores W/, which a compressing proxy may add."""
         known = [each.removeprefix("W/") for each in self.if_none_match or ()]
         return _is_among(tag.removeprefix("W/"), known)

@@ -39,7 +39,7 @@ _HEADERS_OF: Final = {
     429: {"retry-after": "1"},
     503: {"retry-after": "1"},
 }
-_INERT: Final = {
+_SECURITY_HEADERS: Final = {
     "cache-control": "no-store",
     "x-content-type-options": "nosniff",
     "content-security-policy": "sandbox; default-src 'none'",
@@ -65,7 +65,7 @@ def respond(
     status: int, body: object = None, headers: Mapping[str, str] = {}, kind: str = JSON
 ) -> Response:
     """Return a response without a body, with bytes, or with JSON."""
-    headers = {**_INERT, **headers}
+    headers = {**_SECURITY_HEADERS, **headers}
     if body is None:
         return Response(None, status, headers)
     if isinstance(body, bytes):
@@ -89,9 +89,9 @@ class Problem(Exception):  # noqa: N818  (RFC 9457 calls an HTTP error a "proble
     ) -> None:
         super().__init__(detail)
         status = STATUS_OF[code]
-        told = {"title": HTTPStatus(status).phrase, "status": status, "code": code}
+        content = {"title": HTTPStatus(status).phrase, "status": status, "code": code}
         headers = {**_HEADERS_OF.get(status, {}), **headers}
-        self.response = respond(status, {**told, "detail": detail, **members}, headers, PROBLEM)
+        self.response = respond(status, {**content, "detail": detail, **members}, headers, PROBLEM)
 
 
 def code_of(response: Response) -> str:

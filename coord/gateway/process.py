@@ -64,7 +64,9 @@ async def serve(
     access_log: bool,
 ) -> None:
     """Serve until SIGTERM or SIGINT."""
-    limits, stop, loop = _limits(), asyncio.Event(), asyncio.get_running_loop()
+    limits = _limits()
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         try:
             loop.add_signal_handler(number, stop.set)

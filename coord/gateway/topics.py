@@ -23,7 +23,7 @@ from starlette.responses import Response
 
 from coord.client import Client, NoNode, WatcherType
 from coord.gateway.client_internals import calls_of, full_path
-from coord.gateway.limits import Limits, Shares
+from coord.gateway.limits import FairQuota, Limits
 from coord.gateway.logins import Login
 from coord.gateway.parameters import MISSING, Call
 from coord.gateway.problems import Problem, respond
@@ -56,10 +56,10 @@ class Source:
     def __init__(self, path: str, limits: Limits) -> None:
         self.path = path
         self.limits = limits
-        self.copy_bytes = 0
+        self.cache_bytes = 0
         """The estimated size of the data that this source caches between reads."""
 
-    def drop_copy(self) -> None:
+    def drop_cache(self) -> None:
         """Discard the cached data, if any. Never called during a read."""
 
     async def read(self, zk: Client) -> View:
@@ -70,7 +70,8 @@ class Source:
         """Call `changed` once the watch is set, and whenever the view may have changed."""
         # Use one-time watches. A persistent watch would conflict with a recursive watch that the
         # same client may have on this path.
-        calls, path = calls_of(zk), full_path(zk, self.path)
+        calls = calls_of(zk)
+        path = full_path(zk, self.path)
         waiter = calls.watches.wait_for(path, self.watches)
         try:
             while True:
@@ -88,11 +89,12 @@ class Source:
 class Topic:
     """Serves all of a login's requests for one resource with shared reads and one watch."""
 
-    def __init__(self, login: Login, source: Source, copies: Shares) -> None:
-        self._login, self._source = login, source
-        self._copies = copies
-        self._copy_share = ExitStack()
-        self._is_followed = False
+    def __init__(self, login: Login, source: Source, copies: FairQuota) -> None:
+        self._login = login
+        self._source = source
+        self._cache_quota = copies
+        self._cache_charge = ExitStack()
+        self._is_polled = False
         """Whether a caller has sent `wait` or If-None-Match, and so is likely to ask again."""
         self._loop = asyncio.get_running_loop()
         self._asking: list[asyncio.Future[View | Exception]] = []
@@ -114,7 +116,7 @@ class Topic:
         """
         self._users += 1
         if call is not None and (call.wait or call.if_none_match):
-            self._is_followed = True
+            self._is_polled = True
         if self._linger is not None:
             self._linger.cancel()
             self._linger = None
@@ -124,18 +126,18 @@ class Topic:
             until = self._loop.time() + call.wait
             if self._source.is_tree and call.wait >= LONG_WAIT_S:
                 until = ceil(until)
-            while not (self._tag and call.knows(self._tag)):
-                if not call.knows((view := await self._fresh()).tag):
+            while not (self._tag and call.has_etag(self._tag)):
+                if not call.has_etag((view := await self._fresh()).tag):
                     return view
                 del view  # do not keep the response body in memory during the long poll
-            return await self._other(call, until)
+            return await self._wait_for_change(call, until)
         finally:
             self._users -= 1
             if not self._users:
                 self._begin_lingering()
 
     def _begin_lingering(self) -> None:
-        if self._source.copy_bytes:
+        if self._source.cache_bytes:
             self._linger = self._loop.call_later(self._source.limits.copy_s, self._end_lingering)
         elif self._watch:
             self._linger = self._loop.call_later(LINGER_S, self._end_lingering)
@@ -146,18 +148,18 @@ class Topic:
         self._linger = None
         self._due.set()
 
-    def _ask(self, future: asyncio.Future[View | Exception]) -> None:
+    def _request_read(self, future: asyncio.Future[View | Exception]) -> None:
         self._asking.append(future)
         self._due.set()
 
     async def _fresh(self) -> View:
-        self._ask(future := self._loop.create_future())
+        self._request_read(future := self._loop.create_future())
         return _unwrapped(await future)
 
-    async def _other(self, call: Call, until: float) -> View:
+    async def _wait_for_change(self, call: Call, until: float) -> View:
         self._watch = self._watch or asyncio.create_task(self._keep_watch())
         self._waiting[future := self._loop.create_future()] = call
-        timer = self._loop.call_at(until, self._ask, future)
+        timer = self._loop.call_at(until, self._request_read, future)
         try:
             return _unwrapped(await future)
         finally:
@@ -178,11 +180,12 @@ class Topic:
     async def serve(self, forget: Callable[[], object]) -> None:
         """Read whenever a request or the watch asks for it. Once unused, call `forget` and end."""
         try:
-            while self._users or (self._linger and (self._tag or self._source.copy_bytes)):
+            while self._users or (self._linger and (self._tag or self._source.cache_bytes)):
                 await self._due.wait()
                 self._due.clear()
                 if self._users:
-                    asking, self._asking = self._asking, []
+                    asking = self._asking
+                    self._asking = []
                     self._publish(await self._read(), asking)
                     del asking  # these futures would keep the response body in memory
                     # Let the woken requests finish or start their long polls.
@@ -191,7 +194,7 @@ class Topic:
                     self._tag = ""
         finally:
             forget()
-            self._drop_copy()
+            self._drop_cache()
             if (watch := self._watch) is not None:
                 watch.cancel()
                 await asyncio.wait([watch])
@@ -204,43 +207,45 @@ class Topic:
                     return TimeoutError()
                 view = await self._login.run(self._source.read)
         except NoNode:
-            self._drop_copy()
+            self._drop_cache()
             return View(MISSING, missing(self._source.path).response)
         except Exception as error:  # noqa: BLE001  (re-raised in the waiting requests)
-            self._drop_copy()
+            self._drop_cache()
             return error
-        if self._source.copy_bytes and self._is_followed:
-            self._keep_copy()
+        if self._source.cache_bytes and self._is_polled:
+            self._charge_cache()
         else:
-            self._drop_copy()
+            self._drop_cache()
         return view
 
-    def _keep_copy(self) -> None:
+    def _charge_cache(self) -> None:
         """Charge the cached subtree to the login's memory quota, or evict it if it does not fit."""
-        self._copy_share.close()
+        self._cache_charge.close()
         try:
-            self._copy_share.enter_context(self._copies.taken(self._login, self._source.copy_bytes))
+            self._cache_charge.enter_context(
+                self._cache_quota.taken(self._login, self._source.cache_bytes)
+            )
         except Problem:
-            self._drop_copy()
+            self._drop_cache()
 
-    def _drop_copy(self) -> None:
-        self._source.drop_copy()
-        self._copy_share.close()
+    def _drop_cache(self) -> None:
+        self._source.drop_cache()
+        self._cache_charge.close()
 
     def _publish(
-        self, news: View | Exception, asking: list[asyncio.Future[View | Exception]]
+        self, result: View | Exception, asking: list[asyncio.Future[View | Exception]]
     ) -> None:
-        self._tag = tag = news.tag if isinstance(news, View) else ""
-        woken = [each for each, call in self._waiting.items() if not (tag and call.knows(tag))]
+        self._tag = tag = result.tag if isinstance(result, View) else ""
+        woken = [each for each, call in self._waiting.items() if not (tag and call.has_etag(tag))]
         for future in asking + woken:
             if not future.done():
-                future.set_result(news)
+                future.set_result(result)
 
 
-def _unwrapped(news: View | Exception) -> View:
-    if isinstance(news, Exception):
-        raise news.with_traceback(None)
-    return news
+def _unwrapped(result: View | Exception) -> View:
+    if isinstance(result, Exception):
+        raise result.with_traceback(None)
+    return result
 
 
 class Topics:
@@ -248,7 +253,7 @@ class Topics:
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
-        self._copies = Shares(limits.copies_bytes, "copies of subtrees")
+        self._cache_quota = FairQuota(limits.copies_bytes, "copies of subtrees")
         self._open: dict[tuple[Login, type[Source], str], Topic] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -256,7 +261,7 @@ class Topics:
         """Get or create a topic. Use it before the next `await`: an unused topic removes itself."""
         key = login, form, path
         if (topic := self._open.get(key)) is None:
-            topic = self._open[key] = Topic(login, form(path, self._limits), self._copies)
+            topic = self._open[key] = Topic(login, form(path, self._limits), self._cache_quota)
             self._tasks.add(task := asyncio.create_task(topic.serve(lambda: self._open.pop(key))))
             task.add_done_callback(self._tasks.discard)
         return topic
@@ -264,9 +269,9 @@ class Topics:
     async def get(self, login: Login, form: type[Source], call: Call) -> Response:
         """Answer a GET."""
         tag, response = await self.of(login, form, call.path).view(call)
-        if not call.expects(tag):
+        if not call.passes_if_match(tag):
             raise changed(tag, call)
-        return respond(304, None, {"etag": tag}) if call.knows(tag) else response
+        return respond(304, None, {"etag": tag}) if call.has_etag(tag) else response
 
     async def close(self) -> None:
         """End all reads and watches."""
@@ -277,7 +282,7 @@ class Topics:
 
 def changed(tag: str, call: Call) -> Problem:
     """Return the problem for a precondition that has failed."""
-    unmatched = [] if call.expects(tag) else call.if_match or []
+    unmatched = [] if call.passes_if_match(tag) else call.if_match or []
     if unmatched and tag.startswith("W/"):
         text = "a lock's ETag is always weak, and If-Match accepts no weak ETag: use If-None-Match"
     elif any(each.startswith("W/") for each in unmatched):

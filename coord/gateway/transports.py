@@ -8,7 +8,7 @@ from typing import Any
 from coord.gateway.limits import SMALL_BYTES
 
 
-class Joining:
+class PlainTransport:
     """Wraps a transport, to send a response's headers and body in one packet instead of two."""
 
     def __init__(self, transport: asyncio.Transport) -> None:
@@ -16,18 +16,20 @@ class Joining:
         # uvicorn calls this for each response, so avoid the slower `__getattr__`.
         self.is_closing = transport.is_closing
         self._head = b""
-        self.keeps_next = self._has_ended = False
+        self.buffers_next = self._has_ended = False
 
     def decoded(self, received: memoryview) -> bytes:
         """Return the plaintext of received bytes. Without TLS, they are unchanged."""
         return bytes(received)
 
     def write(self, data: bytes) -> None:
-        """Send the bytes. If `keeps_next` is set, buffer them until the next write instead."""
-        if self.keeps_next:
-            self.keeps_next, self._head = False, data
+        """Send the bytes. If `buffers_next` is set, buffer them until the next write instead."""
+        if self.buffers_next:
+            self.buffers_next = False
+            self._head = data
         elif not self._has_ended:
-            head, self._head = self._head, b""
+            head = self._head
+            self._head = b""
             self._send(head + data)
 
     def _send(self, data: bytes) -> None:
@@ -43,12 +45,13 @@ class Joining:
         return getattr(self._transport, name)
 
 
-class Encrypting(Joining):
+class TlsTransport(PlainTransport):
     """Adds TLS to the transport. asyncio's own TLS would take 256 KiB per connection."""
 
     def __init__(self, transport: asyncio.Transport, context: ssl.SSLContext) -> None:
         super().__init__(transport)
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
 
     def decoded(self, received: memoryview) -> bytes:

@@ -52,7 +52,7 @@ def _authors_in(log: Path) -> Iterator[tuple[int, Author]]:
             if '"audit"' not in line:
                 continue
             with suppress(ValueError, LookupError, TypeError):  # cut off, or another kind of line
-                told = json.loads(line[line.index("{") :])["audit"]
-                users = tuple(dict.fromkeys(u for u in told["users"] if u != "super:"))
-                author = Author(int(told["session"], 16), users, told["address"])
-                yield int(told["zxid"], 16), author
+                fields = json.loads(line[line.index("{") :])["audit"]
+                users = tuple(dict.fromkeys(u for u in fields["users"] if u != "super:"))
+                author = Author(int(fields["session"], 16), users, fields["address"])
+                yield int(fields["zxid"], 16), author

@@ -50,7 +50,9 @@ class ZnodeVersion:
     @classmethod
     def of(cls, record: bytes) -> "ZnodeVersion":
         """Read a stored record."""
-        stat, data, acl = znode.stat_of(record), znode.data_of(record), znode.acl_of(record)
+        stat = znode.stat_of(record)
+        data = znode.data_of(record)
+        acl = znode.acl_of(record)
         kind = record[znode.KIND_AT]
         return cls(data, stat.version, stat.czxid, stat.mzxid, stat.mtime, kind, acl)
 

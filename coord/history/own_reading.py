@@ -43,17 +43,19 @@ class OwnReader:
 
     def events(self) -> Iterator[ZnodeChange | Gap]:
         """Yield the changes oldest first, and the gaps in any order."""
-        zxid, time_ms = 0, None
+        zxid = 0
+        time_ms = None
         if not self.marks and (files := FollowedFiles(self.folder)).backups:
             older = FolderReader(files, self.path, lambda *_: None, is_recursive=self.is_recursive)
             try:
                 for each in older.events(self.since):
                     if isinstance(each, ZnodeChange) or each.until_ms is not None:
                         yield each
-                zxid, time_ms = older.zxid, older.time_ms
+                zxid = older.zxid
+                time_ms = older.time_ms
             except FollowedBackupError:
                 pass  # the unreadable 0.4-format history is reported as a gap below
-        shares = (self._share(each, zxid, time_ms) for each in (LASTING, FLEETING))
+        shares = (self._events_of_share(each, zxid, time_ms) for each in (LASTING, FLEETING))
         yield from merge(*shares, key=lambda each: 0 if isinstance(each, Gap) else each.zxid)
         for subtree, (lost, lost_ms) in Removed.read(self.folder).losses.items():
             top = subtree.encode()
@@ -67,7 +69,9 @@ class OwnReader:
     def _is_asked(self, path: bytes) -> bool:
         return path == self.path or (self.is_recursive and path.startswith(_below(self.path)))
 
-    def _share(self, share: str, known: int, time_ms: int | None) -> Iterator[ZnodeChange | Gap]:
+    def _events_of_share(
+        self, share: str, known: int, time_ms: int | None
+    ) -> Iterator[ZnodeChange | Gap]:
         """Yield the changes and gaps after the zxid `known` from one series of segment files."""
         last = known
         for segment in segments_in(self.folder, share):
@@ -80,8 +84,11 @@ class OwnReader:
                     for zxid, path, start, _end in spans_in(stretch.changes):
                         if last < zxid <= self.last_zxid and self._is_asked(path):
                             stored = StoredChange.at(stretch.changes, start)
-                            yield (stored.forgetting(self.marks) if self.marks else stored).told()
-                last, time_ms = stretch.last, stretch.last_ms
+                            yield (
+                                stored.forgetting(self.marks) if self.marks else stored
+                            ).to_znode_change()
+                last = stretch.last
+                time_ms = stretch.last_ms
         if share == LASTING and last < self.last_zxid:
             yield attrs.evolve(_gap(share, time_ms, 0, self.last_zxid), until_ms=None)
 

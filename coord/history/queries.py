@@ -86,40 +86,44 @@ def shown_to(query: Query, look_up: Callable[[list[str]], Live]) -> ZnodeHistory
 
     Raises NoAuth if that user may not read the requested path itself.
     """
-    request, top = query.request, query.request.path
+    request = query.request
+    top = query.request.path
     since = _bound(request.since_ms, request.since_zxid)
     until = _bound(request.until_ms, request.until_zxid)
     reader = OwnReader(
         query.folder, top.encode(), request.is_recursive, since, query.zxid, query.marks
     )
-    window = _Window(top)
+    buffer = _AnswerBuffer(top)
     for each in reader.events():
-        window.take(each, since, until)
+        buffer.take(each, since, until)
     latest = ZnodeVersion.of(query.record) if query.record else None
-    changes = window.changes()
-    if latest and not window.has_top:
+    changes = buffer.changes()
+    if latest and not buffer.has_top:
         found = ZnodeChange(top, Action.FOUND, latest.mtime_ms, latest.mzxid, None, latest)
         if is_within(found, since, until):
             insort(changes, found, key=lambda each: each.zxid)
     paths = {top}.union(*(upwards(path, top) for path in {each.path for each in changes}))
     live = {} if SUPER in query.who else look_up(sorted(paths))
     visibility = Visibility(query.who, top, live)
-    visibility.learn(window.gaps)
-    visibility.learn(_about(paths, changes, reader.events()) if window.is_partial else changes)
+    visibility.learn(buffer.gaps)
+    visibility.learn(
+        _changes_for_acl_check(paths, changes, reader.events()) if buffer.is_partial else changes
+    )
     if visibility.is_closed(top):
         raise NoAuth
-    shown, closed = [], -1
+    shown = []
+    closed = -1
     for each in changes:
         before, after = (visibility.shown(each.path, side) for side in (each.before, each.after))
         if after or (before and not each.after):
             shown.append(attrs.evolve(each, before=before, after=after))
         if (each.before and not before) or (each.after and not after):
             closed = max(closed, each.zxid)
-    gaps = [each for each in window.told_gaps(query.lack) if _concerns(each, since, until)]
+    gaps = [each for each in buffer.reported_gaps(query.lack) if _concerns(each, since, until)]
     return ZnodeHistory(top, _interleaved(shown, gaps), visibility.shown(top, latest), closed)
 
 
-class _Window:
+class _AnswerBuffer:
     """Collects all gaps, and as many of the newest matching changes as fit into an answer."""
 
     def __init__(self, top: str) -> None:
@@ -146,7 +150,8 @@ class _Window:
         sides = [side for side in (event.before, event.after) if side]
         size = CHANGE_BYTES + len(event.path) + sum(len(e.data) + len(e.encoded_acl) for e in sides)
         share = int(sides[0].kind != NodeKind.PERSISTENT)
-        kept, self._count = self._kept[share], self._count + 1
+        kept = self._kept[share]
+        self._count = self._count + 1
         kept.append((self._count, size, event))
         self._room[share] -= size
         cut = None
@@ -161,7 +166,7 @@ class _Window:
     def changes(self) -> list[ZnodeChange]:
         return [each for _number, _size, each in merge(*self._kept)]
 
-    def told_gaps(self, lack: str) -> list[Gap]:
+    def reported_gaps(self, lack: str) -> list[Gap]:
         """Return the gaps to report to the user.
 
         If the answer has only persistent znodes, leave out the recorded gaps that affect only
@@ -177,7 +182,7 @@ class _Window:
         ]
 
 
-def _about(
+def _changes_for_acl_check(
     paths: set[str], changes: list[ZnodeChange], events: Iterable[ZnodeChange | Gap]
 ) -> Iterator[ZnodeChange]:
     """Yield the events that are needed to check read access to `changes`.
@@ -235,11 +240,13 @@ def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
     # An older client would mistake an erased value for an empty value, and a revert would write
     # that back. So erased versions use keys that older clients ignore, and `closed_zxid` makes
     # those clients treat them as unreadable.
-    events, closed = [attrs.asdict(each) for each in past.events], past.closed_zxid
+    events = [attrs.asdict(each) for each in past.events]
+    closed = past.closed_zxid
     for each in events:
         for side in ("before", "after"):
             if each.get(side) and each[side].pop("is_forgotten"):
-                each[f"forgotten_{side}"], each[side] = each[side], None
+                each[f"forgotten_{side}"] = each[side]
+                each[side] = None
                 closed = max(closed, each["zxid"])
     latest = past.latest and attrs.asdict(past.latest, filter=attrs.filters.exclude("is_forgotten"))
     return {
@@ -255,39 +262,39 @@ def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
 
 def decoded(text: bytes, path: str, own: Callable[[str], str]) -> ZnodeHistory:
     """Decode a replica's answer, or raise the error in it. `own` strips the client's chroot."""
-    told = json.loads(text)
-    if "is_refused" in told:
+    fields = json.loads(text)
+    if "is_refused" in fields:
         raise NoAuth(path)
-    if "error" in told:
-        raise FollowedBackupError(told["error"])
-    events = [_gap(each) if "reason" in each else _change(each, own) for each in told["events"]]
-    closed = told.get("unreadable_zxid", told["closed_zxid"])
-    return ZnodeHistory(path, events, _version(told["latest"]), closed)
+    if "error" in fields:
+        raise FollowedBackupError(fields["error"])
+    events = [_gap(each) if "reason" in each else _change(each, own) for each in fields["events"]]
+    closed = fields.get("unreadable_zxid", fields["closed_zxid"])
+    return ZnodeHistory(path, events, _version(fields["latest"]), closed)
 
 
-def _gap(told: dict[str, Any]) -> Gap:
-    zxids = told["zxids"] and tuple(told["zxids"])
-    return Gap(told["since_ms"], told["until_ms"], told["reason"], zxids)
+def _gap(fields: dict[str, Any]) -> Gap:
+    zxids = fields["zxids"] and tuple(fields["zxids"])
+    return Gap(fields["since_ms"], fields["until_ms"], fields["reason"], zxids)
 
 
-def _change(told: dict[str, Any], own: Callable[[str], str]) -> ZnodeChange:
-    by = told["author"]
+def _change(fields: dict[str, Any], own: Callable[[str], str]) -> ZnodeChange:
+    by = fields["author"]
     author = by and Author(by["session"], tuple(by["users"]), by["address"], tuple(by["claimed"]))
     before, after = (
-        _version(told[side]) or _version(told.get(f"forgotten_{side}"), is_forgotten=True)
+        _version(fields[side]) or _version(fields.get(f"forgotten_{side}"), is_forgotten=True)
         for side in ("before", "after")
     )
-    action = Action(told["action"])
+    action = Action(fields["action"])
     return ZnodeChange(
-        own(told["path"]), action, told["time_ms"], told["zxid"], before, after, author
+        own(fields["path"]), action, fields["time_ms"], fields["zxid"], before, after, author
     )
 
 
-def _version(told: dict[str, Any] | None, *, is_forgotten: bool = False) -> ZnodeVersion | None:
-    if told is None:
+def _version(fields: dict[str, Any] | None, *, is_forgotten: bool = False) -> ZnodeVersion | None:
+    if fields is None:
         return None
-    told |= {key: b64decode(told[key]) for key in ("data", "encoded_acl")}
-    return ZnodeVersion(**told, is_forgotten=is_forgotten)
+    fields |= {key: b64decode(fields[key]) for key in ("data", "encoded_acl")}
+    return ZnodeVersion(**fields, is_forgotten=is_forgotten)
 
 
 def _ask_replica(paths: list[str]) -> Live:
@@ -309,11 +316,13 @@ def main() -> None:
         with suppress(ValueError):  # the existing hard limit is already lower
             resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     job = json.loads(sys.stdin.readline())
-    request, who = HistoryRequest(**job["request"]), tuple(Id(*each) for each in job["who"])
-    record, marks = bytes.fromhex(job["record"]), marks_in(job["marks"])
+    request = HistoryRequest(**job["request"])
+    who = tuple(Id(*each) for each in job["who"])
+    record = bytes.fromhex(job["record"])
+    marks = marks_in(job["marks"])
     query = Query(Path(job["folder"]), request, who, job["zxid"], record, marks, job["lack"])
-    told = answer(query, _ask_replica)
-    sys.stdout.write(json.dumps(told, default=lambda data: b64encode(data).decode()))
+    fields = answer(query, _ask_replica)
+    sys.stdout.write(json.dumps(fields, default=lambda data: b64encode(data).decode()))
 
 
 if __name__ == "__main__":

@@ -30,7 +30,7 @@ from coord.zookeeper.export import state_in
 QUICK_PASSES_MAX: Final = 3
 """If the scope still grows after so many passes over the log, the next pass skips nothing."""
 _RECORD_HEAD_BYTES: Final = 40
-_TOLD_EVERY: Final = 4096
+_PROGRESS_EVERY: Final = 4096
 ANY_TIME: Final = WantedState()
 
 
@@ -104,7 +104,8 @@ def read_history(
 def is_within(event: ZnodeChange | Gap, since: WantedState, until: WantedState) -> bool:
     """Tell whether an event lies between two bounds, both included."""
     if isinstance(event, Gap):
-        first_ms, last_ms = event.since_ms, event.until_ms
+        first_ms = event.since_ms
+        last_ms = event.until_ms
     elif not (since.zxid or 0) <= event.zxid <= (event.zxid if until.zxid is None else until.zxid):
         return False
     else:
@@ -120,7 +121,9 @@ class FolderReader:
     def __init__(
         self, files: FollowedFiles, path: bytes, advance: Advance, *, is_recursive: bool
     ) -> None:
-        self._files, self._path, self._advance = files, path, advance
+        self._files = files
+        self._path = path
+        self._advance = advance
         self._is_recursive = is_recursive
         self.states: Znodes = {}
         """The znodes after the events so far."""
@@ -129,7 +132,10 @@ class FolderReader:
 
     def events(self, since: WantedState) -> Iterator[ZnodeChange | Gap]:
         """Yield all changes and gaps, starting at the newest backup before `since`."""
-        ensemble, index, zxid, time_ms = "", 0, 0, None
+        ensemble = ""
+        index = 0
+        zxid = 0
+        time_ms = None
         faults = [str(each) for each in self._files.unusable.values()]
         for backup in self._backups_from(since):
             summary = backup.summary
@@ -146,8 +152,11 @@ class FolderReader:
             yield from self._differences(found, backup)
             yield from recorder.changes
             self.states = recorder.states
-            ensemble, index, zxid = summary.ensemble, trail.position.index, recorder.zxid
-            time_ms, loss = max(recorder.time_ms, summary.taken_ms), trail.loss()
+            ensemble = summary.ensemble
+            index = trail.position.index
+            zxid = recorder.zxid
+            time_ms = max(recorder.time_ms, summary.taken_ms)
+            loss = trail.loss()
             faults = [] if loss is None else [str(loss)]
         if not ensemble:
             lack = (
@@ -155,7 +164,8 @@ class FolderReader:
                 " that was given to --follow"
             )
             raise FollowedBackupError(faults[0] if faults else lack)
-        self.zxid, self.time_ms = zxid, time_ms or 0
+        self.zxid = zxid
+        self.time_ms = time_ms or 0
         if faults:
             yield Gap(time_ms, None, faults[0])
 
@@ -195,7 +205,9 @@ class FolderReader:
         return found, recorder, trail
 
     def _read_log(self, backup: KeptBackup, recorder: ChangeRecorder, scope: ReplayScope) -> Trail:
-        trail, done, total = Trail(self._files, backup), 0, 0
+        trail = Trail(self._files, backup)
+        done = 0
+        total = 0
         for number in self._files.logs:
             with suppress(OSError):  # `trail.loss()` reports an unreadable file
                 if number >= backup.number:
@@ -203,7 +215,7 @@ class FolderReader:
         for entry in trail:
             recorder.take(entry)
             done += _RECORD_HEAD_BYTES + len(entry.payload)
-            if not entry.index % _TOLD_EVERY:
+            if not entry.index % _PROGRESS_EVERY:
                 self._advance(done >> 10, max(done, total) >> 10)
                 if scope.is_stale and scope.is_whole:
                     break  # another pass, without skipping, follows anyway
@@ -211,7 +223,8 @@ class FolderReader:
 
     def _differences(self, found: Znodes, backup: KeptBackup) -> list[ZnodeChange]:
         """Return how a backup differs from the znodes as they were before the gap."""
-        summary, known = backup.summary, self.states
+        summary = backup.summary
+        known = self.states
         changed = [
             ZnodeChange(path.decode(), Action.FOUND, new.mtime_ms, new.mzxid, known.get(path), new)
             for path, new in found.items()

@@ -80,7 +80,8 @@ class ChangeRecorder:
 
     def __init__(self, store: Store, scope: ReplayScope) -> None:
         scope.rewind()
-        self._store, self._scope = store, scope
+        self._store = store
+        self._scope = scope
         self._skips = not scope.is_whole
         self._machine = machine = StateMachine(store, budget=UNBOUNDED if self._skips else BUDGET)
         self._origins = [machine.origin(replica) for replica in range(256)]
@@ -121,8 +122,11 @@ class ChangeRecorder:
 
     def _take_bundle(self, payload: bytes, bundle: batch.Bundle) -> None:
         """Replay one replica's writes, except repeats and those after a gap in their numbers."""
-        replica, start, first = bundle.replica, bundle.start, bundle.first
-        size, at = bundle.size, bundle.at
+        replica = bundle.replica
+        start = bundle.start
+        first = bundle.first
+        size = bundle.size
+        at = bundle.at
         last_start, last = self._origins[replica]
         due = last + 1 if start == last_start else 1
         if start < last_start or not first <= due < first + size:
@@ -150,7 +154,8 @@ class ChangeRecorder:
         if opcode in (OpCode.RESERVE, OpCode.CHANGE_RESERVATION):
             return self._skips_locks({fields[0]})
         if opcode == Internal.ELAPSE:
-            reserved, self._reserved = self._reserved, set()
+            reserved = self._reserved
+            self._reserved = set()
             return self._skips_locks(reserved)
         if opcode in _ON_ONE_PATH:
             scope.cover([(opcode, fields)])
@@ -179,7 +184,8 @@ class ChangeRecorder:
         return False
 
     def _apply(self, operations: list[bytes], *, goes_on: bool) -> WriteOutcome:
-        machine, outcome = self._machine, WriteOutcome()
+        machine = self._machine
+        outcome = WriteOutcome()
         start = machine.origin(_NO_REPLICA)[0] + 1
         bundles = [batch.encode_bundle(_NO_REPLICA, start, 1, operations)] if operations else []
         machine.skip_to(self.zxid)
@@ -235,7 +241,8 @@ class ChangeRecorder:
         for number, (action, path, acl) in enumerate(events):
             if not self._scope.is_asked(path):
                 continue
-            before, after = self.states.get(path), None
+            before = self.states.get(path)
+            after = None
             if number == last[path]:
                 after = self._stored(path)
             elif action != Action.DELETED:

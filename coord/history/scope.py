@@ -48,7 +48,8 @@ class ReplayScope:
 
     def __init__(self, path: bytes, *, is_recursive: bool) -> None:
         """The history of `path` is asked for, and if `is_recursive` that of its subtree."""
-        self.path, self.is_recursive = path, is_recursive
+        self.path = path
+        self.is_recursive = is_recursive
         self._below = (child_of(path, b""),) if is_recursive else ()
         self.is_whole = False
         """Whether no write may be skipped."""

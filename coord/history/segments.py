@@ -61,10 +61,19 @@ def size_of(files: list[Path]) -> int:
     return size
 
 
-def encoded(ensemble: int, it: Stretch) -> bytes:
+def encoded(ensemble: int, stretch: Stretch) -> bytes:
     """Encode a batch of changes for a segment file: checksum, header and changes."""
-    head = _HEAD.pack(ensemble, it.after, it.last, it.first_ms, it.last_ms, len(it.changes))
-    return b"".join([crc32(it.changes, crc32(head)).to_bytes(_CHECKSUM_BYTES), head, it.changes])
+    head = _HEAD.pack(
+        ensemble,
+        stretch.after,
+        stretch.last,
+        stretch.first_ms,
+        stretch.last_ms,
+        len(stretch.changes),
+    )
+    return b"".join(
+        [crc32(stretch.changes, crc32(head)).to_bytes(_CHECKSUM_BYTES), head, stretch.changes]
+    )
 
 
 def stretches_in(segment: Path) -> Iterator[tuple[int, Stretch]]:
@@ -73,7 +82,8 @@ def stretches_in(segment: Path) -> Iterator[tuple[int, Stretch]]:
     with suppress(FileNotFoundError), segment.open("rb") as file:
         size = os.fstat(file.fileno()).st_size
         while True:
-            checksum, head = file.read(_CHECKSUM_BYTES), file.read(_HEAD.size)
+            checksum = file.read(_CHECKSUM_BYTES)
+            head = file.read(_HEAD.size)
             if len(head) < _HEAD.size:
                 return
             ensemble, after, last, first_ms, last_ms, length = _HEAD.unpack(head)
@@ -133,7 +143,9 @@ class ShareWriter:
     """
 
     def __init__(self, folder: Path, share: str, segment_bytes: int) -> None:
-        self.folder, self._share, self._segment_bytes = folder, share, segment_bytes
+        self.folder = folder
+        self._share = share
+        self._segment_bytes = segment_bytes
         segments = segments_in(folder, share)
         self._number = int(segments[-1].suffix[1:]) if segments else 0
         self._filled = 0
@@ -157,14 +169,19 @@ class ShareWriter:
         Such duplicates occur when the replica replays its log after a restart.
         """
         pieces: list[bytes] = []
-        last, size = self.last, 0
+        last = self.last
+        size = 0
         for each in stretches:
             if each.last > last and (each.changes or self._share == LASTING):
-                pieces.append(encoded(ensemble, self._behind(last, each)))
-                last, size = each.last, size + len(pieces[-1])
+                pieces.append(encoded(ensemble, self._part_after(last, each)))
+                last = each.last
+                size = size + len(pieces[-1])
             if pieces and (self._filled + size > self._segment_bytes or each is stretches[-1]):
                 self._write(pieces, size)
-                self._ensemble, self.last, pieces, size = ensemble, last, [], 0
+                self._ensemble = ensemble
+                self.last = last
+                pieces = []
+                size = 0
 
     def clashes(self, ensemble: int, after: int) -> bool:
         """Return whether the files are from another ensemble and overlap the new zxids."""
@@ -175,20 +192,21 @@ class ShareWriter:
         self.keep(-1)
         self.last = 0
 
-    def _behind(self, last: int, it: Stretch) -> Stretch:
-        changes = it.changes
-        if it.after < last:
+    def _part_after(self, last: int, stretch: Stretch) -> Stretch:
+        changes = stretch.changes
+        if stretch.after < last:
             starts = (start for zxid, _path, start, _end in spans_in(changes) if zxid > last)
             changes = changes[next(starts, len(changes)) :]
         # Only the files for persistent znodes record a range of missed zxids. Readers apply that
         # gap to the whole history.
-        after = max(last, it.after) if self._share == LASTING else last
-        return Stretch(after, it.last, it.first_ms, it.last_ms, changes)
+        after = max(last, stretch.after) if self._share == LASTING else last
+        return Stretch(after, stretch.last, stretch.first_ms, stretch.last_ms, changes)
 
     def _write(self, pieces: list[bytes], size: int) -> None:
         # If this write fails, the next write must start a new segment, because readers stop at a
         # torn record.
-        filled, self._filled = self._filled, 0
+        filled = self._filled
+        self._filled = 0
         self._number += not filled
         path = self.folder / f"{self._share}.{self._number:010}"
         with open(path, "ab", opener=_private) as file:
@@ -224,8 +242,8 @@ def append(
     Return True if the old history was deleted first, because it came from another ensemble with
     overlapping zxids.
     """
-    is_anew = bool(taken) and lasting.clashes(ensemble, taken[0][0].after)
-    if is_anew:
+    is_reset = bool(taken) and lasting.clashes(ensemble, taken[0][0].after)
+    if is_reset:
         for each in older_files_in(lasting.folder):
             each.unlink()
         (lasting.folder / OLDER_DROPPED).unlink(missing_ok=True)
@@ -236,4 +254,4 @@ def append(
     # complete, so it must not be ahead of the other files after a crash.
     fleeting.append(ensemble, [each for _, each in taken])
     lasting.append(ensemble, [each for each, _ in taken])
-    return is_anew
+    return is_reset

@@ -45,7 +45,8 @@ class StoredChange(NamedTuple):
     @classmethod
     def at(cls, changes: bytes, start: int) -> "StoredChange":
         """Decode the change at the byte offset `start`."""
-        fields, at = list(_HEAD.unpack_from(changes, start)[1:]), start + _HEAD.size
+        fields = list(_HEAD.unpack_from(changes, start)[1:])
+        at = start + _HEAD.size
         for _ in range(5):
             end = at + 4 + int.from_bytes(changes[at : at + 4])
             fields.append(changes[at + 4 : end])
@@ -59,14 +60,15 @@ class StoredChange(NamedTuple):
 
     def forgetting(self, marks: Sequence[ForgetMark]) -> "StoredChange":
         """Return a copy of the change, with the values erased that `forget` requests cover."""
-        sides, has_values = [], self.has_values
+        sides = []
+        has_values = self.has_values
         for bit, record in ((_BEFORE, self.before), (_AFTER, self.after)):
             is_covered = record and any(each.covers(self.zxid, self.path, record) for each in marks)
             sides.append(without_value(record) if is_covered else record)
             has_values &= ~bit if is_covered else ~0
         return self._replace(has_values=has_values, before=sides[0], after=sides[1])
 
-    def told(self) -> ZnodeChange:
+    def to_znode_change(self) -> ZnodeChange:
         """Convert the stored fields to the `ZnodeChange` that queries return."""
         sides = self._version(self.before, _BEFORE), self._version(self.after, _AFTER)
         path = self.path.decode()

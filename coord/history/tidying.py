@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from coord import jute
+from coord.history.eviction import Eviction
 from coord.history.older_history import drop_if_marked
 from coord.history.segments import (
     DRAFT,
@@ -31,7 +32,6 @@ from coord.history.segments import (
     size_of,
     stretches_in,
 )
-from coord.history.shares import Shares
 from coord.history.stored_changes import after_forgetting
 from coord.host import unix
 from coord.state.forget_marks import ForgetMark
@@ -52,7 +52,8 @@ class Bounds:
         sixteenth = bytes_max // 16
         self.all = bytes_max
         self.segment = min(sixteenth // 2, SEGMENT_BYTES_MAX)
-        self.lasting, self.lasting_tidied = 11 * sixteenth, 8 * sixteenth
+        self.lasting = 11 * sixteenth
+        self.lasting_tidied = 8 * sixteenth
         self.lasting_with_older = 14 * sixteenth
         self._sixteenth = sixteenth
 
@@ -71,7 +72,8 @@ def tidy(folder: Path, bounds: Bounds, sealed: dict[str, int], marks: Sequence[F
     `sealed` has the number of the last closed segment of each share. Later segments are left alone,
     because the replica appends to them.
     """
-    removed, shares = Removed.read(folder), Shares()
+    removed = Removed.read(folder)
+    eviction = Eviction()
     lasting, fleeting = (
         [each for each in segments_in(folder, share) if int(each.suffix[1:]) <= sealed[share]]
         for share in (LASTING, FLEETING)
@@ -79,15 +81,15 @@ def tidy(folder: Path, bounds: Bounds, sealed: dict[str, int], marks: Sequence[F
     size = size_of(lasting)
     _remove_leftovers(folder)
     drop_if_marked(folder, marks)
-    _age_out(folder, bounds.lasting_with_older - size)
+    _evict_old_backups(folder, bounds.lasting_with_older - size)
     if size > bounds.lasting:
         for segment in lasting:
             for _ensemble, stretch in stretches_in(segment):
-                shares.count(stretch.changes)
-        shares.make_room(shares.total - bounds.lasting_tidied)
-    _Rewriter(folder, removed, shares, marks).rewrite(lasting, bounds.segment)
+                eviction.count(stretch.changes)
+        eviction.make_room(eviction.total - bounds.lasting_tidied)
+    _Rewriter(folder, removed, eviction, marks).rewrite(lasting, bounds.segment)
     if marks:
-        _Rewriter(folder, removed, Shares(), marks).rewrite(fleeting, bounds.segment)
+        _Rewriter(folder, removed, Eviction(), marks).rewrite(fleeting, bounds.segment)
         sync_folder(folder)
         removed.forgotten_zxid = marks[-1].zxid
         removed.write(folder)
@@ -101,7 +103,7 @@ def _remove_leftovers(folder: Path) -> None:
         shutil.rmtree(unpacked)
 
 
-def _age_out(folder: Path, bytes_max: int) -> None:
+def _evict_old_backups(folder: Path, bytes_max: int) -> None:
     """Delete the oldest 0.4-format backups and their logs until the rest fits `bytes_max`."""
     while (files := older_files_in(folder)) and size_of(files) > bytes_max:
         backups = [each.name[:10] for each in files if each.suffix == ".backup"]
@@ -112,9 +114,12 @@ def _age_out(folder: Path, bytes_max: int) -> None:
 
 class _Rewriter:
     def __init__(
-        self, folder: Path, removed: Removed, shares: Shares, marks: Sequence[ForgetMark]
+        self, folder: Path, removed: Removed, eviction: Eviction, marks: Sequence[ForgetMark]
     ) -> None:
-        self._folder, self._removed, self._shares, self._marks = folder, removed, shares, marks
+        self._folder = folder
+        self._removed = removed
+        self._eviction = eviction
+        self._marks = marks
         self._sources: list[Path] = []
         self._kept: list[tuple[int, Stretch]] = []
         self._last = 0
@@ -129,17 +134,19 @@ class _Rewriter:
             if size > segment_bytes // 2 or segment is segments[-1]:
                 self._store()
 
-    def _take(self, ensemble: int, it: Stretch) -> None:
-        changes = self._shares.sift(it.changes, it.last_ms, self._removed.losses)
-        it.changes, self._last = after_forgetting(changes, self._marks), it.last
+    def _take(self, ensemble: int, stretch: Stretch) -> None:
+        changes = self._eviction.evict(stretch.changes, stretch.last_ms, self._removed.losses)
+        stretch.changes = after_forgetting(changes, self._marks)
+        self._last = stretch.last
         if self._kept:
-            its_ensemble, before = self._kept[-1]
-            is_small = len(before.changes) + len(it.changes) < STRETCH_BYTES
-            if (its_ensemble, before.last) == (ensemble, it.after) and is_small:
-                before.last, before.last_ms = it.last, it.last_ms
-                before.changes += it.changes
+            previous_ensemble, before = self._kept[-1]
+            is_small = len(before.changes) + len(stretch.changes) < STRETCH_BYTES
+            if (previous_ensemble, before.last) == (ensemble, stretch.after) and is_small:
+                before.last = stretch.last
+                before.last_ms = stretch.last_ms
+                before.changes += stretch.changes
                 return
-        self._kept.append((ensemble, it))
+        self._kept.append((ensemble, stretch))
 
     def _store(self) -> None:
         first, *others = self._sources
@@ -149,7 +156,8 @@ class _Rewriter:
             replace(first, content)
         for each in others:
             each.unlink()
-        self._sources, self._kept = [], []
+        self._sources = []
+        self._kept = []
 
 
 def marks_in(texts: list[str]) -> list[ForgetMark]:

@@ -29,7 +29,7 @@ _NEVER: Final = 1 << 63
 
 
 @attrs.define
-class _Life:
+class _Incarnation:
     """The last recorded state of one znode. A re-created path gets a new instance."""
 
     czxid: int
@@ -52,8 +52,10 @@ class Visibility:
     """Checks one user's read access to past versions. Call `learn` with the events first."""
 
     def __init__(self, who: tuple[Id, ...], top: str, live: Live) -> None:
-        self._who, self._top, self._live = who, top, live
-        self._lives: dict[str, list[_Life]] = {}
+        self._who = who
+        self._top = top
+        self._live = live
+        self._incarnations: dict[str, list[_Incarnation]] = {}
         self._gap_zxid = self._fleeting_gap_ms = -1
 
     def learn(self, events: Iterable[ZnodeChange | Gap]) -> None:
@@ -68,10 +70,10 @@ class Visibility:
                 self._fleeting_gap_ms = max(self._fleeting_gap_ms, each.until_ms)
 
     def _note(self, change: ZnodeChange) -> None:
-        lives = self._lives.setdefault(change.path, [])
+        incarnations = self._incarnations.setdefault(change.path, [])
         for version in filter(None, (change.before, change.after)):
-            if lives and lives[-1].czxid == version.czxid:
-                lives.pop()
+            if incarnations and incarnations[-1].czxid == version.czxid:
+                incarnations.pop()
             is_deleted = change.after is None and change.action != Action.MISSING
             # This change was inferred from a backup after a gap. The ACL may have changed within
             # the gap, so the old version's ACL must not count as the last one.
@@ -79,15 +81,17 @@ class Visibility:
             zxid = -2 if is_guess else change.zxid
             is_persistent = version.kind == NodeKind.PERSISTENT
             is_readable = may_read(version.encoded_acl, self._who)
-            lives.append(
-                _Life(version.czxid, zxid, change.time_ms, is_deleted, is_persistent, is_readable)
+            incarnations.append(
+                _Incarnation(
+                    version.czxid, zxid, change.time_ms, is_deleted, is_persistent, is_readable
+                )
             )
 
     def is_closed(self, path: str) -> bool:
         """Return whether the ACL of the newest znode at this path denies the user READ."""
         if path in self._live:
             return not may_read(self._live[path][1], self._who)
-        return path in self._lives and not self._lives[path][-1].is_readable
+        return path in self._incarnations and not self._incarnations[path][-1].is_readable
 
     def shown(self, path: str, version: ZnodeVersion | None) -> ZnodeVersion | None:
         """Return the version, or None if the user may not read it.
@@ -109,14 +113,20 @@ class Visibility:
             return False
         if path in self._live and self._live[path][0] <= zxid:
             return True
-        lives = self._lives.get(path, [])
-        at = bisect_right(lives, zxid, key=lambda each: each.czxid)
+        incarnations = self._incarnations.get(path, [])
+        at = bisect_right(incarnations, zxid, key=lambda each: each.czxid)
         if not at:
             return False
-        life = lives[at - 1]
-        if life.is_deleted:
-            return life.is_readable and life.last_zxid >= zxid
+        incarnation = incarnations[at - 1]
+        if incarnation.is_deleted:
+            return incarnation.is_readable and incarnation.last_zxid >= zxid
         # The znode is gone, but its delete is not recorded. Unless a gap hides the delete, it
         # happened during this query, and the last recorded ACL can be trusted.
-        is_fleeting_lost = not life.is_persistent and life.last_ms <= self._fleeting_gap_ms
-        return life.is_readable and life.last_zxid > self._gap_zxid and not is_fleeting_lost
+        is_fleeting_lost = (
+            not incarnation.is_persistent and incarnation.last_ms <= self._fleeting_gap_ms
+        )
+        return (
+            incarnation.is_readable
+            and incarnation.last_zxid > self._gap_zxid
+            and not is_fleeting_lost
+        )

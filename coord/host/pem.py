@@ -181,11 +181,14 @@ class Renewed(Generic[Made]):
     @property
     def newest(self) -> Made:
         """The value from the present files, or from the last usable ones."""
-        seen, now_s = stamps(self._files), self._now_s()
+        seen = stamps(self._files)
+        now_s = self._now_s()
         if seen != self._seen or now_s >= self._try_again_s:
-            self._seen, self._try_again_s = seen, math.inf
+            self._seen = seen
+            self._try_again_s = math.inf
             try:
-                self._made, self._fault = self._make(), ""
+                self._made = self._make()
+                self._fault = ""
             except ValueError as error:
                 self._try_again_s = now_s + TRY_AGAIN_S
                 if str(error) != self._fault:
@@ -244,7 +247,8 @@ def _pair_faults(certificate: Path, key: Path) -> Iterator[tuple[str, Path, str]
         is_piped = getattr(error, "errno", None) == errno.ESPIPE
         if not (is_piped or isinstance(error, ssl.SSLError | ValueError)):
             raise
-        reason, content = getattr(error, "reason", None), read_pem(key)
+        reason = getattr(error, "reason", None)
+        content = read_pem(key)
         is_usable = _KEY in content and _ENCRYPTED not in content
         if reason == "KEY_VALUES_MISMATCH" or (is_piped and is_usable):
             yield (

@@ -299,7 +299,8 @@ class Environment:
             raise
 
     def _lengthen(self, length_max: int) -> None:
-        file, length = self.path / DATA, self.pages_used * self.page_bytes
+        file = self.path / DATA
+        length = self.pages_used * self.page_bytes
         if length > length_max:
             raise self._damage(
                 f"{file} is damaged: its header claims an impossible size of {length} bytes; check"

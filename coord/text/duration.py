@@ -22,7 +22,8 @@ def seconds_of(text: str, unit: str = "s") -> float:
 
 def duration_text(seconds: float) -> str:
     """Write a duration as "1h30m5s", rounded up to a second."""
-    left, text = math.ceil(seconds), ""
+    left = math.ceil(seconds)
+    text = ""
     for unit in "dhms":
         count, left = divmod(left, int(SECONDS_OF[unit]))
         text += f"{count}{unit}" if count else ""

@@ -81,7 +81,8 @@ def test_a_restored_state_goes_on_from_the_backups_counters(new, requests, answe
 
 def test_a_password_of_the_old_ensemble_opens_no_session_of_the_new_one(replica, new):
     # Ids are given again: that one of the old ensemble began after the backup.
-    old, own = replica.connection(3), new.connection(1)
+    old = replica.connection(3)
+    own = new.connection(1)
     assert old.session_id == own.session_id
     with pytest.raises(SessionExpired):
         new.server.attach(AttachRequest(old.session_id, old.password, 4000))
@@ -104,7 +105,8 @@ def test_a_whole_backup_is_restored_into_an_empty_folder_and_nothing_else(backup
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
 def test_files_that_root_creates_belong_to_the_folders_owner(backup, tmp_path):
-    folder, backup_writer = tmp_path / "new", tmp_path / "archive"
+    folder = tmp_path / "new"
+    backup_writer = tmp_path / "archive"
     for path in (folder, backup_writer):
         path.mkdir()
         os.chown(path, 1234, 1234)
@@ -139,7 +141,9 @@ def test_a_foreign_file_and_a_backup_of_a_newer_coord_are_named(backup):
 
 
 @pytest.mark.parametrize(("left", "has_flag"), [(0, True), (0, False), (1, True)])
-def test_a_backup_file_gets_its_final_name_only_when_completely_written(tmp_path, monkeypatch, left, has_flag):
+def test_a_backup_file_gets_its_final_name_only_when_completely_written(
+    tmp_path, monkeypatch, left, has_flag
+):
     if not has_flag:  # some builds of Python lack os.O_TMPFILE
         monkeypatch.delattr(os, "O_TMPFILE", raising=False)
     if left:  # where the file system, as that of a share, knows no files without a name

@@ -176,9 +176,12 @@ def test_a_disk_is_the_last_one_when_all_other_voters_have_lost_theirs(survivor)
 
 
 def test_a_replica_remembers_a_members_lost_disk_until_that_disk_is_back(tmp_path):
-    replica, folder = ServedEnsemble.led(3)[1].replica, tmp_path / "away"
-    link, seen = replica.links.ready[2], LostDisks(replica, folder, is_alone=False)
-    admitted, link.disk_id = link.disk_id, 12345
+    replica = ServedEnsemble.led(3)[1].replica
+    folder = tmp_path / "away"
+    link = replica.links.ready[2]
+    seen = LostDisks(replica, folder, is_alone=False)
+    admitted = link.disk_id
+    link.disk_id = 12345
     seen.update_file()  # a folder that cannot be written does not end it
     folder.mkdir()
     LostDisks(
@@ -208,7 +211,8 @@ def test_the_epoch_of_a_rescue_is_above_the_last_promise(survivor, start):
 
 
 def test_a_rescue_that_cannot_copy_leaves_the_folder_as_it_was(survivor):
-    before, found = sorted(survivor.iterdir()), Rescue(survivor)
+    before = sorted(survivor.iterdir())
+    found = Rescue(survivor)
     (survivor / "identity.json").rename(survivor.parent / "away")
     with pytest.raises(StorageFailed, match="cannot copy"):
         found.carry_out()
@@ -284,7 +288,9 @@ def test_a_restore_keeps_observers_and_lets_the_other_voters_catch_up(backup, tm
 
 
 @pytest.mark.parametrize("is_rescued", [False, True])
-def test_config_reader_reports_stop_counting_against_quotas_after_a_restore_or_rescue(tmp_path, is_rescued):
+def test_config_reader_reports_stop_counting_against_quotas_after_a_restore_or_rescue(
+    tmp_path, is_rescued
+):
     folder = "/a/app.coord-readers"
     stats = "/zookeeper/quota/a/zookeeper_stats"
     restored_settings(
@@ -309,7 +315,8 @@ def test_config_reader_reports_stop_counting_against_quotas_after_a_restore_or_r
 
 def restored_settings(tmp_path, stored, script="sync /", **founding):
     """Back a replica up and restore it; return the new settings and the warnings."""
-    old, warnings = StoredReplica(tmp_path / "old", stored), []
+    old = StoredReplica(tmp_path / "old", stored)
+    warnings = []
     old.run(script)
     old.flush()
     file = io.BytesIO(b"".join(Backup.begin(old.storage.tree, TIME_MS)))
@@ -351,7 +358,9 @@ def test_a_restore_keeps_the_settings_that_it_does_not_name(tmp_path, has_ttl, f
         ("open", {}, "open"),
     ],
 )
-def test_a_restore_uses_the_stricter_access_mode_of_the_backup_and_the_config(tmp_path, stored, named, wanted):
+def test_a_restore_uses_the_stricter_access_mode_of_the_backup_and_the_config(
+    tmp_path, stored, named, wanted
+):
     settings, _ = restored_settings(tmp_path, SETTINGS.with_access(stored), **named)
     assert settings.access == wanted
 
@@ -367,7 +376,9 @@ def test_a_restore_warns_if_its_passwords_need_another_algorithm(tmp_path, named
     assert [each.split()[-1] for each in warnings] == advice.split()
 
 
-def test_rescue_and_restore_keep_the_site_of_each_replica_whose_address_is_unchanged(tmp_path, backup):
+def test_rescue_and_restore_keep_the_site_of_each_replica_whose_address_is_unchanged(
+    tmp_path, backup
+):
     one, two, three = config(tmp_path).members
     sites = Sites({1: "fra", 2: "ams", 3: "lon"}, ("ams", "fra"), leader_by_links=False)
     first = tmp_path / "first"

@@ -137,7 +137,8 @@ def test_the_listen_address_may_differ_from_the_advertised_one(tmp_path):
 def test_an_address_that_cannot_be_dialled_is_only_warned_of(tmp_path):
     wildcards = GOOD.replace("127.0.0.1:2182", "0.0.0.0:2182").replace("[::1]", "[::]")
     second, third = (loaded(tmp_path, wildcards.replace("id = 2", f"id = {n}", 1)) for n in (2, 3))
-    (client,), (peer,) = third.doubts, second.doubts
+    (client,) = third.doubts
+    (peer,) = second.doubts
     assert client.startswith('client = "0.0.0.0:2182" of replica 2 is published')
     assert 'client_address = "0.0.0.0:2182"' in client
     assert peer.startswith('peer = "[::]:2890" of replica 3 is')

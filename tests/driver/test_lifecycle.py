@@ -57,7 +57,9 @@ async def test_a_leader_waits_for_a_successor_that_can_come(
     node.membership = SimpleNamespace(other_voters=(2,))
     node.stopping = {1}
     replica = SimpleNamespace(id=1, node=node, links=SimpleNamespace(ready=dict.fromkeys(linked)))
-    lines, begun, received = [], trio.current_time(), signals()
+    lines = []
+    begun = trio.current_time()
+    received = signals()
     await hand_over(replica, lambda: None, lines.append, received)
     await received.aclose()
     assert trio.current_time() - begun == pytest.approx(waited_s, abs=0.05)
@@ -82,7 +84,8 @@ def test_a_start_names_an_empty_folder_and_a_failed_compilation(
 ):
     monkeypatch.setattr(lifecycle, "NOT_COMPILED", reason)
     monkeypatch.setattr(lifecycle, "doubts", lambda *_: ["a doubt"])
-    lines, warnings = [], []
+    lines = []
+    warnings = []
     lifecycle.log_start(config(tmp_path), lines.append, warnings.append, began_empty=began_empty)
     assert lines[0].text.startswith(f"started, clients at host1:2181, data in {tmp_path}")
     assert ("an empty folder" in lines[0].text) == began_empty
@@ -100,7 +103,8 @@ async def test_a_follower_has_nothing_to_hand_over():
 
 @pytest.mark.usefixtures("autojump_clock")
 async def test_the_warm_up_does_not_delay_the_start(monkeypatch):
-    asked_s, begun = [], trio.current_time()
+    asked_s = []
+    begun = trio.current_time()
     monkeypatch.setattr(
         "coord.frozen.incomplete", lambda: asked_s.append(trio.current_time()) or ()
     )
@@ -114,11 +118,13 @@ async def test_a_start_recalls_addresses_then_waits_for_its_own_and_for_its_cert
     async def wait(wanted, _warn):
         steps.append(wanted)
 
-    steps, file = [], SimpleNamespace(data_dir=tmp_path, places={}, replicas=(), tls="files")
+    steps = []
+    file = SimpleNamespace(data_dir=tmp_path, places={}, replicas=(), tls="files")
     (tmp_path / ADDRESSES).write_text('{"zk": ["10.0.0.1"]}')
     monkeypatch.setattr(lifecycle.dns, "recall", steps.append)
     for name in ("await_places", "await_certificate"):
         monkeypatch.setattr(lifecycle, name, wait)
-    service_manager, signals = SimpleNamespace(notify=dict), trio.open_memory_channel(0)
+    service_manager = SimpleNamespace(notify=dict)
+    signals = trio.open_memory_channel(0)
     assert await lifecycle.can_begin(file, print, service_manager, signals[1])
     assert steps == [{"zk": ("10.0.0.1",)}, file.places, file.tls]

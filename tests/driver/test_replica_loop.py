@@ -73,8 +73,11 @@ async def test_a_busy_loop_pauses_more_often_while_another_task_has_work(
     monkeypatch, has_work, tick_ms, linger_s, busy_ms
 ):
     """Each round takes 1 ms and finds input. The first 100 ms belong to the start."""
-    replica, paused, lingered = GatheringReplica(), [], []
-    replica.tick_every_ms, replica.due_ms = tick_ms, 0
+    replica = GatheringReplica()
+    paused = []
+    lingered = []
+    replica.tick_every_ms = tick_ms
+    replica.due_ms = 0
     loop = loop_of(replica)
     monkeypatch.setattr("coord.driver.replica_loop.clock_ms", lambda: replica.rounds)
 
@@ -97,7 +100,8 @@ async def test_a_busy_loop_pauses_more_often_while_another_task_has_work(
 
 
 async def test_the_loop_polls_without_blocking_when_a_read_confirmation_is_due():
-    replica, lingered = GatheringReplica(), []
+    replica = GatheringReplica()
+    lingered = []
     replica.due_ms = replica.reads_due_ms = 0
     loop = loop_of(replica)
 
@@ -125,7 +129,8 @@ def test_a_thread_gets_no_write_before_it_has_told_of_its_last_job():
 def test_only_a_checkpoint_that_advances_and_holds_the_log_up_excuses_the_disk(
     filling, overloaded, notes
 ):
-    replica, noted = GatheringReplica(), []
+    replica = GatheringReplica()
+    noted = []
     replica.node = SimpleNamespace(note_disk_progress=lambda: noted.append(1))
     loop_of(replica, filling=filling, overloaded=overloaded).round(0.0)
     assert len(noted) == notes
@@ -137,7 +142,9 @@ class SlowLog:
     writes_ahead = True
 
     def __init__(self):
-        self.now_s, self.under_way, self.flushed = 1000, 0, 0
+        self.now_s = 1000
+        self.under_way = 0
+        self.flushed = 0
 
     def stage(self, *_arguments):
         is_staged = self.under_way < 2
@@ -149,7 +156,8 @@ class SlowLog:
         self.flushed += 1
 
     def finish(self):
-        self.under_way, self.flushed = self.under_way - self.flushed, 0
+        self.under_way = self.under_way - self.flushed
+        self.flushed = 0
 
     def note(self):
         pass
@@ -158,7 +166,10 @@ class SlowLog:
 @pytest.fixture
 def slow(monkeypatch):
     """A loop with a slow log, the jobs of its threads, and a function that writes once."""
-    log, jobs, stored, inbox = SlowLog(), [], [], []
+    log = SlowLog()
+    jobs = []
+    stored = []
+    inbox = []
     monkeypatch.setattr("coord.driver.replica_loop._monotonic", lambda: log.now_s)
     monkeypatch.setattr("coord.driver.replica_loop._read_clock", lambda _clock: log.now_s * 10**9)
     replica = GatheringReplica()
@@ -218,7 +229,8 @@ def test_a_loop_whose_log_is_full_waits_instead_of_spinning(slow):
 
 
 def test_group_commit_learns_how_many_writes_can_be_in_flight(slow):
-    group_commit, waits = slow.replica.writes.group_commit, slow.loop._disk_waits
+    group_commit = slow.replica.writes.group_commit
+    waits = slow.loop._disk_waits
     slow.loop._writers *= 2
     slow.loop._disk_waits = SimpleNamespace(is_for_loop=bool, written_in_thread=max)
     slow.write(1)
@@ -257,9 +269,12 @@ def test_a_write_that_is_flushed_first_counts_only_with_the_one_before_it(slow):
 
 def test_requests_are_served_at_the_time_after_the_wait(slow):
     """A process that was paused during the wait must not trust its expired lease."""
-    log, poller, seen = slow.loop._log, slow.loop._poller, []
+    log = slow.loop._log
+    poller = slow.loop._poller
+    seen = []
     poller.wait = lambda _seconds: log.commit() or []
-    slow.replica.take_time, poller.serve = seen.append, lambda _ready: seen.append("served")
+    slow.replica.take_time = seen.append
+    poller.serve = lambda _ready: seen.append("served")
     slow.loop.round(0.0)
     assert seen == [log.now_s * 1000, "served"]
 
@@ -274,7 +289,9 @@ def test_the_log_waits_while_the_memtable_is_too_large(slow):
 
 
 def test_a_round_tells_the_log_and_the_checkpointer_what_each_must_keep(slow):
-    log, checkpointer, steps = slow.loop._log, slow.loop._checkpointer, []
+    log = slow.loop._log
+    checkpointer = slow.loop._checkpointer
+    steps = []
     persists = (SimpleNamespace(number=1), SimpleNamespace(number=2))
     slow.replica.round = iter([persists, ()]).__next__
     slow.replica.transfers.lowest_index = 7

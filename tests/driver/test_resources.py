@@ -19,7 +19,8 @@ TIB = 1 << 40
 def stored(path, file_space):
     """A storage that has only its figures."""
     tree = SimpleNamespace(file=SimpleNamespace(reusable_bytes=7), unflushed_bytes=5)
-    folder, log = SimpleNamespace(path=path), SimpleNamespace(reusable_bytes=3 * MIB)
+    folder = SimpleNamespace(path=path)
+    log = SimpleNamespace(reusable_bytes=3 * MIB)
     return SimpleNamespace(folder=folder, tree=tree, log=log, map_space=lambda: file_space)
 
 
@@ -93,7 +94,8 @@ def test_free_memory_below_a_used_block_is_returned_to_the_system(monkeypatch):
     trim()  # what other tests have left would be used first
     memory = MemoryTrimmer()
     before = own_bytes()
-    pieces, kept = [], []
+    pieces = []
+    kept = []
     for _ in range(PIECES):
         pieces.append(b"x" * PIECE_BYTES)
         kept.append(b"x" * 1000)

@@ -20,7 +20,9 @@ class Answer:
     def __init__(self, sock, method="GET"):
         with HTTPResponse(sock, method=method) as response:
             response.begin()
-            self.status, self.headers, self.body = response.status, response.msg, response.read()
+            self.status = response.status
+            self.headers = response.msg
+            self.body = response.read()
         self.tag = self.headers["etag"]
 
     @property
@@ -41,7 +43,8 @@ class Caller(ExitStack):
 
     def __init__(self, port, tls=None):
         super().__init__()
-        self.port, self.tls = port, tls
+        self.port = port
+        self.tls = tls
 
     def raw(self, data=b""):
         sock = self.enter_context(socket.create_connection(("127.0.0.1", self.port), PATIENCE_S))

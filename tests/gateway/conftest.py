@@ -30,7 +30,8 @@ class Running(Caller):
             async with self.gateway.serving(listener) as self.server:
                 await asyncio.wrap_future(self._stop)
 
-        kit, self._stop = servers._target, Future()
+        kit = servers._target
+        self._stop = Future()
         self.logins = Logins(client.ClientConfig.of(config), connect, limits)
         self.gateway = Gateway(self.logins, limits, hosts, access_log=True)
         self._ended = self.enter_context(ThreadPoolExecutor(1)).submit(asyncio.run, serve())

@@ -37,7 +37,9 @@ def test_the_expiry_warning_clears_only_when_the_renewed_certificate_matches_the
 
 
 @pytest.mark.parametrize("encoding", ["ascii", "utf-16"])
-def test_the_expiry_check_ignores_a_key_and_an_unrelated_certificate_in_the_pem_file(tmp_path, encoding):
+def test_the_expiry_check_ignores_a_key_and_an_unrelated_certificate_in_the_pem_file(
+    tmp_path, encoding
+):
     authority = Authority(tmp_path)
     path, key = authority.sign("a")
     expired, _key = authority.sign("b", not_after=LONG_AGO)

@@ -46,9 +46,11 @@ def test_a_request_with_an_http2_upgrade_header_keeps_its_body(http):
 @pytest.mark.parametrize("head_bytes", [100, 32 << 10])
 def test_headers_and_a_large_body_that_arrive_in_one_burst_are_accepted(http, head_bytes):
     """On Windows, asyncio delivers many buffers in a row before the application can read any."""
-    sock, body = http.raw(GET), bytes(200_000)
+    sock = http.raw(GET)
+    body = bytes(200_000)
     assert Answer(sock).status == 404
-    [connection], [task] = http.server.connections, http.logins._tasks.values()
+    [connection] = http.server.connections
+    [task] = http.logins._tasks.values()
     head = (PUT + b"content-length: 200000\r\nx: ").ljust(head_bytes - 4, b"x") + b"\r\n\r\n"
     piece = io.BytesIO(head + body)
 
@@ -124,8 +126,8 @@ def test_a_request_pipelined_after_a_rejected_upload_leaks_no_task(start):
 def test_an_unread_large_response_uses_up_only_the_memory_quota_of_its_own_login(start, zk):
     zk.put_many({f"/a/{number}": bytes(BODY_BYTES_MAX) for number in range(3)})
     http = start(memory_bytes=50 * BODY_BYTES_MAX)  # the three values take 18 MB as JSON
-    (deaf := http.begin("GET data/a?tree")).recv(1, socket.MSG_PEEK)
+    (unread := http.begin("GET data/a?tree")).recv(1, socket.MSG_PEEK)
     assert http("GET data/a?tree").problem == (429, "busy")
     assert http("GET data/a/0", login="ann:a").status == 200
-    deaf.close()
+    unread.close()
     wait_for(lambda: not http.gateway._memory._used, "free memory")

@@ -129,7 +129,9 @@ def test_the_subtree_cache_is_invalidated_when_the_gateway_reconnects(http, serv
     assert follow(http).json["unreadable"] == ["/secret"]
 
 
-def test_subtrees_are_not_cached_if_the_server_reports_no_permissions_version(http, servers, monkeypatch):
+def test_subtrees_are_not_cached_if_the_server_reports_no_permissions_version(
+    http, servers, monkeypatch
+):
     monkeypatch.setattr("coord.operations.queries._ABILITIES_PATH", b"")
     follow(http)
     assert reads_to_follow(http, servers) >= ZNODES
@@ -152,4 +154,4 @@ def test_an_idle_subtree_cache_frees_its_memory_and_removes_its_watch(start, ser
     http = start(copy_s=0.01)
     follow(http)
     wait_for(lambda: servers.requests[OpCode.REMOVE_WATCHES], "the end of the watch")
-    wait_for(lambda: not http.gateway._topics._copies._used, "the return of the memory")
+    wait_for(lambda: not http.gateway._topics._cache_quota._used, "the return of the memory")

@@ -12,7 +12,8 @@ def test_bytes_are_put_read_and_deleted(http, zk):
     value = bytes(range(256)) + b"a=%41+b"
     made = http("PUT data/a/b", value, content_type="application/x-www-form-urlencoded")
     assert (made.status, zk.get("/a/b", sync=True).data) == (201, value)
-    got, head = http("GET data/a/b"), http("HEAD data/a/b")
+    got = http("GET data/a/b")
+    head = http("HEAD data/a/b")
     assert (got.status, got.body, got.tag) == (200, value, made.tag)
     assert (head.tag, head.headers["content-length"]) == (made.tag, str(len(value)))
     assert http("PUT data/a/b").status == 204
@@ -58,8 +59,11 @@ def test_a_recreated_znode_has_a_different_etag(http):
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE"])
-def test_if_match_fails_if_the_znode_is_recreated_between_the_check_and_the_commit(http, zk, monkeypatch, method):
-    tag, commit = http("PUT data/a", b"1").tag, data.commit
+def test_if_match_fails_if_the_znode_is_recreated_between_the_check_and_the_commit(
+    http, zk, monkeypatch, method
+):
+    tag = http("PUT data/a", b"1").tag
+    commit = data.commit
 
     async def late(*arguments):
         await zk._target.delete("/a")
@@ -123,7 +127,9 @@ def test_paths_are_below_the_chroot(start, servers, zk):
     assert [*http("GET data/?tree").json["znodes"]] == ["/", "/a"]
 
 
-def test_after_a_lost_reply_a_plain_put_succeeds_and_a_conditional_put_reports_outcome_unknown(http, servers):
+def test_after_a_lost_reply_a_plain_put_succeeds_and_a_conditional_put_reports_outcome_unknown(
+    http, servers
+):
     http("PUT data/a", b"1")
     servers.drop_next_reply(None, OpCode.SET_DATA)
     tag = http("PUT data/a", b"2").tag

@@ -26,7 +26,8 @@ def queued(http, count):
 
 
 def test_a_lock_acquired_at_one_gateway_can_be_renewed_and_released_at_another(start, zk):
-    first, second = start(), start()
+    first = start()
+    second = start()
     hold = take(first, "a", body=b"host 7")
     first.stop()
     assert take(second, "a", body=b"host 7") == hold
@@ -65,7 +66,8 @@ def fall_silent(sock):
     """Drop all packets for a socket, as a dead host does."""
     if sys.platform != "linux":
         pytest.skip("needs Linux")
-    attach_filter, return_0 = 26, ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
+    attach_filter = 26
+    return_0 = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
     program = struct.pack("HP", 1, ctypes.addressof(return_0))
     try:
         sock.setsockopt(socket.SOL_SOCKET, attach_filter, program)
@@ -76,7 +78,7 @@ def fall_silent(sock):
 def test_a_waiter_whose_host_dies_is_not_granted_the_lock(http, zk, monkeypatch):
     # Slow down the ordinary keep-alive, so that only the faster keep-alive for lock waiters can
     # detect the dead host.
-    monkeypatch.setattr("coord.gateway.connections.SILENCE_S", (3600, 5))
+    monkeypatch.setattr("coord.gateway.connections.KEEP_ALIVE", (3600, 5))
     with zk.lock("/l"):
         waiting = http.begin("PUT locks/l?holder=a&ttl=1h&wait=5m")
         queued(http, 1)
@@ -134,8 +136,11 @@ def test_a_write_guarded_by_a_lock_succeeds_only_while_that_token_holds_the_lock
     assert http(f"DELETE data/a/b?lock=l&{hold}").problem == (410, "lost")
 
 
-def test_a_guarded_write_creates_no_parents_if_the_lock_is_lost_just_before_the_commit(http, zk, monkeypatch):
-    hold, commit = take(http, "a"), data.commit
+def test_a_guarded_write_creates_no_parents_if_the_lock_is_lost_just_before_the_commit(
+    http, zk, monkeypatch
+):
+    hold = take(http, "a")
+    commit = data.commit
 
     async def late(*arguments):
         await zk._target._reservations.release("/l", "a", int(hold.rpartition("=")[2]))

@@ -5,7 +5,7 @@ import pytest
 
 from coord.client import AuthFailed, ClientConfig
 from coord.client.errors import refused_identity
-from coord.gateway.logins import UNJUDGED_OF_A_NAME
+from coord.gateway.logins import UNVERIFIED_PER_USER
 from coord.wire.numbers import OpCode
 from tests.gateway.callers import Answer
 from tests.support.processes import wait_for
@@ -38,7 +38,9 @@ def test_an_anonymous_request_under_require_auth_gets_401_with_login_instruction
         (refused_identity("anonymous"), (503, "unavailable")),
     ],
 )
-def test_a_wrong_password_gets_401_and_servers_too_old_for_the_gateway_get_503(http, error, problem):
+def test_a_wrong_password_gets_401_and_servers_too_old_for_the_gateway_get_503(
+    http, error, problem
+):
     def refuse(_config):
         raise error
 
@@ -72,12 +74,12 @@ def test_password_guessing_locks_out_neither_the_real_user_nor_other_users(start
     wait_for(lambda: not http.logins._tasks, "the end of the session")
     for replica in servers.replicas:
         servers.pause(replica)
-    for number in range(UNJUDGED_OF_A_NAME):
+    for number in range(UNVERIFIED_PER_USER):
         http.begin("GET data/", login=f"ann:{number}")
-    wait_for(lambda: len(http.logins._open) == UNJUDGED_OF_A_NAME, "the guesses")
+    wait_for(lambda: len(http.logins._open) == UNVERIFIED_PER_USER, "the guesses")
     assert http("GET data/", login="ann:more").problem == (429, "busy")
     good = [http.begin("GET data/", login=each) for each in ("ann:right", "bob:new")]
-    wait_for(lambda: len(http.logins._open) == UNJUDGED_OF_A_NAME + 2, "the good logins")
+    wait_for(lambda: len(http.logins._open) == UNVERIFIED_PER_USER + 2, "the good logins")
     for replica in servers.replicas:
         servers.resume(replica)
     assert [Answer(each).status for each in good] == [200, 200]
@@ -95,7 +97,9 @@ def test_a_login_at_its_long_poll_limit_can_still_write_and_other_logins_can_sti
 
 
 @pytest.mark.parametrize(("fault", "repair"), [("stop", "start"), ("pause", "resume")])
-def test_losing_the_quorum_fails_new_requests_and_open_long_polls_with_503(start, servers, fault, repair):
+def test_losing_the_quorum_fails_new_requests_and_open_long_polls_with_503(
+    start, servers, fault, repair
+):
     http = start(quorum_s=20)
     waiting = http.begin("GET data/?wait=5m", if_none_match="*")
     http.until_waiting(1)

@@ -17,7 +17,9 @@ from coord.gateway.logs import LINES_IN_A_PERIOD, PERIOD_S, FailedLogins, log_bu
         ("/ann:hidden@host/v1/health", "-"),
     ],
 )
-def test_the_access_log_omits_secrets_even_if_they_end_up_in_the_url_path(http, caplog, target, path):
+def test_the_access_log_omits_secrets_even_if_they_end_up_in_the_url_path(
+    http, caplog, target, path
+):
     http(f"PUT {target}", b"hidden", login="ann:hidden")
     assert [each.access["path"] for each in caplog.records if hasattr(each, "access")] == [path]
     assert "hidden" not in caplog.text

@@ -41,7 +41,9 @@ def test_an_ordinary_duration_is_accepted_exactly_within_its_bounds(name, least,
 
 @pytest.mark.parametrize(("name", "least", "most"), DURATIONS)
 @given(strategies.data())
-def test_every_duration_that_matches_the_openapi_pattern_is_within_the_allowed_range(name, least, most, data):
+def test_every_duration_that_matches_the_openapi_pattern_is_within_the_allowed_range(
+    name, least, most, data
+):
     text = data.draw(strategies.from_regex(QUERY[name].schema["pattern"], fullmatch=True))
     assert least <= seconds_of(text) <= most
 

@@ -21,7 +21,8 @@ def test_a_long_poll_wakes_when_a_znode_is_created_changed_or_deleted(http, zk, 
             both.create("/a/b")
 
     line = f"GET data/a?{form}wait=5m"
-    answer, statuses = http(line), []
+    answer = http(line)
+    statuses = []
     for step in (lambda: zk.create("/a"), change, lambda: zk.delete("/a", recursive=True)):
         assert http(f"GET data/a?{form}wait=10ms", if_none_match=answer.tag).status == 304
         waiting = http.begin(line, if_none_match=answer.tag)
@@ -34,10 +35,10 @@ def test_a_long_poll_wakes_when_a_znode_is_created_changed_or_deleted(http, zk, 
 
 def test_long_polls_on_the_same_znode_share_one_watch_and_one_read(http, servers, zk):
     tag = http("PUT data/a", b"1").tag
-    looks = servers.requests[OpCode.EXISTS]
+    exists_calls = servers.requests[OpCode.EXISTS]
     waiting = [http.begin("GET data/a?wait=5m", if_none_match=tag) for _ in range(50)]
     http.until_waiting(50)
-    wait_for(lambda: servers.requests[OpCode.EXISTS] > looks, "the watch")
+    wait_for(lambda: servers.requests[OpCode.EXISTS] > exists_calls, "the watch")
     # Two round trips ensure that the watch is set and that the read which it triggers has finished.
     for _ in range(2):
         http("GET data/a")
@@ -46,7 +47,7 @@ def test_long_polls_on_the_same_znode_share_one_watch_and_one_read(http, servers
     assert {Answer(each).body for each in waiting} == {b"2"}
     assert servers.requests[OpCode.GET_DATA] == reads + 1
     # One `exists` set the watch, and one set it again after the change.
-    assert servers.requests[OpCode.EXISTS] == looks + 2
+    assert servers.requests[OpCode.EXISTS] == exists_calls + 2
 
 
 def test_long_polls_on_data_children_and_subtree_of_one_path_work_independently(start, servers, zk):
@@ -88,7 +89,9 @@ def test_reads_of_a_watched_subtree_reflect_an_acl_change_immediately(http, serv
     assert [*Answer(waiting).json["znodes"]] == ["/", "/c"]
 
 
-def test_a_long_poll_sees_a_change_made_while_the_gateway_replaces_an_expired_session(http, servers, zk):
+def test_a_long_poll_sees_a_change_made_while_the_gateway_replaces_an_expired_session(
+    http, servers, zk
+):
     waiting = http.begin("GET data/a?wait=5m", if_none_match='"missing"')
     http.until_waiting(1)
     [login] = http.logins._open.values()
@@ -100,14 +103,16 @@ def test_a_long_poll_sees_a_change_made_while_the_gateway_replaces_an_expired_se
 @pytest.mark.parametrize("form", FORMS)
 def test_a_gateway_on_a_lagging_replica_never_returns_stale_data(start, servers, form):
     behind = next(each for each in servers.replicas if each != servers.leader)
-    first, second = start(f"replica:{servers.leader}"), start(f"replica:{behind}")
+    first = start(f"replica:{servers.leader}")
+    second = start(f"replica:{behind}")
     line = f"GET data/a?{form}wait=5m"
     second.begin(line, if_none_match='"missing"')
     second.until_waiting(1)
     servers.cut(behind, *{*servers.replicas} - {behind})
     first("PUT data/a", b"1")
     tag = first(line).tag
-    plain, waiting = second.begin(line), second.begin(line, if_none_match=tag)
+    plain = second.begin(line)
+    waiting = second.begin(line, if_none_match=tag)
     [login] = second.logins._open.values()
     wait_for(lambda: len(login.requests) == 3, "both requests")
     servers.heal()
@@ -117,11 +122,14 @@ def test_a_gateway_on_a_lagging_replica_never_returns_stale_data(start, servers,
     assert Answer(waiting).status == 404
 
 
-def test_a_queued_read_runs_if_its_request_still_waits_and_is_skipped_if_it_timed_out(start, servers):
+def test_a_queued_read_runs_if_its_request_still_waits_and_is_skipped_if_it_timed_out(
+    start, servers
+):
     http = start(work_s=0.5)
     wait_for(lambda: http("GET health").status == 200, "a session")
     [login] = http.logins._open.values()
-    login.reading, reads = asyncio.Semaphore(0), servers.requests[OpCode.GET_DATA]
+    login.reading = asyncio.Semaphore(0)
+    reads = servers.requests[OpCode.GET_DATA]
     patient = http.begin("GET data/a?wait=5m")
     wait_for(lambda: http.gateway._topics._open, "the first read")
     assert http("GET data/b").problem == (503, "unavailable")

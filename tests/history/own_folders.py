@@ -32,8 +32,11 @@ class OwnFolder:
     """
 
     def __init__(self, folder, shell, budget=BUDGET):
-        self.folder, self.bounds, self.shell = folder, Bounds(1 << 20), shell
-        self.unwritten, self.lack = UnwrittenChanges(), ""
+        self.folder = folder
+        self.bounds = Bounds(1 << 20)
+        self.shell = shell
+        self.unwritten = UnwrittenChanges()
+        self.lack = ""
         access = ReplicaAccess(history=self.unwritten)
         self.machine = StateMachine(shell.server.machine.store, budget=budget, access=access)
         self.restart()

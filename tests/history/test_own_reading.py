@@ -145,7 +145,8 @@ def test_entries_replayed_after_a_restart_are_not_recorded_twice(own):
     own.shell.run("set /a 1; set /e 1")
     [again] = own.unwritten.take()
     for old, new in zip(first[0], again, strict=True):
-        new.after, new.changes = old.after, old.changes + new.changes
+        new.after = old.after
+        new.changes = old.changes + new.changes
     own.restart()
     own.write([*first, again])
     assert [e.path for e in own.changes("/")[1:]] == ["/a", "/e", "/a", "/e"]
@@ -187,7 +188,9 @@ def test_a_full_write_buffer_drops_large_values_first_and_then_leaves_a_gap(own,
     assert own.gaps("/small")[-1].zxids == (-1, lost)
 
 
-def test_an_oversized_answer_omits_its_oldest_whole_transactions_and_reports_a_gap(own, monkeypatch):
+def test_an_oversized_answer_omits_its_oldest_whole_transactions_and_reports_a_gap(
+    own, monkeypatch
+):
     monkeypatch.setattr(queries, "ANSWER_BYTES_MAX", 1500)
     own.run("create /a; create /a/b")
     cut = own.run("multi set /a 1 + set /a/b 1")

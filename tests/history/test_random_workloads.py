@@ -24,7 +24,8 @@ LIMITS = ["countHardLimit=3", "byteHardLimit=9", "count=1"]
 
 
 def write(chance):
-    path, data = chance.choice(PATHS), chance.randrange(1000)
+    path = chance.choice(PATHS)
+    data = chance.randrange(1000)
     version = chance.choice([-1, -1, -1, 0, 1])
     return chance.choice(
         [
@@ -40,7 +41,8 @@ def write(chance):
 
 
 def command(chance):
-    path, quota = chance.choice(PATHS), f"/zookeeper/quota{chance.choice(PATHS[:3])}"
+    path = chance.choice(PATHS)
+    quota = f"/zookeeper/quota{chance.choice(PATHS[:3])}"
     parts = [write(chance), chance.choice([write(chance), f"check {path} {chance.randrange(2)}"])]
     rare = [
         *("reap", "wait 2", "close", "expire 1", "login ann"),
@@ -61,23 +63,27 @@ class VersionWitness:
     """Notes each znode's state after each write, from the replica's own store."""
 
     def __init__(self, machine):
-        self.machine, self.apply = machine, machine.apply
+        self.machine = machine
+        self.apply = machine.apply
         self.states = states_in(machine.store)
         self.seen = {}
         machine.apply = self.watch
 
     def watch(self, payload, audience):
         self.apply(payload, audience)
-        before, self.states = self.states, states_in(self.machine.store)
+        before = self.states
+        self.states = states_in(self.machine.store)
         for path in before | self.states:
             if before.get(path) != self.states.get(path):
                 self.seen[self.machine.zxid, path] = self.states.get(path)
 
 
 def live_through(night, chance, count):
-    shell, server = night.replica, night.replica.server
+    shell = night.replica
+    server = night.replica.server
     for _ in range(count):
-        number, words = chance.randint(1, 3), command(chance)
+        number = chance.randint(1, 3)
+        words = command(chance)
         shell.run(f"{number}: {words}")
         if words in ("close", "expire 1"):
             shell.connections[number] = server.connect()
@@ -87,7 +93,8 @@ def live_through(night, chance, count):
 
 def require_same(night, witness):
     for path, is_recursive in [*((each, False) for each in PATHS), ("/a/a", True), ("/b", True)]:
-        told, first = {}, {}
+        told = {}
+        first = {}
         for each in night.changes(path, is_recursive=is_recursive):
             if each.action != "found in a backup":
                 first.setdefault((each.zxid, each.path), each.before)
@@ -105,7 +112,8 @@ def test_the_history_is_what_the_replica_went_through(tmp_path, monkeypatch, see
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     budget = Budget(1, 1, 2000) if seed % 2 else BUDGET  # sessions end in slices
     monkeypatch.setattr(recorder, "BUDGET", budget)
-    chance, night = random.Random(seed), FollowedNight(tmp_path, "create /a; create /b")
+    chance = random.Random(seed)
+    night = FollowedNight(tmp_path, "create /a; create /b")
     logged = night.replica.server.machine
     logged._machine = StateMachine(logged.store, budget=budget)
     witness = VersionWitness(logged)
@@ -118,8 +126,11 @@ def test_the_history_is_what_the_replica_went_through(tmp_path, monkeypatch, see
 
 
 def reserve_at_random(night, chance, paths):
-    server, client = night.replica.server, night.replica.connection(4)
-    path, key, time_ms = chance.choice(paths), chance.choice([b"a", b"b"]), chance.randrange(3)
+    server = night.replica.server
+    client = night.replica.connection(4)
+    path = chance.choice(paths)
+    key = chance.choice([b"a", b"b"])
+    time_ms = chance.randrange(3)
     with suppress(ZooKeeperError):
         if chance.random() < 0.6:
             client.ask(OpCode.RESERVE, ReserveRequest(path, b"", OPEN, key, 3, time_ms))
@@ -130,15 +141,19 @@ def reserve_at_random(night, chance, paths):
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_replayed_history_matches_the_replica_with_reservations_before_and_after_the_backup(tmp_path, monkeypatch, seed):
+def test_replayed_history_matches_the_replica_with_reservations_before_and_after_the_backup(
+    tmp_path, monkeypatch, seed
+):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    chance, night = random.Random(seed), FollowedNight(tmp_path, "create /a; create /b")
+    chance = random.Random(seed)
+    night = FollowedNight(tmp_path, "create /a; create /b")
     for _ in range(5):
         reserve_at_random(night, chance, PATHS)
     night.add_log()
     night.back_up()
     night.writer.keep(1)
-    witness, paths = VersionWitness(night.replica.server.machine), chance.sample(PATHS, 2)
+    witness = VersionWitness(night.replica.server.machine)
+    paths = chance.sample(PATHS, 2)
     for _ in range(20):
         reserve_at_random(night, chance, paths)
         live_through(night, chance, seed % 3)

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from coord.history import queries, shares
+from coord.history import eviction, queries
 from coord.history.reading import NoSuchVersion
 from coord.history.segments import LASTING, Removed, segments_in
 from tests.history.own_folders import own
@@ -24,7 +24,9 @@ def release(own, root, count=20):
         own.run(f"multi set {root}/a {number} + set {root}/b {number}")
 
 
-def test_lock_traffic_evicts_only_lock_history_and_not_config_history_in_the_same_subtree(own, monkeypatch):
+def test_lock_traffic_evicts_only_lock_history_and_not_config_history_in_the_same_subtree(
+    own, monkeypatch
+):
     monkeypatch.setattr(queries, "FLEETING_BYTES_MAX", 10_000)
     start = own.machine.zxid
     release(own, "/shop")
@@ -51,9 +53,11 @@ def test_lock_traffic_evicts_only_lock_history_and_not_config_history_in_the_sam
     ],
     ids=["beside", "in one parent", "a queue", "transactions"],
 )
-def test_a_full_history_evicts_from_the_largest_subtree_and_spares_the_others(own, monkeypatch, noise):
-    monkeypatch.setattr(shares, "COUNTS_MAX", 100)
-    monkeypatch.setattr(shares, "LOSSES_MAX", 16)
+def test_a_full_history_evicts_from_the_largest_subtree_and_spares_the_others(
+    own, monkeypatch, noise
+):
+    monkeypatch.setattr(eviction, "COUNTS_MAX", 100)
+    monkeypatch.setattr(eviction, "LOSSES_MAX", 16)
     start = own.run("create /noisy; create /teams; create /teams/noisy")
     release(own, "/teams/shop")
     for _ in range(40):
@@ -69,10 +73,10 @@ def test_a_full_history_evicts_from_the_largest_subtree_and_spares_the_others(ow
 def test_eviction_removes_whole_transactions_oldest_first(own):
     own.run("create /a; create /b")
     zxids = [own.run(f"multi set /a {KILO * 5} + set /b {n}") for n in range(200)]
-    told = [[e.zxid for e in own.changes(path) if e.zxid >= zxids[0]] for path in ("/a", "/b")]
-    assert told[0] == told[1] == zxids[-len(told[0]) :]
-    assert 20 < len(told[0]) < 100
-    assert own.gaps("/b")[-1].zxids == (-1, told[0][0] - 1)
+    history = [[e.zxid for e in own.changes(path) if e.zxid >= zxids[0]] for path in ("/a", "/b")]
+    assert history[0] == history[1] == zxids[-len(history[0]) :]
+    assert 20 < len(history[0]) < 100
+    assert own.gaps("/b")[-1].zxids == (-1, history[0][0] - 1)
 
 
 def test_segments_left_by_an_interrupted_compaction_cause_no_duplicate_changes(own):
@@ -80,12 +84,12 @@ def test_segments_left_by_an_interrupted_compaction_cause_no_duplicate_changes(o
         own.run(f"create /a{number}")
         own.restart()
     before = {each: each.read_bytes() for each in segments_in(own.folder, LASTING)[1:]}
-    told = own.history("/")
+    history = own.history("/")
     own.tidy()
     assert len(segments_in(own.folder, LASTING)) == 1
     for path, content in before.items():
         path.write_bytes(content)
-    assert own.history("/") == told
+    assert own.history("/") == history
 
 
 @pytest.mark.parametrize("flags", [0, 1], ids=["persistent", "ephemeral"])
@@ -94,16 +98,16 @@ def test_forget_hides_a_value_from_queries_at_once_and_compaction_erases_it_from
     before = own.changes("/db")
     own.forget("/db")
     own.run("set /db new")
-    told = own.history("/db")
+    history = own.history("/db")
     assert (own.values("/db"), own.holds(b"secret")) == ({"harmless", "new"}, True)
     own.tidy()
-    assert (own.history("/db"), own.holds(b"secret"), own.marks) == (told, False, [])
+    assert (own.history("/db"), own.holds(b"secret"), own.marks) == (history, False, [])
     assert own.values("/other") == {"kept"}
     facts = [(each.zxid, each.time_ms, each.author) for each in before]
     assert [(each.zxid, each.time_ms, each.author) for each in own.changes("/db")[:2]] == facts
     with pytest.raises(NoSuchVersion, match="are forgotten"):
-        told.version(0)
-    assert (told.version(1).data, told.closed_zxid) == (b"harmless", -1)
+        history.version(0)
+    assert (history.version(1).data, history.closed_zxid) == (b"harmless", -1)
 
 
 def test_forget_also_erases_values_in_torn_segments_and_leftover_temporary_files(own):
@@ -130,11 +134,13 @@ def test_a_forgotten_version_appears_unreadable_instead_of_empty_to_older_client
     own.run("create /db secret")
     zxid = own.run("set /db harmless")
     own.forget("/db")
-    told = json.loads(own.answer("/db"))
-    assert [(each["before"], each["after"]) for each in told["events"][-2:]] == [(None, None)] * 2
-    assert told["closed_zxid"] == zxid
+    history = json.loads(own.answer("/db"))
+    assert [(each["before"], each["after"]) for each in history["events"][-2:]] == [
+        (None, None)
+    ] * 2
+    assert history["closed_zxid"] == zxid
     released = {"data", "version", "czxid", "mzxid", "mtime_ms", "kind", "encoded_acl"}
-    assert set(told["latest"]) == released
+    assert set(history["latest"]) == released
 
 
 def test_a_query_reports_why_a_forgotten_value_is_not_yet_erased_from_disk(own):

@@ -24,7 +24,9 @@ SECRET = 'create /app ""; create /app/dir ""; create /app/dir/db secret'
     ],
 )
 @pytest.mark.parametrize("is_bounded", [False, True])
-def test_restricting_an_acl_hides_earlier_versions_even_after_the_znode_is_deleted(own, script, is_bounded):
+def test_restricting_an_acl_hides_earlier_versions_even_after_the_znode_is_deleted(
+    own, script, is_bounded
+):
     zxid = own.run(SECRET)
     until = WantedState(zxid=zxid if is_bounded else None)
     own.run(script)

@@ -11,7 +11,8 @@ from coord.driver.net.sockets import NOT_SENT_BYTES, limit_silence, limit_unsent
 from coord.host.tcp import ends_of
 from tests.support.systems.stubs import LIKE
 
-CLIENT, SERVER = ("10.0.0.1", 40000), ("10.0.0.2", 2181)
+CLIENT = ("10.0.0.1", 40000)
+SERVER = ("10.0.0.2", 2181)
 
 
 def test_mapped_addresses_and_interfaces_do_not_change_the_name():

@@ -51,9 +51,11 @@ def appended(log, count, end=None):
 
 def test_staged_frames_leave_nothing_once_a_transaction_has_taken_them_over(open_log):
     def fill_the_file(log):
-        end, staged = log.hard.reach, 0
+        end = log.hard.reach
+        staged = 0
         while log.stage(persists := appended(log, 2, end)):
-            end, staged = persists[0].hard.reach, staged + 1
+            end = persists[0].hard.reach
+            staged = staged + 1
         for _ in range(staged):
             log.commit()
         log.finish()
@@ -72,7 +74,8 @@ def test_staged_frames_leave_nothing_once_a_transaction_has_taken_them_over(open
 
 def test_a_repair_leaves_no_hidden_entry(open_log, tmp_path):
     def damage_and_repair(log):
-        start, persists = log.hard.reach, appended(log, 4)
+        start = log.hard.reach
+        persists = appended(log, 4)
         log.write(persists)
         flip_bit(tmp_path / "log", b"entries", (start.index + 2).to_bytes(8, "big"), 20)
         damaged = log.find_damage(start)
@@ -86,7 +89,8 @@ def test_a_repair_leaves_no_hidden_entry(open_log, tmp_path):
 def test_a_checkpoint_leaves_no_change_in_memory(open_tree, pages):
     def change_and_undo(tree):
         view = tree._view
-        listing, absent = tree.listing(b"/"), [b"/parent1/new%d" % n for n in range(3)]
+        listing = tree.listing(b"/")
+        absent = [b"/parent1/new%d" % n for n in range(3)]
         assert not any(map(tree.get, absent))
         for path in absent:
             tree.add(path, b"new")

@@ -15,7 +15,7 @@ from coord.cli.data.data_errors import data_errors
 from coord.cli.options import PATH, epoch_ms, option, parsed
 from coord.cli.output import REFUSED, WRONG, Ends, give_up, progress, shown_time, warn
 from coord.config import Config, ConfigError, load
-from coord.config.doors import open_doors
+from coord.config.security_warnings import security_warnings
 from coord.state.genesis import OPEN, Settings
 
 
@@ -83,7 +83,9 @@ def _warn_of_access(config: Config, settings: Settings) -> None:
             "neither the backup nor the configuration has a super user, so nobody can change users"
             " or take backups: add super_digest or super_users before you start the replica"
         )
-    for doubt in open_doors(config, access, has_password=has_password, is_alone=config.is_alone):
+    for doubt in security_warnings(
+        config, access, has_password=has_password, is_alone=config.is_alone
+    ):
         warn(doubt)
 
 

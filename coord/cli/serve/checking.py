@@ -10,7 +10,7 @@ from coord.cli.serve.serving import joining
 from coord.client import ClientConfig, ClientConfigError
 from coord.config import Config, ConfigError, load
 from coord.config.credentials import CredentialError, contexts
-from coord.config.doors import doubts_of_file
+from coord.config.security_warnings import warnings_for_file
 from coord.storage.errors import DataFolderError
 from coord.storage.file_systems import doubts
 from coord.storage.folder import check_folder
@@ -58,7 +58,7 @@ def _faults(config: Config) -> Iterator[str]:
 
 def _doubts(config: Config) -> Iterator[str]:
     yield from config.doubts
-    yield from doubts_of_file(config)
+    yield from warnings_for_file(config)
     yield from doubts(config.data_dir, os.environ)
     try:
         if config.tls is not None:

@@ -102,7 +102,9 @@ class PostedEdit:
         """Parse a JSON object, with `data` in base64 and `zxid` in hexadecimal."""
         try:
             fields = json.loads(body)
-            path, data, zxid = fields["path"], fields.get("data"), fields.get("zxid")
+            path = fields["path"]
+            data = fields.get("data")
+            zxid = fields.get("zxid")
             if not is_path(path.encode()):
                 raise NotShownError(400, f"{path[:200]!r} is not a valid path: {PATHS}")
             data = None if data is None else b64decode(data, validate=True)
@@ -175,8 +177,11 @@ class ConsoleEdits:
     """Answers the posts to one replica's console."""
 
     def __init__(self, console: Console, admit: Admit, history: Path | None) -> None:
-        self._console, self._admit, self._folder = console, admit, history
-        self._one_history, self._one_difference = trio.Lock(), trio.Lock()
+        self._console = console
+        self._admit = admit
+        self._folder = history
+        self._one_history = trio.Lock()
+        self._one_difference = trio.Lock()
         self._actions = {
             f"{ROOT}/preview-save": self._preview_save,
             f"{ROOT}/save": self._save,
@@ -196,9 +201,11 @@ class ConsoleEdits:
             self._console.rules.admit(request, self._console.user(request.authorization))
             edit = PostedEdit.of(request.body or b"")
             self._require_grant(request, edit.path.encode())
-            status, answer = 200, await self._actions[request.path](request, edit)
+            status = 200
+            answer = await self._actions[request.path](request, edit)
         except NotShownError as refused:
-            status, answer = refused.status, {"error": str(refused)}
+            status = refused.status
+            answer = {"error": str(refused)}
         return self._console.json_page(request, status, answer)
 
     def _require_grant(self, request: AdminRequest, path: bytes) -> None:
@@ -306,7 +313,8 @@ class ConsoleEdits:
     @asynccontextmanager
     async def _session(self, request: AdminRequest, path: str) -> AsyncIterator[ConsoleSession]:
         self._tree(request)  # raises if `require_auth` excludes this user
-        credential, has_begun = request.authorization.partition(b" ")[2], False
+        credential = request.authorization.partition(b" ")[2]
+        has_begun = False
         session = ConsoleSession(self._admit, request.peer)
         try:
             with trio.fail_after(WRITE_WITHIN_S):

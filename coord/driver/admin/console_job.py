@@ -89,7 +89,9 @@ def history(
 
 
 def _change(change: "ZnodeChange", *, is_open: bool) -> dict[str, Any]:
-    before, after, author = change.before, change.after, change.author
+    before = change.before
+    after = change.after
+    author = change.author
     lines = [
         "@ the data is hidden: the ACL of that time, or a later one, does not let this user read it"
     ]

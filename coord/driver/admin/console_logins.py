@@ -21,28 +21,31 @@ class ConsoleLogins:
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._turn = trio.Lock()
-        self._rests_until = 0.0
+        self._next_hash_at = 0.0
 
-    async def judge(self, request: AdminRequest) -> None:
+    async def verify(self, request: AdminRequest) -> None:
         """Verify the request's password after any backoff. Raises NotShownError if rejected."""
-        replica, credential = self._replica, credential_in(request.authorization)
+        replica = self._replica
+        credential = credential_in(request.authorization)
         if credential is None or not replica.machine.access.is_used:
             return
-        host, waited_ms = host_of(request.peer), 0
+        host = host_of(request.peer)
+        waited_ms = 0
         while True:
             # Correct passwords queue too. Otherwise an attacker would know that a slow response
             # means a wrong guess, and could disconnect before the guess is counted.
             async with self._turn:
-                await trio.sleep_until(self._rests_until)
+                await trio.sleep_until(self._next_hash_at)
                 wait_ms = replica.clients.logins.wait_ms(credential, host, replica.machine)
                 if wait_ms <= waited_ms:
-                    self._judge_now(credential, host)
+                    self._verify_now(credential, host)
                     return
             await trio.sleep((wait_ms - waited_ms) / 1000)
             waited_ms = wait_ms
 
-    def _judge_now(self, credential: bytes, host: str) -> None:
-        machine, proof = self._replica.machine, proof_of(credential)
+    def _verify_now(self, credential: bytes, host: str) -> None:
+        machine = self._replica.machine
+        proof = proof_of(credential)
         is_slow = proof.name in machine.access.passwords and not machine.access.recognise(proof)
         try:
             self._replica.clients.logins.identities_of(credential, host, machine)
@@ -53,4 +56,4 @@ class ConsoleLogins:
                 " new one from `coord user passwd`",
             ) from None
         finally:
-            self._rests_until = trio.current_time() + is_slow * HASH_EVERY_MS / 1000
+            self._next_hash_at = trio.current_time() + is_slow * HASH_EVERY_MS / 1000

@@ -53,7 +53,8 @@ class AdminSite:
     ) -> None:
         """Listen at the admin address; raises ListenError."""
         assert config.admin_address is not None
-        sockets, replica = listen("admin_address", config.admin_address), monitoring.replica
+        sockets = listen("admin_address", config.admin_address)
+        replica = monitoring.replica
         takes_posts = bool(config.console_editors)
         self.admin = Admin(sockets, self._answer, driver.complain, takes_posts=takes_posts)
         self._monitoring = monitoring
@@ -87,7 +88,7 @@ class AdminSite:
         if not (request.path.startswith(places) and self._console.rules.is_own(request.host)):
             request = attrs.evolve(request, authorization=b"")
         try:
-            await self._logins.judge(request)
+            await self._logins.verify(request)
         except NotShownError as refused:
             stranger = attrs.evolve(request, authorization=b"")
             return self._console.json_page(stranger, refused.status, {"error": str(refused)})

@@ -82,7 +82,8 @@ class Checkpointer:
         segment_bytes = self.applied_bytes - self._segment_after_bytes
         if index - self._segment_after >= SEGMENT_ENTRIES or segment_bytes >= SEGMENT_BYTES:
             self._retention.add(index, segment_bytes, tree_bytes)
-            self._segment_after, self._segment_after_bytes = index, self.applied_bytes
+            self._segment_after = index
+            self._segment_after_bytes = self.applied_bytes
 
     def log_is_durable(self, number: int) -> None:
         """Record that the log writes up to this number are flushed."""

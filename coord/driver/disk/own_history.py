@@ -52,7 +52,7 @@ from coord.wire.errors import BadArguments
 from coord.wire.records import Id
 from coord.wire.requests import HistoryRequest
 
-LOOK_EVERY_S: Final = 0.25
+CHECK_EVERY_S: Final = 0.25
 POLL_S: Final = 0.02
 PAUSE_S: Final = 30.0
 PIECE_BYTES: Final = 256 << 10
@@ -88,9 +88,12 @@ class HistoryKeeper:
         replica: Replica,
         complain: Callable[[str], None],
     ) -> None:
-        self.folder, self.replica = folder, replica
+        self.folder = folder
+        self.replica = replica
         self.jobs = trio.CapacityLimiter(JOBS_MAX)
-        self._bounds, self._checkpointer, self._complain = Bounds(bytes_max), checkpointer, complain
+        self._bounds = Bounds(bytes_max)
+        self._checkpointer = checkpointer
+        self._complain = complain
         self._fault = ""
         self._taken: list[tuple[Stretch, Stretch]] = []
         """The batches of changes that are being written. They are kept for a retry after an
@@ -106,7 +109,7 @@ class HistoryKeeper:
         """Wake the writer if new entries were applied. Return the seconds until the next check."""
         if self._checkpointer.applied_index != self._written_index:
             self._wake.set()
-        return LOOK_EVERY_S
+        return CHECK_EVERY_S
 
     def new_marks(self) -> list[ForgetMark]:
         """Return the `forget` requests that have not been applied to the history files yet."""
@@ -118,7 +121,8 @@ class HistoryKeeper:
 
         Return "" on success, or the reason why the files are still behind.
         """
-        index, marks = self._checkpointer.applied_index, self.new_marks()
+        index = self._checkpointer.applied_index
+        marks = self.new_marks()
         self._wake.set()
         with trio.move_on_after(WRITTEN_WITHIN_S):
             while not self._fault and (  # noqa: ASYNC110 - only queries poll
@@ -153,7 +157,8 @@ class HistoryKeeper:
         self.folder.mkdir(mode=0o700, exist_ok=True)
         self._older_bytes = size_of(older_files_in(self.folder))
         writer = partial(ShareWriter, self.folder, segment_bytes=self._bounds.segment)
-        lasting, removed = writer(LASTING), Removed.read(self.folder)
+        lasting = writer(LASTING)
+        removed = Removed.read(self.folder)
         # Log replay may append a value again that a later `forget` has erased, so that `forget`
         # must be applied again too.
         if removed.forgotten_zxid > lasting.last:
@@ -165,7 +170,8 @@ class HistoryKeeper:
     async def _follow(
         self, nursery: trio.Nursery, lasting: ShareWriter, fleeting: ShareWriter
     ) -> None:
-        bounds, unwritten = self._bounds, self.replica.settings.history
+        bounds = self._bounds
+        unwritten = self.replica.settings.history
         assert unwritten is not None
 
         def is_full() -> bool:
@@ -173,7 +179,8 @@ class HistoryKeeper:
 
         while True:
             self._wake = trio.Event()
-            index, marks = self._checkpointer.applied_index, self.new_marks()
+            index = self._checkpointer.applied_index
+            marks = self.new_marks()
             if self.replica.disk_reserve.is_filling:
                 self._pause("the disk is nearly full; free some space")
                 await self._write([], lasting, fleeting)
@@ -182,10 +189,11 @@ class HistoryKeeper:
                 if not is_full():
                     continue
             else:
-                is_again, self._taken = bool(self._taken), self._taken or unwritten.take()
+                is_retry = bool(self._taken)
+                self._taken = self._taken or unwritten.take()
                 await self._write(self._taken, lasting, fleeting)
                 self._taken = []
-                if is_again:
+                if is_retry:
                     continue
                 self._checkpointer.history_index = self._written_index = index
                 self._fault = ""
@@ -200,9 +208,12 @@ class HistoryKeeper:
         self, taken: list[tuple[Stretch, Stretch]], lasting: ShareWriter, fleeting: ShareWriter
     ) -> None:
         """Append the changes, and evict old segments of non-persistent znodes if necessary."""
-        configuration, marks = self.replica.configuration, [*self.replica.machine.forget_marks.all]
+        configuration = self.replica.configuration
+        marks = [*self.replica.machine.forget_marks.all]
         ensemble = _ensemble_of(configuration) if configuration else 0
-        may_remove, is_stale, self._is_stale = not self._is_tidying, self._is_stale, False
+        may_remove = not self._is_tidying
+        is_stale = self._is_stale
+        self._is_stale = False
 
         def write() -> None:
             if is_stale:
@@ -224,7 +235,7 @@ class HistoryKeeper:
     async def _tidy(self, sealed: dict[str, int], marks: list[ForgetMark]) -> None:
         job = {"folder": str(self.folder), "bytes_max": self._bounds.all, "sealed": sealed}
         try:
-            async with self._alone():
+            async with self._without_queries():
                 await trio.run_process(
                     _command("tidying"),
                     stdin=json.dumps(job | {"marks": _texts(marks)}).encode(),
@@ -232,8 +243,8 @@ class HistoryKeeper:
                     env=_environment(self.folder),
                 )
         except CalledProcessError as error:
-            said = error.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-            raise OSError(said or str(error)) from None
+            last_line = error.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+            raise OSError(last_line or str(error)) from None
         finally:
             self._is_tidying = False
         self._forgotten_zxid = marks[-1].zxid if marks else self._forgotten_zxid
@@ -242,7 +253,7 @@ class HistoryKeeper:
         self._wake.set()
 
     @asynccontextmanager
-    async def _alone(self) -> AsyncIterator[None]:
+    async def _without_queries(self) -> AsyncIterator[None]:
         async with AsyncExitStack() as stack:
             for token in range(JOBS_MAX):
                 await self.jobs.acquire_on_behalf_of(token)
@@ -267,7 +278,8 @@ class HistoryQueries:
     """Answers `coord history`: runs each query in a subprocess, and serves the result in chunks."""
 
     def __init__(self, keeper: HistoryKeeper, nursery: trio.Nursery) -> None:
-        self._keeper, self._nursery = keeper, nursery
+        self._keeper = keeper
+        self._nursery = nursery
         self._queries: dict[int, _Query] = {}
         """Session id -> the session's running query."""
 
@@ -307,20 +319,21 @@ class HistoryQueries:
                         query.answer = file
                         await trio.sleep_forever()
                 except (OSError, CalledProcessError) as error:
-                    told = {
+                    failure = {
                         "error": lack
                         or (
                             f"the replica cannot read its history: {error}. Try again; if it fails"
                             " again, check the replica's disk and log"
                         )
                     }
-                    query.answer = io.BytesIO(json.dumps(told).encode())
+                    query.answer = io.BytesIO(json.dumps(failure).encode())
                     await trio.sleep_forever()
         finally:
             del self._queries[session_id]
 
     def _job(self, query: _Query) -> dict[str, Any]:
-        (request, identities), machine = query.asked, self._keeper.replica.machine
+        request, identities = query.asked
+        machine = self._keeper.replica.machine
         return {
             "folder": str(self._keeper.folder),
             "request": attrs.asdict(request),
@@ -372,7 +385,8 @@ class HistoryQueries:
         its ACL).
         """
         acls: dict[bytes, int] = {}
-        found, work = [], 0
+        found = []
+        work = 0
         for number, path in enumerate(paths):
             if self._keeper.replica.reload.is_needed:
                 raise OSError("it is fetching its state from the leader")

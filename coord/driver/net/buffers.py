@@ -89,7 +89,8 @@ class SendBuffer:
         parts = self._parts
         if self._offset:
             return parts[0]
-        taken, size = 1, len(parts[0])
+        taken = 1
+        size = len(parts[0])
         while taken < len(parts) and size < SEND_BYTES:
             size += len(parts[taken])
             taken += 1
@@ -129,7 +130,8 @@ class TlsSendBuffer(SendBuffer):
             self._encrypted_bytes = 0
             if not self._parts:
                 return True
-            data, offset = self._next_part(), self._offset
+            data = self._next_part()
+            offset = self._offset
             end = min(offset + SEND_BYTES, len(data))
             self._encrypt(data, offset, end)
             self._encrypted_bytes = end - offset

@@ -34,8 +34,8 @@ from coord.driver.net.tls import (
     HANDSHAKE_S,
     RECORD_TYPES,
     TlsSocket,
+    drain_and_close,
     failure_text,
-    say_farewell,
     timeout_text,
 )
 from coord.frozen import frozen
@@ -144,8 +144,8 @@ class Handshakes(Handler):
         self._nursery = nursery
         self._port = port
         self._clock = clock
-        self._free_places = begun_max
-        self._places_per_host = max(1, begun_max // 2)
+        self._free_slots = begun_max
+        self._slots_per_host = max(1, begun_max // 2)
         self._hosts: dict[str, _Host] = {}
         self._callers: OrderedDict[_Caller, None] = OrderedDict()
         self._to_begin: OrderedDict[_Caller, None] = OrderedDict()
@@ -184,7 +184,7 @@ class Handshakes(Handler):
 
     @property
     def _can_advance(self) -> bool:
-        return bool(self._to_continue or (self._to_begin and self._free_places))
+        return bool(self._to_continue or (self._to_begin and self._free_slots))
 
     def _ask_for_turn(self) -> None:
         if self._waiting_since is None and self._can_advance:
@@ -225,7 +225,7 @@ class Handshakes(Handler):
         except ssl.SSLError as error:
             self._port.refused(caller.address, failure_text(error))
             self._forget(caller)
-            self._nursery.start_soon(say_farewell, caller.socket)
+            self._nursery.start_soon(drain_and_close, caller.socket)
         except OSError as error:
             self._refuse(caller, failure_text(error))
         except OWN_FAULTS as error:
@@ -235,12 +235,12 @@ class Handshakes(Handler):
         if caller.tls is None:
             host = self._hosts[caller.host]
             # The host is at its limit of concurrent handshakes.
-            if host.begun >= self._places_per_host:
+            if host.begun >= self._slots_per_host:
                 host.held_back[caller] = None
                 return
             caller.tls = TlsSocket(caller.socket, self._port.context())
             host.begun += 1
-            self._free_places -= 1
+            self._free_slots -= 1
         tls = caller.tls
         is_done = tls.shake_hands()
         if not tls.push():
@@ -283,10 +283,10 @@ class Handshakes(Handler):
         host.callers -= 1
         if caller.tls is not None:
             host.begun -= 1
-            self._free_places += 1
+            self._free_slots += 1
         if not host.callers:
             del self._hosts[caller.host]
-        elif host.held_back and host.begun < self._places_per_host:
+        elif host.held_back and host.begun < self._slots_per_host:
             self._to_begin[_pop_next(host.held_back)] = None
 
     def disconnect_all(self) -> None:

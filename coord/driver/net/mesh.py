@@ -85,7 +85,8 @@ class Mesh:
 
     def follow_members(self) -> None:
         """Start a dialling task for each new member, and cancel those of former ones."""
-        others, dialing = set(self._replica.node.others), self._dialing
+        others = set(self._replica.node.others)
+        dialing = self._dialing
         for other in dialing.keys() - others:
             dialing.pop(other).cancel()
             self._replica.links.mute.discard(other)
@@ -135,7 +136,8 @@ class Mesh:
 
     async def _dial_all(self, other: int) -> bool:
         """Dial a replica's addresses until one gives a link. Return whether any had a fault."""
-        links, faults = self._replica.links, set[str]()
+        links = self._replica.links
+        faults = set[str]()
         for place in self._places(other):
             if other in links.ready:
                 dns.learn(place.host)  # resolve it now, in case this side has to dial later
@@ -180,7 +182,8 @@ class Mesh:
 
     async def _close_if_dead(self, link: Link) -> None:
         """Close a silent link once its peer answers a probe, or after a long silence."""
-        closed, since_ms = _socket_of(link).closed, link.quiet_since_ms
+        closed = _socket_of(link).closed
+        since_ms = link.quiet_since_ms
 
         def is_over() -> bool:
             return closed.is_set() or not link.is_silent or link.quiet_since_ms != since_ms

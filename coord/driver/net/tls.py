@@ -65,7 +65,8 @@ class TlsSocket:
         self.fault = ""
         """The TLS error that ended the connection, if any."""
         self.socket = sock
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(
             self._incoming,
             self._outgoing,
@@ -249,7 +250,7 @@ async def shake_hands(tls: TlsSocket, seconds: float) -> TlsSocket:
         raise MuteError(timeout_text(seconds)) from None
     except OSError as error:
         if isinstance(error, ssl.SSLError):
-            await say_farewell(tls.socket)
+            await drain_and_close(tls.socket)
         raise HandshakeError(failure_text(error)) from None
     finally:
         if not is_done:
@@ -274,7 +275,7 @@ def failure_text(error: OSError) -> str:
     return error.strerror or str(error)
 
 
-async def say_farewell(sock: socket.socket) -> None:
+async def drain_and_close(sock: socket.socket) -> None:
     """Drain a socket, then close it. With unread bytes, a reset would overtake the TLS alert."""
     with sock, contextlib.suppress(OSError), trio.move_on_after(FAREWELL_S):
         sock.shutdown(socket.SHUT_WR)

@@ -152,5 +152,6 @@ def _least_common(classes: Classes, system: QuorumSystem) -> int:
         together = zip(one, other, classes.sizes, strict=True)
         return sum(max(0, a + b - size) for a, b, size in together)
 
-    elects, replicates = classes.minimal(system.elects), classes.minimal(system.replicates)
+    elects = classes.minimal(system.elects)
+    replicates = classes.minimal(system.replicates)
     return min(common(one, other) for one in elects for other in replicates)

@@ -92,7 +92,8 @@ def write_ms(system: QuorumSystem, delays: Delays, at: int, leader: int) -> floa
     commit_ms = _reached_ms(system, delays, leader, voters, system.replicates)
     if at == leader:
         return commit_ms
-    there_ms, back_ms = delays.ms[at][leader], delays.ms[leader][at]
+    there_ms = delays.ms[at][leader]
+    back_ms = delays.ms[leader][at]
     told_ms = there_ms + commit_ms + back_ms
     if not system.is_replication_quorum({system.members[at], system.members[leader]}):
         return told_ms

@@ -74,7 +74,8 @@ def editor(mock_clock, tmp_path):
 
 
 async def test_a_save_writes_once_and_closes_its_session(editor):
-    seen, sessions = editor.create("/a"), editor.life.replica.machine.session_count
+    seen = editor.create("/a")
+    sessions = editor.life.replica.machine.session_count
     status, answer = await editor.post("save", data=b"new", seen=seen)
     assert (status, answer["version"], znode.data_of(editor.record("/a"))) == (200, 1, b"new")
     assert editor.life.replica.machine.session_count == sessions
@@ -215,7 +216,8 @@ async def test_a_session_that_the_replica_closes_writes_nothing(editor):
 
 async def test_a_job_that_cannot_start_or_gets_no_turn_is_refused(autojump_clock, monkeypatch):
     monkeypatch.setattr(sys, "executable", "/nowhere/python")
-    autojump_clock.autojump_threshold, turn = math.inf, trio.Semaphore(1)
+    autojump_clock.autojump_threshold = math.inf
+    turn = trio.Semaphore(1)
     with pytest.raises(NotShownError, match=r"the subprocess .* has failed: .*nowhere"):
         await console_edits._run({}, turn)
     autojump_clock.autojump_threshold = 0

@@ -29,7 +29,7 @@ async def test_a_preview_compares_the_present_data_with_the_new(editor, jobs):
     assert jobs.all == [{"sides": [None, ""]}, {"sides": ["b2xk", "bmV3"]}]
 
 
-def told(night, zxid=None):
+def app_history(night, zxid=None):
     record = night.replica.server.machine.store.get(b"/app")
     live = [znode.czxid_of(record), znode.acl_of(record).hex()]
     return history(str(night.folder), "/app", [["world", "anyone"]], zxid, live)
@@ -39,7 +39,7 @@ def test_a_history_shows_a_changed_acl_and_the_newest_change_first(tmp_path, mon
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     with closing(FollowedNight(tmp_path)) as night:
         night.run("set /app a; setacl /app :1")
-        events = told(night)["events"]
+        events = app_history(night)["events"]
     assert [each["difference"] for each in events[:2]] == [
         ["- ACL world:anyone:cdrwa", "+ ACL world:anyone:r"],
         ["- 0", "+ a"],
@@ -51,21 +51,29 @@ def test_a_history_hides_both_changes_that_touch_a_closed_version(tmp_path, monk
     monkeypatch.setattr(console_job, "CHANGES_MAX", 4)
     with closing(FollowedNight(tmp_path)) as night:
         night.run("setacl /app :18; set /app secret; set /app a; setacl /app :31; set /app b")
-        found = told(night)
+        found = app_history(night)
         is_shown = [each["zxid"] is not None for each in found["events"]]
         assert (found["older"], is_shown) == (3, [True, False, False, False])
         secret, *_, last = (each.zxid for each in night.changes("/app")[2:])
-        assert (told(night, secret)["status"], told(night, last)["data"]) == (403, "Yg==")
+        assert (app_history(night, secret)["status"], app_history(night, last)["data"]) == (
+            403,
+            "Yg==",
+        )
 
 
 @pytest.mark.parametrize("is_recorded", [True, False])
-def test_recreating_a_path_does_not_expose_the_history_of_the_unreadable_znode_it_replaces(tmp_path, monkeypatch, is_recorded):
+def test_recreating_a_path_does_not_expose_the_history_of_the_unreadable_znode_it_replaces(
+    tmp_path, monkeypatch, is_recorded
+):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     with closing(FollowedNight(tmp_path)) as night:
         night.run("set /app secret")
         zxid = night.changes("/app")[-1].zxid
         (night if is_recorded else night.replica).run("setacl /app :2; delete /app; create /app")
-        assert ("secret" in str(told(night)), told(night, zxid)["status"]) == (False, 403)
+        assert ("secret" in str(app_history(night)), app_history(night, zxid)["status"]) == (
+            False,
+            403,
+        )
 
 
 def test_a_job_answers_for_an_empty_znode_and_an_empty_folder(tmp_path, monkeypatch, capsys):

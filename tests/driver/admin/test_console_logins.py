@@ -10,11 +10,12 @@ from coord.status.admin_pages import AdminRequest
 from tests.console.teams import TwoTeams
 
 
-async def judged(logins, login, host="[::9]"):
+async def try_login(logins, login, host="[::9]"):
     """Return the HTTP status of a login, and how many ms it took."""
-    began, status = trio.current_time(), 200
+    began = trio.current_time()
+    status = 200
     try:
-        await logins.judge(AdminRequest("/console/znode", "", login.encode(), peer=f"{host}:1"))
+        await logins.verify(AdminRequest("/console/znode", "", login.encode(), peer=f"{host}:1"))
     except NotShownError as refused:
         status = refused.status
     return status, round((trio.current_time() - began) * 1000)
@@ -26,20 +27,23 @@ async def test_a_wrong_password_delays_further_logins_of_the_same_user_from_the_
 ):
     replica = TwoTeams(mode).replica
     logins = ConsoleLogins(replica)
-    assert [await judged(logins, "digest shop:pw") for _ in range(2)] == [(200, 0), (200, 4)]
-    guesses = [await judged(logins, f"digest shop:{number}") for number in range(3)]
+    assert [await try_login(logins, "digest shop:pw") for _ in range(2)] == [(200, 0), (200, 4)]
+    guesses = [await try_login(logins, f"digest shop:{number}") for number in range(3)]
     assert guesses == [(status, 0), (status, 129), (status, 254)]
-    assert await judged(logins, "digest shop:pw") == (200, 504)
-    assert await judged(logins, "digest shop:pw", "10.0.0.8") == (200, 0)
+    assert await try_login(logins, "digest shop:pw") == (200, 504)
+    assert await try_login(logins, "digest shop:pw", "10.0.0.8") == (200, 0)
     assert replica.clients.logins.wait_ms(b"shop:x", "::9", replica.machine) == 500
 
 
 @pytest.mark.parametrize("name", ["shop", "super"])
-async def test_concurrent_password_guesses_get_the_same_backoff_as_sequential_guesses(autojump_clock, name):
-    logins, times = ConsoleLogins(TwoTeams().replica), []
+async def test_concurrent_password_guesses_get_the_same_backoff_as_sequential_guesses(
+    autojump_clock, name
+):
+    logins = ConsoleLogins(TwoTeams().replica)
+    times = []
 
     async def guess(number):
-        times.append((await judged(logins, f"digest {name}:{number}"))[1])
+        times.append((await try_login(logins, f"digest {name}:{number}"))[1])
 
     async with trio.open_nursery() as nursery:
         for number in range(8):
@@ -52,18 +56,18 @@ async def test_password_hashing_is_rate_limited_across_all_hosts(autojump_clock)
     async with trio.open_nursery() as nursery:
         began = trio.current_time()
         for number in range(10):
-            nursery.start_soon(judged, logins, "digest shop:guess", f"10.0.0.{number}")
+            nursery.start_soon(try_login, logins, "digest shop:guess", f"10.0.0.{number}")
     assert trio.current_time() - began == pytest.approx(0.036)
 
 
 async def test_a_correct_password_waits_behind_queued_wrong_guesses(autojump_clock):
     logins = ConsoleLogins(TwoTeams().replica)
-    await judged(logins, "digest shop:pw")
+    await try_login(logins, "digest shop:pw")
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(judged, logins, "digest shop:guess")
+        nursery.start_soon(try_login, logins, "digest shop:guess")
         await trio.testing.wait_all_tasks_blocked()
-        assert await judged(logins, "digest shop:pw") == (200, 133)
+        assert await try_login(logins, "digest shop:pw") == (200, 133)
 
 
 async def test_basic_credentials_meant_for_a_proxy_are_neither_verified_nor_delayed(autojump_clock):
-    assert await judged(ConsoleLogins(TwoTeams().replica), "Basic shop:x") == (200, 0)
+    assert await try_login(ConsoleLogins(TwoTeams().replica), "Basic shop:x") == (200, 0)

@@ -23,7 +23,8 @@ from tests.support.episodes import twice
 
 __all__ = ["held"]
 
-GIB, LARGE = 1 << 30, 400 << 20
+GIB = 1 << 30
+LARGE = 400 << 20
 
 
 @pytest.fixture

@@ -66,7 +66,9 @@ def forget(own, held, path):
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it needs /dev/full")
-async def test_a_full_disk_fails_the_history_query_without_crashing_the_replica(keeper, monkeypatch):
+async def test_a_full_disk_fails_the_history_query_without_crashing_the_replica(
+    keeper, monkeypatch
+):
     monkeypatch.setattr("tempfile.TemporaryFile", lambda **_: open("/dev/full", "r+b"))  # noqa: SIM115
     async with running(keeper) as nursery:
         keeper.folder.mkdir(exist_ok=True)
@@ -81,7 +83,9 @@ async def test_an_unexpected_error_pauses_history_recording_and_unblocks_checkpo
     assert held.history_index == sys.maxsize
 
 
-async def test_a_nearly_full_disk_defers_recording_but_still_erases_forgotten_values(keeper, own, held):
+async def test_a_nearly_full_disk_defers_recording_but_still_erases_forgotten_values(
+    keeper, own, held
+):
     async with running(keeper):
         own.shell.run("create /db written")
         apply(held, 1)
@@ -96,7 +100,9 @@ async def test_a_nearly_full_disk_defers_recording_but_still_erases_forgotten_va
         assert [own.holds(each) for each in (b"waiting", b"later")] == [False, True]
 
 
-async def test_a_forget_newer_than_the_last_recorded_change_is_applied_again_after_a_restart(keeper, own, held):
+async def test_a_forget_newer_than_the_last_recorded_change_is_applied_again_after_a_restart(
+    keeper, own, held
+):
     own.folder.mkdir()
     Removed(forgotten_zxid=own.machine.zxid + 2).write(own.folder)
     async with running(keeper):
@@ -108,7 +114,9 @@ async def test_a_forget_newer_than_the_last_recorded_change_is_applied_again_aft
         assert not own.holds(b"secret")
 
 
-async def test_history_stops_growing_while_compaction_fails_and_catches_up_afterwards(keeper, own, held, monkeypatch):
+async def test_history_stops_growing_while_compaction_fails_and_catches_up_afterwards(
+    keeper, own, held, monkeypatch
+):
     monkeypatch.setattr(own_history, "PAUSE_S", 0)
     async with running(keeper):
         await until(keeper, keeper.folder.exists)
@@ -124,7 +132,9 @@ async def test_history_stops_growing_while_compaction_fails_and_catches_up_after
         assert own.holds(b"/a29")
 
 
-async def test_compaction_waits_for_the_folder_lock_held_by_an_earlier_compaction_process(keeper, own, held, monkeypatch):
+async def test_compaction_waits_for_the_folder_lock_held_by_an_earlier_compaction_process(
+    keeper, own, held, monkeypatch
+):
     monkeypatch.setattr(own_history, "WRITTEN_WITHIN_S", 3)
     async with running(keeper):
         own.shell.run("create /db secret")

@@ -109,7 +109,9 @@ async def opened(good, **limits):
 @pytest.mark.parametrize(
     ("other_work_s", "budget_s"), [(0, TURN_S_MIN), (0.03, 0.03), (5, TURN_S_MAX)]
 )
-async def test_queued_handshakes_get_as_much_time_per_round_as_other_work_within_bounds(good, other_work_s, budget_s):
+async def test_queued_handshakes_get_as_much_time_per_round_as_other_work_within_bounds(
+    good, other_work_s, budget_s
+):
     async with opened(good) as port:
         for number in range(40):
             port.call(f"host{number}")
@@ -135,7 +137,9 @@ async def test_a_handshake_in_progress_has_priority_over_new_connections(good):
 
 
 @pytest.mark.parametrize(("waited_s", "served"), [(0, 0), (2 * LONG_WAIT_S, 2)])
-async def test_the_handshake_queue_switches_from_fifo_to_lifo_after_a_long_wait(good, waited_s, served):
+async def test_the_handshake_queue_switches_from_fifo_to_lifo_after_a_long_wait(
+    good, waited_s, served
+):
     async with opened(good) as port:
         callers = [port.call(f"host{number}") for number in range(3)]
         port.round()
@@ -145,7 +149,9 @@ async def test_the_handshake_queue_switches_from_fifo_to_lifo_after_a_long_wait(
 
 
 @pytest.mark.parametrize(("waited_s", "reason"), [(0, LEFT), (2 * LONG_WAIT_S, OVERLOADED)])
-async def test_no_handshake_starts_for_a_client_that_has_already_disconnected(good, waited_s, reason):
+async def test_no_handshake_starts_for_a_client_that_has_already_disconnected(
+    good, waited_s, reason
+):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         theirs = socket.create_connection(listener.getsockname())
         ours = listener.accept()[0]
@@ -178,7 +184,9 @@ async def test_a_stalled_handshake_is_reported_as_a_timeout(good):
 
 
 @pytest.mark.parametrize("resets", [False, True])
-async def test_a_connection_closed_without_sending_a_byte_is_not_reported_as_a_failure(good, resets):
+async def test_a_connection_closed_without_sending_a_byte_is_not_reported_as_a_failure(
+    good, resets
+):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         theirs = socket.create_connection(listener.getsockname())
         ours = listener.accept()[0]
@@ -286,7 +294,9 @@ async def test_disconnect_all_closes_connections_at_every_stage_of_the_handshake
 
 
 @pytest.mark.parametrize("alerts", [(90, 0), (0,)], ids=["user_canceled", "close_notify"])
-async def test_a_client_that_cancels_with_a_tls_alert_is_not_logged_as_a_certificate_error(good, alerts):
+async def test_a_client_that_cancels_with_a_tls_alert_is_not_logged_as_a_certificate_error(
+    good, alerts
+):
     async with opened(good) as port:
         caller = port.call("impatient")
         for alert in alerts:

@@ -129,7 +129,8 @@ async def test_an_error_at_the_peer_port_closes_only_its_connection(tmp_path, mo
 async def test_other_replicas_are_asked_over_tls_if_this_one_has_no_plain_port(
     tmp_path, has_plain_port
 ):
-    ports, keys = reserve_ports(5), keys_of(Authority(tmp_path).files("replica"))
+    ports = reserve_ports(5)
+    keys = keys_of(Authority(tmp_path).files("replica"))
     keys["tls_client_address"] = f"127.0.0.1:{ports[4 if has_plain_port else 1]}"
     async with opened(1, tmp_path, ports=ports[:4], **keys) as served:
         assert (served.listeners.client_context() is None) == has_plain_port
@@ -153,7 +154,8 @@ async def test_a_name_that_means_loopback_only_here_is_warned_of(
 
 
 async def test_an_overlong_certificate_subject_becomes_no_identity(tmp_path):
-    longest, admitted = "x" * SUBJECT_LENGTH_MAX, []
+    longest = "x" * SUBJECT_LENGTH_MAX
+    admitted = []
     async with opened(1, tmp_path, **keys_of(Authority(tmp_path).files("replica"))) as served:
         tls = SimpleNamespace(subjects=(longest, longest + "x"))
         served.listeners._admit_client = lambda _tls, _address, shown: admitted.append(shown)
@@ -164,7 +166,8 @@ async def test_an_overlong_certificate_subject_becomes_no_identity(tmp_path):
 async def test_a_peer_gets_in_when_clients_have_used_up_their_descriptors(tmp_path, monkeypatch):
     monkeypatch.setattr("coord.driver.net.listeners.client_descriptors", lambda: 0)
     async with opened(1, tmp_path) as served:
-        links, client = served.replica.links, served.config.listen
+        links = served.replica.links
+        client = served.config.listen
         with served.connect() as member:
             say_hello(member, receiver=1)
             await served.serve_until(lambda: links.ready or served.warnings, 30)
@@ -188,7 +191,8 @@ def test_a_caller_for_whom_macos_gives_no_address_is_dropped():
         def accept(self):
             return super().accept()[0], None
 
-    admitted, poller = [], SimpleNamespace(add=lambda *_: None, remove=lambda _: None)
+    admitted = []
+    poller = SimpleNamespace(add=lambda *_: None, remove=lambda _: None)
     sock = Forgetful(fileno=socket.create_server(("127.0.0.1", 0)).detach())
     sock.settimeout(0)
     listener = Listener(poller, sock, lambda *both: admitted.append(both), admitted.append)

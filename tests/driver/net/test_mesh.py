@@ -70,7 +70,8 @@ async def test_only_a_peer_that_reacts_answers_a_probe(
 
     monkeypatch.setattr(mesh, "connect", connect)
     async with opened(1, tmp_path) as served:
-        links, place = served.listeners._mesh, served.config.replicas[1].peer
+        links = served.listeners._mesh
+        place = served.config.replicas[1].peer
         assert (await links._link_once(2, place), await links._probe(place)) == (fault, is_alive)
 
 
@@ -111,7 +112,8 @@ async def test_a_peer_is_known_by_its_address_in_the_file_and_in_the_ensemble(tm
         return links._names_replica(SimpleNamespace(certificate=certificate), 2)
 
     async with opened(1, tmp_path) as served:
-        links, has_moved = served.listeners._mesh, ":" in announced
+        links = served.listeners._mesh
+        has_moved = ":" in announced
         members = {2: SimpleNamespace(peer_address=announced)}
         served.replica.node.configuration = SimpleNamespace(member=members.get)
         places = [str(served.config.replicas[1].peer), *[announced] * has_moved]
@@ -122,10 +124,12 @@ async def test_a_peer_is_known_by_its_address_in_the_file_and_in_the_ensemble(tm
 async def test_the_certificate_of_one_member_does_not_pass_for_another(tmp_path):
     certificate = {"subjectAltName": (("DNS", "three.test"),)}
     async with opened(1, tmp_path) as served:
-        links, node = served.listeners._mesh, served.replica.node
+        links = served.listeners._mesh
+        node = served.replica.node
         links._dialing[2].cancel()
         members = {3: SimpleNamespace(peer_address="three.test:2888")}
-        node.others, node.configuration = (2, 3), SimpleNamespace(member=members.get)
+        node.others = (2, 3)
+        node.configuration = SimpleNamespace(member=members.get)
         shown = SimpleNamespace(certificate=certificate)
         assert [links._names_replica(shown, peer) for peer in (2, 3)] == [False, True]
 
@@ -159,7 +163,8 @@ async def test_a_peer_that_resumes_gets_a_moment_to_answer_on_its_link(autojump_
         await trio.sleep(mesh.DIAL_AGAIN_S / 2)
         link.is_silent = False
 
-    transport, closed = PeerSocket.__new__(PeerSocket), []
+    transport = PeerSocket.__new__(PeerSocket)
+    closed = []
     transport.closed = trio.Event()
     link = SimpleNamespace(transport=transport, peer=2, is_silent=True, quiet_since_ms=0)
     links = SimpleNamespace(_probe_until=probe_until, _close=closed.append)
@@ -287,7 +292,8 @@ async def test_tls_between_replicas_is_turned_on_and_off_one_replica_at_a_time(
     tmp_path, lower, higher
 ):
     """Whoever is to dial gets in at one that is a step ahead, or behind."""
-    files, ports = Authority(tmp_path).files("replica"), reserve_ports(4)
+    files = Authority(tmp_path).files("replica")
+    ports = reserve_ports(4)
     async with (
         opened(1, tmp_path, ports=ports, **keys_of(files, lower)) as one,
         opened(2, tmp_path, ports=ports, **keys_of(files, higher)) as two,
@@ -295,7 +301,8 @@ async def test_tls_between_replicas_is_turned_on_and_off_one_replica_at_a_time(
         async with trio.open_nursery() as nursery:
             for each in one, two:
                 nursery.start_soon(each.serve_until, lambda at=each.replica.links: at.ready, 30)
-        link, is_encrypted = two.replica.links.ready[1], higher in (WANT, NEED)
+        link = two.replica.links.ready[1]
+        is_encrypted = higher in (WANT, NEED)
     assert (link.dialed, isinstance(link.transport._socket, TlsSocket)) == (True, is_encrypted)
     for step, peer, told in (lower, 2, one.warnings), (higher, 1, two.warnings):
         line = (
@@ -324,7 +331,9 @@ async def test_a_foreign_certificate_is_refused_at_each_step(tmp_path, step):
 
 async def test_a_member_that_is_removed_is_neither_dialled_nor_counted_as_mute(tmp_path):
     async with opened(2, tmp_path) as served:
-        node, listeners, mute = served.replica.node, served.listeners, served.replica.links.mute
+        node = served.replica.node
+        listeners = served.listeners
+        mute = served.replica.links.mute
         for _ in range(2):
             task = listeners._mesh._dialing[1]
             mute.add(1)

@@ -120,7 +120,9 @@ def test_plain_text_is_recognised_by_its_first_bytes(pair, good, said):
         acceptor.shake_hands()
 
 
-async def test_a_connection_that_sends_nothing_is_closed_after_the_handshake_timeout(pair, autojump_clock):
+async def test_a_connection_that_sends_nothing_is_closed_after_the_handshake_timeout(
+    pair, autojump_clock
+):
     with pytest.raises(HandshakeError, match="TLS handshake"):
         await speaks_tls(pair[1])
     assert trio.current_time() == pytest.approx(HANDSHAKE_S, abs=0.1)
@@ -144,7 +146,8 @@ def test_one_read_decrypts_all_whole_records(pair, good):
 
 async def test_a_replica_waits_for_a_certificate_that_is_not_valid_yet(tmp_path, autojump_clock):
     """So does a host whose clock is behind until NTP sets it."""
-    authority, lines = Authority(tmp_path), []
+    authority = Authority(tmp_path)
+    lines = []
     files = authority.files("replica")
     authority.sign("replica", not_before=LATER)
     await tls.await_certificate(files, lambda line: lines.append(line) or authority.sign("replica"))
@@ -178,7 +181,8 @@ def test_an_end_in_the_middle_of_a_handshake_is_named(pair, good):
 
 async def test_a_handshake_waits_until_the_kernel_takes_its_bytes(pair):
     """Else both sides would wait to read."""
-    done, pushed = iter([False, True]), iter([False, False, True])
+    done = iter([False, True])
+    pushed = iter([False, False, True])
     slow = SimpleNamespace(shake_hands=done.__next__, push=pushed.__next__, fileno=pair[0].fileno)
     assert await shake_hands(slow, math.inf) is slow
     assert list(pushed) == []

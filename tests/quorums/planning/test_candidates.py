@@ -9,7 +9,8 @@ from coord.quorums import QuorumError, parse
 from coord.quorums.planning import Assumptions, Delays, Objective, plan
 from coord.quorums.planning.candidates import texts
 
-NEAR, FAR = 1.0, 40.0
+NEAR = 1.0
+FAR = 40.0
 TWO_SITES = Delays(
     tuple(
         tuple(0.5 if a == b else NEAR if (a < 2) == (b < 2) else FAR for b in range(5))

@@ -34,7 +34,9 @@ def test_predicted_write_latencies_per_site_match_a_simulated_ensemble(layout, q
     ("quorums", "site", "lock_ms"),
     [("simple L=4 R=2", "A", 4), (ANY_TWO, "A", 92), (ANY_TWO, "B", 92)],
 )
-def test_the_predicted_time_of_two_writes_matches_a_lock_cycle_measured_on_real_servers(quorums, site, lock_ms):
+def test_the_predicted_time_of_two_writes_matches_a_lock_cycle_measured_on_real_servers(
+    quorums, site, lock_ms
+):
     assert is_close(2 * figures("AABBC", quorums)[site].write_ms["A"], lock_ms)
 
 

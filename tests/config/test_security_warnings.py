@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from coord.config import ConfigError, structure
-from coord.config.doors import doubts_of_file, open_doors
+from coord.config.security_warnings import security_warnings, warnings_for_file
 from coord.state.passwords import digest_id
 from coord.wire.address import Address
 from tests.support.commands import coord_here
@@ -70,7 +70,7 @@ def test_an_unknown_access_mode_is_rejected():
     ],
 )
 def test_each_misleading_security_setting_gets_a_warning(keys, words):
-    [warning] = doubts_of_file(attrs.evolve(SECURE, **keys))
+    [warning] = warnings_for_file(attrs.evolve(SECURE, **keys))
     assert words in warning
 
 
@@ -88,12 +88,12 @@ def test_each_misleading_security_setting_gets_a_warning(keys, words):
     ],
 )
 def test_a_secure_or_deliberately_open_config_gets_no_security_warning(keys):
-    assert [*doubts_of_file(attrs.evolve(SECURE, **keys))] == []
+    assert [*warnings_for_file(attrs.evolve(SECURE, **keys))] == []
 
 
 def test_security_warnings_use_the_live_ensemble_settings_instead_of_the_file():
     config = attrs.evolve(SECURE, access=None, super_digest="", tls_authority=None, **SASL)
-    backups, links = open_doors(config, "closed", has_password=True, is_alone=False)
+    backups, links = security_warnings(config, "closed", has_password=True, is_alone=False)
     assert ("coord backup" in backups, "links between replicas" in links) == (True, True)
 
 

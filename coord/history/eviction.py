@@ -36,7 +36,7 @@ def subtree_of(path: bytes) -> bytes:
     return path[:end] or ROOT
 
 
-class Shares:
+class Eviction:
     """Evicts changes in two passes over the history, each from oldest to newest.
 
     Call `count` on every batch, then `make_room` once, then `evict` on every batch.
@@ -56,7 +56,8 @@ class Shares:
             subtree = subtree_of(path)
             self._counts[subtree] = self._counts.get(subtree, 0) + end - start
         while len(self._counts) > COUNTS_MAX:
-            small, counts = 4 * self.total // COUNTS_MAX, self._counts
+            small = 4 * self.total // COUNTS_MAX
+            counts = self._counts
             self._counts = {}
             for path, size in counts.items():
                 subtree = parent_of(path) if size < small and path != ROOT else path
@@ -67,34 +68,37 @@ class Shares:
         step = wanted // STEPS + 1
         used: dict[bytes, int] = {}
         for path, size in self._counts.items():
-            for each in _upwards(path):
+            for each in _path_and_ancestors(path):
                 used[each] = used.get(each, 0) + size
         large: dict[bytes, list[bytes]] = {}
         for path, size in used.items():
             if size >= step and path != ROOT:
                 large.setdefault(parent_of(path), []).append(path)
         for _ in range(STEPS if wanted > 0 and used else 0):
-            debtor = _heaviest(used, large)
+            debtor = _largest_subtree(used, large)
             self._debts[debtor] = self._debts.get(debtor, 0) + step
-            for each in _upwards(debtor):
+            for each in _path_and_ancestors(debtor):
                 used[each] -= step
 
-    def sift(self, changes: bytes, time_ms: int, losses: dict[str, tuple[int, int]]) -> bytes:
+    def evict(self, changes: bytes, time_ms: int, losses: dict[str, tuple[int, int]]) -> bytes:
         """Return the encoded changes without the evicted transactions.
 
         For each affected subtree, record the newest evicted zxid and `time_ms` in `losses`.
         """
         if not self._debts:
             return changes
-        spans, first = spans_in(changes), 0
+        spans = spans_in(changes)
+        first = 0
         kept: list[bytes] = []
         lost: dict[bytes, int] = {}
         while first < len(spans):
-            zxid, end, leaves = spans[first][0], first, False
+            zxid = spans[first][0]
+            end = first
+            is_evicted = False
             while end < len(spans) and spans[end][0] == zxid:
-                leaves = leaves or bool(self._debtor_of(spans[end][1]))
+                is_evicted = is_evicted or bool(self._debtor_of(spans[end][1]))
                 end += 1
-            if leaves:
+            if is_evicted:
                 payers = [self._debtor_of(spans[at][1]) for at in range(first, end)]
                 for at in range(first, end):
                     payer = payers[at - first]
@@ -104,8 +108,8 @@ class Shares:
                 kept.append(changes[spans[first][2] : spans[end - 1][3]])
             first = end
         for subtree, zxid in lost.items():
-            _note(losses, subtree.decode(), (zxid, time_ms))
-        _fold(losses)
+            _record_loss(losses, subtree.decode(), (zxid, time_ms))
+        _merge_losses(losses)
         return b"".join(kept)
 
     def _debtor_of(self, path: bytes) -> bytes:
@@ -115,7 +119,9 @@ class Shares:
         if debtors is None:
             if len(self._debtors) > COUNTS_MAX:
                 self._debtors.clear()
-            debtors = self._debtors[subtree] = [e for e in _upwards(subtree) if e in self._debts]
+            debtors = self._debtors[subtree] = [
+                e for e in _path_and_ancestors(subtree) if e in self._debts
+            ]
         for each in debtors:
             if each in self._debts:
                 return each
@@ -129,14 +135,14 @@ class Shares:
             del self._debts[debtor]
 
 
-def _upwards(path: bytes) -> list[bytes]:
+def _path_and_ancestors(path: bytes) -> list[bytes]:
     found = [path]
     while found[-1] != ROOT:
         found.append(parent_of(found[-1]))
     return found
 
 
-def _heaviest(used: dict[bytes, int], large: dict[bytes, list[bytes]]) -> bytes:
+def _largest_subtree(used: dict[bytes, int], large: dict[bytes, list[bytes]]) -> bytes:
     path = ROOT
     while path in large:
         sizes = [used[each] for each in large[path]]
@@ -146,28 +152,33 @@ def _heaviest(used: dict[bytes, int], large: dict[bytes, list[bytes]]) -> bytes:
     return path
 
 
-def _note(losses: dict[str, tuple[int, int]], subtree: str, loss: tuple[int, int]) -> None:
+def _record_loss(losses: dict[str, tuple[int, int]], subtree: str, loss: tuple[int, int]) -> None:
     known = losses.get(subtree)
     if known is None or known[0] < loss[0]:
         losses[subtree] = loss
 
 
-def _fold(losses: dict[str, tuple[int, int]]) -> None:
+def _merge_losses(losses: dict[str, tuple[int, int]]) -> None:
     """Merge eviction records into common ancestors until at most `LOSSES_MAX` remain.
 
     Deep ancestors with many records are preferred.
     """
     while len(losses) > LOSSES_MAX:
-        families: dict[str, list[str]] = {}
+        by_ancestor: dict[str, list[str]] = {}
         for path in losses:
-            for above in _upwards(path.encode())[1:]:
-                families.setdefault(above.decode(), []).append(path)
+            for ancestor in _path_and_ancestors(path.encode())[1:]:
+                by_ancestor.setdefault(ancestor.decode(), []).append(path)
         # Merge into the root only as a last resort: every query would then report a gap.
         ranked = [
-            (top != "/" and len(its) > 1, min(len(its), LOSSES_MAX // 4), len(top), top)
-            for top, its in families.items()
+            (
+                top != "/" and len(descendants) > 1,
+                min(len(descendants), LOSSES_MAX // 4),
+                len(top),
+                top,
+            )
+            for top, descendants in by_ancestor.items()
         ]
         top = max(ranked)[3]
-        oldest = sorted([(losses[path][0], path) for path in families[top]])
+        oldest = sorted([(losses[path][0], path) for path in by_ancestor[top]])
         for _zxid, path in oldest[: LOSSES_MAX // 2] if top == "/" else oldest:
-            _note(losses, top, losses.pop(path))
+            _record_loss(losses, top, losses.pop(path))

@@ -6,14 +6,14 @@ from coord.config.config import Config
 from coord.state.genesis import CLOSED
 
 
-def doubts_of_file(config: Config) -> Iterator[str]:
+def warnings_for_file(config: Config) -> Iterator[str]:
     """Yield security warnings from the file alone. The ensemble's live settings may differ."""
-    return open_doors(
+    return security_warnings(
         config, config.access, has_password=bool(config.super_digest), is_alone=config.is_alone
     )
 
 
-def open_doors(
+def security_warnings(
     config: Config, access: str | None, *, has_password: bool, is_alone: bool
 ) -> Iterator[str]:
     """Yield a warning for each weakness in a replica's security settings.
