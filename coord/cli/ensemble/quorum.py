@@ -34,9 +34,8 @@ from coord.quorums.planning import (
     TooLargeError,
     analyse,
     look_ahead,
-    plan,
 )
-from coord.quorums.planning.candidates import VOTERS_MAX, baselines
+from coord.quorums.planning.candidates import VOTERS_MAX, baselines, plan_for
 from coord.quorums.planning.migration import Step, migration
 from coord.quorums.site_loss import site_verdicts
 from coord.quorums.tolerance import LiveVoters, named, tolerance
@@ -166,7 +165,7 @@ def plan_command(
             " quorum systems with `coord quorum check`"
         )
     assumptions = _assumptions(layout, given)
-    found = plan(layout.voters, assumptions, Objective(objective), layout.quorums)
+    found = plan_for(layout.voters, assumptions, Objective(objective), layout.quorums)
     if as_json:
         records = [quorum_figures.record(one, sites_inferred=layout.is_inferred) for one in found]
         print(json.dumps(records, indent=2))

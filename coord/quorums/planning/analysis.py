@@ -77,7 +77,7 @@ class Analysis:
     """Mean wait of a new leader for its quorums, in the same unit; infinite if they may be down."""
     downtime_min: float
     """Minutes a year without service, if replicas fail independently and no site is lost."""
-    sites: tuple[SiteFigures, ...]
+    sites: tuple[SiteFigures, ...] = ()
 
     @property
     def copies(self) -> int:

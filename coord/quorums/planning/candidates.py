@@ -28,7 +28,12 @@ class Objective(Enum):
     LOAD = "load"
 
 
-def plan(
+def plan(count: int, assumptions: Assumptions, objective: Objective) -> list[Analysis]:
+    """Return the Pareto-optimal systems for voters 1 to `count`, as `plan_for` does."""
+    return plan_for(range(1, count + 1), assumptions, objective)
+
+
+def plan_for(
     voters: Sequence[int], assumptions: Assumptions, objective: Objective, current: str = ""
 ) -> list[Analysis]:
     """Return the Pareto-optimal systems and the `baselines`, the best for the objective first."""

@@ -36,7 +36,7 @@ def test_each_kind_is_among_the_candidates_that_are_accepted(count):
 @pytest.mark.parametrize("objective", list(Objective))
 @pytest.mark.parametrize("count", [1, 2, 3, 4, 6])
 def test_no_line_of_the_table_beats_another_and_the_first_is_the_best(count, objective):
-    found = plan(range(1, count + 1), Assumptions(), objective)
+    found = plan(count, Assumptions(), objective)
     assert found
     for one in found:
         for other in found:
@@ -53,15 +53,13 @@ def test_no_line_of_the_table_beats_another_and_the_first_is_the_best(count, obj
 
 def test_the_majority_is_the_most_available_of_three_and_five_and_its_even_form_of_four():
     for count, best in ((3, "majority"), (5, "majority"), (4, "majority even")):
-        found = [
-            each.text for each in plan(range(1, count + 1), Assumptions(), Objective.AVAILABILITY)
-        ]
+        found = [each.text for each in plan(count, Assumptions(), Objective.AVAILABILITY)]
         assert found[0] == best
         assert count % 2 or "majority" not in found  # it is beaten
 
 
 def test_with_delays_the_site_with_most_replicas_is_where_commits_are_quick():
-    found = plan(range(1, 6), Assumptions(delays=TWO_SITES), Objective.LATENCY)
+    found = plan(5, Assumptions(delays=TWO_SITES), Objective.LATENCY)
     waits = {analysis.text: analysis.commit_wait for analysis in found}
     assert waits["simple L=4 R=2"] == 2 * NEAR + 0.5
     assert any("choose(2, 3, 4, 5)" in text for text in waits)
@@ -69,6 +67,6 @@ def test_with_delays_the_site_with_most_replicas_is_where_commits_are_quick():
 
 
 def test_a_system_that_cannot_replace_its_leader_has_an_infinite_wait():
-    found = {a.text: a for a in plan(range(1, 4), Assumptions(), Objective.LATENCY)}
+    found = {a.text: a for a in plan(3, Assumptions(), Objective.LATENCY)}
     assert found["simple L=3 R=1"].failover_wait == float("inf")
     assert found["majority"].failover_wait < 10

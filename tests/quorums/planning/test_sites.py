@@ -5,8 +5,8 @@ from statistics import fmean
 import pytest
 
 from coord.quorums import parse
-from coord.quorums.planning import Assumptions, Objective, plan
-from coord.quorums.planning.candidates import any_two_sites
+from coord.quorums.planning import Assumptions, Objective
+from coord.quorums.planning.candidates import any_two_sites, plan_for
 from coord.quorums.planning.sites import infer_sites, site_figures
 from coord.quorums.site_loss import SiteLoss
 from tests.quorums.sited import ANY_TWO, SYSTEMS, delays, sited_ensemble, sites, timed_write
@@ -53,7 +53,7 @@ def test_zones_are_inferred_but_jitter_is_not(apart, inferred):
 def test_a_copy_in_any_two_sites_is_found_for_any_layout_and_any_ids(layout):
     site_of = {3 * voter: site for voter, site in sites(layout).items()}
     voters = list(site_of)
-    found = plan(voters, Assumptions(delays=delays(layout), site_of=site_of), Objective.LOAD)
+    found = plan_for(voters, Assumptions(delays=delays(layout), site_of=site_of), Objective.LOAD)
     [analysis] = [each for each in found if each.text == any_two_sites(voters, site_of)]
     expected = SiteLoss.NOTHING if len(set(layout)) > 2 else SiteLoss.WRITES_STOP
     assert {site.loss for site in analysis.sites} == {expected}
