@@ -51,7 +51,6 @@ from coord.client._requests.watch_set import WatchSet
 from coord.client.errors import ReplyLost, WouldBlock
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.joining import Displaced, create, join
-from coord.client.recipes._locking.layouts import BARE_KAZOO
 from coord.client.recipes._locking.leftovers import Janitor, Place, SharedName
 from coord.client.recipes._writes import multi
 from coord.client.recipes.locks import Held
@@ -59,6 +58,7 @@ from coord.client.session import Session
 from coord.client.znodes import Znode, new_marker
 from coord.frozen import define, frozen, record
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired
+from coord.wire.locks.names import BARE_KAZOO
 from coord.wire.numbers import CreateFlag, WatcherType
 from coord.wire.requests import CreateRequest
 

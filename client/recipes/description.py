@@ -10,21 +10,17 @@ import attrs
 
 from coord.client._network.pipeline import Pending
 from coord.client._requests.calls import Calls, until_answered
-from coord.client.recipes._locking import go_strays, kazoo_lease, rivals
-from coord.client.recipes._locking.layouts import (
-    BARE_KAZOO,
-    SEMAPHORES,
-    Contender,
-    Kind,
-    SemaphoreLayout,
-)
+from coord.client.recipes._locking import kazoo_lease, rivals
+from coord.client.recipes._locking.layouts import SEMAPHORES, SemaphoreLayout
 from coord.client.recipes._locking.lock_queue import LockQueue
-from coord.client.recipes._locking.order import holder_count
 from coord.client.znodes import Stat, read_znode
 from coord.frozen import frozen
 from coord.host.clock import time_of_day
 from coord.wire.errors import NoAuth, NoNode, NotReadOnly, QuotaExceeded
-from coord.wire.holders import has_left, holds_when_first, is_reserved
+from coord.wire.locks.holders import has_left, holder_count, holds_when_first, is_reserved
+from coord.wire.locks.names import BARE_KAZOO, TERM, Contender, Kind
+from coord.wire.locks.semaphores import is_permit_pending
+from coord.wire.locks.strays import SHIELD, failed_among
 from coord.wire.numbers import OpCode
 from coord.wire.requests import GetDataRequest
 from coord.wire.reservations import GetReservationRequest
@@ -150,7 +146,7 @@ async def _with_reservations(
 async def _lock(queue: LockQueue, names: list[str], most: int | None) -> _Sides:
     calls, contenders = queue.calls, await queue.contenders_among(names)
     found: dict[str, Contending] = {}
-    may_hold: dict[str, bool] = {}
+    ungranted: set[str] = set()
     while True:  # contenders move up in place of those that have left since the listing
         end = len(contenders) if most is None else holder_count(contenders) + most
         if not (unread := contenders[len(found) : end]):
@@ -158,18 +154,19 @@ async def _lock(queue: LockQueue, names: list[str], most: int | None) -> _Sides:
         present = await _read(calls, queue.parent, unread)
         for each, holds in await _with_reservations(calls, queue.parent, present):
             found[each.name] = each
-            may_hold[each.name] = holds
+            if not holds:
+                ungranted.add(each.name)
         contenders = [each for each in contenders[:end] if each.name in found] + contenders[end:]
     shield = None
-    if go_strays.SHIELD in names:
+    if SHIELD in names:
         with suppress(NoAuth):
-            shield = await calls.find(f"{queue.parent}/{go_strays.SHIELD}")
-    failed = go_strays.failed_among(
+            shield = await calls.find(f"{queue.parent}/{SHIELD}")
+    failed = failed_among(
         names,
         None if shield is None else shield.data,
         lambda name: found[name].session_id if name in found else 0,
     )
-    heads = {each.name for each in contenders[: holder_count(contenders)] if may_hold[each.name]}
+    heads = {each.name for each in contenders[: holder_count(contenders, ungranted | failed)]}
     real = [each for each in found.values() if each.name not in failed]
     return [e for e in real if e.name in heads], [e for e in real if e.name not in heads][:most]
 
@@ -183,16 +180,15 @@ async def _semaphore(calls: Calls, root: str, layout: SemaphoreLayout) -> _Sides
     holders.sort(key=lambda each: each.token)
     waiting = await _read(calls, door, layout.door_layout.contenders(await calls.names(door)))
     if layout.library == "curator" and holders and waiting:
-        # Curator's client creates its permit in the door, and stays there until there is room.
         newest, head = holders[-1], waiting[0]
-        if newest.session_id == head.session_id and newest.token > head.token:
+        if is_permit_pending((newest.session_id, newest.token), (head.session_id, head.token)):
             holders.pop()
     return holders, _without_tokens(waiting)
 
 
 async def _terms(calls: Calls, root: str, names: list[str]) -> list[Contending]:
     """Return the holder of the lease at a path, if its term is running."""
-    for name in [*filter(rivals.TERM.fullmatch, names), *{kazoo_lease.NAME}.intersection(names)]:
+    for name in [*filter(TERM.fullmatch, names), *{kazoo_lease.NAME}.intersection(names)]:
         if (znode := await calls.find(f"{root}/{name}")) is None:
             continue
         if name != kazoo_lease.NAME:

@@ -30,7 +30,7 @@ from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import rivals
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.joining import Displaced, create, join, parent_create
-from coord.client.recipes._locking.layouts import BARE_KAZOO, SemaphoreLayout
+from coord.client.recipes._locking.layouts import SemaphoreLayout
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.order import Listing
@@ -40,6 +40,7 @@ from coord.client.session import Session
 from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_ending
 from coord.frozen import record
 from coord.wire.errors import BadVersion, NoNode, SessionExpired
+from coord.wire.locks.names import BARE_KAZOO
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import (
     CreateRequest,

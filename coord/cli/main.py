@@ -16,13 +16,13 @@ from coord.lazy import lasting_imports
 
 GROUPS = {
     "Daily use": {
-        "lock": ("run.lock", "Run a command while holding a lock."),
-        "elect": ("run.lock", "Run a command while being the elected leader."),
-        "locks": ("znodes.locks", "Show who holds and who waits for locks and elections."),
-        "unlock": ("znodes.unlock", "Take a lock away from a holder that is stuck."),
+        "lock": ("locks.lock", "Run a command while holding a lock."),
+        "elect": ("locks.lock", "Run a command while being the elected leader."),
+        "locks": ("locks.locks", "Show who holds and who waits for locks and elections."),
+        "unlock": ("locks.unlock", "Take a lock away from a holder that is stuck."),
         "put": ("znodes.put_get_options", "Store a value at a path."),
         "get": ("znodes.put_get_options", "Print the value at a path."),
-        "watch": ("run.watch", "Print a value, or run a command, after each change."),
+        "watch": ("znodes.watch", "Print a value, or run a command, after each change."),
         "ls": ("znodes.put_get_options", "List the children of a path."),
         "rm": ("znodes.put_get_options", "Delete a path."),
         "dev": ("serve.dev", "Run local servers for development."),

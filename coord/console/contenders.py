@@ -1,13 +1,9 @@
 """Finds locks, elections and semaphores in the tree, by the names that recipes give their znodes.
 
-A contender is a client's znode in such a queue. Its name consists of a marker (a unique prefix), a
-tag such as `__lock__`, and a sequence number: see `coord.client.recipes._locking.layouts`. coord's
-client adds twins, extra znodes that make its contenders visible to kazoo and Curator; they are
-ignored.
+This module reads the queues from a replica's store. `coord.wire.locks` has the rules for the names,
+and decides who holds a lock.
 """
 
-import math
-import re
 from bisect import bisect_right
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import closing
@@ -16,68 +12,34 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from coord.console.go_strays import failed_among
 from coord.console.scans import NAMES_AT_ONCE
-from coord.console.semaphores import ENDINGS, LIMIT_BYTES, guesses, limit_in
 from coord.console.tree import first_names
 from coord.operations.queries import next_slice
 from coord.state import record as znode
 from coord.state.paths import child_of
 from coord.state.reservations import ReservationTable
 from coord.state.store import Store
-from coord.wire.holders import holds_when_first
-from coord.wire.reservations import OWNERS, SIGN
+from coord.wire.locks.holders import holder_count, holds_when_first
+from coord.wire.locks.semaphores import ENDINGS, LIMIT_BYTES, guesses, is_permit_pending, limit_in
+from coord.wire.locks.stored_names import (
+    QueuedZnode,
+    contender,
+    is_kazoos_permit,
+    is_latch,
+    is_of_read_write_lock,
+    is_twin,
+    may_be_go,
+)
+from coord.wire.locks.strays import SHIELD, failed_among
+from coord.wire.reservations import OWNERS
 
-_OURS: Final = rb"[0-9a-f]{32}-[0-9a-f]{16}"
-_OUR_NAME: Final = re.compile(rb"(%b)(-|-read-|-upgrade-)(\d{10,19})" % _OURS)
-_FOREIGN_NAME: Final = re.compile(
-    rb"(?!%b)(.*?)(-up__lock__|up-__WRIT__|__r?lock__|__WRIT__|__READ__|lock-|latch-|lease-)"
-    rb"(\d{10,19})" % _OURS
-)
-_LIBRARIES: Final = {
-    "coord": re.compile(_OURS),
-    "kazoo": re.compile(rb"[0-9a-f]{32}"),
-    "Curator": re.compile(rb"_c_[0-9a-f-]{36}-"),
-    "go-zookeeper": re.compile(rb"_c_[0-9a-f]{32}-"),
-}
-"""What precedes the tag in each library's names."""
-_READS: Final = frozenset({b"-read-", b"__rlock__", b"__READ__"})
-_UPGRADES: Final = frozenset({b"-upgrade-", b"-up__lock__", b"up-__WRIT__"})
-_UNRESERVED: Final = rb"^(?!%b).*" % SIGN.encode()
-"""A reservation has the twins of all recipes, so they do not tell which one is in use."""
-_SHARED: Final = re.compile(
-    _UNRESERVED + rb"(__WRIT__|__READ__|__rlock__|up__lock__|-read-|-upgrade-)\d+$"
-)
-_TWIN: Final = re.compile(rb"%b.*(lock__|lock-|latch-|__WRIT__|__READ__)\d{10,19}" % _OURS)
+_SHIELD_BYTES_MAX: Final = 2000
 _OF_SEMAPHORES: Final = tuple(each.encode() for both in ENDINGS.values() for each in both if each)
 CURATORS_DOOR: Final = ENDINGS["curator"][0].encode()
 _TELLING_NAMES: Final = 10
 """This many children of a znode are enough to confirm a semaphore."""
 HEAD_NAMES: Final = 2000
 """Of a queue with more children, only this many with the lowest numbers are parsed in one step."""
-
-is_kazoos_permit: Final = _LIBRARIES["kazoo"].fullmatch
-is_twin: Final = _TWIN.fullmatch
-is_latch: Final = re.compile(_UNRESERVED + rb"latch-\d+$").search
-
-
-class QueuedZnode(NamedTuple):
-    """A contender or a permit, as its name describes it."""
-
-    number: int
-    name: bytes
-    tag: bytes
-    marker: bytes
-
-    @property
-    def library(self) -> str:
-        """The library whose layout the name has; "" for an unknown one."""
-        return next((name for name, form in _LIBRARIES.items() if form.fullmatch(self.marker)), "")
-
-    @property
-    def reads(self) -> bool:
-        """Whether it shares the lock with other readers."""
-        return self.tag in _READS
 
 
 class Departure(NamedTuple):
@@ -133,12 +95,6 @@ class QueueHead(NamedTuple):
     contenders: int
     readers: int
     """The numbers of all contenders, and of the readers before the first writer."""
-
-
-def contender(name: bytes) -> QueuedZnode | None:
-    """Parse a znode's name; None for a twin, and for any znode that is no contender."""
-    found = _OUR_NAME.fullmatch(name) or _FOREIGN_NAME.fullmatch(name)
-    return QueuedZnode(int(found[3]), name, found[2], found[1]) if found else None
 
 
 def may_be_semaphore(parent: bytes) -> bool:
@@ -216,9 +172,8 @@ def queue_at(
         return RecipeQueue(
             parent, "lease", holders, queued, parent, parent, is_complete, (0, beyond)
         )
-    ours = next((each.number for each in queued if each.library == "coord"), math.inf)
-    failed = failed_among(store, parent, (each[:2] for each in queued), ours)
-    count = 0 if queued and queued[0].name in failed else _holder_count(queued)
+    failed = _failed(store, parent, queued)
+    count = holder_count(queued, failed)
     left = departures.get(parent, ())
     writers = [each for each in left if not each.reads]
     holders = [_holder(each, writers if each.reads else left) for each in queued[:count]]
@@ -261,21 +216,25 @@ def _kind(names: Sequence[bytes], queued: Sequence[QueuedZnode]) -> str:
     """Name the recipe. kazoo's Election and Curator's LeaderSelector look exactly like locks."""
     if any(map(is_latch, names)):
         return "election"
-    if any(map(_SHARED.search, names)):
+    if any(map(is_of_read_write_lock, names)):
         return "read/write lock"
     is_clear = any(each.library in ("coord", "go-zookeeper") for each in queued)
     return "lock" if is_clear else "lock or election"
 
 
-def _holder_count(queued: Sequence[QueuedZnode]) -> int:
-    """Count the readers at the head, or else the first contender."""
-    if len(queued) > 1:
-        first, second = queued[:2]
-        # A writer of Curator that also reads uses one number twice.
-        if first.number == second.number or (first.reads and second.tag in _UPGRADES):
-            return 2
-    writers = (place for place, each in enumerate(queued) if not each.reads)
-    return next(writers, len(queued)) or min(1, len(queued))
+def _failed(store: Store, parent: bytes, queued: Sequence[QueuedZnode]) -> frozenset[bytes]:
+    """Return the names of the znodes that go-zookeeper's clients left when their Lock failed."""
+
+    def owner(name: str) -> int:
+        record = store.get(child_of(parent, name.encode()))
+        return 0 if record is None else znode.stat_of(record).ephemeral_owner
+
+    if not any(may_be_go(each.name) for each in queued):
+        return frozenset()
+    shield = store.get(child_of(parent, SHIELD.encode()))
+    data = None if shield is None else znode.data_of(shield, _SHIELD_BYTES_MAX)
+    names = (each.name.decode(errors="replace") for each in queued)
+    return frozenset(name.encode() for name in failed_among(names, data, owner))
 
 
 def _holder(holder: QueuedZnode, blockers: Sequence[Departure]) -> QueueHolder:
@@ -329,8 +288,10 @@ def _granted(
         cause = lowest[bisect_right(departures, stat.czxid, key=lambda each: each.zxid)]
         if lease is holders[-1].znode and in_door:
             head = znode.stat_of(store.get(child_of(door, in_door[0].name)) or b"")
-            is_heads = head.ephemeral_owner == stat.ephemeral_owner and head.czxid < stat.czxid
-            if is_heads and (cause is None or cause.number > in_door[0].number):
+            is_pending = is_permit_pending(
+                (stat.ephemeral_owner, stat.czxid), (head.ephemeral_owner, head.czxid)
+            )
+            if is_pending and (cause is None or cause.number > in_door[0].number):
                 break
         granted.append(QueueHolder(lease, cause))
     return granted

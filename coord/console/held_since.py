@@ -15,13 +15,13 @@ from coord.console.contenders import (
     QueueHolder,
     RecipeQueue,
     as_granted,
-    contender,
     queue_at,
 )
 from coord.console.leases import KnownLeases
 from coord.replica.replica import Replica
 from coord.state import record as znode
 from coord.state.paths import ROOT
+from coord.wire.locks.stored_names import CURATOR_PERMIT_TAG, contender
 
 COLLECT_EVERY_S: Final = 0.25
 PARENTS_MAX: Final = 1000
@@ -99,7 +99,7 @@ class HoldDates:
         """Return the earliest and the latest time at which a hold began; None: unknown."""
         stat, cause = znode.stat_of(record), holder.cause
         known_zxid, known_ms = self._horizon
-        is_lease_of_curator = holder.znode.tag == b"lease-"
+        is_lease_of_curator = holder.znode.tag == CURATOR_PERMIT_TAG
         if queue.what in ("semaphore", "lease") and not is_lease_of_curator:
             return stat.ctime, stat.ctime  # the znode is created when the hold is granted
         at_ms = cause.time_ms if cause and cause.zxid > stat.czxid else stat.ctime

@@ -6,7 +6,6 @@ the leases that began before the replica started.
 """
 
 import json
-import re
 from collections.abc import Generator
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
@@ -17,6 +16,7 @@ from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
 from coord.state.permissions import SUPER
 from coord.state.store import Store
+from coord.wire.locks.stored_names import is_term
 
 KAZOOS: Final = b"lease_holder"
 """The child in which kazoo's NonBlockingLease keeps its term."""
@@ -24,7 +24,6 @@ LEASES_MAX: Final = 50_000
 PATH_BYTES_MAX: Final = 4096
 SEARCH_AGAIN_MS: Final = 60_000
 """While the page is open, the search repeats: under load, the replica may miss a lock's release."""
-_is_term: Final = re.compile(rb"term-[0-9a-f]{32}").fullmatch
 _DATA_BYTES_MAX: Final = 1000
 
 
@@ -41,7 +40,7 @@ def running_term(store: Store, path: bytes, now_ms: int) -> LeaseTerm | None:
     """Return the term that runs at a path; None if there is no lease, or it has run out."""
     top = store.get(path)
     name = b"" if top is None else znode.data_of(top, 40)
-    for each in (name, KAZOOS) if _is_term(name) else (KAZOOS,):
+    for each in (name, KAZOOS) if is_term(name) else (KAZOOS,):
         if record := store.get(child_of(path, each)):
             try:
                 says, end_ms = _kazoos(record) if each == KAZOOS else _ours(record)
@@ -69,7 +68,7 @@ class _TermSearch(TreeSearch):
     found_max = LOOKED_AT_MAX
 
     def matches(self, name: bytes) -> bool:
-        return name == KAZOOS or _is_term(name) is not None
+        return name == KAZOOS or is_term(name) is not None
 
 
 class KnownLeases:
@@ -89,7 +88,7 @@ class KnownLeases:
         record = store.get(path)
         if record is None or not znode.children_of(record) or len(path) > PATH_BYTES_MAX:
             return
-        if _is_term(znode.data_of(record, 40)) or store.get(child_of(path, KAZOOS)):
+        if is_term(znode.data_of(record, 40)) or store.get(child_of(path, KAZOOS)):
             self._note(path)
 
     def _note(self, path: bytes) -> None:

@@ -13,14 +13,10 @@ import attrs
 from coord.console.contenders import (
     RecipeQueue,
     awaits_grant,
-    contender,
     head_of,
-    is_kazoos_permit,
-    is_latch,
     may_be_semaphore,
     semaphore_of,
 )
-from coord.console.go_strays import SHIELD, may_be_go
 from coord.console.held_since import HoldDates
 from coord.console.leases import running_term
 from coord.console.scans import NAMES_AT_ONCE, scan
@@ -28,6 +24,8 @@ from coord.state.paths import ROOT, child_of
 from coord.state.reservations import ReservationTable
 from coord.state.store import Store
 from coord.status.status import Status
+from coord.wire.locks.stored_names import contender, is_kazoos_permit, is_latch, may_be_go
+from coord.wire.locks.strays import SHIELD
 
 KINDS: Final = ("election", "lease", "semaphore", "lock")
 """In the order of the page: a few elections must not be lost among many locks."""
@@ -109,7 +107,9 @@ def census(status: Status, reader: QueueReader) -> Generator[None, None, Census]
     work = 0
     for parent in [*leases.paths, *names.contenders]:
         count = names.contenders.get(parent, 0)
-        has_strays = parent in names.with_go and store.get(child_of(parent, SHIELD)) is not None
+        has_strays = (
+            parent in names.with_go and store.get(child_of(parent, SHIELD.encode())) is not None
+        )
         is_plain = not (has_strays or parent in names.shared or may_be_semaphore(parent))
         if parent in leases.paths or parent in names.with_waiting_reservation or not is_plain:
             if parent in leases.paths:

@@ -4,7 +4,7 @@ from collections.abc import Generator, Mapping
 from typing import Any, Final
 
 from coord.console.answers import NotShownError, Steps, in_hex
-from coord.console.contenders import QueuedZnode, QueueHolder, RecipeQueue, limit_of
+from coord.console.contenders import QueueHolder, RecipeQueue, limit_of
 from coord.console.leases import KAZOOS, running_term
 from coord.console.lock_counts import KINDS, Census, QueueReader
 from coord.console.scans import LONG_PATH_BYTES, NAMES_AT_ONCE
@@ -13,6 +13,7 @@ from coord.console.tree import VisibleTree, text_of
 from coord.operations.machine import StateMachine
 from coord.state import record as znode
 from coord.state.paths import ROOT, child_of
+from coord.wire.locks.stored_names import QueuedZnode
 
 QUEUES_MAX: Final = 50
 CONTENDERS_MAX: Final = 20

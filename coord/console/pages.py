@@ -21,8 +21,8 @@ from coord.console.readers import Reports, find_reports, readers
 from coord.console.scans import ReusedScan
 from coord.console.search import TreeSearch
 from coord.console.sessions import Possessions, SessionLoads, Whereabouts, possessions, sessions
-from coord.console.simulation import Draw
-from coord.console.simulator import Simulator
+from coord.console.simulator.runs import Simulator
+from coord.console.simulator.simulation import Draw
 from coord.console.timeline import ReplicaTimeline
 from coord.console.tree import VisibleTree
 from coord.replica.driver_interface import Driver
@@ -41,8 +41,6 @@ SCRIPTS: Final = [
     "locks",
     "readers",
     "sessions",
-    "simulator",
-    "stage",
     "timeline",
     "top",
     "tree",
@@ -50,7 +48,9 @@ SCRIPTS: Final = [
 ]
 FILES: Final = {
     "": ("console.html", "text/html; charset=utf-8"),
-    "/simulator.css": ("simulator.css", "text/css; charset=utf-8"),
+    "/simulator.css": ("simulator/simulator.css", "text/css; charset=utf-8"),
+    "/simulator.js": ("simulator/simulator.js", "text/javascript; charset=utf-8"),
+    "/stage.js": ("simulator/stage.js", "text/javascript; charset=utf-8"),
     "/console.css": ("console.css", "text/css; charset=utf-8"),
     **{f"/{name}.js": (f"{name}.js", "text/javascript; charset=utf-8") for name in SCRIPTS},
 }

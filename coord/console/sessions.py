@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from coord.console.answers import in_hex
-from coord.console.contenders import contender, is_kazoos_permit, is_twin, semaphore_of
+from coord.console.contenders import semaphore_of
 from coord.console.lock_counts import QueueReader
 from coord.console.scans import SCANNED_MAX, scan
 from coord.console.tree import text_of
@@ -17,6 +17,7 @@ from coord.state.access import TO_READ
 from coord.state.paths import ROOT, child_of
 from coord.status.status import Status
 from coord.status.viewer import Viewer
+from coord.wire.locks.stored_names import contender, is_kazoos_permit, is_twin
 
 SESSIONS_MAX: Final = 200
 PATHS_MAX: Final = 20

@@ -28,8 +28,13 @@ VERSION: Final = "314.0.8"
 NPM_SECONDS: Final = 300
 HERE: Final = Path(__file__).parent
 PAGE: Final = (
-    *("site.js", "site-worker.js", "simulator.js", "stage.js", "drawing.js"),
-    *("simulator.css", "console.css"),
+    "console.css",
+    "drawing.js",
+    "simulator/simulator.css",
+    "simulator/simulator.js",
+    "simulator/site.js",
+    "simulator/site-worker.js",
+    "simulator/stage.js",
 )
 PYODIDE: Final = (
     *("pyodide.mjs", "pyodide.asm.mjs", "pyodide.asm.wasm"),
@@ -92,7 +97,7 @@ def python_sources() -> dict[str, Path]:
     These are the sources, which a compiled installation has too.
     """
     top, found = HERE.parent.parent, {}
-    names = ["coord.console.simulator"]
+    names = ["coord.console.simulator.runs"]
     while names:
         name = names.pop()
         for file in (f"{name.replace('.', '/')}{end}" for end in (".py", "/__init__.py")):
@@ -141,14 +146,14 @@ def write_site(folder: Path, pyodide: Path) -> None:
         raise SiteError(f"{index} belongs to another site. Name a new folder.")
     (folder / "pyodide").mkdir(parents=True, exist_ok=True)
     for name in PAGE:
-        shutil.copyfile(HERE / name, folder / name)
+        shutil.copyfile(HERE / name, folder / Path(name).name)
     for name in PYODIDE:  # many web servers do not know .mjs as JavaScript
         shutil.copyfile(pyodide / name, folder / "pyodide" / name.replace(".mjs", ".js"))
     with ZipFile(folder / "python.zip", "w") as archive:
         for name, file in sorted(python_sources().items()):
             archive.writestr(ZipInfo(name), file.read_bytes(), ZIP_DEFLATED)
     (folder / "LICENSES.txt").write_text(_licenses(pyodide), "utf-8")
-    shutil.copyfile(HERE / "site.html", index)
+    shutil.copyfile(HERE / "simulator/site.html", index)
 
 
 def main() -> None:

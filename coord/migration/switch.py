@@ -27,7 +27,7 @@ from coord.client._requests.parallel import for_each, results_of
 from coord.migration.copy import Copy
 from coord.migration.relay import ClientRelay, NobodyAnswers
 from coord.text.difference import first_few
-from coord.wire.holders import is_reserved
+from coord.wire.locks.holders import is_reserved
 
 QUOTAS: Final = "/zookeeper/quota"
 QUIET_S: Final = 0.2

@@ -11,8 +11,8 @@ import trio
 import trio.testing
 
 from coord.cli.child import guardian
-from coord.cli.run.hold import Holding
-from coord.cli.run.watch import Watching
+from coord.cli.locks.hold import Holding
+from coord.cli.znodes.watch import Watching
 
 TIMEOUT_S, GRACE_S = 20, 2
 
@@ -121,9 +121,9 @@ async def stage(servers, monkeypatch, autojump_clock):
     children = []
     monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(arriving))
     monkeypatch.setattr(guardian, "clock", trio.current_time)
-    monkeypatch.setattr("coord.cli.run.hold.start_guardian", partial(ScriptedGuardian, children))
+    monkeypatch.setattr("coord.cli.locks.hold.start_guardian", partial(ScriptedGuardian, children))
     monkeypatch.setattr(
-        "coord.cli.run.watch.Child", lambda _c, env, _in: children.pop(0).start(env)
+        "coord.cli.znodes.watch.Child", lambda _c, env, _in: children.pop(0).start(env)
     )
     monkeypatch.setattr(
         "coord.cli.child.running.connected",

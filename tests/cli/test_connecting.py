@@ -5,7 +5,7 @@ from contextlib import nullcontext
 import pytest
 
 from coord.cli.connecting import _ask, client_config, shown
-from coord.cli.run.watch import Watching
+from coord.cli.znodes.watch import Watching
 from coord.client import Auth
 
 

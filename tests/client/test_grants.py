@@ -8,9 +8,9 @@ import trio
 
 from coord.cli.ensemble.reconfiguration import ReconfigClient
 from coord.cli.ensemble.user_requests import UsersClient
+from coord.cli.locks.report import LockReport
 from coord.cli.server_errors import refusal_text
 from coord.cli.shell.output import Output
-from coord.cli.znodes.lock_report import LockReport
 from coord.client import Acl, AuthFailed, Id, LockLost, NoAuth, Permission, testing
 from coord.state.passwords import SALT_BYTES, proof_of, salted
 from coord.wire.errors import SessionClosedRequireSaslAuth

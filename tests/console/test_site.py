@@ -36,7 +36,7 @@ def test_the_archive_is_enough_to_run_a_story_and_licences_go_along(tmp_path):
     assert [site(tmp_path).returncode for _again in range(2)] == [0, 0]
     program = (
         "import sys, random; sys.path.insert(0, 'out/python.zip')\n"
-        "from coord.console.simulator import Simulator\n"
+        "from coord.console.simulator.runs import Simulator\n"
         "list(Simulator(lambda seed: random.Random(seed).randint).answer({'story': 'two-writes'}))"
     )
     subprocess.run([sys.executable, "-I", "-S", "-c", program], cwd=tmp_path, check=True)

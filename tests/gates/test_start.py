@@ -5,7 +5,7 @@ from typing import get_args
 
 import pytest
 
-from coord.cli.run.lock import LAYOUTS
+from coord.cli.locks.lock import LAYOUTS
 from coord.client import LayoutName
 from tests.support.commands import run
 
@@ -39,7 +39,7 @@ def loaded(program, *arguments, **environment):
     [
         ("import coord.client", 15, {*NOT_FOR_A_CLIENT, "click"}),
         ("import coord.client.blocking", 20, {*NOT_FOR_A_CLIENT, "click"}),
-        ("import coord.cli.run.lock, coord.cli.run.hold", 15, NOT_FOR_A_CLIENT),
+        ("import coord.cli.locks.lock, coord.cli.locks.hold", 15, NOT_FOR_A_CLIENT),
         ("import coord.cli.shell.running", 20, NOT_FOR_A_CLIENT),
         (
             "import coord.cli.serve.serve, coord.cli.serve.serving",

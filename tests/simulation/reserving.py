@@ -20,12 +20,12 @@ import attrs
 import trio
 
 from coord import client, jute
-from coord.client.recipes._locking.layouts import sort_names
 from coord.consensus.log import EntryKind, LogEntry
 from coord.operations import batch
 from coord.operations.context import Audience
 from coord.operations.machine import StateMachine
 from coord.state.dict_store import DictStore
+from coord.wire.locks.names import sort_names
 from coord.wire.numbers import EventType, OpCode
 from coord.wire.opcodes import EXCHANGES
 from coord.wire.reservations import ENDINGS, SIGN, Act, ReservationReply, ReserveRequest, Stage

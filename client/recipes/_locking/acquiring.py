@@ -45,7 +45,7 @@ from coord.client.recipes._locking.joining import (
     parent_create,
     recover,
 )
-from coord.client.recipes._locking.layouts import Contender, Kind, Layout, leaves_nothing
+from coord.client.recipes._locking.layouts import Layout, leaves_nothing
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.local_waiters import Lines, Position
 from coord.client.recipes._locking.order import Listing, nearest_groups
@@ -54,6 +54,7 @@ from coord.client.recipes._locking.queue_view import FEW, QueuePlace, Queues, pe
 from coord.client.session import Session
 from coord.client.znodes import read_stat
 from coord.wire.errors import SessionExpired
+from coord.wire.locks.names import Contender, Kind
 from coord.wire.numbers import OpCode
 from coord.wire.requests import ExistsRequest, GetChildren2Reply, GetChildren2Request, SyncRequest
 

@@ -15,32 +15,21 @@ again. The shield is deleted `QUIET_MS` after the last moment at which such a wa
 """
 
 import json
-import math
-from collections.abc import Callable, Iterable
-from contextlib import suppress
-from typing import Self
 
 import attrs
 
 from coord.client._diagnosis.logs import LibraryLog
 from coord.client._requests.calls import Calls
 from coord.client.errors import ReplyLost
-from coord.client.recipes._locking.layouts import (
-    LOCKS,
-    Contender,
-    is_surely_go,
-    may_be_go,
-    sort_names,
-)
+from coord.client.recipes._locking.layouts import LOCKS
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._writes import multi
 from coord.frozen import frozen
 from coord.wire.errors import BadVersion, NodeExists, NoNode, SessionExpired, ZooKeeperError
+from coord.wire.locks.names import Contender, is_surely_go, may_be_go
+from coord.wire.locks.strays import SHIELD, GoShield, shield_in
 from coord.wire.multi import MultiOperation
-
-SHIELD = "go_is_kept_out.to_take_turns_give_coord_clients_layout_zk_and_delete_this"
-"""Go's error message quotes this name. It begins with a letter, so Curator sorts it last."""
 
 QUIET_MS = 600_000
 """A Go program that is suspended for this long has lost its session, and with it any lock."""
@@ -48,7 +37,6 @@ QUIET_MS = 600_000
 AT_ONCE = 500
 """The most strays that one transaction deletes."""
 
-SESSIONS_MAX = 32
 _log = LibraryLog("recipes.strays")
 
 
@@ -61,46 +49,6 @@ def suspects(listing: Listing) -> set[str]:
 def are_possible(listing: Listing) -> bool:
     """Whether a listing calls for a sweep."""
     return SHIELD in listing.names or any(may_be_go(each.name) for each in listing.foreign)
-
-
-@frozen
-class GoShield:
-    """The data of the shield znode."""
-
-    first: int = attrs.field(converter=int)
-    """No znode of Go's with this number, or a higher one, holds the lock."""
-    sessions: tuple[int, ...] = attrs.field(default=(), converter=tuple[int, ...])
-    """The latest sessions that are known to be Go's."""
-    is_quiet: bool = False
-    """False while a Go program whose znode was deleted may wait for one that is still there."""
-
-    def knowing(self, session: int) -> Self:
-        """Return it with one more session of Go's."""
-        others = (each for each in self.sessions if each != session)
-        return attrs.evolve(self, sessions=(*others, session)[-SESSIONS_MAX:])
-
-
-def _shield_in(data: bytes | None) -> GoShield | None:
-    with suppress(ValueError, TypeError, OverflowError, RecursionError):  # foreign data
-        return GoShield(**json.loads(data or b""))
-    return None
-
-
-def failed_among(
-    names: Iterable[str], shield_data: bytes | None, owner: Callable[[str], int]
-) -> set[str]:
-    """Return the znodes of Go programs whose Lock has failed: they neither hold nor wait.
-
-    shield_data: None if there is no shield, or it may not be read.
-    owner: returns the session of the znode with a name.
-    """
-    queue, foreign, _ = sort_names(names)
-    shield, theirs = _shield_in(shield_data), set(foreign)
-    first = next((each.number for each in queue if each not in theirs), math.inf)
-    first, sessions = (min(first, shield.first), shield.sessions) if shield else (first, ())
-    late = [each.name for each in foreign if each.number >= first and may_be_go(each.name)]
-    known = {*sessions, *(owner(name) for name in late if is_surely_go(name))} - {0}
-    return {name for name in late if is_surely_go(name) or owner(name) in known}
 
 
 @frozen
@@ -145,7 +93,7 @@ class Sweep:
         found = (
             await self._calls.get(path, session=self._place.session) if SHIELD in names else None
         )
-        shield = _shield_in(None if found is None else found.data) or GoShield(queue[0].number + 1)
+        shield = shield_in(None if found is None else found.data) or GoShield(queue[0].number + 1)
         head = LOCKS["zk"].contenders(names)[0].name
         shield, strays = await self._strays(queue, shield, head)
         # The last ones first: `head` may be a stray, and must exist for the check below.

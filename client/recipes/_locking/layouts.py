@@ -36,11 +36,19 @@ import re
 from collections.abc import Iterable, Mapping
 from functools import partial
 from types import MappingProxyType
-from typing import Any, Final, Literal, NamedTuple, TypeVar
-
-from mypy_extensions import i64
+from typing import Final, Literal, NamedTuple, TypeVar
 
 from coord.client.znodes import new_marker
+from coord.wire.locks.names import (
+    CURATOR_TAGS,
+    NUMBER,
+    OURS,
+    SWEEPS,
+    Contender,
+    Kind,
+    is_surely_go,
+    sort_names,
+)
 
 LayoutName = Literal["coord", "kazoo", "curator", "zk"]
 """How contenders name their znodes, and so with which libraries they contend: see `Client.lock`.
@@ -49,60 +57,10 @@ LayoutName = Literal["coord", "kazoo", "curator", "zk"]
         await work(held.token)
 """
 
-Kind = Literal["write", "read", "upgrade"]
-"""What a contender wants: the lock alone, shared with readers, or an upgrade of its read lock."""
-
 _SESSION_BITS: Final = (1 << 64) - 1
-
-_NUMBER = r"(-?\d{10,})$"
-
-SWEEPS: Final = "c002d000"
-"""Begins the markers of the layouts "coord" and "zk". go-zookeeper's lack it, as do those of older
-releases of this client."""
 
 _PLAIN = "c002d001"
 """Begins our markers in the layouts of kazoo and Curator."""
-
-
-def number_of(name: str) -> int:
-    """Return the sequence number with which a name or a path ends."""
-    if (usual := _usual_number(name)) >= 0:
-        return usual
-    stem = name.rstrip("0123456789")
-    number = int(name[len(stem) :])
-    return -number if stem.endswith(("--", "_-")) else number
-
-
-def _usual_number(name: str) -> i64:
-    """Return the number of a name that ends with one dash and ten digits; else -1."""
-    end: i64 = len(name)
-    number: i64 = 0
-    if end < 12 or ord(name[end - 11]) != ord("-") or ord(name[end - 12]) in (ord("-"), ord("_")):
-        return -1
-    for at in range(end - 10, end):
-        digit: i64 = ord(name[at]) - ord("0")
-        if not 0 <= digit <= 9:
-            return -1
-        number = number * 10 + digit
-    return number
-
-
-class Contender(NamedTuple):
-    """One znode of a queue, parsed from its name."""
-
-    number: int
-    name: str
-    kind: Kind
-
-
-def contender_named(name: str, kind: Kind) -> Contender:
-    """Return the contender of a name that ends with a sequence number."""
-    made: Contender = _new_tuple(Contender, (number_of(name), name, kind))
-    return made
-
-
-_new_tuple: Final[Any] = tuple.__new__
-"""The constructor of a NamedTuple is a Python function, which costs three times as much."""
 
 
 class Layout(NamedTuple):
@@ -154,73 +112,10 @@ class Layout(NamedTuple):
         return self._replace(twins=_EXACT.twins)
 
 
-BARE_KAZOO = re.compile("[0-9a-f]{32}")
-"""kazoo's name for a permit, and for a member of a double barrier: the marker alone."""
-
-_OURS = "[0-9a-f]{32}-[0-9a-f]{16}"
-"""The marker and the session, with which every name in our own layout begins."""
-
-_CURATOR_TAGS: dict[str, Kind] = {
-    "lock-": "write",
-    "latch-": "write",
-    "__WRIT__": "write",
-    "__READ__": "read",
-    "up-__WRIT__": "upgrade",
-}
-
 _SORTED_BY = {"lock-": ("lock-",), "latch-": ("latch-",), "__WRIT__": ("__WRIT__", "__READ__")}
 """A tag in a twin -> the tags of Curator's contenders that sort the twin by it."""
 
-_KINDS: Final[dict[str, Kind]] = {
-    **_CURATOR_TAGS,
-    "__lock__": "write",
-    "__rlock__": "read",
-    "up__lock__": "upgrade",
-    "": "write",
-    "read-": "read",
-    "upgrade-": "upgrade",
-}
-
-_OUR_NAME: Final = re.compile(rf"{_OURS}(?:-(|read-|upgrade-)(-?\d{{10,}})\Z)?")
-_OURS_LETTERS: Final = 49
-"""The length of the marker and the session."""
-_WRITER_LETTERS: Final = _OURS_LETTERS + 11
-_THEIRS = re.compile("(up__lock__|up-__WRIT__|__r?lock__|__WRIT__|__READ__|lock-|latch-)" + _NUMBER)
-_DOUBTFUL = re.compile(r"(?!_c_).*(lock|latch)-\d+")
-_LEAVES_NOTHING = re.compile(f"{_OURS}|(_c_)?({SWEEPS}|{_PLAIN})")
-
-
-def sort_names(names: Iterable[str]) -> tuple[list[Contender], list[Contender], set[str]]:
-    """Return all contenders in order, those that are not in our layout, and the other names.
-
-    Twins are left out.
-    """
-    queue: list[Contender] = []
-    foreign: list[Contender] = []
-    others: set[str] = set()
-    for name in names:
-        if len(name) >= _WRITER_LETTERS and name.startswith(SWEEPS):  # spare these the patterns
-            first, second = ord(name[_OURS_LETTERS]), ord(name[_OURS_LETTERS + 1])
-            if second in (ord("_"), ord("l")) and first in (ord("_"), ord("-")):
-                continue  # a twin
-            if len(name) == _WRITER_LETTERS and _usual_number(name) >= 0:
-                queue.append(contender_named(name, "write"))
-                continue
-        if found := _OUR_NAME.match(name):
-            if found[2]:
-                queue.append(Contender(int(found[2]), name, _KINDS[found[1]]))
-        elif found := _THEIRS.search(name):
-            foreign.append(Contender(int(found[2]), name, _KINDS[found[1]]))
-        else:
-            others.add(name)
-    queue += foreign
-    queue.sort()
-    return queue, foreign, others
-
-
-def is_doubtful(contender: Contender) -> bool:
-    """Whether an application may use this name for its own data. It counts only if ephemeral."""
-    return _DOUBTFUL.fullmatch(contender.name) is not None
+_LEAVES_NOTHING = re.compile(f"{OURS}|(_c_)?({SWEEPS}|{_PLAIN})")
 
 
 def leaves_nothing(contender: Contender) -> bool:
@@ -234,7 +129,7 @@ _COORD = Layout(
         "read": "{marker}-{session}-read-",
         "upgrade": "{marker}-{session}-upgrade-",
     },
-    re.compile(f"^{_OURS}-(|read-|upgrade-)" + _NUMBER),
+    re.compile(f"^{OURS}-(|read-|upgrade-)" + NUMBER),
     {"": "write", "read-": "read", "upgrade-": "upgrade"},
     dashes=False,
     container=True,
@@ -256,7 +151,7 @@ def _theirs(prefix: str, tags: Mapping[str, Kind], *, is_curator: bool = False) 
     creates the parent once and then relies on it.
     """
     prefixes = {kind: prefix + tag for tag, kind in reversed([*tags.items()])}
-    pattern = re.compile(f"({'|'.join(tags)}){_NUMBER}")
+    pattern = re.compile(f"({'|'.join(tags)}){NUMBER}")
     return Layout(prefixes, pattern, tags, dashes=is_curator, container=is_curator, sign=_PLAIN)
 
 
@@ -295,22 +190,9 @@ ELECTIONS: dict[LayoutName, Layout] = {
 SEEN: dict[LayoutName, Layout] = {
     **LOCKS,
     "kazoo": SHARED["kazoo"],
-    "curator": _curators(_CURATOR_TAGS),
+    "curator": _curators(CURATOR_TAGS),
 }
 """The layouts by which `describe_lock` parses contenders of every kind."""
-
-_GO = re.compile(rf"_c_(?!{SWEEPS})[0-9a-f]{{32}}-lock-\d{{10,}}")
-_UUID4 = re.compile("_c_[0-9a-f]{12}4[0-9a-f]{3}[89ab]")
-
-
-def may_be_go(name: str) -> bool:
-    """Whether this znode is go-zookeeper's, or that of an earlier release with the layout "zk"."""
-    return _GO.fullmatch(name) is not None
-
-
-def is_surely_go(name: str) -> bool:
-    """Whether this znode is go-zookeeper's: our markers are UUIDs, and 63 in 64 of Go's are not."""
-    return may_be_go(name) and _UUID4.match(name) is None
 
 
 class SemaphoreLayout(NamedTuple):
@@ -365,34 +247,6 @@ SEMAPHORES: dict[LayoutName, SemaphoreLayout] = {
         stores_limit=False,
     ),
 }
-
-_OF_A_HOLD = re.compile(
-    f"/{_OURS}(-|__)"  # contenders and permits
-    "|/[0-9a-f]{32}(-permit|__party__)$"
-    r"|/[0-9a-f]{32}(-up)?__r?lock__\d{10}$"
-    r"|/_c_[0-9a-f-]{32,36}-(lock-|latch-|lease-|(up-)?__(WRIT|READ)__)\d{10}$"
-)
-
-_BESIDE = {
-    re.compile(r"(.*)/taken/[0-9a-f]{32}-\d{10}"): r"\1/entries",  # claims of a queue
-    re.compile(r"(.*)/members/[0-9a-f]{32}-\d{10}"): r"\1/round",  # members of a double barrier
-    re.compile(r"(.*)/[0-9a-f]{32}"): r"\1-__lock__",  # permits of kazoo's semaphore
-}
-"""Names that an application might use too -> a nearby znode that only the recipe creates."""
-
-
-def is_of_a_hold(path: str) -> bool | str:
-    """Tell whether an ephemeral znode is a recipe's: a contender, permit, claim or the like.
-
-    If the name leaves a doubt, return another path: the answer is yes if that znode exists.
-    """
-    if _OF_A_HOLD.search(path) is not None:
-        return True
-    for pattern, witness in _BESIDE.items():
-        if match := pattern.fullmatch(path):
-            return match.expand(witness)
-    return False
-
 
 AnyLayout = TypeVar("AnyLayout", Layout, SemaphoreLayout)
 

@@ -24,7 +24,6 @@ from coord.client._requests.steps import Flag, Run, Steps, Timers
 from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes._locking.contender_requests import is_applied
-from coord.client.recipes._locking.layouts import is_of_a_hold
 from coord.client.recipes._locking.local_waiters import Position
 from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._writes import multi
@@ -41,6 +40,7 @@ from coord.wire.errors import (
     Unimplemented,
     ZooKeeperError,
 )
+from coord.wire.locks.names import is_of_a_hold
 from coord.wire.numbers import OpCode
 from coord.wire.requests import GetEphemeralsRequest
 

@@ -6,12 +6,13 @@ from collections.abc import Sequence
 from coord.client._requests.steps import Run, Steps
 from coord.client.recipes._locking.acquiring import Acquisition
 from coord.client.recipes._locking.holding import Acquirer
-from coord.client.recipes._locking.layouts import Contender, Kind, Layout
+from coord.client.recipes._locking.layouts import Layout
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_view import persistent_among
 from coord.client.session import Session
 from coord.frozen import record
+from coord.wire.locks.names import Contender, Kind
 
 
 @record

@@ -8,7 +8,7 @@ from bisect import bisect_left
 from collections.abc import Collection, Iterator, Sequence
 
 from coord.client.errors import WouldDeadlock
-from coord.client.recipes._locking.layouts import Contender, sort_names
+from coord.wire.locks.names import Contender, sort_names
 
 _ZOOKEEPERS_LAST = (1 << 31) - 1
 """Once ZooKeeper's counter gets here, it repeats this number and hands out negative ones."""
@@ -80,14 +80,6 @@ class Listing:
         """Yield the contenders that have joined after the one with this number."""
         first = bisect_left(self.queue, (number + 1,))
         return (self.queue[at] for at in range(first, len(self.queue)))
-
-
-def holder_count(queue: Sequence[Contender]) -> int:
-    """Return how many contenders at the head of a queue hold the lock."""
-    if [each.kind for each in queue[:2]] == ["read", "upgrade"]:
-        return 2
-    readers = next((at for at, each in enumerate(queue) if each.kind != "read"), len(queue))
-    return readers or min(1, len(queue))
 
 
 def nearest_groups(blockers: Sequence[Contender]) -> list[list[Contender]]:

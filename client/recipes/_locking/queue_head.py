@@ -11,7 +11,7 @@ from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.reserving import read_reservation
 from coord.client.znodes import Stat, parent_of
 from coord.wire.errors import NoNode
-from coord.wire.holders import GRANT_POLL_SECONDS, has_left, holds_when_first, is_reserved
+from coord.wire.locks.holders import GRANT_POLL_SECONDS, has_left, holds_when_first, is_reserved
 from coord.wire.numbers import WatcherType
 
 

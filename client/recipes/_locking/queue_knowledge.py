@@ -22,12 +22,12 @@ from coord.client._network.pipeline import Pending
 from coord.client._requests.watch_registry import WatchRegistry
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import read_children
-from coord.client.recipes._locking.layouts import SWEEPS, is_doubtful, number_of
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.session import Session
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode
+from coord.wire.locks.names import SWEEPS, is_doubtful, number_of
 from coord.wire.numbers import EventType, OpCode, WatcherType
 from coord.wire.requests import GetChildren2Request
 

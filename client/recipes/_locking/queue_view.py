@@ -22,7 +22,6 @@ from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import Creates, deletes, is_applied
-from coord.client.recipes._locking.layouts import Contender, Kind, contender_named, is_doubtful
 from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_knowledge import QueueKnowledge
@@ -30,6 +29,8 @@ from coord.client.recipes._writes import multi
 from coord.client.session import Session
 from coord.client.znodes import read_stat
 from coord.wire.errors import ZooKeeperError
+from coord.wire.locks.names import Contender, Kind, contender_named, is_doubtful
+from coord.wire.locks.strays import SHIELD
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import DeleteRequest, ExistsRequest
 
@@ -295,7 +296,7 @@ class QueueView(QueueKnowledge):
                 elif self._is_current and self._decoded() is self._cleaned:
                     await self._changes.wait()
                 listing = await self.listing(again=True)
-                if not 0 < len(listing.queue) <= FEW or go_strays.SHIELD in listing.names:
+                if not 0 < len(listing.queue) <= FEW or SHIELD in listing.names:
                     await trio.sleep(max(PAUSE_SECONDS, len(listing.queue) / PATROLLED_PER_SECOND))
 
 

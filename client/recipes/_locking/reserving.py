@@ -25,13 +25,13 @@ from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed, WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
 from coord.client.recipes._locking.departures import Departed, Departures
-from coord.client.recipes._locking.layouts import Contender, contender_named
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_view import persistent_among
 from coord.client.transactions import Guard
 from coord.frozen import frozen
 from coord.wire.errors import NoNode, SessionExpired, Unimplemented
+from coord.wire.locks.names import Contender, contender_named
 from coord.wire.numbers import ABILITIES_PATH, OpCode, WatcherType
 from coord.wire.reservations import (
     ABILITY,

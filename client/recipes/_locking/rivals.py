@@ -11,9 +11,10 @@ from collections.abc import Collection
 
 from coord.client._requests.calls import Calls
 from coord.client.recipes._locking import kazoo_lease
-from coord.client.recipes._locking.layouts import BARE_KAZOO, SWEEPS, LayoutName
+from coord.client.recipes._locking.layouts import LayoutName
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.session import Session
+from coord.wire.locks.names import BARE_KAZOO, SWEEPS, TERM
 from coord.wire.reservations import SIGN
 
 _PERMITS: dict[LayoutName, tuple[str, str]] = {
@@ -21,8 +22,6 @@ _PERMITS: dict[LayoutName, tuple[str, str]] = {
     "curator": ("leases", r"_c_[0-9a-f-]{36}-lease-\d{10,}"),
 }
 """The child under which a library keeps its permits, and their names. A lock may be there too."""
-
-TERM = re.compile("term-[0-9a-f]{32}")
 
 
 def refusal(calls: Calls, path: str, rival: str, wanted: str) -> ValueError:

@@ -1,1 +1,1 @@
-"""Finds and deletes the znodes of locks, for the commands and the shell."""
+"""The commands `coord lock`, `elect`, `locks` and `unlock`."""

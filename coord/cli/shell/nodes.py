@@ -4,7 +4,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Iterator
 from typing import Final, TypeVar
 
-from coord.cli.locks.breaking import delete_with_locks
+from coord.cli.holders.breaking import delete_with_locks
 from coord.cli.shell import walks
 from coord.cli.shell.shell import Shell
 from coord.cli.shell.syntax import Arguments, UsageError, command

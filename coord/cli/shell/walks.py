@@ -6,8 +6,8 @@ from typing import Final, NamedTuple
 
 import trio
 
-from coord.cli.locks.breaking import delete_with_locks
-from coord.cli.locks.holders import is_queued
+from coord.cli.holders.breaking import delete_with_locks
+from coord.cli.holders.survey import is_queued
 from coord.cli.shell.output import Output, ProgressBar
 from coord.client import Acl, Answer, Client, NoNode, NotEmpty, ZooKeeperError
 from coord.client._requests.parallel import for_each

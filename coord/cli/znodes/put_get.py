@@ -13,7 +13,7 @@ from coord.cli.connecting import (
     run_connected,
     say_if_guessed,
 )
-from coord.cli.locks import breaking
+from coord.cli.holders import breaking
 from coord.cli.output import (
     INTERRUPTED,
     REFUSED,

@@ -21,7 +21,6 @@ import trio
 
 from coord import jute
 from coord.console.answers import NotShownError
-from coord.console.deletion_order import in_order_of_deletion
 from coord.console.editing import CHANGED, missing, revision_of_all, subtree, unchanged
 from coord.console.pages import ROOT, Console
 from coord.console.tree import VisibleTree, text_of
@@ -32,6 +31,7 @@ from coord.state.permissions import AclList
 from coord.status.admin_pages import AdminRequest, Page
 from coord.wire import errors
 from coord.wire.connection import PASSWORD_BYTES, ClientConnection, ClientEvent, Reply
+from coord.wire.locks.deletion_order import in_order_of_deletion
 from coord.wire.multi import MultiOperation, MultiReply, MultiRequest
 from coord.wire.numbers import OpCode, Xid
 from coord.wire.records import ConnectRequest, StatRecord

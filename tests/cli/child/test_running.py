@@ -10,7 +10,7 @@ import trio.testing
 
 from coord.cli.child.running import taken_signals
 from coord.cli.connecting import no_answer
-from coord.cli.run.watch import Watching
+from coord.cli.znodes.watch import Watching
 from coord.client import NoAuth
 from tests.cli.scripted import ScriptedChild, holding, stage, status_of, watching
 

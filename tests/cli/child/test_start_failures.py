@@ -7,7 +7,7 @@ import pytest
 
 from coord.cli.child.guardian_pipes import start_guardian
 from coord.cli.child.start_failures import refuse_missing, start_failure
-from coord.cli.run.watch import Watching
+from coord.cli.znodes.watch import Watching
 
 
 def test_a_missing_program_differs_from_one_that_is_not_executable(tmp_path):

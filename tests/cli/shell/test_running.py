@@ -8,9 +8,9 @@ import trio.testing
 
 from coord.cli.child.running import UNAVAILABLE
 from coord.cli.connecting import no_answer
-from coord.cli.run.watch import Watching
 from coord.cli.shell import running
 from coord.cli.shell.running import _run, run_script
+from coord.cli.znodes.watch import Watching
 from tests.cli.shell.in_memory import HOSTS, outcome, shell
 from tests.client.conftest import autojump_clock, fake
 

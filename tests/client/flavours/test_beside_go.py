@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from coord import client
-from coord.client.recipes._locking.go_strays import SHIELD
+from coord.wire.locks.strays import SHIELD
 from tests.client.flavours.obedient import obedient
 from tests.client.flavours.test_beside_kazoo import is_taken
 from tests.client.waiting import until_contended

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.cli.run.hold import Holding
+from coord.cli.locks.hold import Holding
 from coord.client import testing
 from coord.client._flavours.bridge import HOME
 from coord.wire.numbers import OpCode

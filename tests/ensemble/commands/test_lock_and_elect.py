@@ -11,7 +11,7 @@ import time
 import pytest
 import trio
 
-from coord.cli.run.hold import Holding
+from coord.cli.locks.hold import Holding
 from coord.client import blocking, connect
 from tests.client.waiting import without_twins
 from tests.ensemble.held import lose, verify

@@ -4,7 +4,7 @@ import json
 
 import trio
 
-from coord.cli.run.watch import Watching
+from coord.cli.znodes.watch import Watching
 from coord.client import connect
 from tests.support.processes import wait_for
 

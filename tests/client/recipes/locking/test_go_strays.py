@@ -13,16 +13,18 @@ import attrs
 import pytest
 import trio
 
-from coord.cli.locks.holders import Survey
+from coord.cli.holders.survey import Survey
 from coord.client import testing
 from coord.client.recipes._locking import go_strays
-from coord.client.recipes._locking.go_strays import SHIELD, Sweep
-from coord.client.recipes._locking.layouts import ELECTIONS, LOCKS, SEEN, SHARED, may_be_go
+from coord.client.recipes._locking.go_strays import Sweep
+from coord.client.recipes._locking.layouts import ELECTIONS, LOCKS, SEEN, SHARED
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._writes import multi
-from coord.console.contenders import contender
 from coord.wire.errors import NoAuth, NoNode
+from coord.wire.locks.names import may_be_go
+from coord.wire.locks.stored_names import contender
+from coord.wire.locks.strays import SHIELD
 from coord.wire.numbers import OpCode
 from tests.client.waiting import is_taken, is_waited_for, until_quiet
 from tests.console.queues import QueueStage

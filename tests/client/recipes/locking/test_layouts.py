@@ -4,15 +4,9 @@ from uuid import UUID
 
 import pytest
 
-from coord.client.recipes._locking.layouts import (
-    ELECTIONS,
-    LOCKS,
-    SHARED,
-    Contender,
-    contender_named,
-    sort_names,
-)
+from coord.client.recipes._locking.layouts import ELECTIONS, LOCKS, SHARED
 from coord.client.znodes import new_marker
+from coord.wire.locks.names import Contender, contender_named, sort_names
 from tests.client.recipes.holds import CONTENDING
 
 

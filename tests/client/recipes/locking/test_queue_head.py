@@ -5,7 +5,7 @@ import trio
 
 from coord.client import testing
 from coord.client.recipes._locking.queue_head import head_holds
-from coord.wire.holders import GRANT_POLL_SECONDS
+from coord.wire.locks.holders import GRANT_POLL_SECONDS
 from coord.wire.reservations import Act
 from tests.support.reservations import (
     HOUR_MS,

@@ -8,7 +8,7 @@ import trio
 from coord import client
 from coord.client import LockLost
 from coord.client.recipes._locking import queue_view
-from coord.client.recipes._locking.layouts import SWEEPS
+from coord.wire.locks.names import SWEEPS
 from coord.wire.numbers import OpCode
 from tests.client.fake import FakeConnection
 from tests.client.waiting import is_taken, is_waited_for, until_quiet

@@ -1,0 +1,1 @@
+"""Finds and evicts the holders of locks, for the lock commands, `coord rm` and the shell."""

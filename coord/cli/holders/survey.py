@@ -1,0 +1,351 @@
+"""Reads who holds and who waits for locks, elections, semaphores and leases, as a client.
+
+It knows them by the names of their znodes: see `coord.client.recipes._locking.layouts`. All reads
+are sent in batches. Each queue is listed at one moment, but two queues may be of different moments.
+"""
+
+import math
+import re
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, Final, NamedTuple
+
+from coord.cli.output import shown_time
+from coord.client import Answer, Batch, Client, NoAuth, NoNode, Znode
+from coord.client._ensemble.admin_requests import reservations, whereabouts
+from coord.client.recipes._locking import kazoo_lease
+from coord.text.difference import visible
+from coord.text.duration import duration_text
+from coord.wire.locks.holders import has_left, holder_count, holds_when_first, is_reserved
+from coord.wire.locks.names import TERM, Contender, is_doubtful, is_of_a_hold, may_be_go, sort_names
+from coord.wire.locks.semaphores import (
+    ENDINGS,
+    PERMITS,
+    SemaphorePlace,
+    guesses,
+    is_permit_pending,
+    limit_in,
+)
+from coord.wire.locks.stored_names import is_latch
+from coord.wire.locks.strays import SHIELD, failed_among
+from coord.wire.requests import WhereaboutsReply
+from coord.wire.reservations import ReservationReply
+
+AT_ONCE: Final = 500
+SHOWN_MAX: Final = 60
+"""A line shows this many characters of a contender's data."""
+
+
+class Party(NamedTuple):
+    """A client that holds or waits."""
+
+    path: str
+    """Its znode."""
+    znode: Znode | None
+    """None if the ACL forbids reading it. A lease's data is only the holder's own part."""
+    reads: bool = False
+    has_token: bool = True
+    """False for the waiters of a semaphore or a lease, which get their token later."""
+    until_ms: int | None = None
+    """When a lease ends, unless it is renewed."""
+    whereabouts: WhereaboutsReply | None = None
+    reservation: ReservationReply | None = None
+
+    @property
+    def session(self) -> int:
+        """0 if it has none, or that is unknown."""
+        owner = self.znode.stat.ephemeral_owner if self.znode else 0
+        return 0 if is_reserved(self.path, owner) else owner % 2**64
+
+    @property
+    def awaits_grant(self) -> bool:
+        """Whether it is a reservation that does not hold, even if it is first in the queue."""
+        return self.reservation is not None and not holds_when_first(self.reservation.stage)
+
+    @property
+    def left_ms(self) -> int | None:
+        """How long a reservation that does not wait any more keeps others out."""
+        told = self.reservation
+        return None if told is None or self.awaits_grant else told.left_ms
+
+    @property
+    def token(self) -> int | None:
+        """The fencing token that it has, or will have."""
+        return self.znode.stat.czxid if self.znode and self.has_token else None
+
+    @property
+    def name(self) -> str:
+        """Its data, or else its session."""
+        if self.znode is None:
+            return "a client whose znode you may not read"
+        text = _shown(self.znode.data.decode(errors="surrogateescape"))
+        owner = self.session
+        return text or (f"session {owner:#x}" if owner else "a client without a name")
+
+    @property
+    def where(self) -> str:
+        """Its host, process and address, as far as they are known; or what it has reserved."""
+        if self.left_ms is not None:
+            return f"reservation, {duration_text(self.left_ms / 1000)} left"
+        if self.reservation is not None:
+            return "reservation"
+        if (known := self.whereabouts) is None:
+            return ""
+        pid, address = known.pid and f"pid {known.pid}", known.address and f"from {known.address}"
+        is_named = self.name == f"{known.host}:{known.pid}"  # as `coord lock` names itself
+        parts = (address,) if is_named else (known.host, pid, address)
+        return ", ".join(_shown(each) for each in parts if each)
+
+    @property
+    def who(self) -> str:
+        """Its name, and where it runs."""
+        return f"{self.name} ({self.where})" if self.where else self.name
+
+    def __str__(self) -> str:
+        if self.znode is None:
+            return self.name
+        facts = f"token {self.token}, joined {shown_time(self.znode.stat.ctime_ms)}"
+        return f"{self.name} ({', '.join(filter(None, (facts, self.where)))})"
+
+
+def _shown(text: str) -> str:
+    """Return a client's own words so that they fit into a line, and cannot steer a terminal."""
+    text = visible(text.strip()).replace("\t", " ")
+    return f"{text[:SHOWN_MAX]}..." if len(text) > SHOWN_MAX else text
+
+
+class Lock(NamedTuple):
+    """A lock, an election, a semaphore or a lease."""
+
+    path: str
+    kind: str
+    holders: list[Party]
+    waiting: list[Party]
+    parents: frozenset[str]
+    """The parents of its contenders and permits."""
+    limit: int | None = None
+    failed: tuple[Party, ...] = ()
+    """The znodes that go-zookeeper's Lock has left when it failed. They block those behind them."""
+
+    @property
+    def parties(self) -> list[Party]:
+        """All clients that have a znode in it."""
+        return [*self.holders, *self.waiting, *self.failed]
+
+    @property
+    def awaits_grant(self) -> bool:
+        """Whether nobody holds it, and the next in the queue is a reservation."""
+        return not self.holders and any(each.awaits_grant for each in self.waiting[:1])
+
+
+def is_queued(name: str) -> bool:
+    """Whether a znode of this name may stand for a holder or a waiter."""
+    forms = (TERM, *PERMITS.values())
+    return bool(sort_names([name])[0]) or any(each.fullmatch(name) for each in forms)
+
+
+def kazoos_door(path: str) -> str:
+    """Return where the waiters of kazoo's semaphore are: beside its path, and not below."""
+    return path + ENDINGS["kazoo"][0]
+
+
+def _child(parent: str, name: str) -> str:
+    return f"{parent.rstrip('/')}/{name}"
+
+
+class Survey:
+    """One reading. It asks for each znode only once."""
+
+    def __init__(self, zk: Client) -> None:
+        self._zk = zk
+        self._names: dict[str, list[str]] = {}
+        self._znodes: dict[str, Znode] = {}
+        self._whereabouts: dict[int, WhereaboutsReply] = {}
+        """By session."""
+        self._reservations: dict[str, ReservationReply] = {}
+        self.forbidden: dict[str, NoAuth] = {}
+        """The znodes that this client may not read."""
+
+    async def below(self, root: str, most: float = math.inf) -> list[Lock]:
+        """Return all that is held or awaited at and below a path, sorted by path.
+
+        most: stop before a level of the tree that would take more listings than this in all.
+        """
+        level = [root] if root == "/" else [root, kazoos_door(root)]
+        while level and len(self._names) + len(level) <= most:
+            await self._fetch(Batch.get_children, level, self._names)
+            paths = (_child(path, name) for path in level for name in self._names.get(path, ()))
+            level = [path for path in paths if is_of_a_hold(path) is not True]
+        return await self.at([path for path, names in self._names.items() if names])
+
+    async def of(self, path: str) -> list[Lock]:
+        """Return what is held or awaited at exactly this path."""
+        parents = {path + ending for both in ENDINGS.values() for ending in both}
+        found = await self.at([path] if path == "/" else sorted(parents))
+        return [each for each in found if each.path == path]
+
+    def children(self, parent: str) -> list[str]:
+        """Return the paths of a znode's children, if they were listed."""
+        return [_child(parent, name) for name in self._names.get(parent, ())]
+
+    async def at(self, parents: Collection[str]) -> list[Lock]:
+        """Return the locks that have contenders or permits directly below these paths."""
+        await self._fetch(Batch.get_children, parents, self._names)
+        semaphores = await self._semaphores(parents)
+        taken = {path for each in semaphores for path in (each.door, each.permits)}
+        queues = {path: self._queue(path) for path in {*parents, *taken}}
+        wanted = [_child(path, each.name) for path, queue in queues.items() for each in queue]
+        wanted += [path for parent in parents for path in self._named(parent, TERM)]
+        wanted += [path for each in semaphores for path in self._permits(each)]
+        wanted += [path for parent in parents for path in self._shield(parent)]
+        await self._read(wanted)
+        locks = [*map(self._semaphore, semaphores)]
+        locks += [self._lock(path, queues[path]) for path in parents if path not in taken]
+        return sorted((each for each in locks if each.parties), key=lambda each: each.path)
+
+    async def first_holder(self, path: str) -> Party | None:
+        """Return one holder of the lock or lease at a path, without reading its waiters."""
+        await self._fetch(Batch.get_children, [path], self._names)
+        queue = self._queue(path)[:3]  # more than one, because the first may be leaving
+        wanted = [*self._named(path, TERM), *(_child(path, each.name) for each in queue)]
+        await self._read([*wanted, *self._shield(path)])
+        return next(iter(self._lock(path, queue).holders), None)
+
+    async def _read(self, paths: list[str]) -> None:
+        """Read znodes, where their owners run, and how long reservations last."""
+        await self._fetch(Batch.get, paths, self._znodes)
+        owners = {path: owner for path in paths if (owner := self._owner(path))}
+        reserved = {path: owner for path, owner in owners.items() if is_reserved(path, owner)}
+        for path, reply in (await reservations(self._zk, reserved)).items():
+            if has_left(reply, self._znodes[path].stat.czxid):
+                del self._znodes[path]
+            else:
+                self._reservations[path] = reply
+        asked = {owner: path for path, owner in owners.items() if path not in reserved}
+        for path, known in (await whereabouts(self._zk, [*asked.values()])).items():
+            self._whereabouts[self._owner(path)] = known
+
+    def _owner(self, path: str) -> int:
+        return self._znodes[path].stat.ephemeral_owner if path in self._znodes else 0
+
+    async def _fetch(
+        self, ask: Callable[[Batch, str], Answer[Any]], paths: Iterable[str], known: dict[str, Any]
+    ) -> None:
+        """Add the answers to `known`. A missing znode gets no entry."""
+        asked = [path for path in dict.fromkeys(paths) if path not in known]
+        for start in range(0, len(asked), AT_ONCE):
+            async with self._zk.batch() as batch:
+                answers = {path: ask(batch, path) for path in asked[start : start + AT_ONCE]}
+            for path, answer in answers.items():
+                try:
+                    known[path] = answer.result()
+                except NoAuth as error:
+                    self.forbidden[path] = error
+                except NoNode:
+                    continue
+
+    def _queue(self, parent: str) -> list[Contender]:
+        return sort_names(self._names.get(parent, ()))[0]
+
+    def _named(self, parent: str, form: re.Pattern[str]) -> list[str]:
+        return [
+            _child(parent, name) for name in self._names.get(parent, ()) if form.fullmatch(name)
+        ]
+
+    def _shield(self, parent: str) -> list[str]:
+        """Return the path of the shield against go-zookeeper, if it is there and matters."""
+        names = self._names.get(parent, ())
+        matters = SHIELD in names and any(map(may_be_go, names))
+        return [_child(parent, SHIELD)] if matters else []
+
+    def _failed(self, parent: str) -> set[str]:
+        shield = self._znodes.get(_child(parent, SHIELD))
+        data = None if shield is None else shield.data
+        names = failed_among(
+            self._names.get(parent, ()), data, lambda name: self._owner(_child(parent, name))
+        )
+        return {_child(parent, name) for name in names}
+
+    def _parties(self, paths: Iterable[str]) -> list[Party]:
+        """Leave out the znodes that have gone since they were listed."""
+        there = (path for path in paths if path in self._znodes or path in self.forbidden)
+        return [
+            Party(
+                path,
+                self._znodes.get(path),
+                whereabouts=self._whereabouts.get(self._owner(path)),
+                reservation=self._reservations.get(path),
+            )
+            for path in there
+        ]
+
+    def _lock(self, path: str, queue: list[Contender]) -> Lock:
+        found = {
+            each: party._replace(reads=each.kind == "read")
+            for each in queue
+            for party in self._parties([_child(path, each.name)])
+            if not is_doubtful(each) or party.znode is None or party.znode.stat.ephemeral_owner
+        }
+        queue, parties, parents = [*found], [*found.values()], frozenset({path})
+        if terms := self._parties(self._named(path, TERM)):
+            return Lock(path, "lease", [*map(_term, terms)], _without_tokens(parties), parents)
+        strays = self._failed(path)
+        not_holding = {
+            each.name for each, party in found.items() if party.awaits_grant or party.path in strays
+        }
+        count = holder_count(queue, not_holding)
+        names = (name.encode(errors="replace") for name in self._names.get(path, ()))
+        kind = "election" if any(map(is_latch, names)) else "lock"
+        if any(each.kind != "write" for each in queue):
+            kind = "read/write lock"
+        holders = [each for each in parties[:count] if each.path not in strays]
+        waiting = [each for each in parties[count:] if each.path not in strays]
+        failed = _without_tokens([each for each in parties if each.path in strays])
+        return Lock(path, kind, holders, waiting, parents, failed=tuple(failed))
+
+    async def _semaphores(self, parents: Iterable[str]) -> list[SemaphorePlace]:
+        """Return the semaphores whose doors or permits are at these paths."""
+        places = {
+            place: None
+            for parent in parents
+            for place in guesses(parent)
+            if place.path != parent or self._permits(place)  # spares a plain lock two more reads
+        }
+        folders = [path for each in places for path in (each.path, each.door, each.permits)]
+        await self._fetch(Batch.get_children, folders, self._names)
+        await self._fetch(Batch.get, [each.path for each in places], self._znodes)
+        return [each for each in places if each.is_there(self._names.get, self._limit(each.path))]
+
+    def _limit(self, path: str) -> int | None:
+        return limit_in(self._znodes[path].data) if path in self._znodes else None
+
+    def _permits(self, place: SemaphorePlace) -> list[str]:
+        return self._named(place.permits, PERMITS[place.library])
+
+    def _semaphore(self, place: SemaphorePlace) -> Lock:
+        holders = sorted(self._parties(self._permits(place)), key=lambda each: each.token or 0)
+        waiting = self._parties(_child(place.door, each.name) for each in self._queue(place.door))
+        if place.library == "curator" and holders and waiting:
+            newest = holders[-1]
+            head = waiting[0]
+            if (
+                newest.token
+                and head.token
+                and is_permit_pending((newest.session, newest.token), (head.session, head.token))
+            ):
+                holders.pop()
+        limit = None if place.library == "curator" else self._limit(place.path)
+        parents = frozenset({place.door, place.permits})
+        return Lock(place.path, "semaphore", holders, _without_tokens(waiting), parents, limit)
+
+
+def _without_tokens(parties: list[Party]) -> list[Party]:
+    return [each._replace(has_token=False) for each in parties]
+
+
+def _term(party: Party) -> Party:
+    if (znode := party.znode) is None:
+        return party
+    until_ms = znode.stat.mtime_ms + int(min(1e9, kazoo_lease.lasts(znode, 0)) * 1000)
+    return party._replace(
+        znode=Znode(znode.data.partition(b"\n")[2], znode.stat), until_ms=until_ms
+    )

@@ -1,0 +1,201 @@
+"""Prints the holders and waiters for `coord locks`: once, or after each change."""
+
+import math
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+import attrs
+import trio
+
+from coord.cli.holders.survey import Lock, Party, Survey, is_queued, kazoos_door
+from coord.cli.output import shown_time, warn
+from coord.cli.server_errors import access_advice
+from coord.cli.shell.output import Output
+from coord.cli.znode_format import data_record
+from coord.cli.znodes.put_get import catch_up
+from coord.client import Client, Event, NoAuth
+from coord.client.znodes import parent_of
+from coord.host.clock import time_of_day
+from coord.wire.locks.holders import GRANT_POLL_SECONDS
+
+HEADINGS: Final = ("PATH", "KIND", "STATE", "TOKEN", "SINCE", "WHO")
+PAUSE_S: Final = 0.1
+"""With --watch, the changes within this time are read together."""
+CHANGED_MAX: Final = 100_000
+"""If more queues than this have changed, all are read again."""
+
+
+class LockReport:
+    """The locks at and below one path."""
+
+    def __init__(self, path: str, output: Output) -> None:
+        self._path, self._output = path, output
+        self._shown: dict[str, Lock] = {}
+        self._widths: list[int] = []
+        self._changed: set[str] | None = None
+        """The parents whose contenders have changed; None: any may have."""
+        self._news = trio.Event()
+
+    async def show(self, zk: Client) -> None:
+        """Print all locks."""
+        locks = await self._read_all(zk)
+        if self._output.as_json:
+            self._output.show([*map(_record, locks)], [])
+        elif locks:
+            self._print(locks)
+        else:
+            warn(
+                f"no lock or election at or below {self._path} has a holder, so there is nothing"
+                " to show; if you expected one, check the path and --hosts"
+            )
+
+    async def follow(self, zk: Client) -> None:
+        """Print all locks, and then each one that changes, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self._listen, zk, self._path)
+            if self._path != "/":
+                await nursery.start(self._listen, zk, kazoos_door(self._path))
+            while True:
+                changed, self._changed, self._news = self._changed, set(), trio.Event()
+                found = await (self._read_all(zk) if changed is None else Survey(zk).at(changed))
+                self._print(self._differences(found, changed))
+                await self._until_changed()
+                await trio.sleep(PAUSE_S)
+
+    async def _until_changed(self) -> None:
+        """Wait for an event, or until it is time to look for a grant that has fired none."""
+        polled = {path for path, lock in self._shown.items() if lock.awaits_grant}
+        with trio.move_on_after(GRANT_POLL_SECONDS if polled else math.inf):
+            await self._news.wait()
+        if self._changed is not None:
+            self._changed |= polled
+
+    async def _read_all(self, zk: Client) -> list[Lock]:
+        await catch_up(zk)
+        survey = Survey(zk)
+        locks = await survey.below(self._path)
+        if self._path in survey.forbidden:
+            raise self._explained(survey.forbidden[self._path])
+        if hidden := survey.forbidden:
+            warn(
+                f"warning: the list may be incomplete: ACLs forbid reading {min(hidden)}"
+                f" ({len(hidden)} in all). {access_advice(hidden[min(hidden)])}"
+            )
+        return locks
+
+    def _explained(self, error: NoAuth) -> NoAuth:
+        """Advise a path if the root is refused: the right to read it would show every znode."""
+        if self._path == "/":
+            error.reason = (
+                "this client may not read the whole tree. Name a path that it may read, as in"
+                " `coord locks /shop`"
+            )
+            if error.lacks_login:
+                error.reason += f". {access_advice(error)}"
+        return error
+
+    async def _listen(self, zk: Client, path: str, *, task_status: trio.TaskStatus[None]) -> None:
+        events = zk.events(path, recursive=True)
+        try:
+            await anext(events)  # the watch is set
+        except NoAuth as error:
+            raise self._explained(error) from None
+        task_status.started()
+        async for event in events:
+            if not isinstance(event, Event) or len(self._changed or ()) > CHANGED_MAX:
+                self._changed = None
+            elif self._changed is None:
+                continue
+            elif is_queued(event.path.rpartition("/")[2]):
+                self._changed.add(parent_of(event.path))
+            elif event.path in self._shown:  # perhaps a semaphore's limit
+                self._changed |= self._shown[event.path].parents
+            else:
+                continue
+            self._news.set()
+
+    def _differences(self, found: list[Lock], changed: set[str] | None) -> list[Lock]:
+        """Note what was read. Return the locks that have changed, with those that are free now."""
+        now = {each.path: each for each in found}
+        news = [
+            each._replace(holders=[], waiting=[], failed=())
+            for path, each in self._shown.items()
+            if path not in now and (changed is None or each.parents & changed)
+        ]
+        for each in news:
+            del self._shown[each.path]
+        news += [each for each in found if _key(each) != _key(self._shown.get(each.path))]
+        self._shown |= now
+        if not news and not self._widths:
+            return [Lock(self._path, "", [], [], frozenset())]
+        return news
+
+    def _print(self, locks: Sequence[Lock]) -> None:
+        if not locks:
+            return
+        rows = [row for each in locks for row in _rows(each)]
+        rows.insert(0, ("",) * len(HEADINGS) if self._widths else HEADINGS)
+        widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+        self._widths = [*map(max, widths, self._widths or widths)]
+        if self._output.as_json:
+            for each in locks:
+                self._output.show(_record(each), [])
+        else:
+            lines = ("  ".join(map(str.ljust, row, self._widths)).rstrip() for row in rows)
+            self._output.show(None, [*lines])
+
+
+def _key(lock: Lock | None) -> object:
+    """Return what counts as a change. The renewal of a lease does not."""
+    if lock is None:
+        return None
+    parties = [(each.path, each.znode and each.znode.data) for each in lock.parties]
+    return parties, len(lock.holders), len(lock.failed), lock.limit
+
+
+def _has_expired(party: Party) -> bool:
+    return party.until_ms is not None and party.until_ms < time_of_day() * 1000
+
+
+def _rows(lock: Lock) -> Iterator[tuple[str, ...]]:
+    kind = lock.kind if lock.limit is None else f"{lock.kind} of {lock.limit}"
+    for place, party in enumerate(lock.parties):
+        if place >= len(lock.holders) + len(lock.waiting):
+            state = "failed"
+        elif place >= len(lock.holders):
+            state = "waits to read" if party.reads else "waits"
+        elif _has_expired(party):
+            state = "expired"
+        else:
+            state = "leads" if lock.kind == "election" else "reads" if party.reads else "holds"
+        since = shown_time(party.znode.stat.ctime_ms) if party.znode else "-"
+        yield lock.path, kind, state, str(party.token or "-"), since, party.who
+    if not lock.parties:
+        state = "no leader" if lock.kind == "election" else "free"
+        yield lock.path, kind or "-", state, "-", "-", "-"
+
+
+def _record(lock: Lock) -> dict[str, Any]:
+    return {
+        "path": lock.path,
+        "kind": lock.kind or None,
+        "limit": lock.limit,
+        "holders": [*map(_party_record, lock.holders)],
+        "waiting": [*map(_party_record, lock.waiting)],
+        **({"failed": [*map(_party_record, lock.failed)]} if lock.failed else {}),
+    }
+
+
+def _party_record(party: Party) -> dict[str, Any]:
+    record: dict[str, Any] = {"znode": party.path, "reads": party.reads, "token": party.token}
+    if party.znode is not None:
+        data, stat = party.znode
+        session = f"{party.session:#x}" if party.session else None
+        record |= {**data_record(data), "session": session, "since_ms": stat.ctime_ms}
+    if party.whereabouts is not None:
+        record |= {key: value for key, value in attrs.asdict(party.whereabouts).items() if value}
+    if party.reservation is not None:
+        record["left_ms"] = party.left_ms
+    if party.until_ms is not None:
+        record |= {"until_ms": party.until_ms, "expired": _has_expired(party)}
+    return record

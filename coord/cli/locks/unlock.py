@@ -1,0 +1,85 @@
+"""`coord unlock`: names a lock's holder, asks, and takes the lock away from it."""
+
+import shlex
+from functools import partial
+
+import click
+
+from coord.cli.connecting import client_config, hosts_option, say_if_guessed
+from coord.cli.holders.breaking import blockers, evict
+from coord.cli.holders.survey import Lock, Party, Survey
+from coord.cli.options import flag, path_argument
+from coord.cli.output import REFUSED, WRONG, explained, give_up, warn
+from coord.cli.znodes.reviewing import confirm, in_session, show
+from coord.client import Client
+from coord.text.difference import visible
+
+_Holder = tuple[Lock, list[Party]]
+
+
+@click.command()
+@hosts_option
+@click.option(
+    "--token", type=int, metavar="N", help="Only the holder with this token; see `coord locks`."
+)
+@flag("--yes", "-y", help="Unlock without asking.")
+@path_argument(is_written=True)
+def unlock(*, hosts: str, path: str, token: int | None, yes: bool) -> None:
+    """Take the lock at PATH away from its holder. Waiters keep their places.
+
+    The holder may still be working, so end its process first. This also serves for elections,
+    semaphores, leases and reservations, and for the locks of kazoo, Curator and go-zookeeper.
+
+    Exit status: 0 unlocked; 1 nothing was deleted; 2 wrong usage, or several holders and no
+    --token; 69 no server answers.
+    """
+    with explained({ValueError: (WRONG, str)}):
+        config = client_config(hosts)
+    lock, holder = _choose(path, in_session(hosts, config, partial(_holders, path)), token)
+    show(_line(lock, holder))
+    if lock.holders:
+        warn(
+            "warning: this holder may still be working, and the next one starts at once. End its"
+            " process first"
+        )
+    if not yes:
+        confirm("Unlock?")
+    if not in_session(hosts, config, lambda zk: evict(zk, path, holder)):
+        give_up(
+            f"that holder has left {visible(path)} meanwhile, so nothing was deleted. {_see(path)}",
+            REFUSED,
+        )
+    show(f"unlocked {path}")
+
+
+async def _holders(path: str, zk: Client) -> list[_Holder]:
+    await say_if_guessed()
+    await zk.sync()
+    survey = Survey(zk)
+    locks = await survey.of(path)
+    if path in survey.forbidden and not locks:
+        raise survey.forbidden[path]
+    return [(lock, holder) for lock in locks for holder in blockers(lock)]
+
+
+def _choose(path: str, holders: list[_Holder], token: int | None) -> _Holder:
+    """Return the holder that the user means, or exit."""
+    meant = [each for each in holders if token is None or token in [e.token for e in each[1]]]
+    if len(meant) != 1:
+        for each in holders:
+            show(_line(*each))
+        if meant:
+            give_up(f"{visible(path)} has {len(meant)} holders: choose one with --token", WRONG)
+        which = "holder" if token is None else f"holder with the token {token}"
+        give_up(f"{visible(path)} has no {which}, so nothing was deleted. {_see(path)}", REFUSED)
+    return meant[0]
+
+
+def _line(lock: Lock, holder: list[Party]) -> str:
+    if not lock.holders:
+        return f"{lock.path} is blocked by a Go client whose Lock has failed: {holder[-1].who}"
+    return f"the {lock.kind} {lock.path} is held by {holder[-1]}"
+
+
+def _see(path: str) -> str:
+    return f"See `coord locks {visible(shlex.quote(path))}`"

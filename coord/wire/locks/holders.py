@@ -1,0 +1,73 @@
+"""Decides which contenders of a queue hold the lock, for all code that shows holders.
+
+A contender with a session holds as soon as it is first in the queue. A reservation that had to wait
+holds only after its client has asked for the grant, and that client may have given up.
+"""
+
+from collections.abc import Container, Sequence
+from typing import Final, Protocol
+
+from coord.wire.locks.names import Kind
+from coord.wire.reservations import OWNERS, SIGN, ReservationReply, Stage
+
+GRANT_POLL_SECONDS: Final = 0.25
+"""How often a watcher reads a reservation that is first in its queue and still waits.
+
+A grant fires no event below format level 13, and never on the twins that other layouts watch.
+Watchers poll at every level, because such a reservation is granted or removed within seconds.
+"""
+
+
+class Queued(Protocol):
+    """A contender, as the client or a replica has parsed it from its znode's name."""
+
+    @property
+    def number(self) -> int:
+        """The sequence number of the znode."""
+
+    @property
+    def name(self) -> str | bytes:
+        """The name of the znode."""
+
+    @property
+    def kind(self) -> Kind:
+        """Whether the contender wants to write, to read, or to upgrade its read lock."""
+
+
+def holder_count(queue: Sequence[Queued], not_holding: Container[str | bytes] = ()) -> int:
+    """Return how many contenders at the head of a sorted queue hold the lock.
+
+    not_holding: the names that block the queue without holding the lock, even if they are first:
+        reservations that still wait for their grant, and the znodes of failed Go clients.
+    """
+    if not queue or queue[0].name in not_holding:
+        return 0
+    if len(queue) > 1:
+        first, second = queue[:2]
+        is_upgrade = first.kind == "read" and second.kind == "upgrade"
+        # A Curator client that holds the write lock gives its read lock the same sequence number.
+        if is_upgrade or first.number == second.number:
+            return 2
+    readers = next((at for at, each in enumerate(queue) if each.kind != "read"), len(queue))
+    return max(1, readers)
+
+
+def is_reserved(path: str, owner: int) -> bool:
+    """Whether a znode is a reservation's. In ZooKeeper, a session may have such an id."""
+    return owner in OWNERS and path.rpartition("/")[2].startswith(SIGN)
+
+
+def holds_when_first(stage: int) -> bool:
+    """Whether a reservation at the head of a queue is its holder. If not, nobody holds the lock.
+
+    An ended reservation that still blocks the queue counts, so that an operator can unlock it.
+    """
+    return stage in (Stage.HELD, Stage.OVER)
+
+
+def has_left(reply: ReservationReply, czxid: int) -> bool:
+    """Whether a reservation was removed between the read of its znode and this reply.
+
+    The reply then says OVER even of a waiter, or describes a newer reservation with the same key.
+    """
+    return reply.token != czxid

@@ -1,0 +1,181 @@
+"""`coord unlock` and `coord rm` delete a lock's znodes so that no waiter loses the lock."""
+
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+
+from coord.cli.holders import breaking
+from coord.cli.holders.survey import Survey
+from coord.cli.shell.output import Output
+from coord.cli.shell.shell import Shell
+from coord.cli.shell.table import COMMANDS
+from coord.client import LockLost
+from coord.wire.locks.strays import SHIELD
+
+pytestmark = [pytest.mark.costly, pytest.mark.usefixtures("autojump_clock")]
+
+RECIPES = [
+    *(("lock", (), layout) for layout in ("coord", "kazoo", "curator", "zk")),
+    *(
+        (recipe, arguments, layout)
+        for recipe, arguments in [("lead", ()), ("write_lock", ()), ("semaphore", (1,))]
+        for layout in ("coord", "kazoo", "curator")
+    ),
+]
+
+
+async def holders(zk, path="/app/x"):
+    return [each for lock in await Survey(zk).of(path) for each in breaking.blockers(lock)]
+
+
+async def queue_up(servers, take, operate):
+    """Let "stuck" hold and three jobs wait; return how each has ended, in order."""
+    ends = []
+
+    async def job(zk, name, seconds):
+        try:
+            async with take(zk, name.encode()):
+                await trio.sleep(seconds)
+            ends.append(f"{name} done")
+        except LockLost:
+            ends.append(f"{name} lost")
+
+    async with AsyncExitStack() as stack:
+        zk, *clients = [await stack.enter_async_context(servers.connect()) for _ in range(5)]
+        async with trio.open_nursery() as nursery:
+            for client, name in zip(clients, ["stuck", "a", "b", "c"], strict=True):
+                nursery.start_soon(job, client, name, 600 if name == "stuck" else 30)
+                await trio.sleep(1)
+            await operate(zk)
+    return ends
+
+
+@pytest.mark.parametrize(("recipe", "arguments", "layout"), RECIPES)
+async def test_only_the_holder_goes_with_all_its_znodes_and_the_waiters_keep_their_order(
+    servers, recipe, arguments, layout
+):
+    async def unlock(zk):
+        [holder] = await holders(zk)
+        async with zk.changes("/app") as changes:
+            assert await breaking.evict(zk, "/app/x", holder)
+            async for change_set in changes:
+                if holder[0].path in (paths := {each.path for each in change_set.changes}):
+                    break
+        owner = holder[0].znode.stat.ephemeral_owner
+        assert all(f"{owner:016x}" in path for path in paths - {holder[0].path})
+        assert not [name for name in await zk.get_children("/app/x") if f"{owner:016x}" in name]
+
+    def take(zk, name):
+        return getattr(zk, recipe)("/app/x", *arguments, name, layout=layout)
+
+    assert await queue_up(servers, take, unlock) == ["stuck lost", "a done", "b done", "c done"]
+
+
+async def test_a_lease_passes_on_at_once(servers):
+    async with servers.connect() as zk, servers.connect() as stuck:
+        with pytest.raises(LockLost):  # noqa: PT012
+            async with stuck.lease("/app/x", 60):
+                assert await breaking.evict(zk, "/app/x", *await holders(zk))
+                assert await zk.get_children("/app/x") == ["clock"]
+                async with zk.lease("/app/x", 60, timeout=0):
+                    await trio.sleep(60)
+
+
+async def test_nothing_is_deleted_if_the_holder_has_left(servers):
+    async with servers.connect() as zk:
+        async with zk.lock("/app/x"):
+            [former] = await holders(zk)
+        async with zk.lock("/app/x"):
+            assert not await breaking.evict(zk, "/app/x", former)
+            assert len(await holders(zk)) == 1
+
+
+@pytest.mark.parametrize("is_read_again", [True, False])
+async def test_kazoos_next_permit_of_the_same_name_stays(servers, monkeypatch, is_read_again):
+    permit, add_deletes = f"/app/x/{'a' * 32}", breaking._add_deletes
+
+    async def take_again():
+        await zk.delete(permit)
+        await zk.create(permit, ephemeral=True)
+
+    async def overtaken(*arguments):
+        await take_again()
+        await add_deletes(*arguments)
+
+    async with servers.connect() as zk:
+        await zk.put_many({"/app/x": b"1", "/app/x-__lock__": b""})
+        await zk.create(permit, ephemeral=True)
+        [former] = await holders(zk)
+        if is_read_again:
+            await take_again()
+        else:
+            monkeypatch.setattr(breaking, "_add_deletes", overtaken)
+        assert not await breaking.evict(zk, "/app/x", former)
+        assert await zk.exists(permit)
+
+
+async def test_an_upgraded_reader_is_one_holder(servers):
+    async with servers.connect() as zk:
+        with pytest.raises(LockLost):  # noqa: PT012
+            async with zk.read_lock("/app/x") as reading, reading.upgrade():
+                [holder] = await holders(zk)
+                assert len(holder) == 2
+                await breaking.evict(zk, "/app/x", holder)
+                await trio.sleep(5)
+
+
+async def test_the_znode_of_a_failed_go_client_can_be_removed(servers):
+    async with servers.connect() as zk:
+        await zk.put(f"/app/x/{SHIELD}", b'{"first": 0}')
+        await zk.create(f"/app/x/_c_{'f' * 32}-lock-", ephemeral=True, sequence=True)
+        assert await breaking.evict(zk, "/app/x", *await holders(zk))
+        assert await zk.get_children("/app/x") == [SHIELD]
+
+
+@pytest.mark.parametrize("root", ["/app/x", "/app"])
+@pytest.mark.parametrize(("recipe", "arguments", "layout"), RECIPES)
+async def test_a_recursive_rm_takes_the_lock_from_no_waiter(
+    servers, capfd, root, recipe, arguments, layout
+):
+    async def remove(zk):
+        await zk.put(f"{root}/other/data", b"")
+        assert "`coord unlock /app/x`" in await breaking.advice_for_rm(zk, root)
+        assert await breaking.delete_with_locks(zk, root, -1)
+        assert not await zk.exists(f"{root}/other")
+
+    def take(zk, name):
+        return getattr(zk, recipe)("/app/x", *arguments, name, layout=layout)
+
+    ends = await queue_up(servers, take, remove)
+    assert sorted(ends) == ["a done", "b done", "c done", "stuck lost"]
+    assert "use `coord unlock`" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("line", ["delete -r /app", "deleteall /app", "deleteall /app -b 1"])
+@pytest.mark.parametrize(("recipe", "arguments"), [("lock", ()), ("semaphore", (1,))])
+async def test_the_shell_takes_the_lock_from_no_waiter(servers, capfd, recipe, arguments, line):
+    async def remove(zk):
+        async def own_client():
+            return zk
+
+        async with trio.open_nursery() as nursery:
+            shell = Shell(nursery, COMMANDS, "one:1", Output(as_json=False, colours=False))
+            shell.zk = own_client
+            await shell.run_line(line)
+        assert shell.status == 0
+
+    def take(zk, name):
+        return getattr(zk, recipe)("/app/x", *arguments, name)
+
+    ends = await queue_up(servers, take, remove)
+    assert sorted(ends) == ["a done", "b done", "c done", "stuck lost"]
+    assert "use `coord unlock`" in capfd.readouterr().err
+
+
+async def test_rm_needs_no_lock_and_leaves_another_version_to_the_usual_way(servers):
+    async with servers.connect() as zk, zk.lock("/app/x"):
+        await zk.put("/data/a", b"")
+        assert await breaking.advice_for_rm(zk, "/data") == ""
+        assert await breaking.delete_with_locks(zk, "/data", -1)
+        assert not await breaking.delete_with_locks(zk, "/app", 7)

@@ -1,0 +1,111 @@
+"""The holders and waiters that `coord locks` reads from an ensemble in memory."""
+
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+
+from coord.cli.holders.survey import Survey
+from coord.client import Acl, Id, Instrument, Permission
+
+UUID = "_c_01234567-0123-4123-8123-0123456789ab"
+
+
+def brief(locks):
+    return [
+        (each.path, each.kind, [e.name for e in each.holders], [e.name for e in each.waiting])
+        for each in locks
+    ]
+
+
+async def stay(block):
+    async with block:
+        await trio.sleep_forever()
+
+
+@pytest.mark.parametrize(
+    ("recipe", "arguments", "layout", "kind", "count"),
+    [
+        *(("lock", (), layout, "lock", 1) for layout in ("coord", "kazoo", "curator", "zk")),
+        *(("lead", (), layout, "election", 1) for layout in ("coord", "curator")),
+        *(("read_lock", (), e, "read/write lock", 3) for e in ("coord", "kazoo", "curator")),
+        *(("semaphore", (2,), e, "semaphore", 2) for e in ("coord", "kazoo", "curator")),
+    ],
+)
+@pytest.mark.usefixtures("autojump_clock")
+async def test_holders_and_waiters_come_in_order_with_their_tokens(
+    servers, recipe, arguments, layout, kind, count
+):
+    names = ["a", "b", "c"]
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(servers.connect()) for _ in names]
+        first, *others = (
+            getattr(zk, recipe)("/app/x", *arguments, name.encode(), layout=layout)
+            for zk, name in zip(clients, names, strict=True)
+        )
+        async with first as held, trio.open_nursery() as nursery:
+            for block in others:
+                nursery.start_soon(stay, block)
+                await trio.sleep(1)
+            for root in ("/", "/app/x"):
+                locks = await Survey(clients[0]).below(root)
+                assert brief(locks) == [("/app/x", kind, names[:count], names[count:])]
+                assert locks[0].holders[0].token == held.token
+            nursery.cancel_scope.cancel()
+
+
+async def test_a_lease_shows_its_holder_and_its_end(servers, autojump_clock):
+    async with servers.connect() as zk:
+        async with zk.lease("/report", 60, b"host 7") as lease:
+            [lock] = await Survey(zk).below("/")
+            [holder] = lock.holders
+            assert (lock.kind, holder.name, holder.token) == ("lease", "host 7", lease.token)
+            assert holder.until_ms == holder.znode.stat.mtime_ms + 61_000
+        assert await Survey(zk).below("/") == []
+
+
+async def test_curators_permit_is_not_held_while_its_client_stands_in_the_door(servers):
+    async with servers.connect() as one, servers.connect() as two:
+        for zk, name, data in [
+            (two, f"locks/{UUID}-lock-", b"two"),
+            (one, f"leases/{UUID}-lease-", b"one"),
+            (two, f"leases/{UUID}-lease-", b"two"),
+        ]:
+            await zk.create(f"/s/{name}", data, ephemeral=True, sequence=True, makepath=True)
+            if data == b"one":
+                assert brief(await Survey(zk).below("/")) == [("/s", "semaphore", ["one"], ["two"])]
+        assert brief(await Survey(one).below("/")) == [("/s", "semaphore", ["one"], ["two"])]
+
+
+async def test_an_applications_own_znodes_are_no_locks_and_hide_none(servers):
+    tenant = f"/tenants/{'a' * 32}"
+    async with servers.connect() as zk, zk.lock(f"{tenant}/door", b"me"):
+        await zk.create("/chain/block-", sequence=True, makepath=True)
+        assert brief(await Survey(zk).below("/")) == [(f"{tenant}/door", "lock", ["me"], [])]
+
+
+async def test_a_holder_that_may_not_be_read_still_holds(servers):
+    private = [Acl(Permission.ALL, Id("digest", "ann:x"))]
+    async with servers.connect() as zk:
+        await zk.ensure_path("/x")
+        for acl in (private, None):
+            await zk.create(f"/x/{UUID}-lock-", b"\x1bme", acl, ephemeral=True, sequence=True)
+        survey = Survey(zk)
+        [(_, _, [holder], waiting)] = brief(await survey.below("/"))
+        assert ("may not read" in holder, waiting, len(survey.forbidden)) == (True, [r"\x1bme"], 1)
+
+
+async def test_a_lock_costs_two_reads(servers):
+    class Counting(Instrument):
+        count = 0
+
+        def request(self, _call):
+            self.count += 1
+
+    async with (
+        servers.connect() as holder,
+        holder.lock_all([f"/locks/{number}" for number in range(30)]),
+        servers.connect(instruments=[counting := Counting()]) as zk,
+    ):
+        assert len(await Survey(zk).below("/locks")) == 30
+        assert 60 <= counting.count <= 65

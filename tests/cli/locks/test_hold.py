@@ -1,0 +1,262 @@
+"""`coord lock` on a virtual clock: the command never outlives the lock."""
+
+import signal
+from math import inf
+from types import SimpleNamespace
+
+import pytest
+import trio
+import trio.testing
+
+from coord.cli.child import guardian
+from coord.cli.locks.hold import SAME_STOP_S, Holding
+from coord.client import testing
+from tests.cli.scripted import (
+    GRACE_S,
+    TIMEOUT_S,
+    ForeignChild,
+    NotedChild,
+    ScriptedChild,
+    ScriptedGuardian,
+    holding,
+    stage,
+    status_of,
+)
+from tests.support.episodes import twice_async
+
+__all__ = ["stage"]
+
+RUNNING = {"hosts": "one:1", "path": "/a", "command": ["true"]}
+
+
+@pytest.fixture
+def noted_holding(autojump_clock, monkeypatch):
+    """A run of `coord lock` whose deadlines are by Trio's clock, which starts at 0."""
+    monkeypatch.setattr(guardian, "clock", trio.current_time)
+    options = {"data": "", "layout": "coord", "wait": True, "session_timeout": None}
+    return Holding(hosts="a:1", path="/jobs/lock", command=(), what="lock", **options)
+
+
+async def test_lock_keeps_nothing_of_a_command_that_has_ended():
+    """In real time: a clock that jumps would not wait for the command."""
+    options = {"data": "me", "layout": "coord", "wait": True, "session_timeout": None}
+    holding = Holding(**RUNNING, what="lock", **options)
+    async with testing.ensemble(replicas=1) as servers, servers.connect(session_timeout=40) as zk:
+        times = {"Holding.<number>": "a clock"}
+        await twice_async(holding, lambda holding: holding._work(zk), may_differ=times)
+        assert await zk.get_ephemerals("/") == []
+
+
+async def test_lock_tells_what_the_servers_confirm_and_kills_if_the_guardian_is_dead(noted_holding):
+    def tell(line):
+        told.append(line)
+        return len(told) < 3
+
+    child, told, left_s = NotedChild(), [], iter([5, 4, 6])
+    held = SimpleNamespace(seconds_left=lambda: next(left_s))
+    await noted_holding._prolong(held, child, SimpleNamespace(tell=tell), 1)
+    assert (told, child.signals) == ([5, 5, 8], [signal.SIGKILL])
+    assert trio.current_time() <= 3
+
+
+@pytest.mark.parametrize(("deadline_s", "killed_s"), [(9, 2), (1, 1), (-1, 0)])
+async def test_lock_kills_what_is_left_after_the_grace_period_or_at_the_deadline(
+    noted_holding, deadline_s, killed_s
+):
+    child, told = NotedChild(), []
+    noted_holding._deadline = deadline_s
+    guard = SimpleNamespace(grace_s=2, tell=lambda line: told.append(line) or True)
+    await noted_holding._end(child, guard)
+    assert trio.current_time() == pytest.approx(killed_s, abs=0.02)
+    assert child.signals == [signal.SIGKILL]
+    assert [(word, float(at)) for word, at in map(str.split, told)] == [("end", min(2, deadline_s))]
+
+
+@pytest.mark.parametrize("chroot", ["", "/app"])
+async def test_a_client_with_the_same_hosts_finds_the_znode_of_the_lock(noted_holding, chroot):
+    async with testing.ensemble(1) as servers, servers.connect() as whole:
+        await whole.create("/app")
+        async with servers.connect(chroot=chroot) as zk, zk.lock(noted_holding.path) as held:
+            stat = await zk.exists(noted_holding._variables(held)["COORD_LOCK_ZNODE"])
+            assert stat.ephemeral_owner == zk.session.id
+
+
+@pytest.mark.parametrize(("rest_s", "released_s"), [(0, 0), (1, 1), (inf, GRACE_S)])
+async def test_the_lock_is_released_when_nothing_of_the_command_is_left(stage, rest_s, released_s):
+    async def take_over():
+        [name] = await stage.zk.get_children("/a")
+        assert ("__lock__" in name, (await stage.zk.get(f"/a/{name}")).data) == (True, b"me")
+        async with stage.zk.lock("/a", layout="kazoo"):
+            assert not child.has_left_some
+            assert trio.current_time() - child.exits_at == pytest.approx(released_s, abs=0.2)
+
+    stage.children.append(child := ScriptedChild(2 * TIMEOUT_S, 3, rest_s))
+    assert await status_of(holding(layout="kazoo"), take_over) == 3
+
+
+@pytest.mark.parametrize(
+    ("number", "status", "spares", "ended_s"),
+    [
+        (None, 3, True, GRACE_S),
+        (signal.SIGUSR1, 0, True, GRACE_S),
+        (None, 128 + signal.SIGINT, False, GRACE_S),
+        (signal.SIGINT, 0, False, GRACE_S),
+        (signal.SIGTERM, 0, False, TIMEOUT_S / 2),
+    ],
+)
+async def test_daemons_stay_only_if_the_command_ends_by_itself(
+    stage, number, status, spares, ended_s
+):
+    async def send():
+        if number:
+            stage.send(number)
+
+    stage.children.append(child := ScriptedChild(5, status, inf))
+    assert (await status_of(holding(), send), child.spares) == (status, spares)
+    assert trio.current_time() - child.exits_at == pytest.approx(ended_s, abs=0.2)
+
+
+@pytest.mark.parametrize("status", [0, 128 + signal.SIGTERM])
+async def test_a_supervisors_signal_may_reach_the_command_first(stage, status):
+    async def send():
+        await trio.sleep_until(child.exits_at + SAME_STOP_S / 2)
+        stage.send(signal.SIGTERM)
+
+    stage.children.append(child := ScriptedChild(5, status, inf))
+    assert (await status_of(holding(), send), child.spares) == (status, False)
+    assert trio.current_time() - child.exits_at == pytest.approx(TIMEOUT_S / 2, abs=0.2)
+
+
+async def test_a_lost_lock_ends_the_command(stage, capsys):
+    async def delete():
+        await stage.zk.delete(child.variables["COORD_LOCK_ZNODE"])
+
+    stage.children.append(child := ScriptedChild(inf))
+    assert (await status_of(holding(), delete), child.has_left_some) == (69, False)
+    assert "/a was lost: " in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("what", ["lock", "lead"])
+@pytest.mark.parametrize(("runs_s", "rest_s"), [(4, 70), (72, 0)])
+async def test_the_lock_is_kept_for_a_process_of_another_user(stage, capsys, what, runs_s, rest_s):
+    async def take_over():
+        stage.send(signal.SIGTERM)
+        await trio.sleep(3)
+        assert "this user may not signal process 8 (tar). /a is kept" in capsys.readouterr().err
+        async with getattr(stage.zk, what)("/a"):
+            assert not child.has_left_some
+
+    stage.children.append(child := ForeignChild(runs_s, 143, rest_s))
+    assert (await status_of(holding(what=what), take_over), capsys.readouterr().err) == (143, "")
+
+
+@pytest.mark.parametrize("cause", ["deleted", "outage"])
+async def test_a_loss_says_that_such_a_process_still_runs(stage, servers, capsys, caplog, cause):
+    async def lose():
+        if cause == "deleted":
+            await stage.zk.delete(child.variables["COORD_LOCK_ZNODE"])
+        else:
+            for replica in servers.replicas:
+                servers.stop(replica)
+
+    stage.children.append(child := ForeignChild(inf))
+    assert await status_of(holding(), lose) == 69
+    last = capsys.readouterr().err.splitlines()[-1]
+    assert "The command still runs" in last
+    assert "process 8 (tar)" in last
+    assert "hold.py" not in caplog.text
+
+
+async def test_a_session_that_comes_back_keeps_the_lock_for_such_a_process(stage, servers, capsys):
+    async def take_over():
+        for replica in servers.replicas:
+            servers.stop(replica)
+        await trio.sleep(TIMEOUT_S)
+        for replica in servers.replicas:
+            servers.start(replica)
+        async with servers.connect() as zk, zk.lock("/a"):
+            assert not child.has_left_some
+
+    stage.children.append(child := ForeignChild(70))
+    assert await status_of(holding(), take_over) == 69
+    assert "The command ran on until now" in capsys.readouterr().err
+
+
+async def test_the_lock_counts_as_lost_if_the_guardian_ended_the_command(stage, monkeypatch):
+    monkeypatch.setattr(ScriptedGuardian, "loss", "no server confirmed it")
+    stage.children.append(ScriptedChild(2))
+    assert await status_of(holding()) == 69
+
+
+@pytest.mark.parametrize("what", ["lock", "lead"])
+@pytest.mark.parametrize("timeout", [0, 3])
+async def test_the_timeout_limits_the_wait_and_not_the_command(stage, what, timeout):
+    async with getattr(stage.zk, what)("/a"):
+        began = trio.current_time()
+        assert await holding(what=what, timeout=timeout).run() == 75
+        assert trio.current_time() - began == pytest.approx(timeout, abs=0.5)
+    stage.children.append(ScriptedChild(9, 3))
+    assert await status_of(holding(what=what, timeout=timeout)) == 3
+
+
+async def test_a_command_that_waits_for_the_lock_never_starts_if_it_gives_up(stage):
+    async def interrupt():
+        stage.send(signal.SIGINT)
+
+    async with stage.zk.lock("/a"):
+        own = await stage.zk.get_children("/a")
+        assert await status_of(holding(wait=False)) == 75
+        assert await status_of(holding(), interrupt) == 130
+        assert await stage.zk.get_children("/a") == own
+
+
+def test_without_the_option_the_environment_sets_the_session_timeout(monkeypatch):
+    monkeypatch.setenv("COORD_SESSION_TIMEOUT", "9s")
+    assert holding()._settings().session_timeout == 9
+
+
+def test_the_servers_do_not_release_the_lock_before_the_guardian_has_ended_the_command(monkeypatch):
+    monkeypatch.setenv("COORD_RELEASE_ON_CRASH", "true")
+    assert not holding()._settings().release_on_crash
+
+
+@pytest.mark.parametrize(
+    ("take", "what", "verb"),
+    [
+        (lambda zk: zk.lock("/a", b"host-7"), "lock", "held"),
+        (lambda zk: zk.lock("/a", b"host-7", layout="kazoo"), "lock", "held"),
+        (lambda zk: zk.lead("/a", b"host-7"), "lead", "led"),
+    ],
+)
+async def test_a_waiting_and_a_refused_command_name_the_holder(stage, capsys, take, what, verb):
+    async with take(stage.zk) as held:
+        assert await status_of(holding(what=what, timeout=3)) == 75
+    waiting, refused = capsys.readouterr().err.splitlines()
+    holder = f"/a is {verb} by another client, host-7 (token {held.token}, joined "
+    assert waiting.startswith(f"coord: waiting: {holder}")
+    assert refused.startswith(f"coord: {holder}")
+
+
+async def test_a_free_lock_is_taken_silently(stage, capsys):
+    stage.children.append(ScriptedChild(5))
+    assert (await status_of(holding()), capsys.readouterr().err) == (0, "")
+
+
+async def test_skip_succeeds_silently_while_another_client_holds(stage, capsys):
+    async with stage.zk.lock("/a"):
+        assert (await status_of(holding(skip=True)), capsys.readouterr().err) == (0, "")
+
+
+async def test_skip_runs_the_command_if_the_lock_is_free(stage):
+    stage.children.append(ScriptedChild(5, status=3))
+    assert await status_of(holding(skip=True)) == 3
+
+
+async def test_skip_does_not_take_an_outage_for_a_holder(stage, servers, monkeypatch, capsys):
+    async def fail():
+        for replica in servers.replicas:
+            servers.stop(replica)
+
+    monkeypatch.setattr("coord.cli.locks.hold.say_if_guessed", fail)  # after the connect
+    assert await status_of(holding(skip=True)) == 75
+    assert "no server answered" in capsys.readouterr().err

@@ -1,0 +1,123 @@
+"""What `coord locks` prints, once and with --watch."""
+
+import json
+import os
+
+import pytest
+import trio
+
+from coord.cli.locks.report import LockReport
+from coord.cli.shell.output import Output
+from coord.client import testing
+from coord.wire.reservations import Act
+from tests.support.reservations import HOUR_MS, first_and_waiting, stay_at_level
+
+
+def report(path, *, as_json):
+    return LockReport(path, Output(as_json=as_json, colours=False))
+
+
+async def test_the_table_has_a_row_for_each_holder(servers, capfd):
+    async with servers.connect() as zk, zk.lead("/web", b"web-1") as term:
+        await report("/", as_json=False).show(zk)
+    heading, row = (line.split() for line in capfd.readouterr().out.splitlines())
+    assert heading == ["PATH", "KIND", "STATE", "TOKEN", "SINCE", "WHO"]
+    assert row[:4] + row[6:8] == ["/web", "election", "leads", str(term.token), "UTC", "web-1"]
+
+
+async def test_a_path_without_holders_is_no_error(servers, capfd):
+    async with servers.connect() as zk:
+        await report("/gone", as_json=True).show(zk)
+        await report("/gone", as_json=False).show(zk)
+    assert capfd.readouterr() == (
+        "[]\n",
+        "coord: no lock or election at or below /gone has a holder, so there is nothing to show;"
+        " if you expected one, check the path and --hosts\n",
+    )
+
+
+@pytest.mark.parametrize(
+    "take",
+    [
+        lambda zk, name: zk.lead("/web", name),
+        lambda zk, name: zk.semaphore("/web", 1, name),
+        lambda zk, name: zk.semaphore("/web", 1, name, layout="kazoo"),
+    ],
+)
+async def test_watch_shows_each_holder_of_a_new_path(servers, autojump_clock, capfd, take):
+    async def hold(name):
+        async with servers.connect() as zk, take(zk, name):
+            await trio.sleep(5)
+
+    async with servers.connect() as zk, trio.open_nursery() as nursery:
+        nursery.start_soon(report("/web", as_json=True).follow, zk)
+        for name in (b"a", b"b"):
+            await trio.sleep(1)
+            nursery.start_soon(hold, name)
+        await trio.sleep(15)
+        nursery.cancel_scope.cancel()
+    states = [json.loads(line) for line in capfd.readouterr().out.splitlines()]
+    names = [[[e["data"] for e in each[key]] for key in ("holders", "waiting")] for each in states]
+    assert names == [[[], []], [["a"], []], [["a"], ["b"]], [["b"], []], [[], []]]
+
+
+async def test_watch_shows_what_changed_while_it_was_cut_off(servers, autojump_clock, capfd):
+    async with servers.connect() as zk, servers.connect() as other, trio.open_nursery() as nursery:
+        async with other.lead("/web", b"a"):
+            nursery.start_soon(report("/", as_json=False).follow, zk)
+            await trio.sleep(1)
+            servers.partition(zk)
+        await trio.sleep(3)
+        servers.heal(zk)
+        await trio.sleep(10)
+        nursery.cancel_scope.cancel()
+    last = capfd.readouterr().out.splitlines()[-1]
+    assert last.split()[:4] == ["/web", "election", "no", "leader"]
+
+
+async def test_a_holder_without_data_is_shown_with_its_host_as_plain_text(
+    servers, autojump_clock, capfd, monkeypatch
+):
+    monkeypatch.setattr("socket.gethostname", lambda: "web\x1b[2J\n1")
+    async with servers.connect() as zk, zk.lock("/job"):
+        await report("/", as_json=False).show(zk)
+        await report("/", as_json=True).show(zk)
+    _, row, *rest = capfd.readouterr().out.splitlines()
+    [holder] = json.loads("".join(rest))[0]["holders"]
+    assert (holder["host"], holder["pid"]) == ("web\x1b[2J\n1", os.getpid())
+    assert row.endswith(f"1, pid {os.getpid()}, from {holder['address']})")
+    assert row.isprintable()
+
+
+async def test_a_reservation_shows_its_time_and_no_session(servers, autojump_clock, capfd):
+    async with servers.connect() as zk, trio.open_nursery() as nursery:
+        ticket = await zk.reserve("/job", 3690, b"first")
+        nursery.start_soon(zk.reserve, "/job", 60, b"second")
+        await trio.sleep(15)
+        await report("/", as_json=False).show(zk)
+        _, holder, waiter = capfd.readouterr().out.splitlines()
+        await report("/", as_json=True).show(zk)
+        nursery.cancel_scope.cancel()
+    assert holder.split()[:4] == ["/job", "lock", "holds", str(ticket.token)]
+    assert "first (reservation, 1h1m1" in holder
+    assert waiter.endswith("second (reservation)")
+    [lock] = json.loads(capfd.readouterr().out)
+    assert (lock["holders"][0]["session"], lock["waiting"][0]["left_ms"]) == (None, None)
+    assert lock["holders"][0]["left_ms"] == pytest.approx(3_676_000, abs=1000)
+
+
+@pytest.mark.parametrize("level", [12, 13])
+async def test_watch_shows_a_reservation_as_waiting_until_its_grant(
+    autojump_clock, capfd, monkeypatch, level
+):
+    stay_at_level(monkeypatch, level)
+    async with testing.ensemble() as servers, servers.connect() as zk:
+        key = await first_and_waiting(zk, "/job", "a")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(report("/", as_json=True).follow, zk)
+            await trio.sleep(2)
+            await key.change(Act.GRANT, HOUR_MS)
+            await trio.sleep(1)
+            nursery.cancel_scope.cancel()
+    states = [json.loads(line) for line in capfd.readouterr().out.splitlines()]
+    assert [(len(each["holders"]), len(each["waiting"])) for each in states] == [(0, 1), (1, 0)]

@@ -1,0 +1,79 @@
+"""What `coord unlock` asks and says, on an ensemble in memory."""
+
+import pytest
+
+from coord.cli.locks.unlock import unlock
+from coord.cli.znodes.put_get_options import rm
+from tests.cli.in_memory import KitCommands
+
+READERS = ["/x/a__rlock__", "/x/b__rlock__", "/x/c__lock__"]
+
+
+def queue(*prefixes):
+    async def prepare(zk):
+        for each in prefixes:
+            await zk.create(each, each[3:4].encode(), ephemeral=True, sequence=True, makepath=True)
+
+    return prepare
+
+
+@pytest.fixture
+def kit(monkeypatch):
+    async def left(zk):
+        return "".join(sorted(name[0] for name in await zk.get_children("/x")))
+
+    kit = KitCommands(monkeypatch)
+    monkeypatch.setattr("coord.cli.znodes.put_get.run_connected", kit._run_connected)
+    kit.preparations, kit.inspect = [queue("/x/a__lock__", "/x/b__lock__")], left
+    return kit
+
+
+@pytest.mark.parametrize(
+    ("words", "typed", "status", "left"),
+    [([], "y\n", 0, "b"), (["--yes"], "", 0, "b"), ([], "n\n", 1, "ab"), ([], "", 1, "ab")],
+)
+def test_it_names_the_holder_warns_and_asks(kit, words, typed, status, left):
+    ended, lines = kit.run(unlock, ["/x", *words], typed)
+    assert (ended, kit.found) == (status, left)
+    assert lines[0].startswith("the lock /x is held by a")
+    assert any("may still be working" in line and "End its process first" in line for line in lines)
+
+
+def test_of_several_holders_the_token_chooses_one(kit):
+    kit.preparations = [queue(*READERS)]
+    status, [_, second, advice] = kit.run(unlock, ["/x", "--yes"])
+    assert (status, kit.found) == (2, "abc")
+    assert advice == "coord: /x has 2 holders: choose one with --token"
+    token = int(second.partition("token ")[2].partition(",")[0])
+    assert (kit.run(unlock, ["/x", "--yes", f"--token={token}"])[0], kit.found) == (0, "ac")
+    assert (kit.run(unlock, ["/x", "--yes", f"--token={token + 1}"])[0], kit.found) == (1, "abc")
+
+
+def test_a_holder_that_leaves_during_the_question_costs_the_next_one_nothing(kit):
+    kit.preparations.append(queue("/x/b__lock__"))
+    status, lines = kit.run(unlock, ["/x"], "y\n")
+    assert (status, kit.found) == (1, "b")
+    assert "has left /x meanwhile, so nothing was deleted" in lines[-1]
+
+
+def test_a_path_without_a_holder_is_refused(kit):
+    assert kit.run(unlock, ["/y", "--yes"]) == (
+        1,
+        ["coord: /y has no holder, so nothing was deleted. See `coord locks /y`"],
+    )
+
+
+def test_rm_names_unlock_and_not_recursive(kit):
+    status, [line] = kit.run(rm, ["/x"])
+    assert (status, "`coord unlock /x`" in line, "--recursive" in line) == (1, True, False)
+
+
+def test_rm_and_unlock_name_a_reservations_time_and_unlock_takes_all_its_znodes(kit):
+    async def prepare(zk):
+        await zk._reservations.take("/x", "the same id in each preparation", 630, b"", wait=0)
+        await queue("/x/b__lock__")(zk)
+
+    kit.preparations = [prepare]
+    assert "in use as a lock (reservation, 10m" in kit.run(rm, ["/x"])[1][0]
+    status, lines = kit.run(unlock, ["/x", "--yes"])
+    assert (status, kit.found, "reservation, 10m" in lines[0]) == (0, "b", True)

@@ -1,0 +1,30 @@
+"""The rules that recognise a semaphore agree with the znodes that the client creates."""
+
+import pytest
+
+from coord.client.recipes._locking.layouts import SEMAPHORES
+from coord.wire.locks.semaphores import PERMITS, SemaphorePlace, guesses, limit_in
+
+
+@pytest.mark.parametrize("library", SEMAPHORES)
+def test_a_semaphore_is_found_from_its_door_and_from_its_permits(library):
+    layout = SEMAPHORES[library]
+    door, permits = layout.door.format(path="/s"), layout.permits.format(path="/s")
+    permit = layout.name(layout.door_layout.marker(), 7) + "0000000003" * layout.sequential
+    tree = {"/s": [layout.twin.format(name=permit)] if layout.twin else [], door: []}
+    tree[permits] = [permit]
+    assert PERMITS[library].fullmatch(permit)
+    for parent in (door, permits):
+        found = [each for each in guesses(parent) if each.is_there(tree.get, None)]
+        assert found == [SemaphorePlace(library, "/s", door, permits)]
+
+
+@pytest.mark.parametrize("parent", ["/app", "/app/door", "/app/locks", "/app/leases"])
+def test_an_applications_own_znodes_are_no_semaphore(parent):
+    tree = {"/app": ["door", "locks", "leases"], "/app/leases": ["release-0000000001"]}
+    assert not any(each.is_there(tree.get, None) for each in guesses(parent))
+
+
+@pytest.mark.parametrize(("data", "limit"), [(b"3", 3), (b" 12\n", 12), (b"", None), (b"x", None)])
+def test_only_a_number_is_a_limit(data, limit):
+    assert limit_in(data) == limit
