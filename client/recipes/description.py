@@ -44,11 +44,12 @@ class Contending:
     session_id: int
     """The session that owns its znode; 0 for a lease or a reservation."""
     token: int
-    """The fencing token that it has, or will have; 0 while it waits for a permit or a lease."""
+    """The client's fencing token, which a waiter for a lock already knows. It is 0 while the client
+    waits for a semaphore or a lease."""
     since: datetime.datetime
     """When it joined the queue, by the clock of the ensemble's leader."""
     seconds_left: float | None = None
-    """About how long a reservation lasts without a renewal; None for all others."""
+    """The approximate time until a reservation expires; None if this is not a reservation."""
 
     def age_seconds(self, now: datetime.datetime | None = None) -> float:
         """Return how long ago it joined, assuming that `now` agrees with the leader's clock.
@@ -75,24 +76,28 @@ class LockDescription:
     """The contenders that wait, in their order."""
 
 
-_Sides = tuple[list[Contending], list[Contending]]
+_HoldersAndWaiters = tuple[list[Contending], list[Contending]]
 """The holders and the waiters."""
 
 
 async def describe(queue: LockQueue, path: str, most: int | None = None) -> LockDescription:
-    """Return the holders and waiters at a path, without those that leave while it is read.
+    """Return the holders and waiters of the lock, semaphore or lease at a path.
 
-    most: how many waiters of a lock to read; None: all.
+    Contenders whose znodes are deleted during the call are omitted.
+
+    most: the maximum number of a lock's waiters to read; None reads all.
     """
-    calls, root = queue.calls, queue.parent
+    calls = queue.calls
+    root = queue.parent
     await queue.calls.sync()
     names = await calls.names(root)
     if library := await rivals.semaphore_at(calls, root, names, None):
         holders, waiting = await _semaphore(calls, root, SEMAPHORES[library])
     else:
         holders, waiting = await _lock(queue, names, most)
-        if terms := await _terms(calls, root, names):
-            holders, waiting = terms, _without_tokens(holders + waiting)
+        if terms := await _lease_holders(calls, root, names):
+            waiting = _without_tokens(holders + waiting)
+            holders = terms
     return LockDescription(path, tuple(holders), tuple(waiting))
 
 
@@ -121,9 +126,10 @@ async def _read(calls: Calls, parent: str, queue: Sequence[Contender]) -> list[C
 async def _with_reservations(
     calls: Calls, parent: str, queue: list[Contending]
 ) -> list[tuple[Contending, bool]]:
-    """Read the reservations among contenders in one round trip.
+    """Fetch the state of each contender that is a reservation, in one round trip.
 
-    Return each contender that is still there, and whether it holds the lock when it is first.
+    Return each contender that still exists, with a flag. The flag is False for a reservation that
+    has not been granted yet, and so does not hold the lock even at the head of the queue.
     """
     reads = {
         each.name: Pending(OpCode.GET_RESERVATION, GetReservationRequest(parent, each.session_id))
@@ -143,11 +149,13 @@ async def _with_reservations(
     return found
 
 
-async def _lock(queue: LockQueue, names: list[str], most: int | None) -> _Sides:
-    calls, contenders = queue.calls, await queue.contenders_among(names)
+async def _lock(queue: LockQueue, names: list[str], most: int | None) -> _HoldersAndWaiters:
+    calls = queue.calls
+    contenders = await queue.contenders_among(names)
     found: dict[str, Contending] = {}
     ungranted: set[str] = set()
-    while True:  # contenders move up in place of those that have left since the listing
+    # If some contenders were deleted after the listing, read further ones in their place.
+    while True:
         end = len(contenders) if most is None else holder_count(contenders) + most
         if not (unread := contenders[len(found) : end]):
             break
@@ -171,8 +179,9 @@ async def _lock(queue: LockQueue, names: list[str], most: int | None) -> _Sides:
     return [e for e in real if e.name in heads], [e for e in real if e.name not in heads][:most]
 
 
-async def _semaphore(calls: Calls, root: str, layout: SemaphoreLayout) -> _Sides:
-    parent, door = layout.permits.format(path=root), layout.door.format(path=root)
+async def _semaphore(calls: Calls, root: str, layout: SemaphoreLayout) -> _HoldersAndWaiters:
+    parent = layout.permits.format(path=root)
+    door = layout.door.format(path=root)
     names = await calls.names(parent)
     if parent == root:
         names = [*filter(BARE_KAZOO.fullmatch, names)]
@@ -180,14 +189,15 @@ async def _semaphore(calls: Calls, root: str, layout: SemaphoreLayout) -> _Sides
     holders.sort(key=lambda each: each.token)
     waiting = await _read(calls, door, layout.door_layout.contenders(await calls.names(door)))
     if layout.library == "curator" and holders and waiting:
-        newest, head = holders[-1], waiting[0]
+        newest = holders[-1]
+        head = waiting[0]
         if is_permit_pending((newest.session_id, newest.token), (head.session_id, head.token)):
             holders.pop()
     return holders, _without_tokens(waiting)
 
 
-async def _terms(calls: Calls, root: str, names: list[str]) -> list[Contending]:
-    """Return the holder of the lease at a path, if its term is running."""
+async def _lease_holders(calls: Calls, root: str, names: list[str]) -> list[Contending]:
+    """Return a list with the holder of the lease at `root`; it is empty if the lease expired."""
     for name in [*filter(TERM.fullmatch, names), *{kazoo_lease.NAME}.intersection(names)]:
         if (znode := await calls.find(f"{root}/{name}")) is None:
             continue
@@ -198,13 +208,16 @@ async def _terms(calls: Calls, root: str, names: list[str]) -> list[Contending]:
             data = json.loads(znode.data)["holder"].encode(errors="replace")
         else:
             continue
-        if await _is_ahead(calls, root, end):
+        if await _is_unexpired(calls, root, end):
             return [_contending(name, "write", data, znode.stat)]
     return []
 
 
-async def _is_ahead(calls: Calls, lease: str, end: float) -> bool:
-    """Whether a time is still to come. The servers' clock costs a write, so it is asked last."""
+async def _is_unexpired(calls: Calls, lease: str, end: float) -> bool:
+    """Whether a lease's expiry time `end` is in the future by the local or the servers' clock.
+
+    The local clock is checked first, because reading the servers' clock takes a write.
+    """
     if end > time_of_day():
         return True
     with suppress(NoNode, NoAuth, NotReadOnly, QuotaExceeded):

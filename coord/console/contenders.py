@@ -75,7 +75,7 @@ class RecipeQueue:
     unlisted: tuple[int, int] = (0, 0)
     """How many further holders and waiters a long queue has."""
     failed: frozenset[bytes] = frozenset()
-    """The names of the waiters that are only what go-zookeeper's failed Lock has left."""
+    """The names among `waiters` that were left behind by failed Lock calls of go-zookeeper."""
 
     @property
     def holder_count(self) -> int:
@@ -129,7 +129,8 @@ def head_of(store: Store, parent: bytes) -> Generator[None, None, QueueHead | No
         return None
     first: list[tuple[int, bytes]] = []
     readers: list[int] = []
-    count, first_writer = 0, 10**19
+    count = 0
+    first_writer = 10**19
     with closing(store.listing(parent)) as listing:
         while names := next_slice(listing, NAMES_AT_ONCE):
             for name in names:
@@ -178,7 +179,8 @@ def queue_at(
     writers = [each for each in left if not each.reads]
     holders = [_holder(each, writers if each.reads else left) for each in queued[:count]]
     readers = max(0, head.readers - count) if head else 0
-    what, unlisted = _kind(names, queued), (readers, max(0, beyond - readers))
+    what = _kind(names, queued)
+    unlisted = (readers, max(0, beyond - readers))
     waiters = queued[count:]
     return RecipeQueue(
         parent, what, holders, waiters, parent, parent, is_complete, unlisted, failed
@@ -186,7 +188,7 @@ def queue_at(
 
 
 def awaits_grant(reservations: ReservationTable, owner: int) -> bool:
-    """Whether the owner of a znode is a reservation that does not hold, even if it is first."""
+    """Whether a znode's owner is a reservation that has not been granted the lock yet."""
     row = reservations.get(owner) if owner in OWNERS else None
     return row is not None and not holds_when_first(row.stage)
 

@@ -50,9 +50,11 @@ class EditingRules:
         return any(each.removeprefix("digest:") == "*" for each in self.editors)
 
     def is_editor(self, authorization: bytes, user: str = "") -> bool:
-        """Whether the header names an editor with the right password, or proves `user`, who is one.
+        """Whether the Authorization header belongs to someone who may edit in the console.
 
-        As in an ACL, a user matches by its name, whatever hash follows.
+        user: the user as whom the header has already been authenticated, if any. As in an ACL, such
+        a user matches an entry of `editors` by name alone. Any other login must match an entry's
+        password hash.
         """
         scheme, _, credential = authorization.partition(b" ")
         if scheme != b"digest" or b":" not in credential[1:]:
@@ -63,7 +65,7 @@ class EditingRules:
         return any(each == "*" or algorithms_of(credential, each) for each in digests)
 
     def admit(self, request: AdminRequest, user: str = "") -> None:
-        """Raise NotShownError unless a post comes from an editor at the console (rules 1, 2)."""
+        """Raise NotShownError unless a POST is JSON, same-origin, and sent by an editor."""
         if request.content_type.partition(";")[0].strip().lower() != JSON:
             raise NotShownError(
                 415, f"the Content-Type must be {JSON}, not {request.content_type[:80]!r}"
@@ -124,7 +126,8 @@ def missing(tree: VisibleTree, path: bytes) -> tuple[list[bytes], bytes]:
     """Return the znodes to create for a path, parents first, and the ACL that they inherit.
 
     ZooKeeper's clients leave a new znode open to all. That would expose one in a protected subtree.
-    The ACL of a znode above the user's grant is not the user's to see, so it is not inherited.
+    If the existing ancestor is outside the user's grants, its ACL is not copied to the new znodes,
+    because that would reveal the ACL to the user.
     """
     paths: list[bytes] = []
     while tree.store.get(path) is None:
@@ -147,7 +150,8 @@ def subtree(tree: VisibleTree, top: bytes) -> dict[bytes, StatRecord]:
             f"{text_of(top)} belongs to the ensemble itself, and cannot be deleted: choose another"
             " znode",
         )
-    found, waiting = {}, [top]
+    found = {}
+    waiting = [top]
     while waiting:
         path = waiting.pop()
         record = tree.record(path)

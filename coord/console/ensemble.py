@@ -67,7 +67,8 @@ def ensemble(replica: Replica, status: Status, others: OtherReplicas) -> dict[st
     members = () if status.configuration is None else status.configuration.members
     by_id = _rows(status, members, others.rows)
     rows = [by_id[each] for each in sorted(by_id)]
-    diagnosis, up = diagnose(rows), frozenset(counting(rows))
+    diagnosis = diagnose(rows)
+    up = frozenset(counting(rows))
     leader = leader_of(rows)
     if "fault" in by_id.get(leader, {}):
         leader = 0  # the leader is gone, but its followers have not noticed yet
@@ -170,7 +171,8 @@ def without(replica: int, membership: Membership, up: frozenset[int], leader: in
         return "Nothing would stop: this replica has no vote."
     if replica not in up:
         return "This replica's vote is missing already: nothing more would stop."
-    rest, leads = up - {replica}, replica == leader
+    rest = up - {replica}
+    leads = replica == leader
     lacks = shortage(needed(membership), rest, has_leader=bool(leader) and not leads)
     if lacks:
         return f"{lacks[0].upper()}{lacks[1:]}."

@@ -1,10 +1,10 @@
-"""The console's side of users and grants: who signs in, and what a visitor may see and change.
+"""Authenticates the console's visitors, and applies their grants (rights to subtrees).
 
-Rules:
-1. `coord.driver.admin.console_logins` judges a request's password before anything looks at it. Here
-   a password is only recognised, which takes no slow hash.
-2. A visitor sees a znode that it has a grant to read. Of a znode on the way to a grant, it sees
-   only those children that lead there.
+`coord.driver.admin.console_logins` verifies a request's password before this module runs. Here the
+password is only looked up in the cache of verified passwords, which needs no slow hash.
+
+A visitor sees the znodes that it has a grant to read. Of an ancestor of a granted path, it sees
+only the names of the children that lead to that path.
 """
 
 from functools import cached_property
@@ -26,13 +26,19 @@ from coord.wire.records import Id
 
 
 def credential_in(authorization: bytes) -> bytes | None:
-    """Return the login in a header `digest user:password`. Other schemes are a proxy's own."""
+    """Return `user:password` from an Authorization header of the form `digest user:password`.
+
+    Return None for other schemes, such as Basic: those headers are meant for a reverse proxy.
+    """
     scheme, _, credential = authorization.partition(b" ")
     return credential if scheme == b"digest" else None
 
 
 def identities_of(replica: Replica, authorization: bytes) -> tuple[Id, ...]:
-    """Return the identities that a header gives (rule 1); none if its name is too long."""
+    """Return the ACL identities of an Authorization header whose password was verified before.
+
+    The result is empty if the header has no login, or the user name is too long.
+    """
     if (credential := credential_in(authorization)) is None:
         return ()
     settings = replica.machine.settings
@@ -52,13 +58,17 @@ class ConsoleVisitor(Viewer):
     """The sender of one request to the console."""
 
     def require(self, path: bytes, right: int) -> None:
-        """Count a request that lacks its grant; raises NotShownError while access is closed."""
+        """Check that the visitor has a grant for a path, unless the access mode is "open".
+
+        A missing grant is counted. In the mode "closed", it also raises NotShownError.
+        """
         rights = self.rights
         if self.access.is_open or rights.allow(path, right):
             return
         self.refusals.lacks_grant(self.access, rights, path, right)
         if self.access.is_closed:
-            # Unlike the log, name no command: its absence would tell where others have grants.
+            # The server's log suggests a command that adds the grant, except where other users have
+            # grants. That would reveal their paths to the visitor, so never suggest it here.
             where = path.decode(errors="replace")
             verb = "write" if right == TO_WRITE else "read"
             if has_failed_login(rights):
@@ -71,13 +81,16 @@ class ConsoleVisitor(Viewer):
                 403, f"{described(rights)} has no grant to {verb} {where}: {advice}"
             )
 
-    def ways_below(self, path: bytes) -> list[bytes]:
-        """Return the sorted names below a path that lead to a grant, whether they exist or not."""
-        names = self._ways.get(path, ())
+    def children_toward_grants(self, path: bytes) -> list[bytes]:
+        """Return the sorted names of the children of `path` that lead to the visitor's grants.
+
+        The names are derived from the granted paths, so the znodes may not exist.
+        """
+        names = self._children_toward_grants.get(path, ())
         return sorted(name for name in names if self.may(child_of(path, name), TO_EXIST))
 
     @cached_property
-    def _ways(self) -> dict[bytes, set[bytes]]:
+    def _children_toward_grants(self) -> dict[bytes, set[bytes]]:
         paths = [CONFIG_PATH, *ancestors_of(CONFIG_PATH)]
         for grantee in (*self.rights.grantees, EVERYBODY):
             if grants := self.access.grants.get(grantee):
@@ -91,8 +104,8 @@ class ConsoleVisitor(Viewer):
         return ways
 
     @property
-    def outlook(self) -> object:
-        """A key that only visitors share who see the same paths."""
+    def cache_key(self) -> object:
+        """A key for cached scans. Two visitors have equal keys only if they see the same paths."""
         names = tuple(self.rights.grantees)
         return (self.access, self.access.version, names) if self.is_confined else None
 

@@ -46,9 +46,11 @@ class HoldDates:
 
     def collect(self) -> float:
         """Move the departures out of the ring buffer. Return the seconds until the next call."""
-        machine, deletions = self._replica.machine, self._replica.replies.deletions
+        machine = self._replica.machine
+        deletions = self._replica.replies.deletions
         if machine is not self._machine or self._replica.reload.is_needed:
-            self._machine, self._horizon = machine, (machine.zxid, machine.time_ms)
+            self._machine = machine
+            self._horizon = (machine.zxid, machine.time_ms)
             deletions.clear()
         elif deletions and len(deletions) == deletions.maxlen:
             self._horizon = deletions[0][1:]
@@ -73,7 +75,8 @@ class HoldDates:
         return COLLECT_EVERY_S
 
     def _prune(self, parent: bytes) -> None:
-        store, known = self._machine.store, self._departures[parent]
+        store = self._machine.store
+        known = self._departures[parent]
         record = store.get(parent)
         is_empty = record is None or not znode.children_of(record)
         if is_empty and not parent.endswith(CURATORS_DOOR):
@@ -97,7 +100,8 @@ class HoldDates:
         self, queue: RecipeQueue, holder: QueueHolder, record: bytes
     ) -> tuple[int, int | None]:
         """Return the earliest and the latest time at which a hold began; None: unknown."""
-        stat, cause = znode.stat_of(record), holder.cause
+        stat = znode.stat_of(record)
+        cause = holder.cause
         known_zxid, known_ms = self._horizon
         is_lease_of_curator = holder.znode.tag == CURATOR_PERMIT_TAG
         if queue.what in ("semaphore", "lease") and not is_lease_of_curator:

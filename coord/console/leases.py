@@ -108,4 +108,5 @@ class KnownLeases:
                 self._note(term.encode().rpartition(b"/")[0] or ROOT)
         self._after = answer["after"]
         if not self._after:
-            self.is_searched, self._again_ms = True, now_ms + SEARCH_AGAIN_MS
+            self.is_searched = True
+            self._again_ms = now_ms + SEARCH_AGAIN_MS

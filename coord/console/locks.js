@@ -74,7 +74,7 @@ const HEADS = ["For", "Data", "Token", "Client", "Session", "Layout"];
 const code = (text) => (text ? el("span", { class: "path" }, text) : null);
 const named = (queue) => [el("a", { class: "path", href: link(queue.path) }, queue.path), " ", el("span", { class: "badge note" }, queue.what)];
 
-// The host and the process are the client's own words. The address is the servers', and outlasts the connection.
+// The client reports its host name and pid itself. The servers record its address, and keep it after it disconnects.
 const where = (each, told) => [
   each.client || !each.address ? client(each, told) : [code(each.address), " ", el("span", { class: "note" }, "last seen")],
   (each.host || each.pid) && [" ", el("p", { class: "note" }, [each.host, each.pid && `pid ${each.pid}`].filter(Boolean).join(", "))],
@@ -106,7 +106,7 @@ function drawn(queue, told) {
   ];
 }
 
-// In two units from an hour on: “1 h” would hide up to half of the time.
+// Formats durations of an hour or more with two units, because “1 h” alone could mean almost two hours.
 function precise(ms) {
   const [unit, next] = ms >= 86400e3 ? [86400e3, 3600e3] : [3600e3, 60e3];
   return ms > unit && ms % unit >= next ? `${duration(ms)} ${duration(ms % unit)}` : duration(ms);

@@ -33,8 +33,11 @@ class LockView:
         clients: Mapping[int, Whereabouts],
         machine: StateMachine,
     ) -> None:
-        self._tree, self._reader, self._clients = tree, reader, clients
-        self._sessions, self._reservations = machine.session_table, machine.reservations
+        self._tree = tree
+        self._reader = reader
+        self._clients = clients
+        self._sessions = machine.session_table
+        self._reservations = machine.reservations
 
     def queues(self, census: Census, text: str, kind: str) -> Steps:
         """Sum up all queues, and describe the first that have this kind and this text in a path."""
@@ -69,7 +72,8 @@ class LockView:
             lookups = 1 + path.count(b"/") if kind == "lease" else 0
             work += 1 + len(path) // LONG_PATH_BYTES + LOOKUP_WORK * lookups
             if work >= NAMES_AT_ONCE:
-                work, first = 0, sorted(first)[:QUEUES_MAX]
+                work = 0
+                first = sorted(first)[:QUEUES_MAX]
                 yield
             if not self._tree.is_granted(path) or (kind == "lease" and not self._may_find(path)):
                 continue
@@ -83,7 +87,7 @@ class LockView:
         return {**sums, "kinds": kinds}, [each[-1] for each in sorted(first)[:QUEUES_MAX]]
 
     def _may_find(self, path: bytes) -> bool:
-        """Whether the user could reach a path from the root, or from the top of its grant."""
+        """Whether the user may read a path and all its ancestors within the granted subtree."""
         while self._tree.readable(path or ROOT):
             if path in (b"", ROOT):
                 return True
@@ -107,13 +111,13 @@ class LockView:
         }
 
     def _recorded(self, session: int) -> dict[str, str]:
-        """Return a session's last address, and the host and the process that its client names."""
+        """Return a session's last address, and the host name and pid reported by its client."""
         if (known := self._sessions.whereabouts(session)) is None:
             return {}
         return {"address": known.address, "host": known.host, "pid": str(known.pid or "")}
 
     def _reserved(self, owner: int, *, holds: bool) -> dict[str, Any]:
-        """Return the fields that differ for a reservation."""
+        """Return the JSON fields to override if a znode's owner is a reservation; else {}."""
         if (row := self._reservations.get(owner)) is None:
             return {}
         left_ms = self._reservations.left_ms(row) if holds else None
@@ -122,9 +126,13 @@ class LockView:
     def _znode(
         self, queue: RecipeQueue, each: QueuedZnode, hold: QueueHolder | None
     ) -> dict[str, Any]:
-        """Describe a queued znode. Its name needs only the grant; the rest needs READ."""
+        """Describe one holder or waiter as JSON.
+
+        If the znode's ACL denies READ to the visitor, only what follows from its name is included.
+        """
         path = child_of(queue.holders_at if hold else queue.waiters_at, each.name)
-        now_ms, is_term = self._reader.now_ms, hold is not None and queue.what == "lease"
+        now_ms = self._reader.now_ms
+        is_term = hold is not None and queue.what == "lease"
         named = {
             "number": each.number,
             "name": text_of(each.name),
@@ -143,21 +151,17 @@ class LockView:
         term = running_term(self._tree.store, queue.path, now_ms) if is_term else None
         # A client in the door of a semaphore or a lease gets its token with another znode, later.
         has_token = each.name != KAZOOS if hold else queue.what not in ("semaphore", "lease")
-        return (
-            {
-                **named,
-                **whereabouts(self._clients, stat.ephemeral_owner),
-                **self._recorded(stat.ephemeral_owner),
-                "session": in_hex(stat.ephemeral_owner) if stat.ephemeral_owner else "",
-                "token": str(stat.czxid)
-                if has_token
-                else None,  # JavaScript's numbers are too short
-                "since": stat.ctime,
-                "age_ms": [least_ms, most_ms],
-                "left_ms": term and term.left_ms,
-                "says": text_of(
-                    term.says[:DATA_BYTES_MAX] if term else znode.data_of(record, DATA_BYTES_MAX)
-                ),
-            }
-            | self._reserved(stat.ephemeral_owner, holds=hold is not None)
-        )
+        data = term.says[:DATA_BYTES_MAX] if term else znode.data_of(record, DATA_BYTES_MAX)
+        return {
+            **named,
+            **whereabouts(self._clients, stat.ephemeral_owner),
+            **self._recorded(stat.ephemeral_owner),
+            "session": in_hex(stat.ephemeral_owner) if stat.ephemeral_owner else "",
+            # A string, because JavaScript's numbers cannot hold all 64-bit integers.
+            "token": str(stat.czxid) if has_token else None,
+            "since": stat.ctime,
+            "age_ms": [least_ms, most_ms],
+            "left_ms": term and term.left_ms,
+            "says": text_of(data),
+            **self._reserved(stat.ephemeral_owner, holds=hold is not None),
+        }

@@ -106,7 +106,8 @@ class Console:
         self._read = read
         self._clocks = clocks
         self.rules = rules
-        self._dates, self._timeline = HoldDates(replica), ReplicaTimeline(replica, events)
+        self._dates = HoldDates(replica)
+        self._timeline = ReplicaTimeline(replica, events)
         self._census = ReusedScan[Census](clocks.now_ms)
         self._possessions = ReusedScan[Possessions](clocks.now_ms)
         self._reports = ReusedScan[Reports](clocks.now_ms)
@@ -155,12 +156,11 @@ class Console:
             if not isinstance(found, dict):
                 found = yield from found
         except NotShownError as refused:
-            status, found = refused.status, {"error": str(refused)}
+            status = refused.status
+            found = {"error": str(refused)}
         except UnicodeError:
-            status, found = (
-                400,
-                {"error": "the query in the URL is not valid UTF-8: percent-encode it as UTF-8"},
-            )
+            status = 400
+            found = {"error": "the query in the URL is not valid UTF-8: percent-encode it as UTF-8"}
         return self.json_page(request, status, found)
 
     def json_page(self, request: AdminRequest, status: int, content: dict[str, Any]) -> Page:
@@ -187,7 +187,8 @@ class Console:
         return described | {"events": self._timeline.events()}
 
     def _locks(self, query: Query, authorization: bytes) -> Steps:
-        status, tree = self._status(), self.tree(authorization)
+        status = self._status()
+        tree = self.tree(authorization)
         counted = yield from self._while_loaded(self._census.result(census(status, self._reader())))
         view = LockView(tree, self._reader(), self._clients(status), self._replica.machine)
         steps = view.queues(counted, query.get("text", ""), query.get("kind", ""))
@@ -208,12 +209,13 @@ class Console:
         return self._clocks.wall_ms()
 
     def _sessions(self, _query: Query, authorization: bytes) -> Steps:
-        status, visitor = self._status(), self.visitor(authorization)
+        status = self._status()
+        visitor = self.visitor(authorization)
         clients = self._clients(status)
         loads = SessionLoads(self._replica, visitor if self._is_admitted(visitor) else None)
         self._measure_for(visitor)
         steps = possessions(status, self._reader(), visitor, loads, loads.busiest(clients))
-        steps = self._possessions.result(steps, visitor.outlook)
+        steps = self._possessions.result(steps, visitor.cache_key)
         owned = yield from self._while_loaded(steps)
         found = sessions(status, owned, clients, self._timeout_ms, loads)
         return found | {"unlisted": self._others.unlisted}
@@ -226,7 +228,10 @@ class Console:
         return surveys.tables(visitor.rights) | {"is_measured": surveys.latest is not None}
 
     def _measure_for(self, visitor: ConsoleVisitor) -> bool:
-        """Ask for the next survey if this visitor may see any of it; tell whether it may."""
+        """Request a new measurement of the clients' load, if the visitor may see any results.
+
+        Return whether the visitor may see them.
+        """
         is_stranger = visitor.is_confined and not visitor.rights.grantees
         if is_stranger or not self._is_admitted(visitor):
             return False
@@ -263,11 +268,11 @@ class Console:
         return None if session is None else session.timeout_ms
 
     def visitor(self, authorization: bytes) -> ConsoleVisitor:
-        """Return who sends this header. Its password must have been judged."""
+        """Return the visitor for an Authorization header whose password was verified before."""
         return ConsoleVisitor(self._replica.machine, identities_of(self._replica, authorization))
 
     def user(self, authorization: bytes) -> str:
-        """Return the name of the user whom this header proves; "" if it proves none."""
+        """Return the name of the user that an Authorization header authenticates, or ""."""
         identities = identities_of(self._replica, authorization)
         return max((proven_in(each)[0] for each in identities), default="")
 
@@ -281,10 +286,15 @@ class Console:
         return not demanded or any(each.scheme in demanded for each in visitor.rights.identities)
 
     def _admitted(self, authorization: bytes) -> ConsoleVisitor:
-        """Return a visitor who may read the state. `require_auth` applies as it does to clients."""
+        """Return the visitor for a request that reads the replica's state.
+
+        Raise NotShownError if the replica is fetching its state from the leader, or if the visitor
+        lacks a login that the setting `require_auth` demands.
+        """
         if self._replica.reload.is_needed:
             raise NotShownError(503, RELOADING)
-        visitor, demanded = self.visitor(authorization), self._replica.settings.limits.require_auth
+        visitor = self.visitor(authorization)
+        demanded = self._replica.settings.limits.require_auth
         if not self._is_admitted(visitor):
             schemes = " or ".join(sorted(demanded))
             raise NotShownError(

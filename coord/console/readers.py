@@ -50,7 +50,8 @@ def find_reports(status: Status) -> Generator[None, None, Reports]:
 def readers(tree: VisibleTree, reports: Reports) -> Steps:
     """Describe the readers of the first configurations."""
     found, is_complete = reports
-    granted, described = [], []
+    granted = []
+    described = []
     for count, path in enumerate(found, 1):
         if tree.is_granted(path) and tree.is_granted(path + REPORTS):
             granted.append(path)
@@ -116,7 +117,9 @@ def _digest(
     tree: VisibleTree, root: bytes, *, is_subtree: bool
 ) -> Generator[None, None, str | None]:
     """Name the release at a path; None if it is too large, or the user may not read all of it."""
-    files, waiting, size = {}, [root], 0
+    files = {}
+    waiting = [root]
+    size = 0
     for path in waiting:
         yield
         record = tree.store.get(path)

@@ -28,11 +28,13 @@ def scan(
     of_reservations: bool = True,
     first: Sequence[int] = (),
 ) -> Generator[None, None, bool]:
-    """Give `visit` each owner's ephemeral paths, some at a time. Return False if cut off.
+    """Call `visit` with each owner's ephemeral paths, in batches. Return False if a limit was hit.
 
-    These are the paths of all teams, so check a visitor's grants before you show one.
+    The paths are not filtered by access, so check the visitor's grants before you show a path.
     """
-    left, work, sessions = SCANNED_MAX, 0, set[int]()
+    left = SCANNED_MAX
+    work = 0
+    sessions = set[int]()
     listing = status.replica.machine.ephemerals(of_reservations=of_reservations, first=first)
     with closing(listing):
         for session, paths in listing:
@@ -43,7 +45,8 @@ def scan(
                 some = paths[start : start + NAMES_AT_ONCE]
                 visit(session, some)
                 weight = (len(some) or 1) + sum(map(len, some)) // LONG_PATH_BYTES
-                left, work = left - weight, work + weight + SESSION_WORK
+                left = left - weight
+                work = work + weight + SESSION_WORK
                 if work >= NAMES_AT_ONCE:
                     work = 0
                     yield
@@ -51,29 +54,30 @@ def scan(
 
 
 class ReusedScan(Generic[T]):
-    """Keeps a scan's result for REST_TIMES as long as the scan took.
+    """Caches a scan's result for REST_TIMES times as long as the scan took.
 
-    However many pages are open, the scans of one key then run for at most a fifth of the time.
+    However many browsers poll the console, the scans for one cache key then run for at most a fifth
+    of the time.
     """
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
         self._now_ms = now_ms
-        self._kept: dict[object, tuple[T, int]] = {}
-        """By key: a result, and until when it is fresh."""
+        self._cached: dict[object, tuple[T, int]] = {}
+        """For each cache key: the scan's result, and the time in ms at which it expires."""
 
     def result(
         self, steps: Generator[None, None, T], key: object = None
     ) -> Generator[None, None, T]:
-        """Return the result that is kept under a key if it is fresh; else run the steps."""
+        """Return the cached result for a key. If there is none, run the scan and cache it."""
         self.expire()
-        if key not in self._kept:
+        if key not in self._cached:
             began_ms = self._now_ms()
             result = yield from steps
             now_ms = self._now_ms()
-            self._kept[key] = result, now_ms + min(REST_TIMES * (now_ms - began_ms), REST_MS_MAX)
-        return self._kept[key][0]
+            self._cached[key] = result, now_ms + min(REST_TIMES * (now_ms - began_ms), REST_MS_MAX)
+        return self._cached[key][0]
 
     def expire(self) -> None:
-        """Free the results that are no longer fresh."""
+        """Evict the cached results that have expired."""
         now_ms = self._now_ms()
-        self._kept = {key: kept for key, kept in self._kept.items() if now_ms < kept[1]}
+        self._cached = {key: kept for key, kept in self._cached.items() if now_ms < kept[1]}

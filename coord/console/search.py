@@ -104,10 +104,13 @@ class TreeSearch:
         record = store.get(path)
         if record is None:
             return iter(())
-        prefix, last = child_of(path, b""), self._last
+        prefix = child_of(path, b"")
+        last = self._last
         first = last.removeprefix(prefix).partition(b"/")[0] if last.startswith(prefix) else b""
         if not self._tree.is_granted(path):
-            return (prefix + name for name in self._tree.ways_below(path) if name >= first)
+            return (
+                prefix + name for name in self._tree.children_toward_grants(path) if name >= first
+            )
         if not self._tree.may_read(path, record):
             self._closed += 1
             return iter(())
@@ -129,7 +132,8 @@ class TreeSearch:
     ) -> Generator[None, None, list[bytes]]:
         """Return the sorted child names from `first` on: all, or enough to fill an answer."""
         kept: list[bytes] = []
-        listed, is_full = 0, False
+        listed = 0
+        is_full = False
         with closing(self._tree.store.listing(path)) as listing:
             while listed < LISTED_MAX and (names := next_slice(listing, NAMES_AT_ONCE)):
                 listed += len(names)
@@ -142,7 +146,8 @@ class TreeSearch:
                 if nearer := [n for n in names if n >= first and not (is_full and n > kept[-1])]:
                     kept = sorted(kept + nearer)
                     if (count := _enough_of(kept)) < len(kept):
-                        kept, is_full = kept[:count], True
+                        kept = kept[:count]
+                        is_full = True
                 if self._listed // NAMES_AT_ONCE > steps_before:
                     yield
         return kept

@@ -55,10 +55,10 @@ def whereabouts(clients: Mapping[int, Whereabouts], session: int) -> dict[str, A
 
 
 class SessionLoads:
-    """The users and rates of sessions, as far as one visitor may see them."""
+    """The user name and request rates of each session, as far as one visitor may see them."""
 
     def __init__(self, replica: Replica, viewer: Viewer | None) -> None:
-        """A viewer of None lacks the login that the replica requires, and sees neither."""
+        """Pass None as `viewer` if the visitor lacks a required login. That hides all values."""
         self._replica = replica
         self._viewer = viewer
         self._rows = replica.surveys.sessions(viewer.rights) if viewer else {}
@@ -94,9 +94,11 @@ class SessionLoads:
 def possessions(
     status: Status, reader: QueueReader, viewer: Viewer, loads: SessionLoads, busiest: Sequence[int]
 ) -> Generator[None, None, Possessions]:
-    """Sort the ephemeral znodes of the first sessions into places in queues, twins and others.
+    """Scan the ephemeral znodes of up to SESSIONS_MAX sessions, busiest first, and classify them.
 
-    A confined viewer gets only the znodes that it may read, their sessions, and its own.
+    A znode is a contender for a lock, a contender's twin (a copy for kazoo or Curator), or neither.
+    A viewer who is restricted by grants sees only the znodes that it may read, the sessions that
+    own these znodes, and the sessions of its own user.
     """
     owned: dict[int, tuple[_FirstPaths, _FirstPaths, _FirstPaths]] = {}
 

@@ -96,7 +96,8 @@ def python_sources() -> dict[str, Path]:
 
     These are the sources, which a compiled installation has too.
     """
-    top, found = HERE.parent.parent, {}
+    top = HERE.parent.parent
+    found = {}
     names = ["coord.console.simulator.runs"]
     while names:
         name = names.pop()

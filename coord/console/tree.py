@@ -38,7 +38,7 @@ class VisibleTree:
     store: Store
     identities: tuple[Id, ...]
     visitor: ConsoleVisitor | None = None
-    """None: the replica itself reads, and needs no grant."""
+    """The visitor whose grants apply. None skips the grant checks, for the replica's own reads."""
 
     def znode(self, path: str, after: str, *, is_whole: bool = False) -> dict[str, Any]:
         """Describe a znode, with the first children whose names follow `after`."""
@@ -50,7 +50,9 @@ class VisibleTree:
             data = znode.data_of(record) if is_whole else znode.data_of(record, DATA_SHOWN)
             own = {**self._described(record), "data": b64encode(data).decode()}
         else:
-            names, has_all, own = self.ways_below(key), True, {"is_on_the_way": True}
+            names = self.children_toward_grants(key)
+            has_all = True
+            own = {"is_on_the_way": True}
         rest = [name for name in names if name > after.encode()]
         return {
             "path": text_of(key),
@@ -62,17 +64,17 @@ class VisibleTree:
         }
 
     def is_granted(self, path: bytes) -> bool:
-        """Whether access is not closed, or a grant lets the user read a path."""
+        """Whether the visitor has a grant to read a path, or grants are not enforced."""
         return self.visitor is None or self.visitor.may(path, TO_READ)
 
     def enter(self, path: bytes) -> None:
-        """Raise NotShownError unless a path is granted, or is on the way to a grant."""
+        """Raise NotShownError unless the visitor has a grant for this path or for a descendant."""
         if self.visitor is not None and not self.visitor.rights.allow(path, TO_EXIST):
             self.visitor.require(path, TO_READ)
 
-    def ways_below(self, path: bytes) -> list[bytes]:
-        """Return the sorted names of the children that lead to the user's grants."""
-        names = () if self.visitor is None else self.visitor.ways_below(path)
+    def children_toward_grants(self, path: bytes) -> list[bytes]:
+        """Return the sorted names of the existing children that are, or contain, a granted path."""
+        names = () if self.visitor is None else self.visitor.children_toward_grants(path)
         return [name for name in names if self.store.get(child_of(path, name)) is not None]
 
     def _siblings(self, path: bytes) -> dict[str, Any] | None:
@@ -127,7 +129,8 @@ class VisibleTree:
         }
 
     def _described(self, record: bytes) -> dict[str, Any]:
-        acl, stat = znode.acl_of(record), znode.stat_of(record)
+        acl = znode.acl_of(record)
+        stat = znode.stat_of(record)
         is_admin = permits(acl, self.identities, int(Permission.ADMIN))
         entries = jute.decode_all(AclList, acl if is_admin else masked_acl(acl)).acls or ()
         return {

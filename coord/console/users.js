@@ -1,4 +1,4 @@
-// Users and their grants. Only a super user gets them.
+// The page that lists users and their grants. The server sends this list only to a super user.
 
 import { ask, count, counted, el, show, table } from "/console/drawing.js";
 import { link } from "/console/tree.js";

@@ -70,7 +70,7 @@ class ScriptedChild(nullcontext):
         if number == signal.SIGKILL:
             self._killed.set()
 
-    def out_of_reach(self):
+    def describe_unkillable(self):
         return ""
 
     def spare_daemons(self):
@@ -88,7 +88,7 @@ class ForeignChild(ScriptedChild):
     def signal(self, _number):
         pass
 
-    def out_of_reach(self):
+    def describe_unkillable(self):
         return "process 8 (tar)" if self.has_left_some else ""
 
 

@@ -1,4 +1,4 @@
-"""Two teams on a replica in memory, and its console."""
+"""An in-memory replica and its console, with two users who have grants to separate subtrees."""
 
 from base64 import b64decode
 
@@ -21,7 +21,7 @@ def user_change(action, login, reads="", writes=""):
 
 
 class TwoTeams(QueueStage):
-    """shop and bank each hold a lock in their subtree, and may read /common."""
+    """The users "shop" and "bank" each have a subtree with a held lock. Both may read /common."""
 
     def __init__(self, mode="closed"):
         super().__init__()
@@ -43,7 +43,7 @@ class TwoTeams(QueueStage):
         assert self.client.replies()[0][1:] == (0, jute.encode(ChangeUserReply("")))
 
     def signed_in(self, login):
-        """Return a visitor whose password is judged, as the admin address does it."""
+        """Verify a login's password, as the admin server does, and return a visitor who uses it."""
         self.replica.clients.logins.identities_of(login.encode(), "10.0.0.9", self.replica.machine)
         return Visitor(self.visitor.console, f"digest {login}".encode())
 

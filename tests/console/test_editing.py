@@ -65,7 +65,8 @@ def test_the_console_has_no_editor_by_default_and_a_star_accepts_any_login():
 
 def test_a_delete_is_bounded_and_notices_a_znode_that_was_created_again(monkeypatch):
     stage = QueueStage()
-    child, tree = stage.create("/q/a"), stage.visitor.console.tree(b"")
+    child = stage.create("/q/a")
+    tree = stage.visitor.console.tree(b"")
     seen = revision_of_all(subtree(tree, b"/q"))
     stage.leave(child)
     stage.create(child)

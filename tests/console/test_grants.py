@@ -1,4 +1,4 @@
-"""While access is closed, the console shows a team its own subtree and the way there."""
+"""While grants are enforced, the console shows a user only granted paths and their ancestors."""
 
 import pytest
 
@@ -23,7 +23,7 @@ def shop(teams):
     return teams.signed_in("shop:pw")
 
 
-def test_a_team_walks_from_the_root_to_its_own_data(teams, shop):
+def test_a_user_browsing_from_the_root_sees_only_children_that_lead_to_its_grants(teams, shop):
     assert children(shop, "/") == ["common", "teams", "zookeeper"]
     assert children(shop, "/teams") == ["shop"]
     assert children(shop, "/zookeeper") == ["config"]
@@ -32,7 +32,7 @@ def test_a_team_walks_from_the_root_to_its_own_data(teams, shop):
     assert children(teams.signed_in(SUPER), "/teams") == ["bank", "shop"]
 
 
-def test_a_znode_on_the_way_has_no_data_no_acl_and_no_siblings(shop):
+def test_an_ancestor_of_a_granted_path_is_shown_without_data_acl_or_other_children(shop):
     told = shop.told("znode", path="/teams")
     assert told["is_on_the_way"]
     assert told.keys().isdisjoint({"data", "acl", "stat"})
@@ -40,7 +40,7 @@ def test_a_znode_on_the_way_has_no_data_no_acl_and_no_siblings(shop):
 
 
 @pytest.mark.parametrize("route", ["znode", "search"])
-def test_a_refusal_names_who_where_and_no_command_whether_the_znode_exists_or_not(shop, route):
+def test_a_path_without_a_grant_gives_the_same_403_whether_or_not_the_znode_exists(shop, route):
     for path in ("/teams/bank/lock", "/teams/none/lock", "/none/at/all"):
         status, answer = shop.get(route, path=path)
         assert (status, answer["error"]) == (
@@ -49,15 +49,19 @@ def test_a_refusal_names_who_where_and_no_command_whether_the_znode_exists_or_no
         )
 
 
-def test_a_search_from_the_root_visits_only_the_teams_znodes_also_in_parts(shop, monkeypatch):
+def test_a_search_from_the_root_visits_only_znodes_visible_to_the_user_even_when_paginated(
+    shop, monkeypatch
+):
     whole = shop.told("search", path="/", text="")
     assert whole["looked_at"] == len(whole["found"]) == 7
     assert shop.told("search", path="/", text="lock")["found"][0] == "/teams/shop/lock"
     monkeypatch.setattr(search.TreeSearch, "found_max", 1)
-    found, after = [], ""
+    found = []
+    after = ""
     for _ in whole["found"]:
         part = shop.told("search", path="/", text="", after=after)
-        found, after = found + part["found"], part["after"]
+        found = found + part["found"]
+        after = part["after"]
     assert found == whole["found"]
 
 
@@ -72,12 +76,13 @@ def test_a_team_sees_and_counts_only_its_own_locks_and_leases(teams, shop):
     assert shop.told("locks", text="bank")["matching"] == 0
 
 
-def test_visitors_share_a_scan_of_the_sessions_only_under_the_same_grants(teams, shop):
+def test_the_cached_session_list_is_not_reused_for_a_visitor_with_different_grants(teams, shop):
     def held(visitor):
         return [p["path"] for s in visitor.told("sessions")["sessions"] for p in s["places"]]
 
     times = iter(range(0, 10**6, 100))
-    teams.visitor.console._possessions._now_ms = lambda: next(times)  # so that results are kept
+    # Make each scan appear to take time, because its result is cached for a multiple of that time.
+    teams.visitor.console._possessions._now_ms = lambda: next(times)
     assert len(held(teams.signed_in(SUPER))) == 2
     assert held(teams.visitor) == []
     assert held(shop) == ["/teams/shop/lock"]
@@ -85,7 +90,9 @@ def test_visitors_share_a_scan_of_the_sessions_only_under_the_same_grants(teams,
     assert held(shop) == []
 
 
-def test_the_sessions_of_others_do_not_crowd_a_team_out(teams, shop, monkeypatch):
+def test_hidden_sessions_of_other_users_do_not_count_toward_the_session_lists_limit(
+    teams, shop, monkeypatch
+):
     monkeypatch.setattr(sessions, "SESSIONS_MAX", 1)
     assert len(shop.told("sessions")["sessions"]) == 1
 
@@ -98,7 +105,7 @@ def test_a_password_stops_working_as_soon_as_it_is_dropped(teams, shop):
     assert data(teams.signed_in("shop:new"), "/teams/shop/lock") == b"shop"
 
 
-def test_an_acl_applies_beside_the_grant_and_matches_a_user_by_name(teams, shop):
+def test_acls_still_apply_within_a_granted_subtree_and_match_users_by_name(teams, shop):
     for name in ("shop", "bank"):
         acl = (Acl(31, Id("digest", digest_id(f"{name}:older".encode()))),)
         teams.client.send(OpCode.CREATE, CreateRequest(f"/common/{name}", b"", acl, 0))
@@ -107,7 +114,9 @@ def test_an_acl_applies_beside_the_grant_and_matches_a_user_by_name(teams, shop)
 
 
 @pytest.mark.parametrize(("mode", "warned"), [("open", 0), ("warn", 1)])
-def test_until_access_is_closed_a_stranger_sees_everything_and_warn_counts_it(mode, warned):
+def test_anonymous_visitors_see_everything_in_open_and_warn_mode_and_warn_mode_counts_it(
+    mode, warned
+):
     teams = TwoTeams(mode)
     assert children(teams.visitor, "/") == ["common", "q", "teams", "zookeeper"]
     assert data(teams.visitor, "/teams/bank/lock") == b"bank"
@@ -116,7 +125,7 @@ def test_until_access_is_closed_a_stranger_sees_everything_and_warn_counts_it(mo
 
 
 @pytest.mark.parametrize("mode", ["open", "closed"])
-def test_only_a_super_user_gets_the_users_and_never_a_hash(mode):
+def test_only_a_super_user_can_list_users_and_the_list_has_no_password_hashes(mode):
     teams = TwoTeams(mode)
     told = teams.signed_in(SUPER).told("users")
     assert (told["access"], told["has_users"]) == (mode, True)
@@ -128,14 +137,14 @@ def test_only_a_super_user_gets_the_users_and_never_a_hash(mode):
 
 
 @pytest.mark.parametrize("editor", ["digest:shop", f"digest:{digest_id(b'shop:older')}"])
-def test_a_user_is_an_editor_by_its_name_once_it_is_proven(editor):
+def test_a_user_named_in_console_editors_may_edit_only_with_the_correct_password(editor):
     teams = TwoTeams("open")
     teams.visitor.console.rules = EditingRules((editor,))
     logins = ("shop:pw", "shop:guess", "bank:pw")
     assert [teams.signed_in(each).told("timeline")["may_edit"] for each in logins] == [1, 0, 0]
 
 
-def test_a_team_can_create_the_top_of_its_grant_again(teams, shop):
+def test_the_deleted_root_of_a_granted_subtree_is_recreated_with_an_open_acl(teams, shop):
     teams.leave("/common")
     tree = shop.console.tree(shop.authorization)
     assert missing(tree, b"/common/a") == ([b"/common", b"/common/a"], OPEN_ACL)

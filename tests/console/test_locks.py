@@ -126,7 +126,8 @@ def test_the_limit_of_a_semaphore_needs_its_acl(stage):
 
 def test_a_lock_at_the_root_is_found_and_dated_beside_what_looks_like_a_permit(stage):
     stage.create(f"/{HEX}", flags=1)
-    first, _second = stage.join(parent=""), stage.join(parent="")
+    first = stage.join(parent="")
+    _second = stage.join(parent="")
     stage.wait(3)
     stage.leave(first)
     stage.wait(1)
@@ -154,7 +155,7 @@ def test_a_lease_of_curator_is_held_unless_its_own_request_is_in_the_door(stage,
     assert [holds for holds, *_age in stage.ages()] == [True, False]
 
 
-def test_a_holder_has_the_host_and_the_process_that_its_client_has_named(stage):
+def test_a_lock_holder_is_shown_with_the_host_and_pid_that_its_client_reported(stage):
     stage.client.send(OpCode.INTRODUCE, IntroduceRequest("<b>web", 7))
     stage.ensemble.run(20)
     stage.join()
@@ -162,7 +163,9 @@ def test_a_holder_has_the_host_and_the_process_that_its_client_has_named(stage):
     assert (holder["host"], holder["pid"]) == ("<b>web", "7")
 
 
-def test_reservations_are_a_plain_lock_with_a_time_and_no_sessions(stage, monkeypatch):
+def test_reservations_are_shown_as_a_lock_with_a_ttl_and_are_not_listed_as_sessions(
+    stage, monkeypatch
+):
     monkeypatch.setattr("coord.state.sessions.OWNERS_AT_ONCE", 2)
     for key in (b"a", b"b", b"c"):
         stage.client.send(OpCode.RESERVE, ReserveRequest("/q", key, OPEN, key, 60_000, 30_000))
@@ -175,7 +178,7 @@ def test_reservations_are_a_plain_lock_with_a_time_and_no_sessions(stage, monkey
     assert len(stage.visitor.told("sessions")["sessions"]) == 1
 
 
-def test_a_reservation_is_the_holder_from_its_grant_until_it_stops_blocking(stage):
+def test_a_reservation_is_shown_as_holder_once_granted_and_for_as_long_as_it_blocks_others(stage):
     def holders_after(key, act, time_ms):
         request = ChangeReservationRequest("/q", key, 0, act, time_ms)
         stage.client.send(OpCode.CHANGE_RESERVATION, request)

@@ -16,7 +16,8 @@ from tests.replica.ensemble import ServedEnsemble
 
 FILES = {"/": b"r", "/db": b"", "/db/\u00e9": b"1", "/db-a": b"2"}
 TREE = {path: Znode(data, Stat(*[0] * 11)) for path, data in FILES.items()}
-NOW, OLD = release_of(TREE), Release("0ld", 1)
+NOW = release_of(TREE)
+OLD = Release("0ld", 1)
 
 
 @pytest.fixture

@@ -12,7 +12,9 @@ from contextlib import suppress
 
 assert sys.platform != "win32"
 
-_SET_PARENT_DEATH_SIGNAL, _SET_SUBREAPER, _GET_SUBREAPER = 1, 36, 37
+_SET_PARENT_DEATH_SIGNAL = 1
+_SET_SUBREAPER = 36
+_GET_SUBREAPER = 37
 _KILL = 9
 _NAMED_MAX = 8
 
@@ -110,7 +112,7 @@ def below(root: int) -> Iterator[int]:
 
 
 def members(group: int) -> Iterator[int]:
-    """Yield the processes of a group that /proc shows."""
+    """Yield the pids in a process group, as far as /proc lists them."""
     for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
         with suppress(OSError):
             if os.getpgid(pid) == group:
@@ -118,7 +120,10 @@ def members(group: int) -> Iterator[int]:
 
 
 def is_forbidden(pid: int) -> bool:
-    """Whether a process, or the group `-pid`, exists but may not be signalled, as behind `sudo`."""
+    """Whether a process exists that this user may not signal, such as one started by `sudo`.
+
+    A negative `pid` means a process group.
+    """
     try:
         os.kill(pid, 0)
     except OSError as error:
@@ -126,14 +131,17 @@ def is_forbidden(pid: int) -> bool:
     return False
 
 
-def out_of_reach(pids: Iterable[int]) -> str:
-    """Name those of the processes that run, and may not be signalled. Return "" if none does."""
+def describe_unkillable(pids: Iterable[int]) -> str:
+    """Describe the live processes among `pids` that this user lacks the permission to signal.
+
+    The result is part of a message, such as "process 8 (tar)". It is "" if there are none.
+    """
     names = []
     for pid in sorted(filter(is_forbidden, pids)):
         try:
             with open(f"/proc/{pid}/stat", "rb") as file:
                 name, _, rest = file.read().partition(b"(")[2].rpartition(b")")
-        except OSError:  # it has just ended, or /proc hides other users
+        except OSError:  # the process has just exited, or /proc hides other users' processes
             names += [str(pid)] * is_forbidden(pid)
             continue
         state, threads = rest.split()[0:18:17]
@@ -151,7 +159,9 @@ def signal_all(root: int, group: int, number: int) -> None:
     """
     # A process that may catch the signal can react by forking or exiting: list them all first.
     found = below(root) if number == _KILL else iter([*below(root)])
-    seen, signalled, session = set(), {group}, os.getsid(0)
+    seen = set()
+    signalled = {group}
+    session = os.getsid(0)
     with suppress(ProcessLookupError, PermissionError):
         os.killpg(group, number)
     for pid in found:

@@ -31,7 +31,7 @@ KILL_SHARE = 0.2
 LOOK_S = 1.0
 """The longest wait between readings of the clock, which runs on while the machine sleeps."""
 _BOOTTIME = 7
-"""Linux's CLOCK_BOOTTIME. A Python that was built on an old system lacks the name."""
+"""The value of Linux's CLOCK_BOOTTIME. A Python built on an old system lacks that constant."""
 BLOCKED = tuple(
     getattr(signal, f"SIG{name}")
     for name in ("HUP", "INT", "QUIT", "TERM", "USR1", "USR2", "BREAK")

@@ -16,8 +16,9 @@ once no descendant is left.
    that the command sends to its parent is passed on to `coord lock`.
 2. To kill, the guardian repeats SIGKILL until the kernel says that it has no child.
 3. Only then, and only if `coord lock` has died, does the guardian close the session. Until then it
-   keeps that session alive: a process of another user outlives SIGKILL.
-4. The fork itself reports `forked`, before it runs the command: the guardian may die at any moment.
+   keeps that session alive: the guardian cannot kill a process that runs as another user.
+4. The forked child itself reports `forked PID`, before it executes the command. So `coord lock`
+   learns the pid even if the guardian dies right after the fork.
 """
 
 import _thread
@@ -35,9 +36,11 @@ from coord.cli.child.guardian import BLOCKED, KILL, Guardian, clock
 assert sys.platform == "linux"
 
 KILL_S = 0.5
-"""Once `coord lock` has died, the guardian kills this long before it takes over the session."""
+"""After `coord lock` has died, the guardian tries this long to kill the command. If processes
+survive, it then resumes the session of `coord lock` to keep the lock held."""
 AGAIN_S = 0.02
-"""The longest pause between two rounds of SIGKILL, unless a process may not be signalled."""
+"""The longest pause before SIGKILL is sent again. It does not apply while a process is left that
+this user may not signal, because quick retries would not help."""
 REAPED_MAX = 100
 """The guardian looks at the clock after this many exits, however fast the command forks."""
 
@@ -47,7 +50,8 @@ class Parent(Guardian):
 
     def __init__(self, grace_s: float, orders: int, reports: int, woken: int) -> None:
         super().__init__(grace_s, self._send_to_all)
-        self._orders, self._reports = orders, reports
+        self._orders = orders
+        self._reports = reports
         self._woken = woken
         """Readable after a SIGCHLD."""
         self._holder = os.getppid()
@@ -63,15 +67,15 @@ class Parent(Guardian):
         status = self.watch(self._take)
         if self._is_abandoned and self._session:
             self._close_session()
-        if self._is_abandoned and (names := self._out_of_reach()):
+        if self._is_abandoned and (names := self._describe_unkillable()):
             _warn(f"the command still runs, and no lock is kept for it: end {names} by hand")
         return status
 
     def _close_session(self) -> None:
-        """Follow rule 3."""
+        """Keep the dead `coord lock`'s session alive until the command is gone, then close it."""
         from coord.cli.child.session_closing import ATTEMPT_S, Farewell, close_session
 
-        if names := self._out_of_reach():
+        if names := self._describe_unkillable():
             _warn(
                 f"the holder was killed, and its command still runs: this user may not signal"
                 f" {names}. The lock is kept until you end that, or it ends"
@@ -81,8 +85,8 @@ class Parent(Guardian):
             if self._kill_within(ATTEMPT_S):
                 return
 
-    def _out_of_reach(self) -> str:
-        return descendants.out_of_reach(descendants.below(os.getpid()))
+    def _describe_unkillable(self) -> str:
+        return descendants.describe_unkillable(descendants.below(os.getpid()))
 
     def read(self, line: bytes) -> None:
         """Handle one line of input."""
@@ -99,19 +103,22 @@ class Parent(Guardian):
             self.deadline = float(line)
 
     def kill(self) -> None:
-        """Kill by rule 2, unless `coord lock` gives up first."""
+        """Repeat SIGKILL until no descendant is left, or `coord lock` gives up or has died."""
         self.has_signalled = self.is_over = True
         while not self._kill_within(KILL_S) and not self._is_abandoned:
             pass
 
     def _kill_within(self, seconds: float) -> bool:
-        """Repeat SIGKILL. Return whether all were gone, or `done` came, within this time."""
+        """Repeat SIGKILL until all descendants are gone, or `coord lock` sends the line `done`.
+
+        Return False if neither happens within `seconds`.
+        """
         ends_at = clock() + seconds
         while self._has_left_some():
             if (left_s := ends_at - clock()) <= 0:
                 return False
             self._signal(KILL)
-            if b"done" in (self._take(left_s if self._out_of_reach() else AGAIN_S) or b""):
+            if b"done" in (self._take(left_s if self._describe_unkillable() else AGAIN_S) or b""):
                 self._is_abandoned = False
                 break
         return True
@@ -174,7 +181,8 @@ class Parent(Guardian):
         """Take over the log files that `coord lock` has reopened while it waited."""
         for descriptor in (1, 2):
             with suppress(OSError):
-                name, old = f"/proc/{self._holder}/fd/{descriptor}", os.fstat(descriptor)
+                name = f"/proc/{self._holder}/fd/{descriptor}"
+                old = os.fstat(descriptor)
                 if stat.S_ISREG(old.st_mode) and not os.path.samestat(old, os.stat(name)):
                     os.dup2(new := os.open(name, os.O_WRONLY | os.O_APPEND), descriptor)
                     os.close(new)

@@ -36,8 +36,8 @@ __all__ = ["Child", "Running", "is_ending", "reap_as_init", "taken_signals"]
 
 REAP_S: Final = 0.2
 """How often a container's first process removes the zombies that it has inherited."""
-OBEYS_S: Final = 2.0
-"""This long after a forwarded signal, the processes that did not get it are named."""
+WARN_AFTER_S: Final = 2.0
+"""This long after forwarding a signal, warn of processes that this user may not signal."""
 
 
 @define(eq=False)
@@ -53,7 +53,7 @@ class Running(abc.ABC):
     """The child processes whose exit status this process awaits."""
     _hangups: Hangups | None = attrs.field(default=None, init=False)
     """Tells the two kinds of SIGHUP apart. If None, each counts as a closed terminal."""
-    _has_named: bool = attrs.field(default=False, init=False)
+    _has_warned: bool = attrs.field(default=False, init=False)
 
     def main(self) -> NoReturn:
         """Run, and exit with the status."""
@@ -110,10 +110,10 @@ class Running(abc.ABC):
         warn(sentence)
         self._status = status
 
-    def _name(self, names: str) -> None:
-        """Say once that processes of the command are out of reach."""
-        if names and not self._has_named:
-            self._has_named = True
+    def _warn_of_unkillable(self, names: str) -> None:
+        """Warn, at most once, that this user may not signal these processes of the command."""
+        if names and not self._has_warned:
+            self._has_warned = True
             warn(
                 f"{self.command[0]} still runs: this user may not signal {names}."
                 f" {self._advice_on_survivors()}"
@@ -121,12 +121,12 @@ class Running(abc.ABC):
 
     @abc.abstractmethod
     def _advice_on_survivors(self) -> str:
-        """Say what becomes of processes that are out of reach, and what to do."""
+        """Return the advice that ends the warning about processes that could not be signalled."""
 
-    async def _name_later(self, child: Child) -> None:
-        await trio.sleep(OBEYS_S)
+    async def _warn_later(self, child: Child) -> None:
+        await trio.sleep(WARN_AFTER_S)
         if child is self._child:
-            self._name(child.out_of_reach())
+            self._warn_of_unkillable(child.describe_unkillable())
 
     async def _take_signals(
         self, everything: trio.CancelScope, *, task_status: trio.TaskStatus[None]
@@ -140,7 +140,7 @@ class Running(abc.ABC):
                     elif self._take(number):
                         everything.cancel()
                     elif self._child is not None and is_ending(number):
-                        nursery.start_soon(self._name_later, self._child)
+                        nursery.start_soon(self._warn_later, self._child)
 
 
 def is_ending(number: int) -> bool:

@@ -1,8 +1,8 @@
 """Closes the session of a `coord lock` that was killed, so that the next holder need not wait.
 
-The guardian keeps the session alive until the command and all its descendants are gone. It speaks
-the few frames itself, because importing the client library takes 0.2 s. If it fails, the session
-expires.
+The guardian process keeps the session alive until the command and all its descendants are gone.
+This module encodes the few requests itself, because importing the client library takes 0.2 s. If it
+cannot close the session, the session expires as usual.
 """
 
 import os
@@ -16,8 +16,12 @@ ATTEMPT_S = 1.0
 """The time that a server has for each step, before the next server is tried."""
 PING_SHARE = 0.1
 """The interval between pings, as a share of the session timeout."""
-_PING, _AUTH, _SASL, _CLOSE_SESSION = 11, 100, 102, -11
-_PING_XID, _AUTH_XID = -2, -4
+_PING = 11
+_AUTH = 100
+_SASL = 102
+_CLOSE_SESSION = -11
+_PING_XID = -2
+_AUTH_XID = -4
 _FRAME_MAX = 1 << 16
 
 Server = tuple[str, int]
@@ -35,10 +39,12 @@ def close_session(
     session: tuple[int, int, bytes],
     ends_within: Callable[[float], bool] = lambda _seconds: True,
 ) -> bool:
-    """Resume a session (timeout in ms, id, password) at the first server that serves. Close it.
+    """Resume a session at the first available server, ping until the command ends, and close it.
 
-    `ends_within(seconds)` waits for the command's end; until then the session gets pings. Return
-    whether the session is over.
+    Return True if the session is now closed or had expired, and False if every server failed.
+
+    session: the timeout in ms, the id and the password.
+    ends_within: waits up to the given seconds, and returns whether the command has ended.
     """
     timeout_ms, session_id, password = session
     greeting = struct.pack(">iqiq", 0, 0, timeout_ms, session_id) + _sized(password) + b"\0"

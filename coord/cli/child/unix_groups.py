@@ -23,7 +23,8 @@ from coord.cli.child import descendants
 assert sys.platform != "win32"
 
 RESUME_MS: Final = 100
-"""A guardian that is silent this long at the start is continued: the command may already run."""
+"""If the guardian process has not reported the command's start after this long, send it SIGCONT. It
+may have been stopped while the command is already running."""
 _ENDING: Final = (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGKILL)
 
 
@@ -93,10 +94,10 @@ class GroupChild(AbstractContextManager["GroupChild"]):
         """Whether any process of the group still runs."""
         return self.status is None or descendants.has_members(self.group)
 
-    def out_of_reach(self) -> str:
-        """Name the processes that are left and may not be signalled. Return "" if there is none."""
+    def describe_unkillable(self) -> str:
+        """Describe the group's processes that this user may not signal; "" if there are none."""
         if descendants.can_be_found() and (members := [*descendants.members(self.group)]):
-            return descendants.out_of_reach(members)
+            return descendants.describe_unkillable(members)
         return f"process group {self.group}" if descendants.is_forbidden(-self.group) else ""
 
     def signal(self, number: int) -> None:
@@ -166,7 +167,10 @@ class GuardiansChild(GroupChild):
         `adopts` says that the guardian's orphans come to this process, which has no other children.
         The error is ChildProcessError if the guardian has ended without starting it.
         """
-        self._guardian, self._reports, self._tell, self._adopts = guardian, reports, tell, adopts
+        self._guardian = guardian
+        self._reports = reports
+        self._tell = tell
+        self._adopts = adopts
         self._reported: dict[bytes, int] = {}
         self._spares = False
         os.set_blocking(reports, False)
@@ -214,18 +218,24 @@ class GuardiansChild(GroupChild):
 
     @property
     def _root(self) -> int | None:
-        """The process whose descendants are the child's; None if only the group counts."""
+        """The pid whose descendants are the command's processes: the guardian's, or else our own.
+
+        None means that only the command's process group is to be signalled.
+        """
         if self._spares:
             return None
         if self._guardian.poll() is None:
             return self._guardian.pid
         return os.getpid() if self._adopts else None
 
-    def out_of_reach(self) -> str:
-        """Name the descendants that may not be signalled, other than daemons that are spared."""
+    def describe_unkillable(self) -> str:
+        """Describe the command's descendants that this user may not signal; "" if there are none.
+
+        After `spare_daemons`, processes that have left the process group are ignored.
+        """
         if (root := self._root) is None:
-            return super().out_of_reach()
-        return descendants.out_of_reach(descendants.below(root))
+            return super().describe_unkillable()
+        return descendants.describe_unkillable(descendants.below(root))
 
     def spare_daemons(self) -> None:
         """From now on, leave alone the processes that have left the group."""

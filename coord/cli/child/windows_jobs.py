@@ -28,7 +28,8 @@ _SUSPENDED: Final = 0x4
 _CTRL_BREAK: Final = 1
 _MAY_TERMINATE: Final = 0x8
 _MAY_ASSIGN_AND_RESUME: Final = 0x1 | 0x100 | 0x800
-_ACCOUNTING, _LIMITS = 1, 9
+_ACCOUNTING = 1
+_LIMITS = 9
 _KILL_ON_CLOSE: Final = 0x2000
 
 _library: Final[Any] = getattr(ctypes, "WinDLL", None)
@@ -134,8 +135,8 @@ class JobChild(AbstractContextManager["JobChild"]):
         """Whether any process of the job still runs."""
         return self.status is None or (self._job is not None and not self._job.is_empty)
 
-    def out_of_reach(self) -> str:
-        """Name no process: Windows terminates a whole job, whoever its processes run as."""
+    def describe_unkillable(self) -> str:
+        """Return "", because Windows can terminate all processes of a job, whatever their user."""
         return ""
 
     def signal(self, number: int) -> None:

@@ -1,7 +1,7 @@
 """Deletes the znodes of locks that are in use, for `coord unlock`, `coord rm` and the shell.
 
-Each deletion is one transaction. Between two deletes a waiter could begin, and the second delete
-would take its lock too.
+The znodes of a lock are deleted in one transaction. With separate deletes, a waiter could acquire
+the lock after the first delete, and lose it to the second.
 """
 
 import re
@@ -23,17 +23,18 @@ from coord.wire.locks.deletion_order import in_order_of_deletion
 from coord.wire.locks.names import BARE_KAZOO, OURS
 
 ADVICE_LISTINGS: Final = 2000
-"""A refused `coord rm` lists at most this many znodes to find a lock below its path."""
+"""After a NotEmpty error, `coord rm` lists at most this many znodes to see if a lock caused it."""
 TRIES: Final = 10
-"""How often `coord rm --recursive` reads a subtree whose locks keep changing."""
+"""The maximum number of attempts of `coord rm --recursive` on a subtree whose locks change."""
 _STEM: Final = re.compile(OURS)
-"""The marker and the session. A znode in coord's layout shares them with its twins."""
+"""Matches the random id and session id with which all znodes of one coord contender begin."""
 
 
 def blockers(lock: Lock) -> list[list[Party]]:
-    """Return the znodes of each client that keeps the others out.
+    """Return the holders of a lock, each as the list of its znodes.
 
-    An upgraded reader has two znodes, and so has a writer of Curator that also reads.
+    An upgraded reader has two znodes, and so has a Curator writer that also holds the read lock. If
+    there is no holder, return the first failed Go client, which blocks the queue too.
     """
     holders = lock.holders or [*lock.failed[:1]]
     sessions = {each.znode and each.znode.stat.ephemeral_owner for each in holders}
@@ -43,7 +44,7 @@ def blockers(lock: Lock) -> list[list[Party]]:
 
 
 async def evict(zk: Client, path: str, holder: list[Party]) -> bool:
-    """Delete one holder of the lock at a path, with its twins; return False if it has left."""
+    """Delete all znodes of one holder of a lock. Return False if the holder has already left."""
     wanted = {(each.path, each.token) for each in holder}
     while True:
         await zk.sync()
@@ -51,7 +52,8 @@ async def evict(zk: Client, path: str, holder: list[Party]) -> bool:
         present = (party for lock in await survey.of(path) for party in lock.parties)
         if not wanted <= {(each.path, each.token) for each in present}:
             return False
-        with suppress(NoNode, BadVersion):  # the next reading shows what has changed
+        # If a znode has changed since the scan, the loop scans the lock again.
+        with suppress(NoNode, BadVersion):
             deletes = zk.transaction()
             for party in holder:
                 await _add_deletes(zk, deletes, party, survey.children(path))
@@ -59,33 +61,38 @@ async def evict(zk: Client, path: str, holder: list[Party]) -> bool:
             return True
 
 
-async def _add_deletes(zk: Client, deletes: Transaction, party: Party, near: list[str]) -> None:
-    """`near` are the children of the lock's path. The twins are among them."""
+async def _add_deletes(zk: Client, deletes: Transaction, party: Party, children: list[str]) -> None:
+    """Add deletes to the transaction for a holder's znode and its copies for kazoo and Curator.
+
+    children: the paths of all children of the lock, among which those copies are.
+    """
     parent, _, name = party.path.rpartition("/")
     version = -1
     if party.znode is not None and BARE_KAZOO.fullmatch(name):
-        # kazoo gives its next permit the same name, with version 0. A write tells this one apart.
+        # kazoo reuses the name when it acquires the semaphore again. Raise this permit's version
+        # above 0, so that the conditional delete cannot remove a newer permit of the same name.
         stat = await zk.set(party.path, party.znode.data, party.znode.stat.version)
         if stat.czxid != party.token:
             raise NoNode(party.path)
         version = stat.version
     deletes.delete(party.path, version)
     if stem := _STEM.match(name):
-        for twin in near:
+        for twin in children:
             if twin != party.path and twin.rpartition("/")[2].startswith(stem[0]):
                 deletes.delete(twin)
-    elif party.until_ms is not None and (copy := kazoo_lease.path_below(parent)) in near:
+    elif party.until_ms is not None and (copy := kazoo_lease.path_below(parent)) in children:
         data, stat = await zk.get(copy)
         if name.removeprefix("term-").encode() in data:
             deletes.delete(copy, stat.version)
 
 
 async def advice_for_rm(zk: Client, path: str) -> str:
-    """Return what to say of a znode that is not empty because of a lock; "" if it has none."""
+    """Return the NotEmpty message of `coord rm` if a lock at or below `path` is in use; else ""."""
     locks = _within(path, await Survey(zk).below(path, ADVICE_LISTINGS))
     if not locks:
         return ""
-    lock, command = locks[0], f"coord unlock {shlex.quote(locks[0].path)}"
+    lock = locks[0]
+    command = f"coord unlock {shlex.quote(locks[0].path)}"
     where = "it" if lock.path == path else lock.path
     timed = "".join(f" ({each.where})" for each in lock.holders if each.reservation)
     return visible(
@@ -103,7 +110,7 @@ def _within(path: str, locks: Iterable[Lock]) -> list[Lock]:
 
 
 async def delete_whole(zk: Client, root: str, version: int) -> bool:
-    """Delete a subtree in one transaction; or else warn, and return False."""
+    """Try to delete a subtree in one transaction. If that fails, warn and return False."""
     if await delete_at_once(zk._requests, zk._full(root), version):  # noqa: SLF001
         return True
     warn(
@@ -115,15 +122,18 @@ async def delete_whole(zk: Client, root: str, version: int) -> bool:
 
 
 async def delete_with_locks(zk: Client, root: str, version: int) -> bool:
-    """Delete a subtree at once, or else so that the waiters of its locks join anew.
+    """Delete a subtree without letting a waiter acquire one of its locks halfway through.
 
-    Return False if the subtree is still there, because no transaction can do either.
+    First try one transaction for the whole subtree. If that fails, delete the branches without
+    locks, and then all locks in one transaction. Return False if neither worked, so that the caller
+    must delete the subtree znode by znode.
     """
     for attempt in range(TRIES):
         survey = Survey(zk)
         locks = _within(root, await survey.below(root))
         if version != -1 and ((stat := await zk.exists(root)) is None or stat.version != version):
-            break  # the caller's own delete reports it
+            # The caller falls back to a plain delete, which reports NoNode or BadVersion.
+            break
         if attempt == 0 and locks:
             warn(
                 f"warning: {visible(locks[0].path)} is in use as {_a(locks[0].kind)}: a holder"
@@ -155,7 +165,8 @@ async def _delete_together(
         while ancestor.startswith(f"{root}/"):
             trunk.add(ancestor)
             ancestor = parent_of(ancestor)
-    last, branches = list[str](), list[str]()
+    last = list[str]()
+    branches = list[str]()
     for parent in trunk:
         for child in survey.children(parent):
             is_last = child in trunk or (parent in queues and not survey.children(child))

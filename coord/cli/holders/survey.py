@@ -1,7 +1,7 @@
-"""Reads who holds and who waits for locks, elections, semaphores and leases, as a client.
+"""Reads the holders and waiters of locks, elections, semaphores and leases through a client.
 
-It knows them by the names of their znodes: see `coord.client.recipes._locking.layouts`. All reads
-are sent in batches. Each queue is listed at one moment, but two queues may be of different moments.
+Recipes are recognised by the names of their znodes: see `coord.wire.locks`. Reads are sent in
+batches. The result is not a snapshot: two queues may have been listed at different times.
 """
 
 import math
@@ -32,16 +32,17 @@ from coord.wire.reservations import ReservationReply
 
 AT_ONCE: Final = 500
 SHOWN_MAX: Final = 60
-"""A line shows this many characters of a contender's data."""
+"""A contender's data is truncated to this many characters when it is printed."""
 
 
 class Party(NamedTuple):
-    """A client that holds or waits."""
+    """A client that holds a lock or waits for it."""
 
     path: str
-    """Its znode."""
+    """The path of the client's znode in the lock's queue."""
     znode: Znode | None
-    """None if the ACL forbids reading it. A lease's data is only the holder's own part."""
+    """The znode's data and stat; None if its ACL forbids reading it. For a lease, the first line of
+    the data, which stores the duration, is removed."""
     reads: bool = False
     has_token: bool = True
     """False for the waiters of a semaphore or a lease, which get their token later."""
@@ -52,29 +53,29 @@ class Party(NamedTuple):
 
     @property
     def session(self) -> int:
-        """0 if it has none, or that is unknown."""
+        """The id of the session that owns the znode; 0 if there is none or it is unknown."""
         owner = self.znode.stat.ephemeral_owner if self.znode else 0
         return 0 if is_reserved(self.path, owner) else owner % 2**64
 
     @property
     def awaits_grant(self) -> bool:
-        """Whether it is a reservation that does not hold, even if it is first in the queue."""
+        """Whether this is a reservation that has not been granted the lock yet."""
         return self.reservation is not None and not holds_when_first(self.reservation.stage)
 
     @property
     def left_ms(self) -> int | None:
-        """How long a reservation that does not wait any more keeps others out."""
-        told = self.reservation
-        return None if told is None or self.awaits_grant else told.left_ms
+        """The remaining TTL of a granted reservation; None for any other contender."""
+        reservation = self.reservation
+        return None if reservation is None or self.awaits_grant else reservation.left_ms
 
     @property
     def token(self) -> int | None:
-        """The fencing token that it has, or will have."""
+        """The fencing token that the client has now, or will have once it holds the lock."""
         return self.znode.stat.czxid if self.znode and self.has_token else None
 
     @property
     def name(self) -> str:
-        """Its data, or else its session."""
+        """The client's name for display: the znode's data, or the session id if that is empty."""
         if self.znode is None:
             return "a client whose znode you may not read"
         text = _shown(self.znode.data.decode(errors="surrogateescape"))
@@ -83,21 +84,23 @@ class Party(NamedTuple):
 
     @property
     def where(self) -> str:
-        """Its host, process and address, as far as they are known; or what it has reserved."""
+        """The client's host, pid and address, if known. For a reservation, its remaining TTL."""
         if self.left_ms is not None:
             return f"reservation, {duration_text(self.left_ms / 1000)} left"
         if self.reservation is not None:
             return "reservation"
         if (known := self.whereabouts) is None:
             return ""
-        pid, address = known.pid and f"pid {known.pid}", known.address and f"from {known.address}"
-        is_named = self.name == f"{known.host}:{known.pid}"  # as `coord lock` names itself
+        pid = known.pid and f"pid {known.pid}"
+        address = known.address and f"from {known.address}"
+        # `coord lock` stores "host:pid" as its data by default. Do not print both twice.
+        is_named = self.name == f"{known.host}:{known.pid}"
         parts = (address,) if is_named else (known.host, pid, address)
         return ", ".join(_shown(each) for each in parts if each)
 
     @property
     def who(self) -> str:
-        """Its name, and where it runs."""
+        """The client's name, followed by where it runs if that is known."""
         return f"{self.name} ({self.where})" if self.where else self.name
 
     def __str__(self) -> str:
@@ -108,7 +111,7 @@ class Party(NamedTuple):
 
 
 def _shown(text: str) -> str:
-    """Return a client's own words so that they fit into a line, and cannot steer a terminal."""
+    """Escape control characters in text from a client, and truncate it to fit into a line."""
     text = visible(text.strip()).replace("\t", " ")
     return f"{text[:SHOWN_MAX]}..." if len(text) > SHOWN_MAX else text
 
@@ -121,19 +124,19 @@ class Lock(NamedTuple):
     holders: list[Party]
     waiting: list[Party]
     parents: frozenset[str]
-    """The parents of its contenders and permits."""
+    """The paths whose children are this lock's contenders or this semaphore's permits."""
     limit: int | None = None
     failed: tuple[Party, ...] = ()
-    """The znodes that go-zookeeper's Lock has left when it failed. They block those behind them."""
+    """The znodes left by failed Lock calls of go-zookeeper. They block the waiters behind them."""
 
     @property
     def parties(self) -> list[Party]:
-        """All clients that have a znode in it."""
+        """All holders, waiters and failed Go clients of this lock."""
         return [*self.holders, *self.waiting, *self.failed]
 
     @property
     def awaits_grant(self) -> bool:
-        """Whether nobody holds it, and the next in the queue is a reservation."""
+        """Whether the lock has no holder, and its first waiter is a reservation not yet granted."""
         return not self.holders and any(each.awaits_grant for each in self.waiting[:1])
 
 
@@ -143,8 +146,8 @@ def is_queued(name: str) -> bool:
     return bool(sort_names([name])[0]) or any(each.fullmatch(name) for each in forms)
 
 
-def kazoos_door(path: str) -> str:
-    """Return where the waiters of kazoo's semaphore are: beside its path, and not below."""
+def kazoo_waiters_path(path: str) -> str:
+    """Return the path under which clients wait for kazoo's semaphore: a sibling of `path`."""
     return path + ENDINGS["kazoo"][0]
 
 
@@ -153,24 +156,25 @@ def _child(parent: str, name: str) -> str:
 
 
 class Survey:
-    """One reading. It asks for each znode only once."""
+    """One scan for locks. It caches the znodes that it reads, so fresh data needs a new Survey."""
 
     def __init__(self, zk: Client) -> None:
         self._zk = zk
         self._names: dict[str, list[str]] = {}
         self._znodes: dict[str, Znode] = {}
         self._whereabouts: dict[int, WhereaboutsReply] = {}
-        """By session."""
+        """The host, pid and address of each contender's client, by session id."""
         self._reservations: dict[str, ReservationReply] = {}
         self.forbidden: dict[str, NoAuth] = {}
         """The znodes that this client may not read."""
 
     async def below(self, root: str, most: float = math.inf) -> list[Lock]:
-        """Return all that is held or awaited at and below a path, sorted by path.
+        """Return the locks at and below `root` that have holders or waiters, sorted by path.
 
-        most: stop before a level of the tree that would take more listings than this in all.
+        most: limits the number of getChildren requests. The scan is breadth-first, and stops before
+        a level of the tree that would exceed the limit.
         """
-        level = [root] if root == "/" else [root, kazoos_door(root)]
+        level = [root] if root == "/" else [root, kazoo_waiters_path(root)]
         while level and len(self._names) + len(level) <= most:
             await self._fetch(Batch.get_children, level, self._names)
             paths = (_child(path, name) for path in level for name in self._names.get(path, ()))
@@ -178,13 +182,13 @@ class Survey:
         return await self.at([path for path, names in self._names.items() if names])
 
     async def of(self, path: str) -> list[Lock]:
-        """Return what is held or awaited at exactly this path."""
+        """Return the locks at exactly this path that have holders or waiters."""
         parents = {path + ending for both in ENDINGS.values() for ending in both}
         found = await self.at([path] if path == "/" else sorted(parents))
         return [each for each in found if each.path == path]
 
     def children(self, parent: str) -> list[str]:
-        """Return the paths of a znode's children, if they were listed."""
+        """Return the paths of a znode's children from the cache; [] if it was never listed."""
         return [_child(parent, name) for name in self._names.get(parent, ())]
 
     async def at(self, parents: Collection[str]) -> list[Lock]:
@@ -205,13 +209,14 @@ class Survey:
     async def first_holder(self, path: str) -> Party | None:
         """Return one holder of the lock or lease at a path, without reading its waiters."""
         await self._fetch(Batch.get_children, [path], self._names)
-        queue = self._queue(path)[:3]  # more than one, because the first may be leaving
+        # Read three contenders, because the first may be deleted before it is read.
+        queue = self._queue(path)[:3]
         wanted = [*self._named(path, TERM), *(_child(path, each.name) for each in queue)]
         await self._read([*wanted, *self._shield(path)])
         return next(iter(self._lock(path, queue).holders), None)
 
     async def _read(self, paths: list[str]) -> None:
-        """Read znodes, where their owners run, and how long reservations last."""
+        """Fetch and cache these znodes, their owners' hosts and pids, and reservations' states."""
         await self._fetch(Batch.get, paths, self._znodes)
         owners = {path: owner for path in paths if (owner := self._owner(path))}
         reserved = {path: owner for path, owner in owners.items() if is_reserved(path, owner)}
@@ -230,7 +235,10 @@ class Survey:
     async def _fetch(
         self, ask: Callable[[Batch, str], Answer[Any]], paths: Iterable[str], known: dict[str, Any]
     ) -> None:
-        """Add the answers to `known`. A missing znode gets no entry."""
+        """Send a request for each path not yet in `known`, and store the replies there.
+
+        A path that does not exist is skipped. A path that may not be read goes into `forbidden`.
+        """
         asked = [path for path in dict.fromkeys(paths) if path not in known]
         for start in range(0, len(asked), AT_ONCE):
             async with self._zk.batch() as batch:
@@ -252,7 +260,10 @@ class Survey:
         ]
 
     def _shield(self, parent: str) -> list[str]:
-        """Return the path of the shield against go-zookeeper, if it is there and matters."""
+        """Return a list with the path of the znode that keeps go-zookeeper out of this lock.
+
+        The list is empty if that znode is missing, or if no contender could be a Go client.
+        """
         names = self._names.get(parent, ())
         matters = SHIELD in names and any(map(may_be_go, names))
         return [_child(parent, SHIELD)] if matters else []
@@ -266,7 +277,7 @@ class Survey:
         return {_child(parent, name) for name in names}
 
     def _parties(self, paths: Iterable[str]) -> list[Party]:
-        """Leave out the znodes that have gone since they were listed."""
+        """Return a Party for each path, except for znodes deleted since they were listed."""
         there = (path for path in paths if path in self._znodes or path in self.forbidden)
         return [
             Party(
@@ -285,7 +296,9 @@ class Survey:
             for party in self._parties([_child(path, each.name)])
             if not is_doubtful(each) or party.znode is None or party.znode.stat.ephemeral_owner
         }
-        queue, parties, parents = [*found], [*found.values()], frozenset({path})
+        queue = [*found]
+        parties = [*found.values()]
+        parents = frozenset({path})
         if terms := self._parties(self._named(path, TERM)):
             return Lock(path, "lease", [*map(_term, terms)], _without_tokens(parties), parents)
         strays = self._failed(path)
@@ -303,12 +316,14 @@ class Survey:
         return Lock(path, kind, holders, waiting, parents, failed=tuple(failed))
 
     async def _semaphores(self, parents: Iterable[str]) -> list[SemaphorePlace]:
-        """Return the semaphores whose doors or permits are at these paths."""
+        """Return the semaphores whose waiters or permits are children of these paths."""
         places = {
             place: None
             for parent in parents
             for place in guesses(parent)
-            if place.path != parent or self._permits(place)  # spares a plain lock two more reads
+            # Any path could be a kazoo semaphore. Check that only if a child is named like a
+            # permit, which saves two reads for each ordinary lock.
+            if place.path != parent or self._permits(place)
         }
         folders = [path for each in places for path in (each.path, each.door, each.permits)]
         await self._fetch(Batch.get_children, folders, self._names)

@@ -3,7 +3,8 @@
 The servers confirm the hold up to a deadline. A separate process, `coord.cli.child.guardian`, ends
 the command before then. The exit status is the command's own, unless the hold was refused or lost.
 
-No signal ends a process of another user, as behind `sudo`. The hold is kept while one is left.
+This user cannot kill a process that runs as another user, such as one started by `sudo`. The lock
+is kept for as long as the command has such a process.
 """
 
 import os
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 Hold = Held | Reservation
 
 START_S: Final = 1.0
-"""--at-least reserves this much more, because the command starts a little later."""
+"""Seconds added to the reservation of --at-least, to cover the delay until the command starts."""
 GRACE_SHARE: Final = 0.1
 """The time between SIGTERM and the deadline, as a share of the session timeout."""
 TELL_SHARE: Final = 0.05
@@ -51,12 +52,12 @@ timeout before their grace period begins: a script dies at once, while its progr
 SAME_STOP_S: Final = 0.1
 """A supervisor that signals every process may reach this one so much later than the command."""
 KILL_S: Final = 5.0
-"""A process that has got SIGKILL and outlives it this long is reported and left."""
+"""If a process still exists this long after SIGKILL, print a warning and stop killing it."""
 LEFT_POLL_S: Final = 0.01
 KEEP_POLL_S: Final = 0.2
 EXPIRED_SHARE: Final = 0.5
-"""After a loss, the session counts as expired if no server answers for this share of its
-timeout."""
+"""After the lock is lost, wait this fraction of the session timeout for a server to reply. Without
+a reply, assume that the session has expired."""
 QUIET_WAIT_S: Final = 0.5
 """A command that has waited this long names the holder."""
 HOLDER_WITHIN_S: Final = 1.0
@@ -81,13 +82,13 @@ class Holding(Running):
     skip: bool = False
     """Whether to try once, and to count a refusal as a success."""
     at_least: float | None = None
-    """For how many seconds from the command's start PATH stays taken."""
+    """The minimum time for which the lock stays taken, in seconds from the command's start."""
     _ended: str | None = None
     _deadline: float = 0.0
     _told: set[int] = attrs.field(factory=set, init=False)
     """The forwarded signals that have asked the command to end."""
     _survivors: str = attrs.field(default="", init=False)
-    """The processes of the command that still ran when the hold was over."""
+    """The pids and names of the command's processes that could not be killed, for messages."""
 
     def _settings(self) -> ClientConfig:
         config = super()._settings()
@@ -110,10 +111,12 @@ class Holding(Running):
         try:
             with start_guardian(timeout_s * GRACE_SHARE) as own_guardian:
                 self._own.add(own_guardian.pid)
-                self._entrust(zk, own_guardian)
+                self._share_session(zk, own_guardian)
                 async with self._hold(zk, limit_s, waiting) as held:
                     waiting.cancel()
-                    self._entrust(zk, own_guardian)  # the first session may have expired
+                    # Pass the session to the guardian again: the client opens a new session if the
+                    # first one expires during the wait.
+                    self._share_session(zk, own_guardian)
                     await self._run(zk, held, own_guardian)
         except trio.WouldBlock as late:
             waiting.cancel()
@@ -129,10 +132,14 @@ class Holding(Running):
             waiting.cancel()
         self._own.clear()
         if self._ended is not None:
-            self._give_up(f"{self.path} was lost: {self._ended}. {self._fate()}", UNAVAILABLE)
+            self._give_up(
+                f"{self.path} was lost: {self._ended}. {self._command_outcome()}", UNAVAILABLE
+            )
 
-    def _entrust(self, zk: Client, own_guardian: GuardianProcess) -> None:
-        if self.at_least is None:  # a session neither keeps nor ends a reservation
+    def _share_session(self, zk: Client, own_guardian: GuardianProcess) -> None:
+        # The guardian closes our session to release the lock if we are killed. --at-least uses a
+        # reservation, which does not depend on a session.
+        if self.at_least is None:
             own_guardian.entrust(_farewell(zk))
 
     def _hold(
@@ -150,25 +157,29 @@ class Holding(Running):
         renewal_s = max(1, zk.session.timeout)
         seconds = min(max(seconds, renewal_s), TIME_MS_MAX / 1000)
         ticket = await zk.reserve(self.path, seconds, os.fsencode(self.data), timeout=limit_s)
-        waiting.cancel()  # no session shows that this reservation is our own
+        # Cancel the "waiting" message now. A reservation has no session id, so that message would
+        # report our own reservation as another client's.
+        waiting.cancel()
         block = zk.reservation(self.path, ticket.id, timeout=limit_s, takeover=renewal_s)
         held = None
         try:
             async with block as held:
-                held._stay(0)  # noqa: SLF001  (until the job starts)
+                # The minimum duration of --at-least applies only once the job has started.
+                held._stay(0)  # noqa: SLF001
                 yield held
         finally:
-            if held is None:  # other hosts must not skip a job that has never started
+            # If the job never started, release the reservation, or other hosts would skip the job.
+            if held is None:
                 zk._take_back(ticket)
 
-    def _fate(self) -> str:
-        """Say what has become of the command after a loss."""
+    def _command_outcome(self) -> str:
+        """Return the part of the "lock was lost" message that says if the command still runs."""
         if self._survivors:
             return (
                 "The command still runs, perhaps beside the next holder's: this user may not signal"
                 f" {self._survivors}. End that by hand, and check its work"
             )
-        fate = "ran on until now" if self._has_named else "was stopped"
+        fate = "ran on until now" if self._has_warned else "was stopped"
         return f"The command {fate}, and may be unfinished: check its work before you run it again"
 
     def _advice_on_survivors(self) -> str:
@@ -202,7 +213,8 @@ class Holding(Running):
         )
 
     async def _other_holder(self, zk: Client) -> "Party | None":
-        from coord.cli.holders.survey import Survey  # a free lock needs none of it
+        # Imported late, so that the command starts faster when the lock is free.
+        from coord.cli.holders.survey import Survey
 
         with suppress(ZooKeeperError):
             holder = await Survey(zk).first_holder(self.path)
@@ -219,7 +231,7 @@ class Holding(Running):
         }
 
     def _znode(self, held: Hold) -> str:
-        """Return the hold's znode below the chroot, as a client with the same hosts sees it."""
+        """Return the path of our znode in the lock's queue, relative to the client's chroot."""
         return f"{self.path.rstrip('/')}/{held.guard().path.rpartition('/')[2]}"
 
     async def _run(self, zk: Client, held: Hold, own_guardian: GuardianProcess) -> None:
@@ -254,7 +266,7 @@ class Holding(Running):
             finally:
                 with trio.CancelScope(shield=True):
                     self._survivors = await self._end(child, own_guardian)
-                    await self._keep(zk, held, child)
+                    await self._hold_for_survivors(zk, held, child)
                 self._child = None
                 self._ended = own_guardian.finish()
 
@@ -271,7 +283,7 @@ class Holding(Running):
     async def _end(self, child: Child, own_guardian: GuardianProcess) -> str:
         """End the command's remaining processes, within the grace period and the deadline.
 
-        Return the names of those that are out of reach.
+        Return the pids and names of the processes that this user lacks the permission to kill.
         """
         if not child.has_left_some:
             return ""
@@ -287,7 +299,7 @@ class Holding(Running):
                 await trio.sleep(LEFT_POLL_S)
                 if not child.has_left_some:
                     return ""
-                if names := child.out_of_reach():
+                if names := child.describe_unkillable():
                     return names
         warn(
             f"a process of {self.command[0]} is still there after SIGKILL, perhaps because it waits"
@@ -296,13 +308,14 @@ class Holding(Running):
         await child.wait()
         return ""
 
-    async def _keep(self, zk: Client, held: Hold, child: Child) -> None:
-        """Stay in the hold's block while processes survive, unless the znode is gone.
+    async def _hold_for_survivors(self, zk: Client, held: Hold, child: Child) -> None:
+        """Delay the release of the lock until the command's unkillable processes have exited.
 
-        A hold that counts as lost still keeps others out if its session was resumed in time.
+        Return early only if our znode is gone. Even after the client has reported the lock as lost,
+        the session may have been resumed in time, and then the znode still excludes other clients.
         """
         while self._survivors:
-            self._name(self._survivors)
+            self._warn_of_unkillable(self._survivors)
             await trio.sleep(KEEP_POLL_S)
             is_gone = held.lost is not None and not await _exists(zk, self._znode(held))
             self._survivors = await self._kill(child)
@@ -311,7 +324,10 @@ class Holding(Running):
 
 
 async def _exists(zk: Client, znode: str) -> bool:
-    """Whether a server confirms the znode of a lost hold, before its session must have expired."""
+    """Whether the znode of a lock that was reported as lost still exists.
+
+    Retry after errors. If no server replies in time, assume that the session has expired.
+    """
     with trio.move_on_after(zk.session.timeout * EXPIRED_SHARE):
         while True:
             with suppress(ZooKeeperError):
@@ -331,7 +347,8 @@ async def _outlast(child: Child, seconds: float) -> None:
 
 def _farewell(zk: Client) -> "Farewell":
     """Return what the guardian needs to close this client's session."""
-    loop, session = zk._calls.loop, zk.session  # noqa: SLF001
+    loop = zk._calls.loop  # noqa: SLF001
+    session = zk.session
     files = None
     if (tls := loop.config.tls) is not None:
         ca, certificate, key = (str(e) if e else None for e in (tls.ca, tls.certificate, tls.key))

@@ -7,7 +7,7 @@ from typing import Any, Final
 import attrs
 import trio
 
-from coord.cli.holders.survey import Lock, Party, Survey, is_queued, kazoos_door
+from coord.cli.holders.survey import Lock, Party, Survey, is_queued, kazoo_waiters_path
 from coord.cli.output import shown_time, warn
 from coord.cli.server_errors import access_advice
 from coord.cli.shell.output import Output
@@ -20,20 +20,21 @@ from coord.wire.locks.holders import GRANT_POLL_SECONDS
 
 HEADINGS: Final = ("PATH", "KIND", "STATE", "TOKEN", "SINCE", "WHO")
 PAUSE_S: Final = 0.1
-"""With --watch, the changes within this time are read together."""
+"""With --watch, wait this long after an event, so that one read covers a burst of changes."""
 CHANGED_MAX: Final = 100_000
-"""If more queues than this have changed, all are read again."""
+"""If more lock queues than this have changed, stop tracking them and rescan the whole subtree."""
 
 
 class LockReport:
-    """The locks at and below one path."""
+    """Prints the locks at and below one path."""
 
     def __init__(self, path: str, output: Output) -> None:
-        self._path, self._output = path, output
+        self._path = path
+        self._output = output
         self._shown: dict[str, Lock] = {}
         self._widths: list[int] = []
         self._changed: set[str] | None = None
-        """The parents whose contenders have changed; None: any may have."""
+        """The queues whose contenders have changed since the last read; None: rescan everything."""
         self._news = trio.Event()
 
     async def show(self, zk: Client) -> None:
@@ -54,16 +55,21 @@ class LockReport:
         async with trio.open_nursery() as nursery:
             await nursery.start(self._listen, zk, self._path)
             if self._path != "/":
-                await nursery.start(self._listen, zk, kazoos_door(self._path))
+                await nursery.start(self._listen, zk, kazoo_waiters_path(self._path))
             while True:
-                changed, self._changed, self._news = self._changed, set(), trio.Event()
+                changed = self._changed
+                self._changed = set()
+                self._news = trio.Event()
                 found = await (self._read_all(zk) if changed is None else Survey(zk).at(changed))
                 self._print(self._differences(found, changed))
                 await self._until_changed()
                 await trio.sleep(PAUSE_S)
 
     async def _until_changed(self) -> None:
-        """Wait for an event, or until it is time to look for a grant that has fired none."""
+        """Wait for a watch event, or until it is time to poll the reservations that await a grant.
+
+        The grant of a reservation does not always fire an event.
+        """
         polled = {path for path, lock in self._shown.items() if lock.awaits_grant}
         with trio.move_on_after(GRANT_POLL_SECONDS if polled else math.inf):
             await self._news.wait()
@@ -84,7 +90,10 @@ class LockReport:
         return locks
 
     def _explained(self, error: NoAuth) -> NoAuth:
-        """Advise a path if the root is refused: the right to read it would show every znode."""
+        """If reading / was denied, make the error suggest a narrower path.
+
+        It does not suggest asking for read access to /, because that would expose every znode.
+        """
         if self._path == "/":
             error.reason = (
                 "this client may not read the whole tree. Name a path that it may read, as in"
@@ -97,7 +106,7 @@ class LockReport:
     async def _listen(self, zk: Client, path: str, *, task_status: trio.TaskStatus[None]) -> None:
         events = zk.events(path, recursive=True)
         try:
-            await anext(events)  # the watch is set
+            await anext(events)  # the first item confirms that the watch is registered
         except NoAuth as error:
             raise self._explained(error) from None
         task_status.started()
@@ -108,14 +117,14 @@ class LockReport:
                 continue
             elif is_queued(event.path.rpartition("/")[2]):
                 self._changed.add(parent_of(event.path))
-            elif event.path in self._shown:  # perhaps a semaphore's limit
+            elif event.path in self._shown:  # the limit stored in a semaphore may have changed
                 self._changed |= self._shown[event.path].parents
             else:
                 continue
             self._news.set()
 
     def _differences(self, found: list[Lock], changed: set[str] | None) -> list[Lock]:
-        """Note what was read. Return the locks that have changed, with those that are free now."""
+        """Remember the locks just read. Return the locks that have changed or become free."""
         now = {each.path: each for each in found}
         news = [
             each._replace(holders=[], waiting=[], failed=())
@@ -146,7 +155,7 @@ class LockReport:
 
 
 def _key(lock: Lock | None) -> object:
-    """Return what counts as a change. The renewal of a lease does not."""
+    """Return the value that --watch compares to detect a change. Lease renewals do not alter it."""
     if lock is None:
         return None
     parties = [(each.path, each.znode and each.znode.data) for each in lock.parties]

@@ -1,4 +1,4 @@
-"""`coord unlock`: names a lock's holder, asks, and takes the lock away from it."""
+"""`coord unlock`: shows a lock's holder, asks for confirmation, and evicts the holder."""
 
 import shlex
 from functools import partial
@@ -63,7 +63,7 @@ async def _holders(path: str, zk: Client) -> list[_Holder]:
 
 
 def _choose(path: str, holders: list[_Holder], token: int | None) -> _Holder:
-    """Return the holder that the user means, or exit."""
+    """Return the only holder, or the holder with this token. Otherwise exit with an error."""
     meant = [each for each in holders if token is None or token in [e.token for e in each[1]]]
     if len(meant) != 1:
         for each in holders:

@@ -191,7 +191,7 @@ class Watching(Running):
             try:
                 self._status = await child.wait()
                 if self._signal:
-                    self._name(child.out_of_reach())
+                    self._warn_of_unkillable(child.describe_unkillable())
             finally:
                 if child.status is None:
                     child.signal(signal.SIGTERM)

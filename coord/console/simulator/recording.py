@@ -172,7 +172,9 @@ class RunRecording:
                     self.narrate(f"Replica {number} has its vote again.")
 
     def _explain(self, before: dict[str, Any], now: dict[str, Any]) -> None:
-        who, epoch, owner = f"Replica {now['id']}", now["promised"] >> 16, owner_of(now["promised"])
+        who = f"Replica {now['id']}"
+        epoch = now["promised"] >> 16
+        owner = owner_of(now["promised"])
         if now["promised"] != before["promised"] and owner != now["id"]:
             self.narrate(f"{who} promises epoch {epoch} to replica {owner}.")
         if now["role"] == before["role"]:

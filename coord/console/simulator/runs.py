@@ -44,7 +44,8 @@ class Simulator:
 
         `do=300kill2_450write1` kills replica 2 after 300 ms, and writes at replica 1 after 450 ms.
         """
-        story, until_ms = _story(query), _number(query, "until", 0, 0, RUN_MS_MAX)
+        story = _story(query)
+        until_ms = _number(query, "until", 0, 0, RUN_MS_MAX)
         if self._runs >= RUNS_MAX:
             raise NotShownError(503, "this replica is busy with other simulations: try again")
         self._runs += 1

@@ -51,7 +51,8 @@ class SimulatedReplica(NodeDriver):
         self._disk = disk = run.disks[self.id]
         self.log = MemoryDisk(disk.disk_id)
         """The disk as it will be when all writes are durable."""
-        self.log.hard, self.log.entries = disk.hard, list(disk.entries)
+        self.log.hard = disk.hard
+        self.log.entries = list(disk.entries)
         self.node = Node(settings, Recovered(hard=disk.hard), disk, draw, run.now_ms)
         self.started_ms = self._ticked_ms = run.now_ms
         self._pending: dict[str, tuple[object, int]] = {}
@@ -66,7 +67,8 @@ class SimulatedReplica(NodeDriver):
 
     def input(self, call: Callable[..., object] | None = None, *arguments: Any) -> None:
         """Tick the node, make one call, and carry out all that follows."""
-        node, run = self.node, self._run
+        node = self.node
+        run = self._run
         self._ticked_ms = run.now_ms
         node.tick(run.now_ms)
         if call is not None:
@@ -101,7 +103,8 @@ class SimulatedReplica(NodeDriver):
 
     def _pass_writes_on(self) -> None:
         """Send a write again for each new leader or window, and after a timeout."""
-        node, now_ms = self.node, self._run.now_ms
+        node = self.node
+        now_ms = self._run.now_ms
         logged = {entry_name(entry): entry.index for entry in self.log.entries[: node.last_index]}
         route = node.epoch, node.window
         for name, (sent_by, sent_ms) in list(self._pending.items()):
@@ -133,9 +136,11 @@ class SimulatedReplica(NodeDriver):
         return True
 
     def _readmit(self) -> None:
-        node, run = self.node, self._run
+        node = self.node
+        run = self._run
         for peer in node.peers:
-            replica, now = run.running.get(peer.peer), node.configuration
+            replica = run.running.get(peer.peer)
+            now = node.configuration
             if peer.counts or replica is None or replica.log.disk_id != peer.disk_id:
                 continue
             is_steady = run.now_ms - replica.started_ms >= READMIT_MS

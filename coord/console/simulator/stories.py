@@ -61,7 +61,8 @@ def _committed(run: SimulatedVoters, name: str) -> list[int]:
 
 def _lost_leader(run: SimulatedVoters) -> Script:
     yield _calm(run)
-    old, client = run.leader, _in_role(run, "follower")[0]
+    old = run.leader
+    client = _in_role(run, "follower")[0]
     yield StoryStop(
         f"Replica {old} leads",
         "Five replicas keep the same log, and the leader decides its order. Entry 1 names the "
@@ -118,7 +119,8 @@ def _return_of_the_leader(run: SimulatedVoters, old: int, new: int, client: int)
 
 def _two_of_five(run: SimulatedVoters) -> Script:
     yield _calm(run)
-    leader, (partner, *others) = run.leader, _in_role(run, "follower")
+    leader = run.leader
+    (partner, *others) = _in_role(run, "follower")
     yield StoryStop(
         "Two disks are enough",
         "Most systems wait for three of five disks. Here a write needs two, and in return an "
@@ -167,7 +169,8 @@ def _two_writes(run: SimulatedVoters) -> Script:
         return [number for number, log in logs.items() if (3, name, "vote") in log]
 
     yield lambda: all(each.node.window for each in run.running.values())
-    leader, (one, *_, other) = run.leader, _in_role(run, "follower")
+    leader = run.leader
+    (one, *_, other) = _in_role(run, "follower")
     yield StoryStop(
         "A write may skip the leader",
         "With F=4 a replica offers its client's write to all voters, and four equal votes commit "
@@ -211,7 +214,8 @@ def _new_disk(run: SimulatedVoters) -> Script:
     yield lambda: run.leader
     run.do("write", run.leader, run.leader)
     yield lambda: "B" in run.answered and _calm(run)()
-    leader, victim = run.leader, _in_role(run, "follower")[-1]
+    leader = run.leader
+    victim = _in_role(run, "follower")[-1]
     yield StoryStop(
         "Three copies",
         "A and B are on all three disks. Each disk also holds what its replica has promised. Next, "

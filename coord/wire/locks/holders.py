@@ -11,10 +11,11 @@ from coord.wire.locks.names import Kind
 from coord.wire.reservations import OWNERS, SIGN, ReservationReply, Stage
 
 GRANT_POLL_SECONDS: Final = 0.25
-"""How often a watcher reads a reservation that is first in its queue and still waits.
+"""How often an observer polls a reservation that is first in its queue but not yet granted.
 
-A grant fires no event below format level 13, and never on the twins that other layouts watch.
-Watchers poll at every level, because such a reservation is granted or removed within seconds.
+A watch is not enough. Below format level 13 a grant fires no event, and at no level does it fire
+one on the extra znodes that clients with kazoo's or Curator's layout watch. The polling is brief,
+because such a reservation is granted or removed within seconds.
 """
 
 
@@ -53,21 +54,27 @@ def holder_count(queue: Sequence[Queued], not_holding: Container[str | bytes] = 
 
 
 def is_reserved(path: str, owner: int) -> bool:
-    """Whether a znode is a reservation's. In ZooKeeper, a session may have such an id."""
+    """Whether a znode belongs to a reservation rather than to a session.
+
+    Reservations have their own range of owner ids. The name is checked too, because a ZooKeeper
+    server may give a session an id in that range.
+    """
     return owner in OWNERS and path.rpartition("/")[2].startswith(SIGN)
 
 
 def holds_when_first(stage: int) -> bool:
-    """Whether a reservation at the head of a queue is its holder. If not, nobody holds the lock.
+    """Whether a reservation in this stage holds the lock when it is first in the queue.
 
-    An ended reservation that still blocks the queue counts, so that an operator can unlock it.
+    A reservation that has ended but still blocks the queue counts as the holder, so that an
+    operator can find it and unlock it.
     """
     return stage in (Stage.HELD, Stage.OVER)
 
 
 def has_left(reply: ReservationReply, czxid: int) -> bool:
-    """Whether a reservation was removed between the read of its znode and this reply.
+    """Whether a reservation was removed after its znode was read and before this reply.
 
-    The reply then says OVER even of a waiter, or describes a newer reservation with the same key.
+    The caller must then ignore the reply. It either reports the stage OVER for a reservation that
+    may never have held the lock, or describes a newer reservation with the same key.
     """
     return reply.token != czxid

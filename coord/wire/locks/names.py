@@ -18,8 +18,8 @@ Kind = Literal["write", "read", "upgrade"]
 NUMBER = r"(-?\d{10,})$"
 
 SWEEPS: Final = "c002d000"
-"""Begins the markers of the layouts "coord" and "zk". go-zookeeper's lack it, as do those of older
-releases of this client."""
+"""The prefix of the random ids in the contender names that coord's client creates with the layouts
+"coord" and "zk". It tells them from the names of go-zookeeper and of older coord clients."""
 
 BARE_KAZOO = re.compile("[0-9a-f]{32}")
 """kazoo's name for a permit, and for a member of a double barrier: the marker alone."""
@@ -116,16 +116,19 @@ _new_tuple: Final[Any] = tuple.__new__
 
 
 def sort_names(names: Iterable[str]) -> tuple[list[Contender], list[Contender], set[str]]:
-    """Return all contenders in order, those that are not in our layout, and the other names.
+    """Parse the children of a lock's znode.
 
-    Twins are left out.
+    Return three things: all contenders in queue order, the subset that is not named in coord's own
+    layout, and the names that are not contenders. coord's twin znodes are in none of them.
     """
     queue: list[Contender] = []
     foreign: list[Contender] = []
     others: set[str] = set()
     for name in names:
-        if len(name) >= _WRITER_LETTERS and name.startswith(SWEEPS):  # spare these the patterns
-            first, second = ord(name[_OURS_LETTERS]), ord(name[_OURS_LETTERS + 1])
+        # Fast path: recognise coord's most common names without regular expressions.
+        if len(name) >= _WRITER_LETTERS and name.startswith(SWEEPS):
+            first = ord(name[_OURS_LETTERS])
+            second = ord(name[_OURS_LETTERS + 1])
             if second in (ord("_"), ord("l")) and first in (ord("_"), ord("-")):
                 continue  # a twin
             if len(name) == _WRITER_LETTERS and _usual_number(name) >= 0:
@@ -144,7 +147,10 @@ def sort_names(names: Iterable[str]) -> tuple[list[Contender], list[Contender], 
 
 
 def is_doubtful(contender: Contender) -> bool:
-    """Whether an application may use this name for its own data. It counts only if ephemeral."""
+    """Whether this could be an application's own znode, such as "block-0000000007".
+
+    A znode with such a name is a contender only if it is ephemeral.
+    """
     return _DOUBTFUL.fullmatch(contender.name) is not None
 
 
@@ -154,7 +160,10 @@ def may_be_go(name: str) -> bool:
 
 
 def is_surely_go(name: str) -> bool:
-    """Whether this znode is go-zookeeper's: our markers are UUIDs, and 63 in 64 of Go's are not."""
+    """Whether this znode was certainly created by go-zookeeper, and not by an older coord client.
+
+    coord's random ids are version 4 UUIDs. Go's are fully random, so 63 in 64 are not valid UUIDs.
+    """
     return may_be_go(name) and _UUID4.match(name) is None
 
 

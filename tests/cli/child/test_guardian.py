@@ -52,7 +52,9 @@ def test_the_guardian_sends_no_signal_before_it_knows_the_process_group(sent):
     assert sent == []
 
 
-TERM, CONT, KILL = signal.SIGTERM, signal.SIGCONT, signal.SIGKILL
+TERM = signal.SIGTERM
+CONT = signal.SIGCONT
+KILL = signal.SIGKILL
 
 
 @pytest.mark.parametrize(
@@ -78,7 +80,9 @@ def test_each_signal_is_sent_once_and_in_time(monkeypatch, inputs, signals, stat
         sent.append((times[-1], number))
         raise PermissionError
 
-    times, left, sent = [0], dict(inputs), []
+    times = [0]
+    left = dict(inputs)
+    sent = []
     monkeypatch.setattr("coord.cli.child.guardian.clock", lambda: times[-1])
     guardian = Guardian(5, send)
     guardian.read(b"77")
@@ -87,7 +91,7 @@ def test_each_signal_is_sent_once_and_in_time(monkeypatch, inputs, signals, stat
 
 @pytest.mark.parametrize(("system", "which"), [("linux", 7), ("darwin", 6)])
 def test_the_guardians_clock_runs_while_the_machine_sleeps(monkeypatch, system, which):
-    """Linux's CLOCK_BOOTTIME is 7, also in a Python that lacks the name."""
+    """On Linux the guardian reads clock 7, even if Python lacks the constant CLOCK_BOOTTIME."""
     clocks = SimpleNamespace(CLOCK_MONOTONIC=6, clock_gettime=float)
     monkeypatch.setattr("coord.cli.child.guardian.time", clocks)
     monkeypatch.setattr("coord.cli.child.guardian.sys", SimpleNamespace(platform=system))
@@ -95,7 +99,8 @@ def test_the_guardians_clock_runs_while_the_machine_sleeps(monkeypatch, system, 
 
 
 def test_the_guardian_reads_lines_that_arrive_in_pieces():
-    sent, pieces = [], iter([b"7", b"7\n", b""])
+    sent = []
+    pieces = iter([b"7", b"7\n", b""])
     guardian = Guardian(1.0, lambda *what: sent.append(what))
     assert guardian.watch(lambda _seconds: next(pieces)) == 1
     assert sent == [(77, signal.SIGKILL)]

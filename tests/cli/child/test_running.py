@@ -89,6 +89,7 @@ async def test_each_signal_but_a_reload_ends_a_command(monkeypatch, number, is_h
 
     monkeypatch.setattr(trio, "open_signal_receiver", lambda *_: nullcontext(arriving()))
     watching = Watching(**RUNNING, as_json=False, once=False, fail=False)
-    watching._hangups, everything = SimpleNamespace(take=lambda: is_hangup), trio.CancelScope()
+    watching._hangups = SimpleNamespace(take=lambda: is_hangup)
+    everything = trio.CancelScope()
     await watching._take_signals(everything, task_status=trio.TASK_STATUS_IGNORED)
     assert (watching._status, everything.cancel_called) == (status, status != 0)

@@ -30,7 +30,10 @@ async def holders(zk, path="/app/x"):
 
 
 async def queue_up(servers, take, operate):
-    """Let "stuck" hold and three jobs wait; return how each has ended, in order."""
+    """Call `operate` while the job "stuck" holds a lock and three other jobs wait for it.
+
+    Return "NAME done" or "NAME lost" for each job, in the order in which the jobs ended.
+    """
     ends = []
 
     async def job(zk, name, seconds):
@@ -52,7 +55,7 @@ async def queue_up(servers, take, operate):
 
 
 @pytest.mark.parametrize(("recipe", "arguments", "layout"), RECIPES)
-async def test_only_the_holder_goes_with_all_its_znodes_and_the_waiters_keep_their_order(
+async def test_unlock_deletes_all_znodes_of_the_holder_and_the_waiters_keep_their_order(
     servers, recipe, arguments, layout
 ):
     async def unlock(zk):
@@ -72,7 +75,7 @@ async def test_only_the_holder_goes_with_all_its_znodes_and_the_waiters_keep_the
     assert await queue_up(servers, take, unlock) == ["stuck lost", "a done", "b done", "c done"]
 
 
-async def test_a_lease_passes_on_at_once(servers):
+async def test_another_client_can_take_a_lease_as_soon_as_its_holder_is_evicted(servers):
     async with servers.connect() as zk, servers.connect() as stuck:
         with pytest.raises(LockLost):  # noqa: PT012
             async with stuck.lease("/app/x", 60):
@@ -82,7 +85,7 @@ async def test_a_lease_passes_on_at_once(servers):
                     await trio.sleep(60)
 
 
-async def test_nothing_is_deleted_if_the_holder_has_left(servers):
+async def test_evict_deletes_nothing_if_the_holder_has_already_released_the_lock(servers):
     async with servers.connect() as zk:
         async with zk.lock("/app/x"):
             [former] = await holders(zk)
@@ -92,8 +95,11 @@ async def test_nothing_is_deleted_if_the_holder_has_left(servers):
 
 
 @pytest.mark.parametrize("is_read_again", [True, False])
-async def test_kazoos_next_permit_of_the_same_name_stays(servers, monkeypatch, is_read_again):
-    permit, add_deletes = f"/app/x/{'a' * 32}", breaking._add_deletes
+async def test_evict_keeps_a_kazoo_permit_that_was_recreated_under_the_same_name(
+    servers, monkeypatch, is_read_again
+):
+    permit = f"/app/x/{'a' * 32}"
+    add_deletes = breaking._add_deletes
 
     async def take_again():
         await zk.delete(permit)
@@ -115,7 +121,7 @@ async def test_kazoos_next_permit_of_the_same_name_stays(servers, monkeypatch, i
         assert await zk.exists(permit)
 
 
-async def test_an_upgraded_reader_is_one_holder(servers):
+async def test_the_two_znodes_of_an_upgraded_read_lock_are_evicted_as_one_holder(servers):
     async with servers.connect() as zk:
         with pytest.raises(LockLost):  # noqa: PT012
             async with zk.read_lock("/app/x") as reading, reading.upgrade():
@@ -135,7 +141,7 @@ async def test_the_znode_of_a_failed_go_client_can_be_removed(servers):
 
 @pytest.mark.parametrize("root", ["/app/x", "/app"])
 @pytest.mark.parametrize(("recipe", "arguments", "layout"), RECIPES)
-async def test_a_recursive_rm_takes_the_lock_from_no_waiter(
+async def test_after_a_recursive_rm_only_the_holder_loses_the_lock_and_all_waiters_get_it(
     servers, capfd, root, recipe, arguments, layout
 ):
     async def remove(zk):
@@ -154,7 +160,9 @@ async def test_a_recursive_rm_takes_the_lock_from_no_waiter(
 
 @pytest.mark.parametrize("line", ["delete -r /app", "deleteall /app", "deleteall /app -b 1"])
 @pytest.mark.parametrize(("recipe", "arguments"), [("lock", ()), ("semaphore", (1,))])
-async def test_the_shell_takes_the_lock_from_no_waiter(servers, capfd, recipe, arguments, line):
+async def test_after_a_recursive_delete_in_the_shell_all_waiters_still_get_the_lock(
+    servers, capfd, recipe, arguments, line
+):
     async def remove(zk):
         async def own_client():
             return zk
@@ -173,7 +181,9 @@ async def test_the_shell_takes_the_lock_from_no_waiter(servers, capfd, recipe, a
     assert "use `coord unlock`" in capfd.readouterr().err
 
 
-async def test_rm_needs_no_lock_and_leaves_another_version_to_the_usual_way(servers):
+async def test_delete_with_locks_deletes_a_plain_subtree_but_declines_on_a_version_mismatch(
+    servers,
+):
     async with servers.connect() as zk, zk.lock("/app/x"):
         await zk.put("/data/a", b"")
         assert await breaking.advice_for_rm(zk, "/data") == ""

@@ -54,7 +54,9 @@ async def test_holders_and_waiters_come_in_order_with_their_tokens(
             nursery.cancel_scope.cancel()
 
 
-async def test_a_lease_shows_its_holder_and_its_end(servers, autojump_clock):
+async def test_a_lease_is_listed_with_its_holder_and_expiry_time_until_it_is_released(
+    servers, autojump_clock
+):
     async with servers.connect() as zk:
         async with zk.lease("/report", 60, b"host 7") as lease:
             [lock] = await Survey(zk).below("/")
@@ -64,7 +66,7 @@ async def test_a_lease_shows_its_holder_and_its_end(servers, autojump_clock):
         assert await Survey(zk).below("/") == []
 
 
-async def test_curators_permit_is_not_held_while_its_client_stands_in_the_door(servers):
+async def test_a_curator_client_that_has_a_permit_znode_but_still_queues_is_a_waiter(servers):
     async with servers.connect() as one, servers.connect() as two:
         for zk, name, data in [
             (two, f"locks/{UUID}-lock-", b"two"),
@@ -77,14 +79,14 @@ async def test_curators_permit_is_not_held_while_its_client_stands_in_the_door(s
         assert brief(await Survey(one).below("/")) == [("/s", "semaphore", ["one"], ["two"])]
 
 
-async def test_an_applications_own_znodes_are_no_locks_and_hide_none(servers):
+async def test_data_znodes_with_lock_like_names_are_ignored_and_locks_below_them_are_found(servers):
     tenant = f"/tenants/{'a' * 32}"
     async with servers.connect() as zk, zk.lock(f"{tenant}/door", b"me"):
         await zk.create("/chain/block-", sequence=True, makepath=True)
         assert brief(await Survey(zk).below("/")) == [(f"{tenant}/door", "lock", ["me"], [])]
 
 
-async def test_a_holder_that_may_not_be_read_still_holds(servers):
+async def test_a_holder_is_listed_even_if_an_acl_forbids_reading_its_znode(servers):
     private = [Acl(Permission.ALL, Id("digest", "ann:x"))]
     async with servers.connect() as zk:
         await zk.ensure_path("/x")
@@ -95,7 +97,7 @@ async def test_a_holder_that_may_not_be_read_still_holds(servers):
         assert ("may not read" in holder, waiting, len(survey.forbidden)) == (True, [r"\x1bme"], 1)
 
 
-async def test_a_lock_costs_two_reads(servers):
+async def test_listing_locks_takes_about_two_requests_for_each_lock(servers):
     class Counting(Instrument):
         count = 0
 

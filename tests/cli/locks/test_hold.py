@@ -52,7 +52,9 @@ async def test_lock_tells_what_the_servers_confirm_and_kills_if_the_guardian_is_
         told.append(line)
         return len(told) < 3
 
-    child, told, left_s = NotedChild(), [], iter([5, 4, 6])
+    child = NotedChild()
+    told = []
+    left_s = iter([5, 4, 6])
     held = SimpleNamespace(seconds_left=lambda: next(left_s))
     await noted_holding._prolong(held, child, SimpleNamespace(tell=tell), 1)
     assert (told, child.signals) == ([5, 5, 8], [signal.SIGKILL])
@@ -63,7 +65,8 @@ async def test_lock_tells_what_the_servers_confirm_and_kills_if_the_guardian_is_
 async def test_lock_kills_what_is_left_after_the_grace_period_or_at_the_deadline(
     noted_holding, deadline_s, killed_s
 ):
-    child, told = NotedChild(), []
+    child = NotedChild()
+    told = []
     noted_holding._deadline = deadline_s
     guard = SimpleNamespace(grace_s=2, tell=lambda line: told.append(line) or True)
     await noted_holding._end(child, guard)
@@ -138,7 +141,9 @@ async def test_a_lost_lock_ends_the_command(stage, capsys):
 
 @pytest.mark.parametrize("what", ["lock", "lead"])
 @pytest.mark.parametrize(("runs_s", "rest_s"), [(4, 70), (72, 0)])
-async def test_the_lock_is_kept_for_a_process_of_another_user(stage, capsys, what, runs_s, rest_s):
+async def test_the_lock_is_held_until_an_unkillable_process_of_the_command_exits(
+    stage, capsys, what, runs_s, rest_s
+):
     async def take_over():
         stage.send(signal.SIGTERM)
         await trio.sleep(3)
@@ -151,7 +156,9 @@ async def test_the_lock_is_kept_for_a_process_of_another_user(stage, capsys, wha
 
 
 @pytest.mark.parametrize("cause", ["deleted", "outage"])
-async def test_a_loss_says_that_such_a_process_still_runs(stage, servers, capsys, caplog, cause):
+async def test_the_lost_lock_message_names_an_unkillable_process_that_still_runs(
+    stage, servers, capsys, caplog, cause
+):
     async def lose():
         if cause == "deleted":
             await stage.zk.delete(child.variables["COORD_LOCK_ZNODE"])
@@ -167,7 +174,9 @@ async def test_a_loss_says_that_such_a_process_still_runs(stage, servers, capsys
     assert "hold.py" not in caplog.text
 
 
-async def test_a_session_that_comes_back_keeps_the_lock_for_such_a_process(stage, servers, capsys):
+async def test_a_session_resumed_after_an_outage_holds_the_lock_until_an_unkillable_process_exits(
+    stage, servers, capsys
+):
     async def take_over():
         for replica in servers.replicas:
             servers.stop(replica)

@@ -44,7 +44,9 @@ async def test_a_path_without_holders_is_no_error(servers, capfd):
         lambda zk, name: zk.semaphore("/web", 1, name, layout="kazoo"),
     ],
 )
-async def test_watch_shows_each_holder_of_a_new_path(servers, autojump_clock, capfd, take):
+async def test_watch_prints_each_change_of_holders_at_a_path_that_is_created_later(
+    servers, autojump_clock, capfd, take
+):
     async def hold(name):
         async with servers.connect() as zk, take(zk, name):
             await trio.sleep(5)
@@ -61,7 +63,9 @@ async def test_watch_shows_each_holder_of_a_new_path(servers, autojump_clock, ca
     assert names == [[[], []], [["a"], []], [["a"], ["b"]], [["b"], []], [[], []]]
 
 
-async def test_watch_shows_what_changed_while_it_was_cut_off(servers, autojump_clock, capfd):
+async def test_watch_prints_a_change_that_happened_while_it_was_disconnected(
+    servers, autojump_clock, capfd
+):
     async with servers.connect() as zk, servers.connect() as other, trio.open_nursery() as nursery:
         async with other.lead("/web", b"a"):
             nursery.start_soon(report("/", as_json=False).follow, zk)
@@ -75,7 +79,7 @@ async def test_watch_shows_what_changed_while_it_was_cut_off(servers, autojump_c
     assert last.split()[:4] == ["/web", "election", "no", "leader"]
 
 
-async def test_a_holder_without_data_is_shown_with_its_host_as_plain_text(
+async def test_a_holder_without_data_is_shown_by_host_name_with_control_characters_escaped(
     servers, autojump_clock, capfd, monkeypatch
 ):
     monkeypatch.setattr("socket.gethostname", lambda: "web\x1b[2J\n1")
@@ -89,7 +93,9 @@ async def test_a_holder_without_data_is_shown_with_its_host_as_plain_text(
     assert row.isprintable()
 
 
-async def test_a_reservation_shows_its_time_and_no_session(servers, autojump_clock, capfd):
+async def test_a_reservation_is_listed_with_its_remaining_ttl_and_without_a_session_id(
+    servers, autojump_clock, capfd
+):
     async with servers.connect() as zk, trio.open_nursery() as nursery:
         ticket = await zk.reserve("/job", 3690, b"first")
         nursery.start_soon(zk.reserve, "/job", 60, b"second")

@@ -24,7 +24,8 @@ def kit(monkeypatch):
 
     kit = KitCommands(monkeypatch)
     monkeypatch.setattr("coord.cli.znodes.put_get.run_connected", kit._run_connected)
-    kit.preparations, kit.inspect = [queue("/x/a__lock__", "/x/b__lock__")], left
+    kit.preparations = [queue("/x/a__lock__", "/x/b__lock__")]
+    kit.inspect = left
     return kit
 
 
@@ -32,14 +33,16 @@ def kit(monkeypatch):
     ("words", "typed", "status", "left"),
     [([], "y\n", 0, "b"), (["--yes"], "", 0, "b"), ([], "n\n", 1, "ab"), ([], "", 1, "ab")],
 )
-def test_it_names_the_holder_warns_and_asks(kit, words, typed, status, left):
+def test_unlock_shows_the_holder_and_a_warning_and_deletes_only_after_confirmation(
+    kit, words, typed, status, left
+):
     ended, lines = kit.run(unlock, ["/x", *words], typed)
     assert (ended, kit.found) == (status, left)
     assert lines[0].startswith("the lock /x is held by a")
     assert any("may still be working" in line and "End its process first" in line for line in lines)
 
 
-def test_of_several_holders_the_token_chooses_one(kit):
+def test_unlock_needs_the_token_option_to_choose_among_several_holders(kit):
     kit.preparations = [queue(*READERS)]
     status, [_, second, advice] = kit.run(unlock, ["/x", "--yes"])
     assert (status, kit.found) == (2, "abc")
@@ -49,26 +52,26 @@ def test_of_several_holders_the_token_chooses_one(kit):
     assert (kit.run(unlock, ["/x", "--yes", f"--token={token + 1}"])[0], kit.found) == (1, "abc")
 
 
-def test_a_holder_that_leaves_during_the_question_costs_the_next_one_nothing(kit):
+def test_unlock_deletes_nothing_if_the_holder_changes_during_the_confirmation_prompt(kit):
     kit.preparations.append(queue("/x/b__lock__"))
     status, lines = kit.run(unlock, ["/x"], "y\n")
     assert (status, kit.found) == (1, "b")
     assert "has left /x meanwhile, so nothing was deleted" in lines[-1]
 
 
-def test_a_path_without_a_holder_is_refused(kit):
+def test_unlock_exits_with_1_if_the_path_has_no_holder(kit):
     assert kit.run(unlock, ["/y", "--yes"]) == (
         1,
         ["coord: /y has no holder, so nothing was deleted. See `coord locks /y`"],
     )
 
 
-def test_rm_names_unlock_and_not_recursive(kit):
+def test_rm_of_a_held_lock_fails_and_suggests_unlock_instead_of_the_recursive_option(kit):
     status, [line] = kit.run(rm, ["/x"])
     assert (status, "`coord unlock /x`" in line, "--recursive" in line) == (1, True, False)
 
 
-def test_rm_and_unlock_name_a_reservations_time_and_unlock_takes_all_its_znodes(kit):
+def test_rm_and_unlock_print_a_reservations_ttl_and_unlock_deletes_all_its_znodes(kit):
     async def prepare(zk):
         await zk._reservations.take("/x", "the same id in each preparation", 630, b"", wait=0)
         await queue("/x/b__lock__")(zk)

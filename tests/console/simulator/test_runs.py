@@ -58,7 +58,8 @@ def test_each_act_is_a_step_of_its_own():
 
 
 def test_a_burst_of_writes_is_computed_in_small_steps():
-    draws, most = [], 0
+    draws = []
+    most = 0
     acts = "_".join(f"400write{n % 9 + 1}" for n in range(ACTS_MAX))
 
     def chance(seed):

@@ -18,7 +18,8 @@ def test_the_lost_leader_is_replaced_and_returns_as_a_follower():
     (first, begun), (_, written), (_, gone), (elected, chosen), (_, going), (_, end) = stops_of(
         "lost-leader"
     )
-    [old], [new] = roles(begun, "leader"), roles(chosen, "elected")
+    [old] = roles(begun, "leader")
+    [new] = roles(chosen, "elected")
     assert (first["title"], elected["title"]) == (
         f"Replica {old} leads",
         f"Replica {new} is elected",
@@ -38,7 +39,8 @@ def test_two_of_five_commit_and_three_cannot_elect():
     assert (len(holders), len(roles(written, "down"))) == (2, 3)
     assert roles(stuck, "down") == holders == having(stuck, "A", "stored", "committed")
     assert len(roles(stuck, "follower")) == 3
-    [new], [partner] = roles(elected, "elected"), set(holders) - set(roles(elected, "down"))
+    [new] = roles(elected, "elected")
+    [partner] = set(holders) - set(roles(elected, "down"))
     assert sum(each["promised"] == elected[new]["promised"] for each in elected.values()) == 4
     assert f"that of replica {partner}, with A" in stop["text"]
     assert new in having(elected, "A", "memory", "stored", "committed")

@@ -9,7 +9,8 @@ from coord.wire.locks.semaphores import PERMITS, SemaphorePlace, guesses, limit_
 @pytest.mark.parametrize("library", SEMAPHORES)
 def test_a_semaphore_is_found_from_its_door_and_from_its_permits(library):
     layout = SEMAPHORES[library]
-    door, permits = layout.door.format(path="/s"), layout.permits.format(path="/s")
+    door = layout.door.format(path="/s")
+    permits = layout.permits.format(path="/s")
     permit = layout.name(layout.door_layout.marker(), 7) + "0000000003" * layout.sequential
     tree = {"/s": [layout.twin.format(name=permit)] if layout.twin else [], door: []}
     tree[permits] = [permit]

@@ -6,7 +6,8 @@ from coord.client.recipes._locking.layouts import ELECTIONS, LOCKS, SHARED
 from coord.wire.locks.names import sort_names
 from coord.wire.locks.stored_names import contender
 
-HEX, UUID = "0" * 32, "00000000-0000-0000-0000-000000000000"
+HEX = "0" * 32
+UUID = "00000000-0000-0000-0000-000000000000"
 
 
 @pytest.mark.parametrize(

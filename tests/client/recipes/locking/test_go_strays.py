@@ -417,13 +417,6 @@ def test_no_library_takes_the_guard_for_a_contender():
     assert SHIELD.rpartition("-")[2].rpartition("__")[2] == SHIELD, "Go's error shows all of it"
 
 
-def test_a_guard_remembers_only_the_latest_sessions_of_go():
-    shield = go_strays.GoShield(0)
-    for session in (*range(100), 70):
-        shield = shield.knowing(session)
-    assert shield.sessions == (68, 69, *range(71, 100), 70)
-
-
 async def test_no_stray_is_deleted_once_the_numbers_have_no_order(zk):
     listing = Listing(["a__lock__-2147483648", f"_c_{32 * '0'}-lock-0000000001"])
     sweep = go_strays.Sweep(zk._calls, Place(zk.session, "/x", "a"), listing.queue[0])

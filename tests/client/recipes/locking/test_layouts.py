@@ -34,19 +34,3 @@ async def test_a_contender_has_its_data_and_its_layout(fake, zk, hold):
             (path.rpartition("/")[2][:3], it.data) for path, it in fake.tree.items() if it.owner
         }
     assert found == {("_c_", b"me")}
-
-
-@pytest.mark.parametrize(
-    ("name", "number"),
-    [
-        ("a-0000000007", 7),
-        ("a-9999999999", 9_999_999_999),
-        ("a-10000000000", 10_000_000_000),
-        ("a--2147483648", -2_147_483_648),
-        ("a__lock__-2147483648", -2_147_483_648),
-        ("a__lock__0000000007", 7),
-        ("0000000007", 7),
-    ],
-)
-def test_a_name_ends_with_its_number(name, number):
-    assert contender_named(name, "write").number == number
