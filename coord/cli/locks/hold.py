@@ -1,0 +1,358 @@
+"""Runs a command while holding a lock or a leadership (a hold), for `coord lock` and `elect`.
+
+The servers confirm the hold up to a deadline. A separate process, `coord.cli.child.guardian`, ends
+the command before then. The exit status is the command's own, unless the hold was refused or lost.
+
+This user cannot kill a process that runs as another user, such as one started by `sudo`. The lock
+is kept for as long as the command has such a process.
+"""
+
+import os
+import signal
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Final, Literal
+
+import attrs
+import trio
+
+from coord.cli.child import guardian
+from coord.cli.child.guardian_pipes import GuardianProcess, start_guardian
+from coord.cli.child.running import Child, Running, is_ending
+from coord.cli.child.start_failures import start_failure
+from coord.cli.connecting import say_if_guessed
+from coord.cli.output import NOT_YET, UNAVAILABLE, warn
+from coord.client import (
+    Client,
+    ClientConfig,
+    Held,
+    LayoutName,
+    LockLost,
+    Reservation,
+    ZooKeeperError,
+)
+from coord.frozen import define
+from coord.wire.reservations import TIME_MS_MAX
+
+if TYPE_CHECKING:
+    from coord.cli.child.session_closing import Farewell
+    from coord.cli.holders.survey import Party
+
+Hold = Held | Reservation
+
+START_S: Final = 1.0
+"""Seconds added to the reservation of --at-least, to cover the delay until the command starts."""
+GRACE_SHARE: Final = 0.1
+"""The time between SIGTERM and the deadline, as a share of the session timeout."""
+TELL_SHARE: Final = 0.05
+"""The interval between deadlines sent to the guardian, as a share of the session timeout."""
+WIND_UP_SHARE: Final = 0.4
+"""After a forwarded SIGTERM, descendants may outlive the command by this share of the session
+timeout before their grace period begins: a script dies at once, while its program still saves."""
+SAME_STOP_S: Final = 0.1
+"""A supervisor that signals every process may reach this one so much later than the command."""
+KILL_S: Final = 5.0
+"""If a process still exists this long after SIGKILL, print a warning and stop killing it."""
+LEFT_POLL_S: Final = 0.01
+KEEP_POLL_S: Final = 0.2
+EXPIRED_SHARE: Final = 0.5
+"""After the lock is lost, wait this fraction of the session timeout for a server to reply. Without
+a reply, assume that the session has expired."""
+QUIET_WAIT_S: Final = 0.5
+"""A command that has waited this long names the holder."""
+HOLDER_WITHIN_S: Final = 1.0
+"""A refused command allows the servers this long to name the holder."""
+_AFTER_A_SIGNAL: Final = range(129, 160)
+"""The exit statuses of a command that a signal has ended, also as a shell passes them on."""
+
+
+@define(eq=False, kw_only=True)
+class Holding(Running):
+    """One run of `coord lock` or `coord elect`."""
+
+    what: Literal["lock", "lead"]
+    """The method of `Client` that takes the hold."""
+    data: str
+    layout: LayoutName
+    wait: bool
+    session_timeout: float | None
+    """In seconds; None leaves it to the environment."""
+    timeout: float | None = None
+    """How many seconds to wait for PATH; None: for ever, unless `wait` is false."""
+    skip: bool = False
+    """Whether to try once, and to count a refusal as a success."""
+    at_least: float | None = None
+    """The minimum time for which the lock stays taken, in seconds from the command's start."""
+    _ended: str | None = None
+    _deadline: float = 0.0
+    _told: set[int] = attrs.field(factory=set, init=False)
+    """The forwarded signals that have asked the command to end."""
+    _survivors: str = attrs.field(default="", init=False)
+    """The pids and names of the command's processes that could not be killed, for messages."""
+
+    def _settings(self) -> ClientConfig:
+        config = super()._settings()
+        timeout_s = self.session_timeout or config.session_timeout
+        # The session must outlive this process, until the guardian has ended the command.
+        return attrs.evolve(config, session_timeout=timeout_s, release_on_crash=False)
+
+    def _take(self, number: int) -> bool:
+        if is_ending(number):
+            self._told.add(number)
+        return super()._take(number)
+
+    async def _work(self, zk: Client) -> None:
+        timeout_s = zk.session.timeout
+        limit_s = self.timeout if self.wait and not self.skip else 0
+        await say_if_guessed()
+        waiting = trio.CancelScope()
+        if limit_s != 0:
+            zk._nursery.start_soon(self._tell_of_wait, zk, waiting)  # noqa: SLF001
+        try:
+            with start_guardian(timeout_s * GRACE_SHARE) as own_guardian:
+                self._own.add(own_guardian.pid)
+                self._share_session(zk, own_guardian)
+                async with self._hold(zk, limit_s, waiting) as held:
+                    waiting.cancel()
+                    # Pass the session to the guardian again: the client opens a new session if the
+                    # first one expires during the wait.
+                    self._share_session(zk, own_guardian)
+                    await self._run(zk, held, own_guardian)
+        except trio.WouldBlock as late:
+            waiting.cancel()
+            # TimedOut replaces the lock's refusal. Without a refusal, no server has answered.
+            if self.skip and isinstance(late.__context__, trio.WouldBlock):
+                self._status = 0
+            else:
+                why = await self._holder(zk)
+                self._give_up(f"{why}, so {self.command[0]} was not run; try again later", NOT_YET)
+        except LockLost as lost:
+            self._ended = lost.reason
+        finally:
+            waiting.cancel()
+        self._own.clear()
+        if self._ended is not None:
+            self._give_up(
+                f"{self.path} was lost: {self._ended}. {self._command_outcome()}", UNAVAILABLE
+            )
+
+    def _share_session(self, zk: Client, own_guardian: GuardianProcess) -> None:
+        # The guardian closes our session to release the lock if we are killed. --at-least uses a
+        # reservation, which does not depend on a session.
+        if self.at_least is None:
+            own_guardian.entrust(_farewell(zk))
+
+    def _hold(
+        self, zk: Client, limit_s: float | None, waiting: trio.CancelScope
+    ) -> AbstractAsyncContextManager[Hold]:
+        if self.at_least is not None:
+            return self._reserved(zk, self.at_least + START_S, limit_s, waiting)
+        take = zk.lock if self.what == "lock" else zk.lead
+        return take(self.path, os.fsencode(self.data), layout=self.layout, timeout=limit_s)
+
+    @asynccontextmanager
+    async def _reserved(
+        self, zk: Client, seconds: float, limit_s: float | None, waiting: trio.CancelScope
+    ) -> AsyncIterator[Hold]:
+        renewal_s = max(1, zk.session.timeout)
+        seconds = min(max(seconds, renewal_s), TIME_MS_MAX / 1000)
+        ticket = await zk.reserve(self.path, seconds, os.fsencode(self.data), timeout=limit_s)
+        # Cancel the "waiting" message now. A reservation has no session id, so that message would
+        # report our own reservation as another client's.
+        waiting.cancel()
+        block = zk.reservation(self.path, ticket.id, timeout=limit_s, takeover=renewal_s)
+        held = None
+        try:
+            async with block as held:
+                # The minimum duration of --at-least applies only once the job has started.
+                held._stay(0)  # noqa: SLF001
+                yield held
+        finally:
+            # If the job never started, release the reservation, or other hosts would skip the job.
+            if held is None:
+                zk._take_back(ticket)
+
+    def _command_outcome(self) -> str:
+        """Return the part of the "lock was lost" message that says if the command still runs."""
+        if self._survivors:
+            return (
+                "The command still runs, perhaps beside the next holder's: this user may not signal"
+                f" {self._survivors}. End that by hand, and check its work"
+            )
+        fate = "ran on until now" if self._has_warned else "was stopped"
+        return f"The command {fate}, and may be unfinished: check its work before you run it again"
+
+    def _advice_on_survivors(self) -> str:
+        own = "lock" if self.what == "lock" else "elect"
+        return (
+            f"{self.path} is kept, if possible, until that ends or you end it. Next time run `sudo"
+            f" coord {own} …`"
+        )
+
+    async def _tell_of_wait(self, zk: Client, waiting: trio.CancelScope) -> None:
+        with waiting:
+            await trio.sleep(QUIET_WAIT_S)
+            if holder := await self._other_holder(zk):
+                warn(
+                    f"waiting: {self._held_by(holder)}. The command starts by itself when its turn"
+                    " comes"
+                )
+
+    async def _holder(self, zk: Client) -> str:
+        """Say why the hold was not granted."""
+        if not zk.standing.is_connected:
+            return f"no server answered while this command waited for {self.path}"
+        with trio.move_on_after(HOLDER_WITHIN_S):
+            if holder := await self._other_holder(zk):
+                return self._held_by(holder)
+        return f"{self.path} is held by another client"
+
+    def _held_by(self, holder: object) -> str:
+        return (
+            f"{self.path} is {'held' if self.what == 'lock' else 'led'} by another client, {holder}"
+        )
+
+    async def _other_holder(self, zk: Client) -> "Party | None":
+        # Imported late, so that the command starts faster when the lock is free.
+        from coord.cli.holders.survey import Survey
+
+        with suppress(ZooKeeperError):
+            holder = await Survey(zk).first_holder(self.path)
+            if not (holder and holder.znode and holder.znode.stat.ephemeral_owner == zk.session.id):
+                return holder
+        return None
+
+    def _variables(self, held: Hold) -> dict[str, str]:
+        prefix = "COORD_LOCK" if self.what == "lock" else "COORD_TERM"
+        return self._environment() | {
+            f"{prefix}_PATH": self.path,
+            f"{prefix}_TOKEN": str(held.token),
+            f"{prefix}_ZNODE": self._znode(held),
+        }
+
+    def _znode(self, held: Hold) -> str:
+        """Return the path of our znode in the lock's queue, relative to the client's chroot."""
+        return f"{self.path.rstrip('/')}/{held.guard().path.rpartition('/')[2]}"
+
+    async def _run(self, zk: Client, held: Hold, own_guardian: GuardianProcess) -> None:
+        """Run the command, and leave none of its processes behind, except daemons."""
+        timeout_s = zk.session.timeout
+        self._deadline = guardian.clock() + held.seconds_left()
+        try:
+            child = self._child = own_guardian.start(
+                self.command, self._variables(held), self._deadline
+            )
+        except OSError as error:
+            self._ended = own_guardian.finish()
+            if self._ended is None:
+                self._status = start_failure(self.command, error)
+            return
+        if isinstance(held, Reservation):
+            held._stay(self.at_least or 0)  # noqa: SLF001
+        with child:
+            try:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(
+                        self._prolong, held, child, own_guardian, timeout_s * TELL_SHARE
+                    )
+                    self._status = await child.wait()
+                    if not self._told and self._status != 128 + guardian.KILL:
+                        await _outlast(child, SAME_STOP_S)
+                    if signal.SIGTERM in self._told:
+                        await _outlast(child, timeout_s * WIND_UP_SHARE)
+                    elif not self._told and self._status not in _AFTER_A_SIGNAL:
+                        child.spare_daemons()
+                    nursery.cancel_scope.cancel()
+            finally:
+                with trio.CancelScope(shield=True):
+                    self._survivors = await self._end(child, own_guardian)
+                    await self._hold_for_survivors(zk, held, child)
+                self._child = None
+                self._ended = own_guardian.finish()
+
+    async def _prolong(
+        self, held: Hold, child: Child, own_guardian: GuardianProcess, interval_s: float
+    ) -> None:
+        told = True
+        while told:
+            self._deadline = guardian.clock() + held.seconds_left()
+            told = own_guardian.tell(self._deadline)
+            await trio.sleep(interval_s if told else 0)
+        child.signal(guardian.KILL)
+
+    async def _end(self, child: Child, own_guardian: GuardianProcess) -> str:
+        """End the command's remaining processes, within the grace period and the deadline.
+
+        Return the pids and names of the processes that this user lacks the permission to kill.
+        """
+        if not child.has_left_some:
+            return ""
+        ends_at = min(self._deadline, guardian.clock() + own_guardian.grace_s)
+        if own_guardian.tell(f"end {ends_at}"):
+            await _outlast(child, ends_at - guardian.clock())
+        return await self._kill(child)
+
+    async def _kill(self, child: Child) -> str:
+        with trio.move_on_after(KILL_S):
+            while True:
+                child.signal(guardian.KILL)
+                await trio.sleep(LEFT_POLL_S)
+                if not child.has_left_some:
+                    return ""
+                if names := child.describe_unkillable():
+                    return names
+        warn(
+            f"a process of {self.command[0]} is still there after SIGKILL, perhaps because it waits"
+            " for a disk: look for it with ps"
+        )
+        await child.wait()
+        return ""
+
+    async def _hold_for_survivors(self, zk: Client, held: Hold, child: Child) -> None:
+        """Delay the release of the lock until the command's unkillable processes have exited.
+
+        Return early only if our znode is gone. Even after the client has reported the lock as lost,
+        the session may have been resumed in time, and then the znode still excludes other clients.
+        """
+        while self._survivors:
+            self._warn_of_unkillable(self._survivors)
+            await trio.sleep(KEEP_POLL_S)
+            is_gone = held.lost is not None and not await _exists(zk, self._znode(held))
+            self._survivors = await self._kill(child)
+            if is_gone:
+                return
+
+
+async def _exists(zk: Client, znode: str) -> bool:
+    """Whether the znode of a lock that was reported as lost still exists.
+
+    Retry after errors. If no server replies in time, assume that the session has expired.
+    """
+    with trio.move_on_after(zk.session.timeout * EXPIRED_SHARE):
+        while True:
+            with suppress(ZooKeeperError):
+                return await zk.exists(znode) is not None
+            await trio.sleep(KEEP_POLL_S)
+    return False
+
+
+async def _outlast(child: Child, seconds: float) -> None:
+    """Wait until nothing of the command is left, for at most this long."""
+    with trio.move_on_after(max(0.0, seconds)):
+        while True:  # on most systems no event tells when the child's own children have exited
+            if not child.has_left_some:
+                return
+            await trio.sleep(LEFT_POLL_S)
+
+
+def _farewell(zk: Client) -> "Farewell":
+    """Return what the guardian needs to close this client's session."""
+    loop = zk._calls.loop  # noqa: SLF001
+    session = zk.session
+    files = None
+    if (tls := loop.config.tls) is not None:
+        ca, certificate, key = (str(e) if e else None for e in (tls.ca, tls.certificate, tls.key))
+        files = ca, certificate, key, tls.check_hostname
+    identities = [(each.scheme, each.credential) for each in loop.identities]
+    timeout_ms = round(session.timeout * 1000)
+    return [*loop.servers], files, identities, (timeout_ms, session.id, session.password)
