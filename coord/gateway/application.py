@@ -1,4 +1,4 @@
-"""The way of a request: its body, its checks, its login, its operation and its response."""
+"""The ASGI application: reads, validates, authenticates, executes and answers each request."""
 
 import asyncio
 import socket
@@ -19,10 +19,10 @@ from coord.client import (
     SessionClosedRequireSaslAuth,
     ZooKeeperError,
 )
-from coord.gateway.browsers import refuse_pages
+from coord.gateway.browsers import reject_browsers
 from coord.gateway.certificate import Certificate
 from coord.gateway.connections import Connection, Server
-from coord.gateway.limits import BODY_BYTES_MAX, SMALL_BYTES, Limits, Shares
+from coord.gateway.limits import BODY_BYTES_MAX, SMALL_BYTES, FairQuota, Limits
 from coord.gateway.logins import Login, Logins, interrupt
 from coord.gateway.logs import Exchange, log_access, log_bug
 from coord.gateway.metrics import CONTENT_TYPE, Metrics
@@ -35,11 +35,11 @@ from coord.host.clock import boottime
 DESCRIPTION: Final = "/v1/openapi.json"
 METRICS: Final = "/metrics"
 PAGES: Final = {DESCRIPTION: "getDescription", METRICS: "getMetrics"}
-"""The paths that need neither a login nor the servers, and their names in the metrics."""
-PIECE_BYTES: Final = 32 << 10
-"""A response is written in such pieces, since a transport copies what it cannot send."""
-LAST_S: Final = 1.0
-"""The time for requests to end at a stop."""
+"""URL path -> metrics label, for the pages that need neither a login nor the coord servers."""
+CHUNK_BYTES: Final = 32 << 10
+"""Responses are written in chunks of this size, because asyncio copies all unsent bytes."""
+SHUTDOWN_GRACE_S: Final = 1.0
+"""How long each stage of a shutdown waits for running requests to finish."""
 
 
 class Gateway:
@@ -53,13 +53,16 @@ class Gateway:
         *,
         access_log: bool = False,
     ) -> None:
-        """hosts: the public names by which callers may reach it; see `browsers`."""
-        self._logins, self._limits, self._hosts = logins, limits, hosts
-        self._requests = Shares(limits.connections * 3 // 4, "open requests of this login")
-        self._memory = Shares(limits.memory_bytes, "large values are on their way")
+        """`hosts` lists the public names that are allowed in the Host header; see `browsers`."""
+        self._logins = logins
+        self._limits = limits
+        self._hosts = hosts
+        self._requests = FairQuota(limits.connections * 3 // 4, "open requests of this login")
+        self._memory = FairQuota(limits.memory_bytes, "large values are on their way")
         self._topics = Topics(limits)
         self._readers: Counter[Response] = Counter()
-        """How many callers are reading each large response. Its memory counts once."""
+        """How many requests are sending each large response. A shared response is charged to the
+        memory limit only once."""
         self._description = respond(200, description())
         self._is_stopping = False
         self._metrics = Metrics()
@@ -69,10 +72,11 @@ class Gateway:
     async def serving(
         self, listener: socket.socket, tls: Certificate | None = None
     ) -> AsyncIterator[Server]:
-        """Serve while a block runs. At its end, requests that wait get a 503."""
+        """Serve HTTP during the `async with` block. On exit, long-polling requests get a 503."""
         server = Server(self, self._limits, tls, self._record_bad_head)
         tasks = [
-            asyncio.create_task(each) for each in (server.keep_time(), server.accept(listener))
+            asyncio.create_task(each)
+            for each in (server.enforce_timeouts(), server.accept(listener))
         ]
         if tls is not None:
             tasks.append(asyncio.create_task(tls.watch()))
@@ -85,16 +89,16 @@ class Gateway:
             await asyncio.wait(tasks)
             listener.close()
             for each in server.connections:
-                if each.on_loss is not None:
-                    each.on_loss()
-            await server.finish(LAST_S)
+                if each.on_disconnect is not None:
+                    each.on_disconnect()
+            await server.finish(SHUTDOWN_GRACE_S)
             await self._topics.close()
             await self._logins.close()
-            await server.finish(LAST_S)
+            await server.finish(SHUTDOWN_GRACE_S)
             for each in [*server.connections]:
                 each.abort()
             await asyncio.sleep(0)
-            await server.finish(LAST_S)
+            await server.finish(SHUTDOWN_GRACE_S)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
@@ -104,20 +108,25 @@ class Gateway:
             await self._serve(Request(scope, receive), caller, send)
         except Problem as problem:
             caller.refuse(problem)
-            problem.__traceback__ = None  # its frames keep the body
-            while (await receive())["type"] != "http.disconnect":  # else uvicorn wants an answer
+            problem.__traceback__ = None  # the traceback would keep the request body in memory
+            # The error was sent directly on the socket. Returning before the disconnect would make
+            # uvicorn complain about a missing response.
+            while (await receive())["type"] != "http.disconnect":
                 pass
         finally:
             caller.server.running -= 1
 
     async def _serve(self, request: Request, caller: Connection, send: Send) -> None:
-        """Raises Problem only if the caller is still sending its body."""
+        """Handle one request and send its response, which may be an error.
+
+        If the request is rejected while its body is still arriving, raise the Problem instead.
+        """
         exchange = Exchange(caller.address, boottime(), request.method)
         route = _route_of(request, exchange)
         with ExitStack() as held:
             try:
                 body = await self._body(request, caller, held)
-                caller.await_gateway()
+                caller.cancel_timeout()
                 response = await self._answer(request, route, body, exchange, held)
             except ClientDisconnect:
                 self._record(exchange, None)
@@ -127,23 +136,24 @@ class Gateway:
                 if response.status_code == 401 and "authorization" in request.headers:
                     self._metrics.failed_logins += 1
                     self._logins.wrong_passwords.note(caller.address)
-                if not caller.heads.is_owed:
+                if not caller.heads.is_response_pending:
                     self._record(exchange, response)
                     raise
-            except Exception as error:  # noqa: BLE001  (other callers go on)
+            except Exception as error:  # noqa: BLE001  (a bug must fail only this request)
                 log_bug(f"the operation {exchange.operation}", error)
                 response = Problem("bug", "the gateway has failed: report its log").response
-            # A waiter that hangs up ends with a 503, which must not look like an outage.
+            # A long poll whose caller disconnects ends with a 503 internally. Record it as a
+            # disconnect, so that the metrics do not suggest an outage.
             has_left = caller.is_lost and exchange.may_wait and response.status_code == 503
             self._record(exchange, None if has_left else response)
-            caller.await_caller()
+            caller.start_timeout()
             if response.body and request.method != "HEAD":
                 caller.expect_body()
             await _send(response, caller, send)
             caller.note_answered()
 
     def _record(self, exchange: Exchange, response: Response | None) -> None:
-        """Count and log a request. It has no response if its caller has hung up."""
+        """Count and log a finished request. `response` is None if the caller disconnected."""
         if response is not None:
             exchange.code = code_of(response)
             exchange.status = response.status_code
@@ -158,7 +168,7 @@ class Gateway:
 
     def _metrics_page(self, server: Server) -> Response:
         gauges = {
-            "coord_http_open_requests": server.running - 1,  # without this one
+            "coord_http_open_requests": server.running - 1,  # excludes this /metrics request
             "coord_http_connections": len(server.connections),
             "coord_http_connections_max": self._limits.connections,
             "coord_http_logins": self._logins.count,
@@ -168,12 +178,16 @@ class Gateway:
         return respond(200, self._metrics.page(gauges).encode(), {"content-type": CONTENT_TYPE})
 
     async def _body(self, request: Request, caller: Connection, held: ExitStack) -> bytes:
-        """Read the body as it is, whatever its type: `curl -d` calls everything a form."""
-        headers, body = request.headers, bytearray()
+        """Read the raw request body, within the limits on size and memory.
+
+        Content-Type is ignored, because `curl -d` labels any data as a form.
+        """
+        headers = request.headers
+        body = bytearray()
         declared = int(headers.get("content-length", 0))
         if not declared and "transfer-encoding" not in headers:
             return b""
-        caller.await_caller()
+        caller.start_timeout()
         if declared <= BODY_BYTES_MAX:
             async for piece in request.stream():
                 if len(body) <= SMALL_BYTES < len(body) + len(piece):
@@ -189,7 +203,7 @@ class Gateway:
     async def _answer(
         self, request: Request, route: str, body: bytes, exchange: Exchange, held: ExitStack
     ) -> Response:
-        refuse_pages(request.headers, self._hosts)
+        reject_browsers(request.headers, self._hosts)
         caller: Connection = request.state.connection
         if route in PAGES:
             _method_among({"GET"}, request)
@@ -207,13 +221,16 @@ class Gateway:
             if isinstance(login.error, SessionClosedRequireSaslAuth) and not call.may_have_written:
                 cause = login.error
             if credential and isinstance(cause, NoAuth | SessionClosedRequireSaslAuth):
-                self._logins.without_rights.note(caller.address)  # an unknown name ends here
+                # An unknown user name shows up as a denied request, so log it as a failed login.
+                self._logins.without_rights.note(caller.address)
             if problem := refusal(cause, has_login=bool(credential)):
                 raise problem from None
             if isinstance(error, TimeoutError | ClientClosed | ZooKeeperError):
                 raise self._failure(error, call, login) from None
             raise
-        if operation.query:  # the health check needs no right
+        # Skip the health check, the only operation without parameters. It needs no permission, so
+        # its success says nothing about the login.
+        if operation.query:
             self._logins.note_served(login)
         if len(response.body) > SMALL_BYTES:
             self._count_reader(response, login, 1)
@@ -223,31 +240,37 @@ class Gateway:
     async def _perform(
         self, operation: Operation, call: Call, login: Login, caller: Connection
     ) -> Response:
-        """Run an operation until its time is up, its login fails, or a waiter's caller leaves."""
-        if login.trouble or (call.wait and caller.is_lost):
+        """Run an operation's handler with a timeout.
+
+        The handler is cancelled early if the login's session fails, or if a long-polling caller
+        disconnects.
+        """
+        if login.failure or (call.wait and caller.is_lost):
             raise TimeoutError
         if call.wait and call.holder:
             caller.note_contender()
         async with asyncio.timeout(call.wait + self._limits.work_s) as limit:
-            share = login, bool(call.wait)  # waiters must not block renewals
+            # Long polls have a separate quota, so that they cannot block the user's lock renewals.
+            share = login, bool(call.wait)
             self._requests.take(share, 1)
             login.requests.add(limit)
-            caller.on_loss = (lambda: interrupt(limit)) if call.wait else None
+            caller.on_disconnect = (lambda: interrupt(limit)) if call.wait else None
             try:
-                await login.judged.wait()
+                await login.verified.wait()
                 return await operation.answer(call, login, self._topics)
             finally:
                 self._requests.take(share, -1)
                 login.requests.remove(limit)
-                login.used_at, caller.on_loss = monotonic(), None
+                login.used_at = monotonic()
+                caller.on_disconnect = None
 
     def _failure(self, error: Exception, call: Call, login: Login) -> Problem:
-        """Return the problem for a request to which the servers gave no answer."""
+        """Return the HTTP error for a request that timed out or whose session failed."""
         if isinstance(error, AuthFailed):
             self._logins.note_failure(login, error)
         if login.is_refused and (isinstance(error, AuthFailed) or not call.may_have_written):
             return Problem("login", "the password is wrong, or was dropped: send the present one")
-        why = "the gateway is stopping" if self._is_stopping else login.trouble
+        why = "the gateway is stopping" if self._is_stopping else login.failure
         why = why or "the gateway got no answer from the servers"
         if not call.may_have_written:
             return Problem("unavailable", f"{why}. Nothing was changed: retry, at any gateway")
@@ -265,7 +288,7 @@ class Gateway:
 
 
 def _route_of(request: Request, exchange: Exchange) -> str:
-    """Return a request's route. If the route exists, name it in the exchange."""
+    """Return a request's route. If it is a known route, note it for the log and the metrics."""
     path: str = request.scope["path"]
     route = "/".join([*path.split("/", 3)[:3], "{path}"])
     route = route if route in ROUTES else path
@@ -307,9 +330,10 @@ def _parsed(request: Request, route: str, body: bytes, arrived: float) -> tuple[
 async def _send(response: Response, caller: Connection, send: Send) -> None:
     headers = [(b"date", caller.server.date), *response.raw_headers]
     await send({"type": "http.response.start", "status": response.status_code, "headers": headers})
-    body, at = response.body, 0
-    while len(body) - at > PIECE_BYTES and not caller.is_lost:
-        piece = body[at : (at := at + PIECE_BYTES)]
+    body = response.body
+    at = 0
+    while len(body) - at > CHUNK_BYTES and not caller.is_lost:
+        piece = body[at : (at := at + CHUNK_BYTES)]
         await send({"type": "http.response.body", "body": piece, "more_body": True})
-        await asyncio.sleep(0)  # other callers get a turn, and a loss gets noticed
+        await asyncio.sleep(0)  # let other requests run, and let asyncio notice a disconnect
     await send({"type": "http.response.body", "body": body[at:]})

@@ -39,12 +39,13 @@ _HEADERS_OF: Final = {
     429: {"retry-after": "1"},
     503: {"retry-after": "1"},
 }
-_INERT: Final = {
+_SECURITY_HEADERS: Final = {
     "cache-control": "no-store",
     "x-content-type-options": "nosniff",
     "content-security-policy": "sandbox; default-src 'none'",
 }
-"""No cache keeps a value, and no browser runs one."""
+"""Headers on every response, which stop proxies from caching znode data and browsers from executing
+it."""
 _REFUSALS: Final[dict[type[Exception], tuple[str, str]]] = {
     client.NotEmpty: ("conflict", "the znode has children: delete those first"),
     client.NoChildrenForEphemerals: ("conflict", "an ancestor is ephemeral: use another path"),
@@ -56,14 +57,15 @@ _REFUSALS: Final[dict[type[Exception], tuple[str, str]]] = {
     MarshallingError: ("too-large", "this is too large for the servers: split it"),
     ValueError: ("bad-request", ""),
 }
-"""The client's errors that are the caller's business -> a code, and a better text."""
+"""Client exceptions that mean a rejected request -> the error code and message for the HTTP caller.
+An empty message stands for the exception's own text."""
 
 
 def respond(
     status: int, body: object = None, headers: Mapping[str, str] = {}, kind: str = JSON
 ) -> Response:
     """Return a response without a body, with bytes, or with JSON."""
-    headers = {**_INERT, **headers}
+    headers = {**_SECURITY_HEADERS, **headers}
     if body is None:
         return Response(None, status, headers)
     if isinstance(body, bytes):
@@ -72,24 +74,24 @@ def respond(
 
 
 def shown(data: bytes) -> dict[str, str]:
-    """Return data as a member of a JSON object: as text if they are UTF-8."""
+    """Return znode data for JSON: under "data" if it is UTF-8, otherwise under "base64"."""
     try:
         return {"data": data.decode()}
     except UnicodeDecodeError:
         return {"base64": b64encode(data).decode()}
 
 
-class Problem(Exception):  # noqa: N818  (the RFC's word)
-    """A refusal. Its text says what to do."""
+class Problem(Exception):  # noqa: N818  (RFC 9457 calls an HTTP error a "problem")
+    """An exception that carries an HTTP error response. `detail` tells the caller what to do."""
 
     def __init__(
         self, code: str, detail: str, headers: Mapping[str, str] = {}, **members: object
     ) -> None:
         super().__init__(detail)
         status = STATUS_OF[code]
-        told = {"title": HTTPStatus(status).phrase, "status": status, "code": code}
+        content = {"title": HTTPStatus(status).phrase, "status": status, "code": code}
         headers = {**_HEADERS_OF.get(status, {}), **headers}
-        self.response = respond(status, {**told, "detail": detail, **members}, headers, PROBLEM)
+        self.response = respond(status, {**content, "detail": detail, **members}, headers, PROBLEM)
 
 
 def code_of(response: Response) -> str:
@@ -98,7 +100,7 @@ def code_of(response: Response) -> str:
 
 
 def refusal(error: Exception, *, has_login: bool) -> Problem | None:
-    """Return the problem for an error of the client; None if the servers have refused nothing."""
+    """Map a client exception to an HTTP error; None if it is no rejection, such as a timeout."""
     if isinstance(error, client.NoAuth) and has_login:
         return Problem("forbidden", error.reason or f"an ACL forbids this user: check {error}")
     if isinstance(error, client.SessionClosedRequireSaslAuth) and has_login:

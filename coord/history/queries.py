@@ -1,8 +1,10 @@
-"""Answers one query of a replica's own history, in a process of its own, and decodes the answer.
+"""The subprocess that answers a history query, and the client's decoder for its answer.
 
-The process and the replica exchange lines of JSON: the job, the paths whose live ACLs it needs,
-those ACLs, and the answer. The process holds one stretch of each share, and the answer. Only the
-followed backup of earlier releases needs more, up to `MEMORY_BYTES_MAX`.
+The replica and the subprocess exchange lines of JSON. The replica sends the query, the subprocess
+asks for the current ACLs of some paths, the replica sends them, and the subprocess answers.
+
+The subprocess streams the files, so it keeps little more than the answer in memory. Only a history
+in the format of coord 0.4 needs more, up to `MEMORY_BYTES_MAX`.
 """
 
 import json
@@ -39,12 +41,14 @@ from coord.wire.records import Id
 from coord.wire.requests import HistoryRequest
 
 ANSWER_BYTES_MAX: Final = 32 << 20
-"""Of data and paths. A longer answer loses its oldest changes."""
+"""The size limit for changes of persistent znodes in one answer. Beyond it, the oldest changes are
+left out."""
 FLEETING_BYTES_MAX: Final = 16 << 20
-"""The same for znodes that are not persistent, so that they push no release out of an answer."""
+"""A separate limit for non-persistent znodes, so that lock traffic cannot push configuration
+changes out of an answer."""
 CHANGE_BYTES: Final = 400
 MEMORY_BYTES_MAX: Final = 1 << 30
-"""The process shares its host, and often its container's memory, with the replica."""
+"""Limits the query subprocess, which competes with the replica for the host's memory."""
 NICENESS: Final = 10
 NARROW: Final = "narrow the time with --since and --until"
 
@@ -52,7 +56,7 @@ NARROW: Final = "narrow the time with --since and --until"
 def request_for(
     path: str, since: WantedState, until: WantedState, *, is_recursive: bool
 ) -> HistoryRequest:
-    """Return the request for the first piece of an answer."""
+    """Build the history request that fetches the first chunk of the answer."""
     bounds = (since.time_ms, since.zxid, until.time_ms, until.zxid)
     first_ms, first, last_ms, last = (-1 if each is None else each for each in bounds)
     return HistoryRequest(path, is_recursive, first_ms, first, last_ms, last, 0)
@@ -64,64 +68,73 @@ def _bound(time_ms: int, zxid: int) -> WantedState:
 
 @frozen
 class Query:
-    """A request, with what the replica knew when it came."""
+    """A history request, with the replica's state at the time when the request arrived."""
 
     folder: Path
     request: HistoryRequest
     who: tuple[Id, ...]
     zxid: int
     record: bytes | None
-    """Of the request's path, at that zxid."""
+    """The stored record of the requested znode at `zxid`; empty or None if it does not exist."""
     marks: Sequence[ForgetMark] = ()
     lack: str = ""
-    """Why the folder lacks the newest writes."""
+    """Why the newest writes are missing from the history files; "" if the files are up to date."""
 
 
 def shown_to(query: Query, look_up: Callable[[list[str]], Live]) -> ZnodeHistory:
-    """Return the history as far as the reader may see it; raises NoAuth for its root."""
-    request, top = query.request, query.request.path
+    """Return the history, without the versions that ACLs hide from the requesting user.
+
+    Raises NoAuth if that user may not read the requested path itself.
+    """
+    request = query.request
+    top = query.request.path
     since = _bound(request.since_ms, request.since_zxid)
     until = _bound(request.until_ms, request.until_zxid)
     reader = OwnReader(
         query.folder, top.encode(), request.is_recursive, since, query.zxid, query.marks
     )
-    window = _Window(top)
+    buffer = _AnswerBuffer(top)
     for each in reader.events():
-        window.take(each, since, until)
+        buffer.take(each, since, until)
     latest = ZnodeVersion.of(query.record) if query.record else None
-    changes = window.changes()
-    if latest and not window.has_top:
+    changes = buffer.changes()
+    if latest and not buffer.has_top:
         found = ZnodeChange(top, Action.FOUND, latest.mtime_ms, latest.mzxid, None, latest)
         if is_within(found, since, until):
             insort(changes, found, key=lambda each: each.zxid)
     paths = {top}.union(*(upwards(path, top) for path in {each.path for each in changes}))
     live = {} if SUPER in query.who else look_up(sorted(paths))
     visibility = Visibility(query.who, top, live)
-    visibility.learn(window.gaps)
-    visibility.learn(_about(paths, changes, reader.events()) if window.is_partial else changes)
+    visibility.learn(buffer.gaps)
+    visibility.learn(
+        _changes_for_acl_check(paths, changes, reader.events()) if buffer.is_partial else changes
+    )
     if visibility.is_closed(top):
         raise NoAuth
-    shown, closed = [], -1
+    shown = []
+    closed = -1
     for each in changes:
         before, after = (visibility.shown(each.path, side) for side in (each.before, each.after))
         if after or (before and not each.after):
             shown.append(attrs.evolve(each, before=before, after=after))
         if (each.before and not before) or (each.after and not after):
             closed = max(closed, each.zxid)
-    gaps = [each for each in window.told_gaps(query.lack) if _concerns(each, since, until)]
+    gaps = [each for each in buffer.reported_gaps(query.lack) if _concerns(each, since, until)]
     return ZnodeHistory(top, _interleaved(shown, gaps), visibility.shown(top, latest), closed)
 
 
-class _Window:
-    """The newest changes within the bounds that fit into an answer, and all gaps."""
+class _AnswerBuffer:
+    """Collects all gaps, and as many of the newest matching changes as fit into an answer."""
 
     def __init__(self, top: str) -> None:
         self._top = top
         self.has_top = self.is_partial = False
-        """Whether the root has a change, and whether a change was left out that may be newer."""
+        """`has_top`: the requested path itself has a change. `is_partial`: an omitted change may be
+        newer than a kept change, so the kept changes may not show a znode's final ACL."""
         self.gaps: list[Gap] = []
         self._kept: tuple[deque[tuple[int, int, ZnodeChange]], ...] = deque(), deque()
-        """Number, size and change: the persistent ones, and the others."""
+        """Two queues of (sequence number, size, change): for persistent znodes, and for all other
+        znodes."""
         self._room = [ANSWER_BYTES_MAX, FLEETING_BYTES_MAX]
         self._cuts: dict[int, Gap] = {}
         self._count = 0
@@ -137,7 +150,8 @@ class _Window:
         sides = [side for side in (event.before, event.after) if side]
         size = CHANGE_BYTES + len(event.path) + sum(len(e.data) + len(e.encoded_acl) for e in sides)
         share = int(sides[0].kind != NodeKind.PERSISTENT)
-        kept, self._count = self._kept[share], self._count + 1
+        kept = self._kept[share]
+        self._count = self._count + 1
         kept.append((self._count, size, event))
         self._room[share] -= size
         cut = None
@@ -152,8 +166,12 @@ class _Window:
     def changes(self) -> list[ZnodeChange]:
         return [each for _number, _size, each in merge(*self._kept)]
 
-    def told_gaps(self, lack: str) -> list[Gap]:
-        """Return the gaps. That of the fleeting share is told only where it may matter."""
+    def reported_gaps(self, lack: str) -> list[Gap]:
+        """Return the gaps to report to the user.
+
+        If the answer has only persistent znodes, leave out the recorded gaps that affect only
+        non-persistent znodes.
+        """
         is_lasting = bool(self._kept[0]) and not self._kept[1]
         gaps = [e for e in self.gaps if e.until_ms is not None and (e.zxids or not is_lasting)]
         ends = [each for each in self.gaps if each.until_ms is None]
@@ -164,10 +182,13 @@ class _Window:
         ]
 
 
-def _about(
+def _changes_for_acl_check(
     paths: set[str], changes: list[ZnodeChange], events: Iterable[ZnodeChange | Gap]
 ) -> Iterator[ZnodeChange]:
-    """Yield the changes of those znodes at the paths that lived during one of the `changes`."""
+    """Yield the events that are needed to check read access to `changes`.
+
+    These are the changes of znodes at `paths` whose lifetimes may overlap with those in `changes`.
+    """
     czxids = sorted(side.czxid for each in changes for side in (each.before, each.after) if side)
     for each in events:
         if isinstance(each, ZnodeChange) and each.path in paths:
@@ -182,7 +203,7 @@ def _concerns(gap: Gap, since: WantedState, until: WantedState) -> bool:
 
 
 def _interleaved(changes: list[ZnodeChange], gaps: list[Gap]) -> list[ZnodeChange | Gap]:
-    """Put each gap before the first change that follows it, or that a backup shows after it."""
+    """Merge gaps and changes into one list, with each gap before the first later change."""
     events: list[ZnodeChange | Gap] = list(changes)
     places = [
         next((n for n, e in enumerate(changes) if _follows(e, gap)), len(changes)) for gap in gaps
@@ -204,7 +225,7 @@ def _follows(change: ZnodeChange, gap: Gap) -> bool:
 
 
 def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
-    """Return the answer as JSON's types."""
+    """Run a query, and return its result or its error as a dict for JSON encoding."""
     try:
         past = shown_to(query, look_up)
     except NoAuth:
@@ -216,13 +237,16 @@ def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
             "error": query.lack
             or f"the replica cannot read its history, so check that folder and its disk: {error}"
         }
-    # Earlier commands would take a forgotten version for an empty one, and write it back.
-    # So it travels under a key that they ignore, and counts as closed to them.
-    events, closed = [attrs.asdict(each) for each in past.events], past.closed_zxid
+    # An older client would mistake an erased value for an empty value, and a revert would write
+    # that back. So erased versions use keys that older clients ignore, and `closed_zxid` makes
+    # those clients treat them as unreadable.
+    events = [attrs.asdict(each) for each in past.events]
+    closed = past.closed_zxid
     for each in events:
         for side in ("before", "after"):
             if each.get(side) and each[side].pop("is_forgotten"):
-                each[f"forgotten_{side}"], each[side] = each[side], None
+                each[f"forgotten_{side}"] = each[side]
+                each[side] = None
                 closed = max(closed, each["zxid"])
     latest = past.latest and attrs.asdict(past.latest, filter=attrs.filters.exclude("is_forgotten"))
     return {
@@ -237,40 +261,40 @@ def answer(query: Query, look_up: Callable[[list[str]], Live]) -> Any:
 
 
 def decoded(text: bytes, path: str, own: Callable[[str], str]) -> ZnodeHistory:
-    """Return the history in an answer, or raise its error. `own` takes the chroot off a path."""
-    told = json.loads(text)
-    if "is_refused" in told:
+    """Decode a replica's answer, or raise the error in it. `own` strips the client's chroot."""
+    fields = json.loads(text)
+    if "is_refused" in fields:
         raise NoAuth(path)
-    if "error" in told:
-        raise FollowedBackupError(told["error"])
-    events = [_gap(each) if "reason" in each else _change(each, own) for each in told["events"]]
-    closed = told.get("unreadable_zxid", told["closed_zxid"])
-    return ZnodeHistory(path, events, _version(told["latest"]), closed)
+    if "error" in fields:
+        raise FollowedBackupError(fields["error"])
+    events = [_gap(each) if "reason" in each else _change(each, own) for each in fields["events"]]
+    closed = fields.get("unreadable_zxid", fields["closed_zxid"])
+    return ZnodeHistory(path, events, _version(fields["latest"]), closed)
 
 
-def _gap(told: dict[str, Any]) -> Gap:
-    zxids = told["zxids"] and tuple(told["zxids"])
-    return Gap(told["since_ms"], told["until_ms"], told["reason"], zxids)
+def _gap(fields: dict[str, Any]) -> Gap:
+    zxids = fields["zxids"] and tuple(fields["zxids"])
+    return Gap(fields["since_ms"], fields["until_ms"], fields["reason"], zxids)
 
 
-def _change(told: dict[str, Any], own: Callable[[str], str]) -> ZnodeChange:
-    by = told["author"]
+def _change(fields: dict[str, Any], own: Callable[[str], str]) -> ZnodeChange:
+    by = fields["author"]
     author = by and Author(by["session"], tuple(by["users"]), by["address"], tuple(by["claimed"]))
     before, after = (
-        _version(told[side]) or _version(told.get(f"forgotten_{side}"), is_forgotten=True)
+        _version(fields[side]) or _version(fields.get(f"forgotten_{side}"), is_forgotten=True)
         for side in ("before", "after")
     )
-    action = Action(told["action"])
+    action = Action(fields["action"])
     return ZnodeChange(
-        own(told["path"]), action, told["time_ms"], told["zxid"], before, after, author
+        own(fields["path"]), action, fields["time_ms"], fields["zxid"], before, after, author
     )
 
 
-def _version(told: dict[str, Any] | None, *, is_forgotten: bool = False) -> ZnodeVersion | None:
-    if told is None:
+def _version(fields: dict[str, Any] | None, *, is_forgotten: bool = False) -> ZnodeVersion | None:
+    if fields is None:
         return None
-    told |= {key: b64decode(told[key]) for key in ("data", "encoded_acl")}
-    return ZnodeVersion(**told, is_forgotten=is_forgotten)
+    fields |= {key: b64decode(fields[key]) for key in ("data", "encoded_acl")}
+    return ZnodeVersion(**fields, is_forgotten=is_forgotten)
 
 
 def _ask_replica(paths: list[str]) -> Live:
@@ -282,21 +306,23 @@ def _ask_replica(paths: list[str]) -> Live:
 
 
 def main() -> None:
-    """Do one job."""
+    """Read one query from standard input, and write the answer to standard output."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that temporary files are removed
     if sys.platform != "win32":
         os.nice(NICENESS)
     if sys.platform == "linux":
         import resource
 
-        with suppress(ValueError):  # the limit is lower already
+        with suppress(ValueError):  # the existing hard limit is already lower
             resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     job = json.loads(sys.stdin.readline())
-    request, who = HistoryRequest(**job["request"]), tuple(Id(*each) for each in job["who"])
-    record, marks = bytes.fromhex(job["record"]), marks_in(job["marks"])
+    request = HistoryRequest(**job["request"])
+    who = tuple(Id(*each) for each in job["who"])
+    record = bytes.fromhex(job["record"])
+    marks = marks_in(job["marks"])
     query = Query(Path(job["folder"]), request, who, job["zxid"], record, marks, job["lack"])
-    told = answer(query, _ask_replica)
-    sys.stdout.write(json.dumps(told, default=lambda data: b64encode(data).decode()))
+    fields = answer(query, _ask_replica)
+    sys.stdout.write(json.dumps(fields, default=lambda data: b64encode(data).decode()))
 
 
 if __name__ == "__main__":

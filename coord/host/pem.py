@@ -26,8 +26,8 @@ TRY_AGAIN_S: Final = 1.0
 """Unusable files are read again after this long even if unchanged: a new certificate may be refused
 only because this host's clock is behind."""
 SOON_S: Final = 30 * 86400
-"""The warning begins this long before the expiry, or in the last fifth of the lifetime if that is
-shorter. Tools that renew short-lived certificates act earlier than that."""
+"""A certificate's expiry warning begins this long before the expiry, or in the last fifth of its
+lifetime if that is shorter. Tools that renew short-lived certificates act before then."""
 _NOT_ASCII: Final = bytes([0, *range(128, 256)])
 
 
@@ -113,7 +113,7 @@ def pem_faults(
 
 
 def expiry_warning(began_s: float, end_s: float, now_s: float) -> str:
-    """Return what to say after a certificate's name if it expires soon; "" otherwise."""
+    """Return a warning to print after a certificate's name if it expires soon; "" otherwise."""
     if end_s - now_s >= min(SOON_S, (end_s - began_s) / 5):
         return ""
     end = f"{datetime.fromtimestamp(end_s, UTC):%Y-%m-%d %H:%M} UTC"
@@ -181,11 +181,14 @@ class Renewed(Generic[Made]):
     @property
     def newest(self) -> Made:
         """The value from the present files, or from the last usable ones."""
-        seen, now_s = stamps(self._files), self._now_s()
+        seen = stamps(self._files)
+        now_s = self._now_s()
         if seen != self._seen or now_s >= self._try_again_s:
-            self._seen, self._try_again_s = seen, math.inf
+            self._seen = seen
+            self._try_again_s = math.inf
             try:
-                self._made, self._fault = self._make(), ""
+                self._made = self._make()
+                self._fault = ""
             except ValueError as error:
                 self._try_again_s = now_s + TRY_AGAIN_S
                 if str(error) != self._fault:
@@ -211,7 +214,7 @@ def _stamp(path: Path) -> tuple[int, ...]:
 
 
 def read_pem(path: Path) -> bytes:
-    """Return a PEM file as OpenSSL gets it. Raises OSError."""
+    """Read a PEM file, converted to ASCII for OpenSSL if necessary. Raises OSError."""
     return _as_ascii(path) or path.read_bytes()
 
 
@@ -244,7 +247,8 @@ def _pair_faults(certificate: Path, key: Path) -> Iterator[tuple[str, Path, str]
         is_piped = getattr(error, "errno", None) == errno.ESPIPE
         if not (is_piped or isinstance(error, ssl.SSLError | ValueError)):
             raise
-        reason, content = getattr(error, "reason", None), read_pem(key)
+        reason = getattr(error, "reason", None)
+        content = read_pem(key)
         is_usable = _KEY in content and _ENCRYPTED not in content
         if reason == "KEY_VALUES_MISMATCH" or (is_piped and is_usable):
             yield (

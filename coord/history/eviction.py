@@ -1,0 +1,184 @@
+"""Chooses what to evict from a full history: the oldest transactions of the largest subtree.
+
+Rules
+1. Usage is counted per path, down to `DEPTH` levels. If there are too many counters, small ones are
+   merged into their parents.
+2. The bytes to free are assigned in `STEPS` equal parts. For each part, descend from the root into
+   the largest child, as long as that child uses more than its parent's own changes and small
+   children together. The part is added to that subtree's *debt*: the bytes that it must free.
+3. A transaction that touches a subtree with a debt is evicted as a whole.
+"""
+
+from typing import Final
+
+from coord.state.paths import ROOT, parent_of
+from coord.state.unwritten_changes import spans_in
+
+DEPTH: Final = 4
+PATH_BYTES_MAX: Final = 512
+STEPS: Final = 256
+COUNTS_MAX: Final = 20_000
+LOSSES_MAX: Final = 256
+"""Evictions are recorded for at most this many subtrees. Beyond that, records are merged into a
+common ancestor."""
+
+
+def subtree_of(path: bytes) -> bytes:
+    """Return the path that a znode's usage is charged to: its own, or a shorter ancestor's."""
+    end = 0
+    for _ in range(DEPTH):
+        found = path.find(ROOT, end + 1)
+        if found < 0 and len(path) <= PATH_BYTES_MAX:
+            return path
+        if not 0 <= found <= PATH_BYTES_MAX:
+            break
+        end = found
+    return path[:end] or ROOT
+
+
+class Eviction:
+    """Evicts changes in two passes over the history, each from oldest to newest.
+
+    Call `count` on every batch, then `make_room` once, then `evict` on every batch.
+    """
+
+    def __init__(self) -> None:
+        self.total = 0
+        self._counts: dict[bytes, int] = {}
+        self._debts: dict[bytes, int] = {}
+        self._debtors: dict[bytes, list[bytes]] = {}
+        """Caches, for each subtree, which of its ancestors (or itself) were chosen for eviction."""
+
+    def count(self, changes: bytes) -> None:
+        """Add the size of each encoded change to the usage of its subtree."""
+        self.total += len(changes)
+        for _zxid, path, start, end in spans_in(changes):
+            subtree = subtree_of(path)
+            self._counts[subtree] = self._counts.get(subtree, 0) + end - start
+        while len(self._counts) > COUNTS_MAX:
+            small = 4 * self.total // COUNTS_MAX
+            counts = self._counts
+            self._counts = {}
+            for path, size in counts.items():
+                subtree = parent_of(path) if size < small and path != ROOT else path
+                self._counts[subtree] = self._counts.get(subtree, 0) + size
+
+    def make_room(self, wanted: int) -> None:
+        """Decide how many of the `wanted` bytes each subtree must free, largest subtree first."""
+        step = wanted // STEPS + 1
+        used: dict[bytes, int] = {}
+        for path, size in self._counts.items():
+            for each in _path_and_ancestors(path):
+                used[each] = used.get(each, 0) + size
+        large: dict[bytes, list[bytes]] = {}
+        for path, size in used.items():
+            if size >= step and path != ROOT:
+                large.setdefault(parent_of(path), []).append(path)
+        for _ in range(STEPS if wanted > 0 and used else 0):
+            debtor = _largest_subtree(used, large)
+            self._debts[debtor] = self._debts.get(debtor, 0) + step
+            for each in _path_and_ancestors(debtor):
+                used[each] -= step
+
+    def evict(self, changes: bytes, time_ms: int, losses: dict[str, tuple[int, int]]) -> bytes:
+        """Return the encoded changes without the evicted transactions.
+
+        For each affected subtree, record the newest evicted zxid and `time_ms` in `losses`.
+        """
+        if not self._debts:
+            return changes
+        spans = spans_in(changes)
+        first = 0
+        kept: list[bytes] = []
+        lost: dict[bytes, int] = {}
+        while first < len(spans):
+            zxid = spans[first][0]
+            end = first
+            is_evicted = False
+            while end < len(spans) and spans[end][0] == zxid:
+                is_evicted = is_evicted or bool(self._debtor_of(spans[end][1]))
+                end += 1
+            if is_evicted:
+                payers = [self._debtor_of(spans[at][1]) for at in range(first, end)]
+                for at in range(first, end):
+                    payer = payers[at - first]
+                    lost[payer or subtree_of(spans[at][1])] = zxid
+                    self._pay(payer, spans[at][3] - spans[at][2])
+            else:
+                kept.append(changes[spans[first][2] : spans[end - 1][3]])
+            first = end
+        for subtree, zxid in lost.items():
+            _record_loss(losses, subtree.decode(), (zxid, time_ms))
+        _merge_losses(losses)
+        return b"".join(kept)
+
+    def _debtor_of(self, path: bytes) -> bytes:
+        """Return the nearest enclosing subtree that must still free bytes; b"" if none must."""
+        subtree = subtree_of(path)
+        debtors = self._debtors.get(subtree)
+        if debtors is None:
+            if len(self._debtors) > COUNTS_MAX:
+                self._debtors.clear()
+            debtors = self._debtors[subtree] = [
+                e for e in _path_and_ancestors(subtree) if e in self._debts
+            ]
+        for each in debtors:
+            if each in self._debts:
+                return each
+        return b""
+
+    def _pay(self, debtor: bytes, size: int) -> None:
+        debt = self._debts.get(debtor, 0)
+        if debt > size:
+            self._debts[debtor] = debt - size
+        elif debt:
+            del self._debts[debtor]
+
+
+def _path_and_ancestors(path: bytes) -> list[bytes]:
+    found = [path]
+    while found[-1] != ROOT:
+        found.append(parent_of(found[-1]))
+    return found
+
+
+def _largest_subtree(used: dict[bytes, int], large: dict[bytes, list[bytes]]) -> bytes:
+    path = ROOT
+    while path in large:
+        sizes = [used[each] for each in large[path]]
+        if max(sizes) < used[path] - sum(sizes):
+            break
+        path = large[path][sizes.index(max(sizes))]
+    return path
+
+
+def _record_loss(losses: dict[str, tuple[int, int]], subtree: str, loss: tuple[int, int]) -> None:
+    known = losses.get(subtree)
+    if known is None or known[0] < loss[0]:
+        losses[subtree] = loss
+
+
+def _merge_losses(losses: dict[str, tuple[int, int]]) -> None:
+    """Merge eviction records into common ancestors until at most `LOSSES_MAX` remain.
+
+    Deep ancestors with many records are preferred.
+    """
+    while len(losses) > LOSSES_MAX:
+        by_ancestor: dict[str, list[str]] = {}
+        for path in losses:
+            for ancestor in _path_and_ancestors(path.encode())[1:]:
+                by_ancestor.setdefault(ancestor.decode(), []).append(path)
+        # Merge into the root only as a last resort: every query would then report a gap.
+        ranked = [
+            (
+                top != "/" and len(descendants) > 1,
+                min(len(descendants), LOSSES_MAX // 4),
+                len(top),
+                top,
+            )
+            for top, descendants in by_ancestor.items()
+        ]
+        top = max(ranked)[3]
+        oldest = sorted([(losses[path][0], path) for path in by_ancestor[top]])
+        for _zxid, path in oldest[: LOSSES_MAX // 2] if top == "/" else oldest:
+            _record_loss(losses, top, losses.pop(path))
