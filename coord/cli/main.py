@@ -181,7 +181,8 @@ class Commands(click.Group):
 
 def _refuse_guess(context: click.Context, args: list[str]) -> None:
     """Raise a usage error that names the right command, if the user has guessed another."""
-    name, following = args[0], args[1] if len(args) > 1 else ""
+    name = args[0]
+    following = args[1] if len(args) > 1 else ""
     if name == "leader" and following.startswith("/"):
         context.fail(
             f"`coord leader` is about replicas. To see who leads the election {following}, run:"

@@ -26,7 +26,7 @@ INTERRUPTED: Final = 130
 PIPE_CLOSED: Final = 141
 """As after SIGPIPE."""
 STANDARD_OUTPUT: Final = "standard output"
-"""The `filename` of an OSError from writing there."""
+"""The `filename` that identifies an OSError as a failed write to standard output."""
 TABLE_WIDTH: Final = 110
 """The columns that tables need. A narrower terminal wraps them and cuts nothing."""
 Advance = Callable[[int, int], None]
@@ -44,7 +44,7 @@ def with_reasons(sentence: str, error: BaseException) -> str:
 
 
 def warn(sentence: str) -> None:
-    """Write one line to standard error. A failure there is no reason to stop any work."""
+    """Write one line to standard error. Ignore write errors, so that the command continues."""
     with suppress(OSError):
         print(f"coord: {sentence}", file=sys.stderr, flush=True)
 
@@ -74,7 +74,7 @@ def end_after_failed_output(error: OSError, status: int = REFUSED) -> NoReturn:
 
 
 def _discard(stream: TextIO | None) -> None:
-    """Send a failed stream nowhere, or Python's last flush would fail too, and say so."""
+    """Redirect a broken stream to /dev/null, so that Python's flush at exit reports no error."""
     if stream is not None:
         with suppress(OSError):
             os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
@@ -88,7 +88,11 @@ def failed_output(error: BaseException) -> OSError | None:
 
 
 class _ClosedOutput(io.TextIOBase):
-    """Standard output after `>&-`. It drops text, as `print` does then, but a result fails."""
+    """Replaces `sys.stdout` if the command was started with standard output closed (`>&-`).
+
+    Text is discarded, as `print` would do. Writing bytes to `buffer`, such as a znode's data,
+    fails.
+    """
 
     encoding = "utf-8"
 
@@ -100,13 +104,13 @@ class _ClosedOutput(io.TextIOBase):
 
 
 def allow_closed_output() -> None:
-    """After `>&-`, drop results too: a script may want only the exit status."""
+    """If standard output is closed, discard all output: a script may want only the exit status."""
     if sys.stdout is None or isinstance(sys.stdout, _ClosedOutput):
         sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115
 
 
 def _name_output_in_errors() -> None:
-    """Make the errors of standard output recognizable, whoever prints."""
+    """Wrap standard output so that its write errors have STANDARD_OUTPUT as their `filename`."""
     sys.stdout = sys.stdout or _ClosedOutput()
     buffer = getattr(sys.stdout, "buffer", None)
     if (file := getattr(buffer, "raw", buffer)) is None:
@@ -125,7 +129,7 @@ def _name_output_in_errors() -> None:
 
 @contextmanager
 def checked_output() -> Iterator[None]:
-    """Run a whole command. If its output fails, even in the last flush, exit with one line."""
+    """Wrap a command, and turn a failed write or final flush of stdout into a one-line error."""
     _name_output_in_errors()
     try:
         try:

@@ -25,7 +25,7 @@ _MEANINGS: Final = {
 
 
 def access_advice(error: NoAuth) -> str:
-    """Return what to do about a znode that the client may not use."""
+    """Return the advice to print after a NoAuth error."""
     if error.lacks_login:
         return "To log in, set COORD_AUTH=digest:USER:PASSWORD"
     return "Check your user name and password, or ask the znode's owner for access"

@@ -70,7 +70,8 @@ def _compiled_files(package: Path) -> list[Path]:
 
 def outdated(package: Path = PACKAGE) -> list[str]:
     """Return the modules whose source has changed since they were compiled."""
-    digests, found = json.loads(_recorded(package / COMPILED) or "{}"), []
+    digests = json.loads(_recorded(package / COMPILED) or "{}")
+    found = []
     for path in _compiled_files(package):
         name, dot, suffix = path.name.partition(".")
         # The library that all compiled modules share has no source of its own.

@@ -48,7 +48,8 @@ class ApplyPlan:
 
 def plan_apply(local: Mapping[str, LocalZnode], live: LiveSubtree, *, deletes: bool) -> ApplyPlan:
     """Compare a folder with a subtree; raises PublishError."""
-    edits, kept = [], []
+    edits = []
+    kept = []
     for path, wanted in sorted(local.items()):
         if path in live.left_alone:
             raise PublishError(

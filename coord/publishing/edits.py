@@ -40,7 +40,7 @@ class ZnodeEdit:
     only_checks: bool = False
     """Whether it writes nothing, and only demands the version of `before`."""
     is_passing: bool = False
-    """Whether the transaction deletes the new znode again, so that only the history has it."""
+    """Whether one transaction creates and deletes the znode, so only the history records it."""
 
     @property
     def request_bytes(self) -> int:
@@ -53,16 +53,18 @@ class ZnodeEdit:
 def transactions_of(
     edits: Sequence[ZnodeEdit], spare: int = 0, reserve: int = 0
 ) -> Iterator[Sequence[ZnodeEdit]]:
-    """Cut edits into as few transactions as possible.
+    """Split edits into as few transactions as possible.
 
-    spare, reserve: extra bytes for each edit, and for each transaction.
+    Leave room for `spare` extra bytes per edit, and for `reserve` extra bytes per transaction.
     """
-    first, size = 0, reserve
+    first = 0
+    size = reserve
     for number, edit in enumerate(edits):
         size += edit.request_bytes + spare
         if number > first and (size > FRAME_BYTES_MAX or number - first == TRANSACTION_EDITS_MAX):
             yield edits[first:number]
-            first, size = number, reserve + edit.request_bytes + spare
+            first = number
+            size = reserve + edit.request_bytes + spare
     if edits:
         yield edits[first:]
 

@@ -42,7 +42,8 @@ class FileEdit:
     @property
     def overwritten(self) -> Path | None:
         """The file whose contents it destroys, if any."""
-        before, after = self.before, self.after
+        before = self.before
+        after = self.after
         if before is None or not before.data or (after and after.data == before.data):
             return None
         return before.file
@@ -62,8 +63,10 @@ def plan_fetch(
     folder: Path, local: Mapping[str, LocalZnode], live: LiveSubtree, *, deletes: bool
 ) -> FetchPlan:
     """Compare a subtree with a folder; raises PublishError."""
-    places, parents = _places(folder, local, live), _parents(live)
-    edits, kept = [], []
+    places = _places(folder, local, live)
+    parents = _parents(live)
+    edits = []
+    kept = []
     for path, znode in live.znodes.items():
         old = local.get(path)
         is_directory = path in parents or (old is not None and old.is_directory)
@@ -85,7 +88,8 @@ def files_for(folder: Path, live: LiveSubtree) -> dict[Path, bytes | None]:
 
     An empty znode is a directory if it is one in `folder`.
     """
-    parents, files = _parents(live), dict[Path, bytes | None]()
+    parents = _parents(live)
+    files = dict[Path, bytes | None]()
     for path, place in _places(Path(), {}, live).items():
         data = live.znodes[path].data
         if path in parents or (not data and (folder / place).is_dir()):
@@ -98,7 +102,7 @@ def files_for(folder: Path, live: LiveSubtree) -> dict[Path, bytes | None]:
 
 
 def public_files(folder: Path, live: LiveSubtree) -> dict[str, Path]:
-    """Return, by path, the files with data in a fetched folder that every user may read."""
+    """Return the world-readable, non-empty files of a fetched folder, keyed by znode path."""
     places = _places(folder, {}, live)
     files = {p: at / DATA_FILE if at.is_dir() else at for p, at in places.items()}
     return {p: f for p, f in files.items() if live.znodes[p].data and f.stat().st_mode & S_IROTH}
@@ -157,7 +161,8 @@ def _places(folder: Path, local: Mapping[str, LocalZnode], live: LiveSubtree) ->
 def carry_out(plan: FetchPlan, modes: Mapping[str, int] | None = None) -> None:
     """Write the files; raises OSError. If a file changed since the plan, raise ChangedMeanwhile.
 
-    modes: by the znode's path, for new files. Existing files keep theirs.
+    `modes` gives the permissions of new files, by znode path. Existing files keep their
+    permissions.
     """
     for edit in plan.edits:
         file, seen = (edit.before.file, edit.before.data) if edit.before else (edit.file, None)

@@ -30,7 +30,7 @@ from coord.state.paths import is_name
 DATA_FILE: Final = "@data"
 NAME_BYTES_MAX: Final = 255
 READ_BYTES_MAX: Final = 4 << 20
-"""A longer file is not read, because it cannot equal a znode."""
+"""A file above this size is not read into memory, because no znode can be that large."""
 _UNSAFE: Final = re.compile(
     r'[<>:"\\|?*]|%(?=[0-9a-f]{2})|^\.|[. ]$|^@(?=data$)'
     r"|^(?=(?:con|prn|aux|nul|com\d|lpt\d)(?:\.|$)).",
@@ -82,7 +82,7 @@ def read_folder(folder: Path, root: str) -> dict[str, LocalZnode]:
 
 
 def contents(file: Path) -> bytes:
-    """Return a file's bytes; for a huge file, a stand-in that changes when the file does."""
+    """Return a file's bytes. For a huge file, return a placeholder with its size and mtime."""
     stat = file.stat()
     if stat.st_size > READ_BYTES_MAX:
         return f"(a file of {stat.st_size:,} bytes, written at {stat.st_mtime_ns} ns)\n".encode()
@@ -98,7 +98,10 @@ def too_long(file: Path, size: int) -> PublishError:
 
 
 def read_layers(folders: Sequence[Path], root: str) -> dict[str, LocalZnode]:
-    """Return the znodes to publish (rule 5), parents first; raises PublishError and OSError."""
+    """Merge folders into the znodes to publish, parents first; raises PublishError and OSError.
+
+    A file in a later folder overrides the same file in an earlier folder.
+    """
     found: dict[str, LocalZnode] = {}
     for folder in folders:
         for path, new in read_folder(folder, root).items():
@@ -116,8 +119,9 @@ def read_layers(folders: Sequence[Path], root: str) -> dict[str, LocalZnode]:
 
 
 def dotfiles(folders: Iterable[Path]) -> list[Path]:
-    """Return what rule 2 leaves out of folders, except git's own files."""
-    found, waiting = [], [*folders]
+    """Return the dotfiles in the folders, which are not published. Omit git's own files."""
+    found = []
+    waiting = [*folders]
     for place in waiting:
         for inner in sorted(place.iterdir()):
             if inner.name.startswith("."):
@@ -197,7 +201,7 @@ def write_file(file: Path, data: bytes, mode: int | None = None) -> None:
 
 def create_like(new: Path, old: Path, mode: int | None = None) -> BinaryIO:
     """Create and open a file that takes the place of `old`, which may be missing."""
-    # Nobody else may open it before it has its mode.
+    # Create the file as private, so that no other user can open it before its final mode is set.
     first = 0o600 if old.is_file() or mode is not None else 0o666
     with ExitStack() as failing:
         opened = failing.enter_context(open(new, "xb", opener=partial(os.open, mode=first)))

@@ -56,7 +56,7 @@ class FolderFollower:
     tell: Callable[[str], None]
     warn: Callable[[str], None]
     _judged: dict[str, Stat] = attrs.field(factory=dict, init=False)
-    """The znodes whose ACLs were read, as they were then."""
+    """The stat of each znode at its last ACL check. An unchanged znode is not checked again."""
 
     async def run(self, zk: Client) -> None:
         """Follow until cancelled. Raises StraysError."""
@@ -94,7 +94,9 @@ class FolderFollower:
                 else:
                     reporter.uses(release_of(tree))
                     self.tell(f"{self.folder.link} has release {release_of(tree)}")
-                    with suppress(OSError):  # somebody has removed a file
+                    with suppress(
+                        OSError
+                    ):  # skip the warning if somebody has removed a file meanwhile
                         await self._warn_of_secrets(zk, live)
                 with suppress(OSError):  # the next release is refused with this error
                     await trio.to_thread.run_sync(self.folder.discard_staged)
@@ -105,7 +107,7 @@ class FolderFollower:
                 pause_s = RETRY_S[0]
 
     async def _warn_of_secrets(self, zk: Client, live: LiveSubtree) -> None:
-        """Name each new or changed file that is more open than its znode."""
+        """Warn of each new or changed file that is world-readable although its znode is not."""
         if self.folder.mode is not None:
             return
         files = await trio.to_thread.run_sync(public_files, self.folder.link, live)

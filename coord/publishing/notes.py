@@ -1,8 +1,8 @@
-"""What the history keeps about a release besides its changes: its message, and its parts.
+"""Release notes: they record a release's message and its transactions' numbers in the history.
 
-A transaction carries a *note* as a child of the root that it creates and deletes again. So no state
-of the tree has the note, and it needs no right outside the subtree. Its name is that of a mark of
-`update`, which watches hide.
+A note is a child of the subtree's root that one transaction both creates and deletes. So it appears
+in the history but never in the tree, and needs no permission outside the subtree. It is named like
+the marker znodes of `update`, so the client's watches hide it.
 """
 
 import json
@@ -20,12 +20,12 @@ from coord.publishing.permissions import is_masked, is_public
 
 MESSAGE_BYTES_MAX: Final = 2000
 ROOM: Final = 2048
-"""For the path and the ACL of a note."""
+"""The bytes that a transaction reserves for the path and the ACL of its release note."""
 
 
 @frozen
 class Note:
-    """What one transaction says of its release."""
+    """The release metadata that one transaction records in the history."""
 
     message: str = ""
     part: int = 1
@@ -33,12 +33,12 @@ class Note:
 
     @property
     def encoded(self) -> bytes:
-        """The data of its znode."""
+        """The note as JSON, to be stored as a znode's data."""
         return json.dumps({"release": attrs.asdict(self)}).encode()
 
     @classmethod
     def read(cls, data: bytes) -> "Note | None":
-        """Return the note in the data of a mark; None if they are something else."""
+        """Parse the data of a marker znode. Return None if it is not a release note."""
         with suppress(ValueError, LookupError, TypeError, OverflowError, RecursionError):
             told = json.loads(data)["release"]
             return cls(str(told["message"]), int(told["part"]))
@@ -46,14 +46,17 @@ class Note:
 
 
 def room_for(message: str) -> int:
-    """Return the bytes that each transaction leaves for its note."""
+    """Return how many bytes each transaction must reserve for a release note with this message."""
     return ROOM + len(Note(message).encoded)
 
 
 async def commit_with(
     zk: Client, edits: Sequence[ZnodeEdit], root: str, note: Note, spare: int
 ) -> None:
-    """Commit edits with their note. Without a message, the note is left out if it is in the way."""
+    """Commit the edits and their release note in one transaction.
+
+    A note without a message is omitted if it does not fit, or if the servers reject it.
+    """
     if note != Note():
         try:
             path = child_of(root, MARK + new_marker())
@@ -74,7 +77,7 @@ async def commit_with(
 
 
 async def _acl_for(zk: Client, root: str, edits: Sequence[ZnodeEdit]) -> Sequence[Acl]:
-    """Return an ACL by which the root's readers may read the note in the history."""
+    """Return an ACL for the release note that lets the readers of `root` read it in the history."""
     acl = next((each.acl for each in edits if each.path == root and each.acl), None)
     acl = acl or (await zk.get_acls(root))[0]
     known = [each for each in acl if not is_masked(each)]

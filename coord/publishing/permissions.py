@@ -36,7 +36,7 @@ async def closed_among(
 
 
 async def access_mode(zk: Client) -> str:
-    """Return the ensemble's setting `access`. ZooKeeper and older replicas are open."""
+    """Return the access mode: open, warn or closed. ZooKeeper and older replicas count as open."""
     try:
         reply = await zk._calls.read(OpCode.GET_DATA, ASK_ABILITIES)  # noqa: SLF001 - no chroot
     except (NoNode, NoAuth):
@@ -46,9 +46,10 @@ async def access_mode(zk: Client) -> str:
 
 
 async def secrets_among(zk: Client, paths: Iterable[str], *, with_deleted: bool = True) -> set[str]:
-    """Return the paths that an ACL closes; all paths if only a grant lets a client read.
+    """Return the paths to treat as secret: those whose ACL does not let everybody read.
 
-    Only a super user can ask whether `anyone` has such a grant.
+    If grants are enforced, return all paths, because only a super user can ask whether one is
+    public.
     """
     if await access_mode(zk) == CLOSED:
         return set(paths)

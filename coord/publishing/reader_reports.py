@@ -1,10 +1,12 @@
-"""Whether a release has arrived: the readers' reports, for `config status` and `apply --wait`.
+"""Reads the reports in which programs (readers) say which release of a configuration they use.
+
+`coord config status` and `apply --wait` interpret the reports by these rules:
 
 1. A reader counts if it reads the subtree, a part of it, or a subtree that contains it.
-2. A reader whose report vanishes before it has taken the release is *gone*, and has not taken it:
-   the release may have crashed it. A new reader with its name takes its place.
-3. A program reads a znode that has data as one value, and ignores the files below it. A wait
-   for such files takes that for a refusal, unless they have readers of their own.
+2. A reader whose report vanishes before it has accepted the release is *gone*. That is a failure,
+   because the release may have crashed it. A new reader with the same name replaces it.
+3. If a znode has data, a program reads only that value and ignores the files below it. `--wait`
+   counts that as rejecting those files, unless they have readers of their own.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -57,7 +59,8 @@ async def read_readers(zk: Client, root: str, copies: Copies | None = None) -> l
 def _rows(
     root: str, path: str, tree: Mapping[str, Znode], reports: Sequence[ReaderReport]
 ) -> list[ReaderRow]:
-    rows, standings = [], {}
+    rows = []
+    standings = {}
     for report in reports:
         latest = report.refused or report.using
         if len(path) >= len(root) or latest is None or latest.is_subtree:
@@ -68,7 +71,10 @@ def _rows(
 
 
 def with_ignorers(rows: Sequence[ReaderRow], files: Collection[str]) -> list[ReaderRow]:
-    """Apply rule 3. `files` are the published paths that have data."""
+    """Mark a reader as refusing if it reads only a znode's data, and ignores the files below.
+
+    `files` are the published paths that have data.
+    """
 
     @cache
     def ignored_below(path: str) -> list[str]:
@@ -148,7 +154,7 @@ async def await_readers(
 
 
 def _gone(now: Sequence[ReaderReport], earlier: Sequence[ReaderRow]) -> list[ReaderRow]:
-    """Return the readers that have left without taking the release (rule 2)."""
+    """Return the readers whose reports have vanished before they accepted the release."""
     names = {report.name for report in now}
     left = [row for row in earlier if row.report.name not in names and row.standing != "uses"]
     return [row if row.standing == "refuses" else row._replace(standing="gone") for row in left]

@@ -42,7 +42,7 @@ class SwitchedFolder:
     """A symbolic link, and the directories of releases beside it. Methods raise OSError."""
 
     def __init__(self, folder: Path, mode: int | None = None) -> None:
-        """mode: of all files; None: each keeps that of the release before."""
+        """`mode` sets the permissions of all files. With None, each keeps its previous mode."""
         self.mode = mode
         self.link = Path(os.path.abspath(folder))
         if os.path.ismount(self.link):

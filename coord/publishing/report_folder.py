@@ -1,8 +1,8 @@
-"""Makes sure that `apply --wait` can hear every reader.
+"""Makes sure that every reader of a configuration can report to `apply --wait`.
 
-A reader that may not create its report only logs a warning, and the wait would miss it. So all who
-may read the configuration's root must be allowed to create znodes in the folder of its reports.
-A missing folder is created so. The ACL of an existing one is somebody's decision, and stays.
+A reader that may not create its report znode only logs a warning, and the wait would miss it. So
+every client that may read the configuration needs the CREATE permission on the report folder. A
+missing folder is created with such an ACL. The ACL of an existing folder is never changed.
 """
 
 from collections.abc import Iterable, Sequence
@@ -20,18 +20,18 @@ _TO_REPORT: Final = Permission.CREATE | Permission.DELETE | Permission.READ
 
 
 class Hearing(NamedTuple):
-    """Whether all readers can report."""
+    """Whether the ACLs let all readers of a configuration create their report znodes."""
 
     was_opened: bool = False
-    """Whether this command has just created the folder for them."""
+    """Whether this command has just created the report folder."""
     doubt: str = ""
-    """Why some cannot."""
+    """Why some readers cannot report; empty if all can."""
     hears_writers: bool = False
-    """Whether at least those can who may write the root: a team with one login loses no reader."""
+    """Whether at least the logins that may write the configuration can report."""
 
 
 async def let_readers_report(zk: Client, root: str) -> Hearing:
-    """Create the folder of the reports if some readers could not; say whether all can report."""
+    """Create the report folder if the readers cannot, and return whether all of them can report."""
     folder = root + REPORTS
     own = None if root == "/" else await _acl_of(zk, root)
     if own is None:
@@ -64,11 +64,14 @@ async def _acl_of(zk: Client, path: str) -> Sequence[Acl] | None:
 async def _can_create_folder(
     zk: Client, root: str, own: Sequence[Acl], readers: Sequence[Acl]
 ) -> bool:
-    """Whether the first reader may create the folder, and will leave it open to the others."""
+    """Whether a reader can create the report folder itself, with an ACL that admits the others."""
     if not is_public(own, Permission.CREATE):
-        return False  # such a team's programs have a default ACL too
+        # The root has a restrictive ACL. Its readers probably use such an ACL by default too, so a
+        # folder created by one reader would lock out the others.
+        return False
     if await access_mode(zk) != OPEN:
-        return True  # the parent is outside the team's grant
+        # Do not check the parent's ACL: the user's grant usually does not cover the parent.
+        return True
     parent = await _acl_of(zk, parent_of(root))
     return parent is not None and not _shut_out(readers, parent)
 

@@ -41,9 +41,9 @@ class LiveSubtree:
 
 
 class Copies:
-    """Keeps subtrees in memory while a block runs, so that a second reading costs only the changes.
+    """A cache of subtrees that watches keep current, so a second read fetches only the changes.
 
-    Its methods return the newest state, and raise NoAuth.
+    Use it as a context manager. Its methods return the newest state, and can raise NoAuth.
     """
 
     def __init__(self, zk: Client) -> None:
@@ -59,14 +59,14 @@ class Copies:
             watch.stop()
 
     async def tree(self, root: str) -> tuple[Tree, list[str]]:
-        """Return the release at a path, and the paths below it that it lacks as unreadable."""
+        """Return the subtree at `root`, and the paths omitted because we may not read them."""
         async with self._reading:
             if root not in self._watches:
                 self._watches[root] = watch_releases(self._zk, root)
             return await self._watches[root].newest(), self._watches[root].unreadable
 
     async def files(self, root: str) -> Mapping[str, Znode]:
-        """Return the znodes of the release at a path, from a copy around it if there is one."""
+        """Return the znodes at and below `root`. Reuse an ancestor's cached subtree if possible."""
         around = (each for each in self._watches if root.startswith(child_of(each, "")))
         top = min(around, key=len, default=root)
         tree, _ = await self.tree(top)
@@ -84,7 +84,7 @@ async def read_subtree(
     try:
         tree, unreadable = await (copies.tree(root) if copies else read_tree(zk, root))
     except NoAuth as error:
-        if error.reason:  # it names the grant
+        if error.reason:  # the server's reason names the missing grant, so show it to the user
             raise
         return LiveSubtree(root, {}, {root: UNREADABLE}, {})
     live = await subtree_of(zk, root, tree, unreadable)

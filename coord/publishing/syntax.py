@@ -54,7 +54,8 @@ def _wrong_line(format_name: str, data: bytes) -> int | None:
     try:
         return _wrong_yaml_line(text) if format_name == "YAML" else _wrong_toml_line(text)
     except (RecursionError, ValueError, OverflowError):
-        return 1  # the parsers name no line for deep nesting or a huge number
+        # The parsers give no line number for too deep nesting or a huge number, so report line 1.
+        return 1
 
 
 def _wrong_toml_line(text: str) -> int | None:
@@ -67,7 +68,10 @@ def _wrong_toml_line(text: str) -> int | None:
 
 
 def _wrong_yaml_line(text: str) -> int | None:
-    """Accept several documents and unknown tags, which readers such as Spring understand."""
+    """Return the line of a YAML error, or None if the text is valid.
+
+    Multiple documents and unknown tags are valid, because readers such as Spring understand them.
+    """
     try:
         return min(_duplicate_lines([*yaml.compose_all(text, yaml.SafeLoader)]), default=None)
     except yaml.reader.ReaderError as error:
@@ -78,7 +82,7 @@ def _wrong_yaml_line(text: str) -> int | None:
 
 def _duplicate_lines(waiting: "list[yaml.Node]") -> Iterator[int]:
     """Yield the lines of repeated keys, which YAML forbids but PyYAML overlooks."""
-    visited = set()  # an alias leads to a node again
+    visited = set()  # YAML aliases can lead to the same node twice, or form a cycle
     while waiting:
         node = waiting.pop()
         if node in visited:

@@ -14,7 +14,8 @@ from coord.cli.child import guardian
 from coord.cli.run.hold import Holding
 from coord.cli.run.watch import Watching
 
-TIMEOUT_S, GRACE_S = 20, 2
+TIMEOUT_S = 20
+GRACE_S = 2
 
 
 class NotedChild:
@@ -23,7 +24,8 @@ class NotedChild:
     group = 7
 
     def __init__(self, returncode=None):
-        self.returncode, self.signals = returncode, []
+        self.returncode = returncode
+        self.signals = []
         self.signal = self.send_signal = self.signals.append
 
     @property
@@ -44,15 +46,20 @@ class NotedChild:
 class ScriptedChild(nullcontext):
     """Exits after `runs_s`, and leaves processes that run `rest_s` longer. Only SIGKILL ends it."""
 
-    group, spares = 7, False
+    group = 7
+    spares = False
 
     def __init__(self, runs_s, status=0, rest_s=0):
         super().__init__()
-        self._runs_s, self._status, self._rest_s = runs_s, status, rest_s
-        self._killed, self.signals = trio.Event(), []
+        self._runs_s = runs_s
+        self._status = status
+        self._rest_s = rest_s
+        self._killed = trio.Event()
+        self.signals = []
 
     def start(self, variables):
-        self.variables, self.exits_at = variables, trio.current_time() + self._runs_s
+        self.variables = variables
+        self.exits_at = trio.current_time() + self._runs_s
         return self
 
     @property
@@ -83,7 +90,7 @@ class ScriptedChild(nullcontext):
 
 
 class ForeignChild(ScriptedChild):
-    """Runs as another user: no signal reaches it."""
+    """A fake child process that runs as another user, so signals do not reach it."""
 
     def signal(self, _number):
         pass
@@ -95,11 +102,13 @@ class ForeignChild(ScriptedChild):
 class ScriptedGuardian(nullcontext):
     """Sends no signal. `loss` is what it reports at its end."""
 
-    loss, pid = None, 6
+    loss = None
+    pid = 6
 
     def __init__(self, children, grace_s):
         super().__init__(self)
-        self._children, self.grace_s = children, grace_s
+        self._children = children
+        self.grace_s = grace_s
 
     def start(self, _command, variables, _until):
         return self._children.pop(0).start(variables)

@@ -69,7 +69,8 @@ def test_a_log_that_cannot_be_reopened_is_warned_of(tmp_path, caplog):
 
 
 def test_a_new_replica_ignores_hangups_until_it_handles_them(monkeypatch):
-    handlers, guarded = {}, []
+    handlers = {}
+    guarded = []
     with monkeypatch.context() as patch:
         patch.setattr(signal, "signal", handlers.__setitem__)
         dev._prepare_child(SimpleNamespace(tell=guarded.append))

@@ -121,7 +121,9 @@ async def test_root_leaves_files_to_their_owners(zk, tmp_path):
     assert stats["key"].st_mode & 0o777 == 0o440
 
 
-async def test_an_unreadable_znode_needs_another_user_and_not_just_a_login(fake, tmp_path):
+async def test_fetching_an_unreadable_znode_advises_logging_in_as_a_user_who_may_read_it(
+    fake, tmp_path
+):
     async with fake.connect(auth=["digest:ann:word"]) as zk:
         await zk.create("/app")
         await zk.create("/app/secret", acl=[Acl(Permission.ADMIN, Id("world", "anyone"))])

@@ -1,4 +1,4 @@
-"""`fetch --follow` keeps the last release of a deleted subtree, and warns of open secrets."""
+"""`fetch --follow` keeps the files of a deleted subtree, and warns of world-readable secrets."""
 
 from functools import partial
 
@@ -12,7 +12,7 @@ from tests.publishing.folders import files_in
 
 
 async def follow(zk, nursery, folder):
-    """Return a channel with what the follower tells, and what it warns of."""
+    """Start following /app into a folder. Return a channel of the messages and warnings."""
     send, lines = trio.open_memory_channel(100)
     say = {"tell": send.send_nowait, "warn": send.send_nowait}
     nursery.start_soon(FolderFollower(folder=folder, path="/app", name="f", **say).run, zk)
@@ -21,7 +21,9 @@ async def follow(zk, nursery, folder):
 
 
 @pytest.mark.parametrize(("mode", "warnings"), [(None, 1), (0o600, 0)])
-async def test_a_closed_znode_in_an_open_file_is_warned_of_once(servers, tmp_path, mode, warnings):
+async def test_follow_warns_once_if_a_protected_znode_is_in_a_world_readable_file(
+    servers, tmp_path, mode, warnings
+):
     folder = SwitchedFolder(tmp_path / "conf", mode)
     async with servers.connect(auth=[("digest", "ann:word")]) as zk, trio.open_nursery() as nursery:
         await zk.put_many({"/app/open": b"1", "/app/secret": b"2"})
@@ -30,7 +32,8 @@ async def test_a_closed_znode_in_an_open_file_is_warned_of_once(servers, tmp_pat
         (folder.link / "secret").touch()
         (folder.link / "secret").chmod(0o644)
         with folder.locked():
-            lines, told = await follow(zk, nursery, folder), []
+            lines = await follow(zk, nursery, folder)
+            told = []
             for data in (b"2", b"3"):
                 await zk.set("/app/open", data)
                 while "has release" not in (line := await lines.receive()):
@@ -39,7 +42,9 @@ async def test_a_closed_znode_in_an_open_file_is_warned_of_once(servers, tmp_pat
     assert [f"may read {folder.link}/secret, but" in line for line in told] == [True] * warnings
 
 
-async def test_a_znode_that_is_deleted_during_the_switch_is_not_called_a_secret(servers, tmp_path):
+async def test_follow_gives_no_secret_warning_for_a_znode_deleted_while_files_are_switched(
+    servers, tmp_path
+):
     class Overtaken(SwitchedFolder):
         def switch(self, new):
             super().switch(new)
@@ -54,8 +59,11 @@ async def test_a_znode_that_is_deleted_during_the_switch_is_not_called_a_secret(
             nursery.cancel_scope.cancel()
 
 
-async def test_a_recursive_delete_leaves_the_last_release(servers, tmp_path):
-    folder, files = SwitchedFolder(tmp_path / "conf"), {f"d/{n}": b"1" for n in range(20)}
+async def test_follow_keeps_all_local_files_if_the_subtree_is_deleted_recursively(
+    servers, tmp_path
+):
+    folder = SwitchedFolder(tmp_path / "conf")
+    files = {f"d/{n}": b"1" for n in range(20)}
     async with servers.connect() as zk, trio.open_nursery() as nursery:
         await zk.put_many({f"/app/{name}": data for name, data in files.items()})
         with folder.locked():

@@ -86,7 +86,7 @@ def test_a_folder_has_one_follower_and_is_no_mount_point(folder):
         SwitchedFolder(Path("/"))
 
 
-def test_a_mode_replaces_that_of_the_release_before(folder):
+def test_an_explicit_file_mode_overrides_the_permissions_of_the_previous_release(folder):
     switch(folder, "a")
     (folder.link / "cert").chmod(0o644)
     strict = SwitchedFolder(folder.link, 0o640)

@@ -1,4 +1,4 @@
-"""A file that does not parse is named with its line, and with none of its content."""
+"""A syntax warning gives the file name and line number, and never quotes the file's content."""
 
 from pathlib import Path
 
@@ -21,7 +21,7 @@ from coord.publishing.syntax import syntax_warnings
         ("a.toml", b"a = 1\nb = ['secret'\n"),
     ],
 )
-def test_a_warning_names_only_the_file_and_the_line(name, data):
+def test_a_syntax_warning_gives_file_and_line_but_no_file_content(name, data):
     (warning,) = syntax_warnings({Path(name): data})
     assert warning.startswith(f"{name} is not valid")
     assert "in line 2," in warning

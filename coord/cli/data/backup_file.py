@@ -56,7 +56,8 @@ async def copy(zk: Client, target: BinaryIO, advance: Advance) -> BackupSummary:
 
 
 async def _copy_once(zk: Client, target: BinaryIO, advance: Advance) -> BackupSummary:
-    reading, number = BackupReader(), 1
+    reading = BackupReader()
+    number = 1
     summary = write(target, [await backup_piece(zk, 0)], advance, reading)
     while not reading.is_complete:
         pieces = await backup_pieces(zk, number)

@@ -40,8 +40,11 @@ class Following:
     def __init__(
         self, zk: Client, writer: FollowedWriter, every_s: float, keep: int, hook: str | None
     ) -> None:
-        self._zk, self._writer = zk, writer
-        self._every_s, self._keep, self._hook = every_s, keep, hook
+        self._zk = zk
+        self._writer = writer
+        self._every_s = every_s
+        self._keep = keep
+        self._hook = hook
         self._copying = trio.Lock()
         self._has_hook_run = False
         """Whether the user's --hook command has run since the folder last changed."""
@@ -81,7 +84,8 @@ class Following:
 
     async def _scrub(self) -> None:
         """Find and repair damage while the ensemble still has the entries."""
-        scrub, is_first = FollowedScrub(self._writer.folder), True
+        scrub = FollowedScrub(self._writer.folder)
+        is_first = True
         least_s, most_s = SCRUB_PAUSE_S
         while True:
             begun_s = trio.current_time()
@@ -117,7 +121,9 @@ class Following:
 
     async def _fetch_again(self) -> None:
         """Resume at the oldest damage whose entries the ensemble still has."""
-        writer, cut, self._cut = self._writer, self._cut, []
+        writer = self._writer
+        cut = self._cut
+        self._cut = []
         for stretch in cut:
             said = f"{stretch.loss}. What was written after {shown_time(stretch.until_ms)}"
             if (entries := await self._entries_after(stretch)) is None:
@@ -153,7 +159,8 @@ class Following:
         While clients write faster than this command reads, gaps keep coming. Each such backup then
         replaces the previous one. Otherwise they would soon push out all older backups.
         """
-        (last, made_s), known = self._bridge, self._writer.newest
+        last, made_s = self._bridge
+        known = self._writer.newest
         is_again = trio.current_time() - made_s < GAPS_MERGE_S and self._writer.is_in_place()
         await self._back_up(instead_of=last if is_again else 0)
         self._writer.go_on_after_newest()
@@ -166,7 +173,8 @@ class Following:
         Only the start of this command uses the wall clock. Clocks of two hosts differ and jump, and
         each needless backup pushes out the oldest one.
         """
-        newest, every_s = self._writer.newest, self._every_s
+        newest = self._writer.newest
+        every_s = self._every_s
         age_s = 0 if newest is None else time.time() - newest.summary.taken_ms / 1000
         return every_s - min(max(0, age_s), every_s)
 

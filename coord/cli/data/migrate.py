@@ -217,7 +217,8 @@ class Migration:
                     f"{hidden[0]} cannot be read in full in the old ensemble, because of its ACL"
                 )
             await _hash_alike(target, probed, copy)
-            self._copy, self._mover = copy, trio.lowlevel.current_trio_token()
+            self._copy = copy
+            self._mover = trio.lowlevel.current_trio_token()
             _say(f"{len(copy.znodes)} znodes are there. To switch: kill -USR1 {os.getpid()}")
             switch = Switch(source, target, copy, self._relay, _say)
             bypassers = Bypassers(self._source.hosts.addresses, source, self._relay, _say)

@@ -65,7 +65,8 @@ def rescue(folder: Path, *, yes: bool) -> None:
 
 
 def _consequences(survivor: Survivor) -> Iterator[str]:
-    last, committed = survivor.last_index, survivor.commit_index
+    last = survivor.last_index
+    committed = survivor.commit_index
     yield (
         f"replica {survivor.replica} holds zxid 0x{survivor.zxid:x}, written at"
         f" {shown_time(survivor.time_ms)} (entry {last} of the log)"
@@ -106,7 +107,7 @@ def _objections(survivor: Survivor, answers: Answers) -> Iterator[str]:
 
 
 def _to_stop_first(answers: Answers) -> Iterator[str]:
-    """Name the replicas that could serve beside the new ensemble, given that none has objected."""
+    """Yield warnings about replicas that could keep serving beside the rescued ensemble."""
     for member, told in answers.items():
         if told == {}:
             yield NOT_KNOWN.format(member.id, member.client_address)
@@ -116,7 +117,8 @@ def _to_stop_first(answers: Answers) -> Iterator[str]:
                 " perhaps from an earlier rescue. Stop that ensemble first, or join it with an"
                 " empty data folder instead"
             )
-    # The folder may be outdated: the quorums may have changed, and a learner may vote by now.
+    # Warn of every unreachable member except observers. The survivor's membership may be outdated:
+    # the quorums may have changed, and a learner may be a voter by now.
     silent = [m for m, told in answers.items() if not told and m.role != MemberRole.OBSERVER]
     if not silent:
         return

@@ -71,7 +71,8 @@ def _warn_of(replay: Replay, moment: WantedState) -> None:
 
 
 def _warn_of_access(config: Config, settings: Settings) -> None:
-    access, has_password = settings.access, bool(settings.super_digest)
+    access = settings.access
+    has_password = bool(settings.super_digest)
     if config.access not in (None, access):
         warn(
             f'the backup has the access mode "{access}", and a restore keeps it, although the'
@@ -137,7 +138,8 @@ def restore(file: str, config: Path, at: int | None, zxid: int | None) -> None:
         settings = settings_in(found.data_dir)
     _warn_of_access(found, settings)
     print(f"restored into {found.data_dir}: {described(summary)}; access is {settings.access}")
-    print(f"Warning: {OF_RESERVATIONS}")  # always, so not to stderr, which scripts expect empty
+    # Every restore prints this warning, so it goes to stdout: scripts expect an empty stderr.
+    print(f"Warning: {OF_RESERVATIONS}")
     others = [str(member.id) for member in found.members if member.id != found.id]
     print(f"start replica {found.id} now: coord serve {config}")
     if others:

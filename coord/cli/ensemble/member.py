@@ -59,7 +59,7 @@ class NewMember:
     client: Address
     skips_check: bool = False
     site: str = ""
-    """Empty keeps the site that the replica has."""
+    """The member's zone or region. If it is empty, the replica keeps its current site."""
 
     def line(self, role: str) -> str:
         """Return this member's text for a reconfig request. coord ignores the second port."""
@@ -352,15 +352,16 @@ def _state(each: MemberTold) -> str:
 
 
 async def require_running(reconfig: ReconfigClient, new: NewMember) -> None:
-    """Refuse unless the replica runs at its address, without another ensemble's data.
+    """Raise an error unless the new replica is running and holds no other ensemble's data.
 
-    Also refuse a site that the ensemble cannot store yet.
+    Also raise if the replica has a site, and some members are too old to store sites.
     """
     if new.site:
         await reconfig.require_sites()
     if new.skips_check or reconfig.is_dry_run:
         return
-    replica, place = new.id, new.client
+    replica = new.id
+    place = new.client
     said = await _asked(place, reconfig.tls)
     if not said:  # a proxy, such as Docker's, accepts connections before the replica does
         print(f"waiting for replica {replica} to answer at {place}", flush=True)

@@ -70,18 +70,21 @@ class ReconfigClient:
         return await self._ask(_request("", ""), is_trial=True)
 
     async def access(self) -> str | None:
-        """Return the mode of access; None until all members know users and grants."""
+        """Return the access mode (open, warn or closed); None if a member is too old for users."""
         with trio.move_on_after(PATIENCE_S):
             await self.zk.sync()
             with suppress(NoNode):
-                calls = self.zk._requests  # noqa: SLF001 - the path has no chroot
+                calls = self.zk._requests  # noqa: SLF001 - this read must bypass the chroot
                 words = (await calls.get(ABILITIES_PATH)).data.decode().split()
                 return next((w.removeprefix(ACCESS) for w in words if w.startswith(ACCESS)), None)
             return None
         raise ReconfigError(NO_LEADER, UNAVAILABLE)
 
     async def require_sites(self) -> None:
-        """Raise ReconfigError unless all members know sites. An older leader cannot say so."""
+        """Raise ReconfigError unless all members support sites.
+
+        The client checks this, because a leader of an older release cannot give that explanation.
+        """
         if not (await self.current()).sites:
             raise ReconfigError(f"refused: {NO_SITES_YET}")
 
@@ -194,7 +197,10 @@ changing = combined(dry_run_option, connecting)
 
 
 def print_phases(preview: AlterReply, after: EnsembleTold) -> None:
-    """Print what may fail before, during and after a change, which may go beyond the preview."""
+    """Print which failures the ensemble tolerates before, during and after a change.
+
+    `after` is the final membership. It differs from the preview's if the change has several steps.
+    """
     notes = (f"after:  {note}" for note in site_notes(after, sites_of(preview)))
     print(*phases(preview.before, after), *notes, sep="\n", flush=True)
 
@@ -205,7 +211,7 @@ def sites_of(reply: AlterReply) -> Sites:
 
 
 def site_notes(told: EnsembleTold, sites: Sites) -> Iterator[str]:
-    """Say what the loss of each site does, and which preferred sites cannot have the leader."""
+    """Yield the effect of each site's outage, and warn of preferred leader sites without voters."""
     system = voters_of(told).system
     yield from site_verdicts(system, sites.site_of)
     with_voters = {sites.site_of.get(voter) for voter in system.members}
@@ -260,7 +266,8 @@ def voters_of(told: EnsembleTold) -> LiveVoters:
 
 def phases(before: EnsembleTold, after: EnsembleTold) -> Iterator[str]:
     """Say what may fail before, during and after a change."""
-    old, new = voters_of(before), voters_of(after)
+    old = voters_of(before)
+    new = voters_of(after)
     if _described(old) == _described(new) and old.up == new.up:
         yield f"the quorums stay as they are: {_tolerated(old)}"
         return

@@ -140,7 +140,8 @@ def _warn_of_dropped(before: Algorithms, after: Algorithms) -> None:
 
 
 def _print_settings(reply: AlterReply, access: str, *, as_json: bool) -> None:
-    told, algorithms = reply.after, ",".join(reply.digest_algorithms)
+    told = reply.after
+    algorithms = ",".join(reply.digest_algorithms)
     sites = sites_of(reply)
     if as_json:
         shown = {"ttl": told.ttl, "has_super": told.has_super, "quorums": told.quorums}
@@ -189,7 +190,8 @@ async def move(reconfig: ReconfigClient, replica: int) -> None:
     elif not reconfig.is_dry_run:
         try:
             await reconfig.change(wanted)
-        except ReconfigError as error:  # REPLICA leads, so the exit status is 0 all the same
+        except ReconfigError as error:
+            # The wanted replica is already the leader, so only warn, and exit with status 0.
             warn(f"automatic hand-overs are not suspended: {error}")
     print(f"replica {replica} leads")
 

@@ -56,7 +56,7 @@ Load = dict[str, Any]
 
 
 class _UnableError(Exception):
-    """The server does not know the request."""
+    """The server does not support the load statistics that `coord top` requests."""
 
 
 @click.command()
@@ -91,7 +91,8 @@ def top(*, hosts: str, rows: int | None, once: bool, as_json: bool) -> None:
         with suppress(_UnableError):
             run_connected(config, work)
             return
-        for member in _each_member(config):  # during an upgrade, another may be newer
+        # This server is too old. During a rolling upgrade another member may be newer, so try each.
+        for member in _each_member(config):
             with suppress(_UnableError, trio.TooSlowError):
                 run_connected(member, work)
                 return
@@ -113,7 +114,8 @@ async def _measure(zk: Client) -> Load:
                 return load
             survey = reply.survey
             await trio.sleep(ASK_AGAIN_S)
-        await zk.sync()  # raises the reason if the server refuses this client altogether
+        # If the server rejects every request of this client, `sync` raises the real reason.
+        await zk.sync()
     raise _UnableError
 
 

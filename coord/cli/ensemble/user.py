@@ -1,4 +1,4 @@
-"""`coord user`: the super user gives a team its login and its subtrees."""
+"""`coord user`: lets the super user manage users, their passwords and their grants on subtrees."""
 
 import json
 import secrets
@@ -37,7 +37,7 @@ from coord.wire.numbers import UserAction
 from coord.wire.requests import ChangeUserRequest, GranteeTold
 
 PASSWORD_LETTERS: Final = 24
-"""136 bits. Letters alone need no quoting or escaping anywhere."""
+"""The length of a generated password: 136 bits. It has only letters, so it never needs quoting."""
 STDIN_BYTES_MAX: Final = 4096
 NOT_ENFORCED: Final = {
     OPEN: "access is open, so nothing is enforced yet. Run `coord settings --access warn` to see"
@@ -48,7 +48,7 @@ NOT_ENFORCED: Final = {
 
 
 def _path(text: str) -> str:
-    """Read a path as the other commands do. A grant creates it, so a slip is refused."""
+    """Parse the path of a grant. Reject likely typos, because a grant creates a missing path."""
     if not text:
         raise ValueError("the path is empty: write one such as /teams/shop")
     full = f"/{text.removeprefix('/')}"
@@ -216,7 +216,7 @@ async def list_command(reconfig: ReconfigClient, *, as_json: bool) -> None:
 
 
 def _line_of(told: GranteeTold) -> str:
-    """Show the grants as the options that would make them."""
+    """Format a user's line of `coord user list`, with its grants as --read and --write options."""
     words = [word for path in told.writes for word in ("--write", path)]
     words += [word for path in told.reads for word in ("--read", path)]
     passwords = f" ({told.passwords} passwords)" if told.passwords > 1 else ""
@@ -244,7 +244,7 @@ async def _drop_old(reconfig: ReconfigClient, name: str) -> None:
 async def _take_away(
     reconfig: ReconfigClient, action: UserAction, name: str, *, exists: bool
 ) -> None:
-    """Make the change. A dry run only fails where the change would."""
+    """Remove a user or its old passwords. A dry run only checks that the user exists."""
     if not reconfig.is_dry_run:
         await UsersClient(reconfig).change(ChangeUserRequest(action, name, b"", "", ""))
     elif not exists:
@@ -255,7 +255,8 @@ def _say_what_ends(reconfig: ReconfigClient, change: str, sessions: str) -> None
     if reconfig.is_dry_run:
         print(f"{change} would end {sessions}")
     else:
-        warn(f"{change} ends {sessions}")  # scripts take a change's standard output for a password
+        # This goes to stderr, because scripts read the stdout of `coord user` as a new password.
+        warn(f"{change} ends {sessions}")
 
 
 def _change(
@@ -267,14 +268,16 @@ def _change(
     *,
     password: str = "",
 ) -> str:
-    """Make a change, or exit. Return the mode of access."""
+    """Change a user on the servers, and return the ensemble's access mode. Exit on failure."""
     _refuse_chroot(hosts, [*reads, *writes])
     access = ""
 
     async def work(reconfig: ReconfigClient) -> None:
         nonlocal access
         users = UsersClient(reconfig)
-        access = await reconfig.access() or OPEN  # first: nothing may fail once a password is set
+        # Read the mode before the change. If this failed afterwards, the new password would be set
+        # but never printed.
+        access = await reconfig.access() or OPEN
         if action == UserAction.ADD:
             await _add(users, name, password, reads, writes)
             return
@@ -294,7 +297,8 @@ async def _add(
     """Add a user. Succeed too if it already has this password and these grants."""
 
     async def with_these_grants() -> GranteeTold | None:
-        # The servers accept a repeated hash without looking at the grants, so compare them here.
+        # The servers accept a repeated `add` with the same password hash even if its grants differ,
+        # so the client compares the grants.
         known = await users.grantee(name)
         if known and {*reads} <= {*known.reads} and {*writes} <= {*known.writes}:
             return known
@@ -317,7 +321,7 @@ async def _add(
 
 
 def _hashed(name: str, password: str, known: GranteeTold | None) -> bytes:
-    """Hash with the user's salt, by which the servers recognise a password that it has already."""
+    """Hash a password. Reuse an existing user's salt, so the servers can detect a duplicate."""
     salt = (known and known.salt) or secrets.token_bytes(SALT_BYTES)
     return salted(proof_of(f"{name}:{password}".encode()), salt)
 
@@ -336,7 +340,11 @@ def _say_what_remains(
 
 
 def _refuse_chroot(hosts: str, paths: Sequence[str]) -> None:
-    """Refusals and lists show full paths. Pasted below a chroot, they would grant another one."""
+    """Exit if paths are given and the connection string has a chroot.
+
+    Errors and `coord user list` show full paths. A path copied from there would name a different
+    znode if it were resolved below a chroot.
+    """
     with explained({ValueError: (WRONG, str)}):
         if paths and (chroot := client_config(hosts).hosts.chroot):
             raise ValueError(
@@ -360,7 +368,7 @@ def _new_password() -> str:
 
 
 def _read_password(name: str) -> str:
-    """Return the one line of standard input. Blanks belong to it, as in COORD_AUTH."""
+    """Read the password from standard input. Spaces are part of the password, as in COORD_AUTH."""
     if sys.stdin is not None and sys.stdin.isatty():
         return str(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
     data = b"" if sys.stdin is None else sys.stdin.buffer.read(STDIN_BYTES_MAX + 1)

@@ -1,4 +1,4 @@
-"""The requests of `coord user`. They go only to a server that has just said that it knows them."""
+"""Sends the requests of `coord user`, each after checking that the server supports it."""
 
 from typing import Any, Final
 
@@ -42,7 +42,7 @@ UNKNOWN: Final = (
     " `coord status`, then check with `coord user list`"
 )
 _NOT_REPEATABLE: Final = (UserAction.REMOVE, UserAction.REVOKE)
-"""The servers refuse these the second time. The others do no harm then."""
+"""The actions that are not idempotent: the servers reject a retry after the first try succeeded."""
 
 
 @define
@@ -51,7 +51,7 @@ class UsersClient:
 
     _reconfig: ReconfigClient
     _is_in_doubt: bool = False
-    """Whether a change was sent whose reply has not come."""
+    """Whether a change was sent but got no reply, so that it may or may not have been applied."""
 
     async def listed(self) -> UsersReply:
         """Return all users and grants, as of now."""
@@ -59,7 +59,7 @@ class UsersClient:
         return reply
 
     async def change(self, request: ChangeUserRequest) -> None:
-        """Make a change, also if replies are lost."""
+        """Apply a change to a user, and retry if the reply is lost."""
         await say_if_guessed()
         is_repeatable = request.action not in _NOT_REPEATABLE
         before = None if is_repeatable else await self.grantee(request.name)
@@ -69,7 +69,7 @@ class UsersClient:
             raise ReconfigError(f"refused: {refusal}")
 
     async def grantee(self, name: str) -> GranteeTold | None:
-        """Return what a name has now, if anything."""
+        """Return the grants and password count of a user or identity; None if it is unknown."""
         return next((each for each in (await self.listed()).grantees if each.name == name), None)
 
     async def _ask(self, opcode: OpCode, request: object) -> Any:
@@ -86,7 +86,7 @@ class UsersClient:
         raise ReconfigError(UNKNOWN if self._is_in_doubt else NO_LEADER, UNAVAILABLE)
 
     async def _ask_once(self, opcode: OpCode, request: object) -> Any:
-        loop = self._reconfig.zk._requests.loop  # noqa: SLF001 - no operation of a client
+        loop = self._reconfig.zk._requests.loop  # noqa: SLF001 - the public API lacks this request
         connection = await loop.room()
         connection.post_together((new_sync(), asked := Pending(OpCode.GET_DATA, ASK_ABILITIES)))
         await asked.settled()
@@ -104,7 +104,10 @@ class UsersClient:
 
 
 def uses_in(reply: UsersReply) -> dict[str, list[LoginUse]]:
-    """Return the logins of each grantee; nothing if the server's release cannot count sessions."""
+    """Return the session counts per login, by user name.
+
+    Empty if the server is too old for that.
+    """
     by_name: dict[str, list[LoginUse]] = {}
     if reply.login_uses:
         for use in jute.decode(LoginUses, reply.login_uses)[0].uses:

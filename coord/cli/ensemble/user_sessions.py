@@ -9,7 +9,7 @@ from coord.wire.requests import GranteeTold, LoginUse
 NOT_COUNTED: Final = "this server's release cannot count them, so upgrade it to see their number"
 
 Uses = Sequence[LoginUse] | None
-"""The logins of one grantee, the newest password last. None if the server cannot count sessions."""
+"""A user's session count per password, oldest first. None if the server is too old to count."""
 
 
 def use_as_json(grantee: GranteeTold, uses: Uses) -> list[dict[str, Any]] | None:
@@ -23,7 +23,10 @@ def use_as_json(grantee: GranteeTold, uses: Uses) -> list[dict[str, Any]] | None
 
 
 def use_lines(grantee: GranteeTold, uses: Uses) -> Iterator[str]:
-    """Yield a line for each password of a user, unless it has only one that nobody uses."""
+    """Yield each password's session count as a line.
+
+    A user's only password is omitted if unused.
+    """
     if not (uses and grantee.passwords):
         return
     *old, newest = uses
@@ -44,7 +47,7 @@ def ended_by_removing(grantee: GranteeTold, uses: Uses, *, is_closed: bool) -> s
     """Name the sessions that end when a grantee is removed."""
     if grantee.passwords:
         return f"all its sessions; {NOT_COUNTED}" if uses is None else _sessions(uses)
-    # Other grantees keep their logins, and lose only their grants.
+    # A grantee without a password (x509, SASL, `anyone`) stays logged in. It only loses its grants.
     if not is_closed:
         return _sessions([])
     needy = "the sessions whose ephemeral znodes or watches need its grants"

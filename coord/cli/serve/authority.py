@@ -1,10 +1,10 @@
-"""An ensemble's own certificate authority, and the certificates that it issues to hosts.
+"""An ensemble's own certificate authority (CA), which issues the TLS certificates of its hosts.
 
-It issues none to clients, so nothing that a client holds can pass as a replica. The extensions are
-those that RFC 5280 demands, which Python checks from 3.13 on.
+The CA issues no client certificates, so no client can impersonate a replica. Certificates have the
+extensions that RFC 5280 requires, which Python checks from 3.13 on.
 
-The HTTP gateways have an authority of their own. A gateway shares its host's name with a replica,
-so even a certificate for servers only would pass as that replica's when another one dials it.
+The HTTP gateways have a separate CA. A gateway has the same host name as a replica, so with a
+certificate of the same CA it could impersonate that replica when a peer connects.
 """
 
 import secrets
@@ -23,15 +23,15 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from coord.wire.address import certified_name
 
 AUTHORITY_LASTS: Final = timedelta(days=20 * 365)
-"""Every client has a copy of the authority's certificate, so it is hard to replace."""
+"""The CA's lifetime. It is long, because replacing the CA means updating every client."""
 BACKDATED: Final = timedelta(days=1)
-"""A host whose clock is behind must accept a new certificate too."""
+"""Certificates are backdated by this much, so that a host whose clock is behind accepts them."""
 _PEM: Final = serialization.Encoding.PEM
 
 
 @attrs.frozen
 class Authority:
-    """A self-signed certificate with its key."""
+    """A certificate authority: a self-signed certificate and its private key."""
 
     _certificate: x509.Certificate
     _key: ec.EllipticCurvePrivateKey
@@ -39,13 +39,14 @@ class Authority:
     @classmethod
     def new(cls) -> "Authority":
         """Make an authority. Its name is unique, because a client may trust several."""
-        key, name = _new_key(), f"coord authority {secrets.token_hex(4)}"
+        key = _new_key()
+        name = f"coord authority {secrets.token_hex(4)}"
         draft = _draft(name, key, datetime.now(UTC) + AUTHORITY_LASTS, is_authority=True)
         return cls(draft.issuer_name(_named(name)).sign(key, hashes.SHA256()), key)
 
     @classmethod
     def of(cls, certificate_pem: bytes, key_pem: bytes) -> "Authority":
-        """Read what `certificate_pem` and `key_pem` have returned; raises ValueError."""
+        """Load an authority from PEM. Raise ValueError if it is invalid or has expired."""
         try:
             certificate = x509.load_pem_x509_certificate(certificate_pem)
             key = serialization.load_pem_private_key(key_pem, None)
@@ -60,24 +61,25 @@ class Authority:
 
     @property
     def certificate_pem(self) -> str:
-        """What replicas and clients trust."""
+        """The authority's public certificate in PEM, which replicas and clients trust."""
         return str(self._certificate.public_bytes(_PEM), "ascii")
 
     @property
     def key_pem(self) -> str:
-        """The secret that signs."""
+        """The authority's private signing key in PEM, unencrypted."""
         return _pem_of(self._key)
 
     def end_after(self, days: int) -> datetime:
-        """Return when a certificate for so many days ends: not later than the authority."""
+        """Return the expiry of a certificate valid for `days`, capped at the authority's expiry."""
         return min(datetime.now(UTC) + timedelta(days=days), self._certificate.not_valid_after_utc)
 
     def issue(self, hosts: Iterable[str], days: int, name: str = "coord replica") -> str:
-        """Return a certificate for a host's names and IP addresses, followed by its new key.
+        """Issue a certificate for a host's names and IP addresses. Return it and its key as PEM.
 
-        One file holds both, so that a running replica never reads half of a renewal.
+        Both go into one file, so a running replica never reads a new certificate with an old key.
         """
-        key, names = _new_key(), dict.fromkeys(map(_alternative_name, hosts))
+        key = _new_key()
+        names = dict.fromkeys(map(_alternative_name, hosts))
         purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         certificate = (

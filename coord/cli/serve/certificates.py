@@ -1,4 +1,4 @@
-"""`coord certificates`: renews the certificates of `coord init --secure`, or makes a new host's."""
+"""`coord certificates`: renews the hosts' TLS certificates, or issues one for a new host."""
 
 import os
 from collections.abc import Iterator, Sequence
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 
 def authority_class() -> "type[Authority]":
-    """Import `Authority`, or exit. An installation from an earlier release lacks its library."""
+    """Import `Authority`. Exit if `cryptography` is missing, as it may be after an upgrade."""
     try:
         from coord.cli.serve.authority import Authority
     except ImportError as error:
@@ -124,7 +124,7 @@ def _hosts_in(authority: "Authority", path: Path) -> list[str]:
 
 
 def _replace(path: Path, text: str, mode: int) -> None:
-    """Switch to the new file in one step: a replica may run from this folder."""
+    """Replace a file atomically, because a running replica may read it at any time."""
     path.parent.mkdir(0o700, exist_ok=True)
     with NamedTemporaryFile("w", encoding="ascii", dir=path.parent, delete=False) as file:
         try:

@@ -19,7 +19,7 @@ LOG = logging.getLogger(__name__)
 
 
 def check(path: Path, join: str) -> int:
-    """Log the file's faults, or its warnings and a summary. Return the exit status."""
+    """Validate a configuration file, and log its errors or warnings. Return the exit status."""
     try:
         config = joining(load(path), join)
         faults = [*_faults(config)]

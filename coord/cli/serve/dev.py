@@ -52,7 +52,7 @@ PEER_PORT_OFFSET = 2888 - 2181
 CONSOLE_PORT_OFFSET = 1000
 HTTP_PORT_OFFSET = 2000
 YIELDS_WITHIN_S = 2.0
-"""Another `coord dev` gets this long to move its console or gateway away from a port."""
+"""How long to wait for another `coord dev` to move its console or gateway off a port we need."""
 PORT_MAX = 64000
 PORTS_TRIED = 200
 """The search for a free --port gives up after this many candidates."""
@@ -93,17 +93,20 @@ def dev(
     """
     first = _checked(options["host"], options["port"], quorums, replicas)
     clients, peers, consoles = _free_addresses(first, replicas, options)
-    no_console, place = "", Address(first.host, first.port + CONSOLE_PORT_OFFSET)
+    no_console = ""
+    place = Address(first.host, first.port + CONSOLE_PORT_OFFSET)
     has_extras = first.is_loopback and not command
     until_relayed = click.get_current_context().with_resource(ExitStack())
     if has_extras and not consoles:
-        claim(place, until_relayed)  # another `coord dev` may have its gateway there
+        # Claim the console's port, so that another `coord dev` moves its gateway off it.
+        claim(place, until_relayed)
         if _becomes_free(clients, place):
             consoles = [spare_address(first.host)]
         else:
             no_console = f"No console: port {place.port} is in use. Another --port moves it."
     rules = _rules(quorums, options["super_password"], ttl=options["ttl"])
-    log, environment = _log_options(options), _environment(is_scratch=not data)
+    log = _log_options(options)
+    environment = _environment(is_scratch=not data)
     with _folder(data, replicas) as folder:
         ensemble = _Ensemble(folder, rules, clients, peers, consoles)
         _pass_on_hangups(ensemble, command)
@@ -126,7 +129,10 @@ def dev(
 
 
 def _pass_on_hangups(ensemble: "_Ensemble", command: Sequence[str]) -> None:
-    """The replicas log to the same file, so they must reopen it too."""
+    """Forward SIGHUP to the replicas.
+
+    They share our log file, and must reopen it after rotation.
+    """
     hangups: Hangups = click.get_current_context().obj
     hangups.pass_on(lambda: ensemble.signal(unix.SIGHUP))
     if command:
@@ -146,7 +152,8 @@ def _checked(host: str, port: int, quorums: str, replicas: int) -> Address:
 
 
 def _environment(*, is_scratch: bool) -> dict[str, str]:
-    # With COORD_DEV a replica tells `client._network.dev_addresses` that it belongs to `coord dev`.
+    # COORD_DEV makes a replica identify itself as part of `coord dev`. Clients check that in
+    # `client._network.dev_addresses`.
     environment = os.environ | {"PYTHONPATH": _python_path(), "COORD_DEV": "1"}
     return environment | ({SCRATCH: "1"} if is_scratch else {})
 
@@ -161,7 +168,8 @@ def _rules(quorums: str, super_password: str | None, *, ttl: bool) -> list[str]:
 
 def _log_options(options: Mapping[str, Any]) -> list[str]:
     """Return the replicas' log options: only warnings, unless the user asks for a log."""
-    context, names = click.get_current_context(), ("log_level", "log_format")
+    context = click.get_current_context()
+    names = ("log_level", "log_format")
     sources = {context.get_parameter_source(name) for name in names}
     is_quiet = not options["verbose"] and sources == {click.core.ParameterSource.DEFAULT}
     level = "warning" if is_quiet else options["log_level"]
@@ -175,7 +183,7 @@ def _addresses(host: str, port: int, replicas: int) -> list[list[Address]]:
 
 
 def _gateway_address(host: str, port: int) -> list[Address]:
-    """Return the gateway's address if --port is `port`; none if there is no such port."""
+    """Return the gateway's address for a given --port, or [] if its port would exceed 65535."""
     return [Address(host, port + HTTP_PORT_OFFSET)] if port + HTTP_PORT_OFFSET < 1 << 16 else []
 
 
@@ -209,7 +217,7 @@ def _free_addresses(
 
 
 def _becomes_free(own: Sequence[Address], place: Address) -> bool:
-    """Whether a claimed port is free. If another `coord dev` may yield it, wait."""
+    """Return whether a port is free. Wait briefly if another `coord dev` may be releasing it."""
     deadline = time.monotonic() + YIELDS_WITHIN_S
     ports = place.port - CONSOLE_PORT_OFFSET, place.port - HTTP_PORT_OFFSET
     owners = {Address(place.host, port) for port in ports if port > 0} - {*own}
@@ -261,7 +269,7 @@ class _Ensemble:
     processes: dict[int, subprocess.Popen[bytes]] = attrs.Factory(dict)
     gateway: DevGateway | None = None
     no_gateway: str = ""
-    """Why there is none, for the greeting."""
+    """Why no HTTP gateway runs. The startup message shows this text."""
     _signals: SimpleQueue[int] = attrs.Factory(SimpleQueue)
     _cleanup: ExitStack = attrs.Factory(ExitStack)
 
@@ -280,7 +288,7 @@ class _Ensemble:
 
     @property
     def variables(self) -> dict[str, str]:
-        """What COMMAND gets."""
+        """The environment variables that tell the user's COMMAND where the ensemble listens."""
         http = {"COORD_HTTP": f"http://{self.gateway.place}"} if self.gateway else {}
         return {"COORD_HOSTS": self.hosts} | http
 
@@ -306,7 +314,7 @@ class _Ensemble:
     ) -> None:
         """Start the gateway if its port is free; `start` waits for it."""
         first = self.clients[0]
-        # The user's client settings, such as TLS, are meant for another ensemble.
+        # Drop the user's COORD_* variables, such as those for TLS: they are for another ensemble.
         plain = {name: text for name, text in environment.items() if not name.startswith("COORD_")}
         spawn = partial(self._spawn, plain, "http", f"--hosts={self.hosts}", *log)
         for place in _gateway_address(first.host, first.port):
@@ -323,7 +331,8 @@ class _Ensemble:
             return not _accepts(gateway.place.host, gateway.place.port)
         if gateway.is_asked:
             _refuse(f"{gateway.ended} during the start; its log above says why. Correct that")
-        self.gateway, self.no_gateway = None, f"No HTTP: {gateway.ended}; its log above says why."
+        self.gateway = None
+        self.no_gateway = f"No HTTP: {gateway.ended}; its log above says why."
         return False
 
     def start(self, log: Sequence[str], environment: Mapping[str, str]) -> None:
@@ -385,7 +394,7 @@ class _Ensemble:
                 process.wait()
 
     def signal(self, number: int) -> None:
-        """Send a signal to each process that runs."""
+        """Send a signal to the gateway and to every replica."""
         if gateway := self.gateway:
             gateway.process.send_signal(number)
         for process in [*self.processes.values()]:
@@ -430,7 +439,9 @@ async def _forward(arriving: AsyncIterator[int], child: Child) -> None:
 
 def _prepare_child(own_guardian: GuardianProcess | None) -> None:
     """Run in a new process: make it die with `coord dev`, even after SIGKILL."""
-    signal.signal(unix.SIGHUP, signal.SIG_IGN)  # until the command installs its handler
+    # Ignore SIGHUP until the child has installed its own handler. By default it would kill the
+    # child.
+    signal.signal(unix.SIGHUP, signal.SIG_IGN)
     if own_guardian is not None:
         own_guardian.tell(os.getpid())
     elif _prctl is not None:  # no clean shutdown: the next `coord dev` needs the ports

@@ -1,7 +1,7 @@
 """The HTTP gateway of `coord dev`.
 
-Unless --http asks for it, it gives up a port that another `coord dev` claims (see `dev_console`).
-It has no state, so it needs no relay: it starts again at another port.
+If another `coord dev` claims the gateway's port (see `dev_console`), the gateway restarts on a free
+port. That is safe, because it is stateless. A gateway requested with --http keeps its port.
 """
 
 import subprocess
@@ -22,7 +22,7 @@ class DevGateway:
     place: Address
     is_asked: bool
     spawn: Callable[[str], subprocess.Popen[bytes]]
-    """Starts the command with one further option."""
+    """Starts `coord http`. The argument is its --listen option."""
     process: subprocess.Popen[bytes] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -33,22 +33,23 @@ class DevGateway:
 
     @property
     def ended(self) -> str:
-        """How it has ended; "" while it runs."""
+        """A message with the gateway's exit status, or "" while the gateway runs."""
         status = self.process.poll()
         return "" if status is None else f"the HTTP gateway ended with status {status}"
 
     def yield_port(self) -> None:
-        """Move to another port if this one is claimed."""
+        """Restart the gateway on a free port if another `coord dev` has claimed its port."""
         if self.is_asked or self.ended or not is_claimed(self.place):
             return
         self.stop()
-        port, self.place = self.place.port, spare_address(self.place.host)
+        port = self.place.port
+        self.place = spare_address(self.place.host)
         self._start()
         with suppress(OSError):
             moved = f"The HTTP gateway moves to http://{self.place}"
             print(f"{moved}: another program needs port {port}.", file=sys.stderr, flush=True)
 
     def stop(self) -> None:
-        """Free the port at once."""
+        """Kill the gateway without a graceful shutdown, so that its port is free at once."""
         self.process.kill()
         self.process.wait()

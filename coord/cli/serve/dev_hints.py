@@ -17,7 +17,8 @@ def uses(clients: Sequence[Address]) -> list[str]:
     """Return one line each for a lock, an election and a setting at these servers."""
     is_default = ",".join(map(str, clients[:3])) == DEFAULT_HOSTS
     is_found = is_default and "COORD_HOSTS" not in os.environ
-    coord, hosts = _program(), "" if is_found else f" --hosts {shlex.quote(str(clients[0]))}"
+    coord = _program()
+    hosts = "" if is_found else f" --hosts {shlex.quote(str(clients[0]))}"
     return [
         f"{coord} lock{hosts} /jobs/report -- echo I hold the lock",
         f"{coord} elect{hosts} /leaders/web -- echo I am the leader",
@@ -27,10 +28,12 @@ def uses(clients: Sequence[Address]) -> list[str]:
 
 def with_port(port: int) -> str:
     """Return the running `coord dev` command with another --port, and without its password."""
-    context, words = click.get_current_context(), ["dev", "--port", str(port)]
+    context = click.get_current_context()
+    words = ["dev", "--port", str(port)]
     for parameter in context.command.params:
         name = parameter.name or ""
-        source, value = context.get_parameter_source(name), context.params.get(name)
+        source = context.get_parameter_source(name)
+        value = context.params.get(name)
         if name == "port" or source is not click.core.ParameterSource.COMMANDLINE:
             continue
         if isinstance(value, tuple):

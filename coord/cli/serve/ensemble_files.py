@@ -29,7 +29,10 @@ OUTPUT: Final = "coord-ensemble"
 SECRET: Final = "super.env"
 AUTHORITY: Final = "authority.pem"
 AUTHORITY_KEY: Final = "authority.key"
-"""These three lie in OUTPUT itself, and the next two in each host's folder."""
+"""SECRET and the authority's files are at the top of OUTPUT.
+
+Each host's folder has the next two.
+"""
 CERTIFICATE: Final = "coord.pem"
 TRUSTED: Final = "coord-authority.pem"
 INSTALL_CERTIFICATES: Final = (
@@ -60,17 +63,17 @@ class PlannedReplica:
 
     @property
     def folder(self) -> str:
-        """The folder for its host's files."""
+        """The name of the output folder for this replica's host."""
         return folder_of(self.client)
 
 
 def folder_of(place: Address) -> str:
-    """Name the folder for a host's files. `scp` would take a colon for the end of a host."""
+    """Return the name of a host's output folder. It has no colon, which `scp` would misparse."""
     return "localhost" if place.is_loopback else _host(place).replace(":", "_")
 
 
 def names_of(places: Iterable[Address]) -> Iterator[str]:
-    """Yield what a certificate must name for these addresses."""
+    """Yield the subject alternative names that a certificate needs for these addresses."""
     for place in places:
         yield place.host
         if place.is_loopback:
@@ -78,7 +81,7 @@ def names_of(places: Iterable[Address]) -> Iterator[str]:
 
 
 def tls_lines(client: Address) -> list[str]:
-    """Return the keys by which a replica with this client address speaks only TLS."""
+    """Return the configuration lines that make a replica accept only TLS connections."""
     return [
         f'tls_client_address = "{Address(client.host, client.port or CLIENT_PORT)}"'
         "  # equal to `client`, so no port is without TLS",
@@ -127,14 +130,18 @@ def planned(hosts: Sequence[str], first_ports: dict[str, int | None]) -> list[Pl
             for kind, first in first_ports.items()
         }
         admin = Address(place.host if place.is_loopback else "127.0.0.1", ports["admin"])
-        client, peer = Address(place.host, port), Address(place.host, ports["peer"])
+        client = Address(place.host, port)
+        peer = Address(place.host, ports["peer"])
         replicas.append(PlannedReplica(number, client, peer, admin))
     _refuse_bad_ports(replicas)
     return replicas
 
 
 def planned_gateways(replicas: Sequence[PlannedReplica]) -> list[Address]:
-    """Give each host one gateway, at the first unused port from HTTP_OFFSET above its replica's."""
+    """Return one HTTP gateway address per host.
+
+    Its port is the replica's client port plus HTTP_OFFSET, or the next port that no replica uses.
+    """
     gateways = []
     for folder in dict.fromkeys(each.folder for each in replicas):
         own = [each for each in replicas if each.folder == folder]
@@ -165,7 +172,8 @@ def _refuse_bad_ports(replicas: Sequence[PlannedReplica]) -> None:
     uses: dict[tuple[str, int], str] = {}
     for replica in replicas:
         for kind in ("client", *OFFSETS):
-            port, use = getattr(replica, kind).port, f"the {kind} port of replica {replica.id}"
+            port = getattr(replica, kind).port
+            use = f"the {kind} port of replica {replica.id}"
             way = "give another port as HOST:PORT" if kind == "client" else f"set --{kind}-port"
             if not 1024 <= port <= 65535:
                 raise ValueError(f"{use} would be {port}, but must be 1024 to 65535: {way}")
@@ -186,7 +194,7 @@ class EnsembleFiles:
     program: PurePosixPath
     password: str = attrs.field(repr=False)
     authority: "Authority | None" = None
-    """With an authority, the ensemble speaks TLS, and access is closed."""
+    """The certificate authority of --secure. If set, the ensemble uses TLS and enforces grants."""
     gateways: Sequence[Address] = ()
     http_authority: "Authority | None" = None
     sites: Sites = attrs.field(factory=Sites)

@@ -1,4 +1,4 @@
-"""`coord http`: a gateway in the foreground."""
+"""`coord http`: runs the HTTP gateway in the foreground."""
 
 import socket
 from pathlib import Path
@@ -62,7 +62,8 @@ def http(  # noqa: PLR0913
         hangups.pass_on(read_anew)
     with logging_to_stderr(log_level, log_format):
         try:
-            config, address = client_config(hosts), Address.parse(listen)
+            config = client_config(hosts)
+            address = Address.parse(listen)
             if config.tls is not None:
                 config.tls.context()
             tls = None if certificate is None else Certificate(certificate, key)

@@ -125,7 +125,7 @@ def init(hosts: tuple[str, ...], output: Path, **options: Any) -> None:
 
 
 def _files(hosts: tuple[str, ...], options: dict[str, Any]) -> EnsembleFiles:
-    """Lay out the ensemble; raises ValueError or ConfigError."""
+    """Plan and validate the files of `coord init`; raises ValueError or ConfigError."""
     if hosts and options["site"]:
         raise ValueError(
             f"{hosts[0]} is in no site: with --site, list every host there, with commas between"
@@ -138,7 +138,8 @@ def _files(hosts: tuple[str, ...], options: dict[str, Any]) -> EnsembleFiles:
     paths = options["data_dir"], options["program"]
     files = EnsembleFiles(replicas, options["quorums"], *paths, secrets.token_hex(20), sites=sites)
     structure(toml_of(files.configuration(replicas[0])))
-    if options["secure"]:  # after the check, which would look for the certificates' files
+    # Add TLS only after validating: validation would open certificate files that do not exist yet.
+    if options["secure"]:
         files = attrs.evolve(files, authority=authority_class().new())
     if options["http"]:
         own = authority_class().new() if options["secure"] else None
@@ -182,7 +183,8 @@ def _doubts(files: EnsembleFiles) -> Iterator[str]:
 
 
 def _next_steps(files: EnsembleFiles, output: Path) -> Iterator[str]:
-    program, secret = quote(str(files.program)), quote(str(output / SECRET))
+    program = quote(str(files.program))
+    secret = quote(str(output / SECRET))
     yield f"Wrote the super user's password to {secret} (keep it safe), and for each host:"
     for each in files.replicas:
         ports = f"clients at {each.client}, peers at {each.peer}"

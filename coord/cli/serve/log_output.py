@@ -41,7 +41,8 @@ PRIORITIES: Final = {"DEBUG": 7, "INFO": 6, "WARNING": 4, "ERROR": 3, "CRITICAL"
 
 
 def _log_option(name: str, choices: tuple[str, ...], default: str, meaning: str) -> Decorator:
-    kind, variable = click.Choice(choices, case_sensitive=False), f"COORD_LOG_{name.upper()}"
+    kind = click.Choice(choices, case_sensitive=False)
+    variable = f"COORD_LOG_{name.upper()}"
     return option(
         f"--log-{name}", type=kind, default=default, envvar=variable, show_envvar=True, help=meaning
     )
@@ -162,7 +163,8 @@ class StandardError(logging.Handler):
                 _write(self._lost_lines())
 
     def _lost_lines(self) -> bytes:
-        lost, self._lost = self._lost, 0
+        lost = self._lost
+        self._lost = 0
         text = (
             f"{lost} lines are lost: standard error was blocked; check the program that reads this"
             " log"

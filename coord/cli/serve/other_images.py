@@ -1,8 +1,9 @@
-"""Finds the members, data and addresses of a container that was set up for another vendor's image.
+"""Finds the settings of a container that was set up for another vendor's ZooKeeper image.
 
-Skipping them would split an ensemble into single servers, start a server empty beside its data, or
-make a server that was meant for loopback listen everywhere.
-The folders of common images are known by their paths, and variables by their names' endings.
+Ignoring them could split an ensemble into standalone servers, start a server without its existing
+data, or make a server that was meant for loopback listen on all interfaces.
+
+Data folders are recognized by their usual paths, and environment variables by their suffixes.
 """
 
 import glob
@@ -18,9 +19,9 @@ HOME: Final = "coord"
 """The subfolder of ZooKeeper's dataDir that holds all that coord writes."""
 DATA: Final = (
     "/bitnami/zookeeper/data",
-    "/var/lib/zookeeper/data",  # Confluent's
-    "/zookeeper/data",  # Debezium's
-    "/opt/zookeeper-3.4.13/data",  # wurstmeister's
+    "/var/lib/zookeeper/data",  # in Confluent's image
+    "/zookeeper/data",  # in Debezium's image
+    "/opt/zookeeper-3.4.13/data",  # in wurstmeister's image
 )
 LOGS: Final = ("/bitnami/zookeeper/dataLog", "/var/lib/zookeeper/log", "/zookeeper/txns")
 FILES: Final = (
@@ -28,23 +29,29 @@ FILES: Final = (
     "/opt/bitnami/zookeeper/conf/zoo.cfg",
     "/etc/kafka/zookeeper.properties",
 )
-"""These exist only if the user has mounted them, so each is meant to be read."""
+"""Other images' configuration files.
+
+One exists only if the user mounted it, and expects its use.
+"""
 STOCK_FILES: Final = (
-    "/zookeeper*/conf/zoo.cfg",  # Debezium's
-    "/opt/*zookeeper*/conf/zoo.cfg",  # wurstmeister's
+    "/zookeeper*/conf/zoo.cfg",  # in Debezium's image
+    "/opt/*zookeeper*/conf/zoo.cfg",  # in wurstmeister's image
     "/apache-zookeeper*/conf/zoo.cfg",
     "/usr/local/*zookeeper*/conf/zoo.cfg",
     "/opt/kafka*/config/zookeeper.properties",
 )
-"""Images leave their default file in a volume at these places, so only its content can tell."""
+"""Configuration files that may be an image's unedited default.
+
+Their content shows if they matter.
+"""
 LISTENING: Final = {
-    # Confluent's
+    # The variables of Confluent's image.
     "ZOOKEEPER_CLIENT_PORT": "clientPort",
     "ZOOKEEPER_CLIENT_PORT_ADDRESS": "clientPortAddress",
     "ZOOKEEPER_ADMIN_ENABLE_SERVER": "admin.enableServer",
     "ZOOKEEPER_ADMIN_SERVER_ADDRESS": "admin.serverAddress",
     "ZOOKEEPER_ADMIN_SERVER_PORT": "admin.serverPort",
-    # Bitnami's
+    # The variables of Bitnami's image.
     "ZOO_PORT_NUMBER": "clientPort",
     "ZOO_ENABLE_ADMIN_SERVER": "admin.enableServer",
     "ZOO_ADMIN_SERVER_PORT_NUMBER": "admin.serverPort",
@@ -54,9 +61,9 @@ LISTENING: Final = {
     "ZOO_CFG_admin_serverAddress": "admin.serverAddress",
     "ZOO_CFG_admin_serverPort": "admin.serverPort",
 }
-"""Each variable's key in a zoo.cfg. A later variable overrides an earlier one."""
+"""Maps environment variables to zoo.cfg keys. A later variable overrides an earlier one."""
 VOLUMES: Final = ("/bitnami", "/bitnami/zookeeper", "/var/lib/zookeeper", "/opt/zookeeper/data")
-"""A volume that is mounted at one of these may be a dataDir itself."""
+"""Mount points of other images' volumes. Such a volume may itself be ZooKeeper's dataDir."""
 IDS: Final = ("ZOO_SERVER_ID", "ZOOKEEPER_SERVER_ID", "ZOOKEEPER_ID")
 _DATA: Final = r".*_(DATA_?DIR|DATA)"
 _LOGS: Final = r".*_(DATA_?LOG|TXN_?LOG)(_?DIR)?"
@@ -65,7 +72,10 @@ _LIST: Final = (
     r"(_COUNT|_SIZE)?|.*_CLUSTER_SIZE|(.*_)?(SERVER|NODE|MEMBER|PEER|REPLICA)_COUNT"
 )
 _PEER: Final = r"(?<![^\s,;=])[^\s,;=|]+:\d+:\d+"
-"""A server's address with both ports. Its further addresses, behind `|`, do not count."""
+"""Matches a server's HOST:PORT:PORT.
+
+Alternative addresses of that server, after `|`, are skipped.
+"""
 
 
 def listening(variables: Mapping[str, str]) -> dict[str, tuple[str, str]]:
@@ -103,7 +113,7 @@ def servers_among(keys: Mapping[str, str]) -> list[str]:
 
 
 def restricting(keys: Mapping[str, str]) -> list[str]:
-    """Return the keys of a zoo.cfg that keep some clients out."""
+    """Return the zoo.cfg keys that restrict access: specific bind addresses, TLS or logins."""
     addresses = ("clientPortAddress", "admin.serverAddress")
     narrow = [
         key for key in addresses if keys.get(key, "").strip("[]") not in ("", "0.0.0.0", "::")
@@ -112,7 +122,7 @@ def restricting(keys: Mapping[str, str]) -> list[str]:
 
 
 def showing_members(variables: Mapping[str, str]) -> list[str]:
-    """Return the names of the variables which show that this server is one of several."""
+    """Return the environment variables whose values imply an ensemble of several servers."""
     return sorted(name for name, value in variables.items() if _shows_members(name.upper(), value))
 
 
@@ -130,7 +140,11 @@ def _shows_members(name: str, value: str) -> bool:
 
 
 def data_folders(variables: Mapping[str, str], own: Path) -> list[Path]:
-    """Return the possible dataDirs. Two lie in `own`, if only the volume's path was changed."""
+    """Return the folders that may be another image's dataDir.
+
+    Subfolders of our dataDir `own` count too, because the user may have mounted the old volume
+    there.
+    """
     volumes = filter(os.path.ismount, VOLUMES)
     inner = (own / "data", own / "zookeeper/data")
     found = [*_named(variables, _DATA), *map(Path, DATA)]
@@ -143,7 +157,7 @@ def log_folders(variables: Mapping[str, str], own: Path) -> list[Path]:
 
 
 def named_folders(variables: Mapping[str, str]) -> list[Path]:
-    """Return each folder that any variable names, and its `data`, as below a volume."""
+    """Return each absolute path in the environment variables, and its subfolder `data`."""
     return [each for folder in _named(variables, ".*") for each in (folder, folder / "data")]
 
 
@@ -153,7 +167,7 @@ def _named(variables: Mapping[str, str], pattern: str) -> list[Path]:
 
 
 def holds_data(folder: Path) -> bool:
-    """Whether a folder has ZooKeeper's or coord's data. One that may not be read could have."""
+    """Whether a folder holds ZooKeeper's or coord's data. An unreadable folder is assumed to."""
     if not os.path.isdir(folder):
         return False
     try:
@@ -163,7 +177,7 @@ def holds_data(folder: Path) -> bool:
 
 
 def chosen(usual: Path, others: list[Path]) -> Path:
-    """Return the first folder that holds data, else the first of `others` in a volume."""
+    """Choose the first folder with data, else the first of `others` on a volume, else `usual`."""
     return (*filter(holds_data, (usual, *others)), *filter(_is_in_volume, others), usual)[0]
 
 

@@ -37,7 +37,8 @@ def run_replica(path: Path, join: str) -> int:
             ", ".join(modules),
             "pip install --force-reinstall --no-cache-dir --no-deps -e .",
         )
-    # systemd's watchdog kills with SIGABRT. The stacks then show where the replica hung.
+    # systemd's watchdog kills a hung replica with SIGABRT. Print stack traces then, to show where
+    # it hung.
     faulthandler.enable(STDERR)
     try:
         trio.run(run, config, _joined)

@@ -84,7 +84,8 @@ def take_over(data: Path, logs: Path, config: Config, file: Path) -> None:
 
 def _restore(data: Path, logs: Path, config: Config, new: Path) -> str:
     shutil.rmtree(new, ignore_errors=True)
-    backup, algorithms = new.with_suffix(".backup"), config.digest_algorithms
+    backup = new.with_suffix(".backup")
+    algorithms = config.digest_algorithms
     founding = NewEnsemble(
         config.id,
         config.members,
@@ -107,7 +108,8 @@ def _files(data: Path, logs: Path, known: Files) -> Files:
     for folder, key in {logs: "dataLogDir", data: "dataDir"}.items():
         for path in (folder / VERSION).iterdir() if (folder / VERSION).exists() else ():
             if path.is_file():
-                name, told = f"{key}/{path.name}", path.stat()
+                name = f"{key}/{path.name}"
+                told = path.stat()
                 stat = [told.st_size, told.st_mtime_ns, told.st_ctime_ns]
                 is_known = name in known and known[name]["stat"] == stat
                 found[name] = known[name] if is_known else {"sha256": _hash(path), "stat": stat}

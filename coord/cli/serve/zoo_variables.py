@@ -49,7 +49,7 @@ _OFF: Final = ("", "0", "false", "no", "off", "none")
 _OF_JAVA: Final = ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS")
 """Java itself reads flags from these variables."""
 _OF_KAFKA: Final = ("KAFKA_HEAP_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_JMX_OPTS", "EXTRA_ARGS")
-"""Confluent's image passes these to Java, as it does KAFKA_OPTS."""
+"""Environment variables that Confluent's image passes to Java as flags, like KAFKA_OPTS."""
 _FLAG: Final = r"""-D["']?zookeeper\.([\w.-]+)=\\?["']?([^\s"'\\;]+)"""
 _JAAS: Final = "java.security.auth.login.config"
 
@@ -66,7 +66,8 @@ class ZooImage:
         self._unknown = {name: os.environ[name] for name in os.environ if _is_unknown(name)}
         self._listening = other_images.listening(self._unknown)
         self._keys.update(self._listening.values())
-        if (port := os.environ.get("ZOO_PORT", "")).isdecimal():  # only the images of 3.4 have it
+        # Only the official images of ZooKeeper 3.4 have the variable ZOO_PORT.
+        if (port := os.environ.get("ZOO_PORT", "")).isdecimal():
             self._keys["clientPort"] = port
         self._has_file = file is not None or usual.exists()
         self._keys.update(properties(read_text(file or usual) if self._has_file else _made_file()))
@@ -81,7 +82,8 @@ class ZooImage:
         self._folders = [*datas, *logs, *other_images.named_folders(self._unknown)]
         places = self._unknown | {"ZOOCFGDIR": os.environ.get("ZOOCFGDIR", "")}
         self.skipped_files = other_images.stock_files(places, file or usual)
-        if not self._has_file and self.data == DATA:  # rule 5
+        # Use another image's folders only if the user has left ours at their defaults.
+        if not self._has_file and self.data == DATA:
             self.data = other_images.chosen(DATA, datas)
         if not self._has_file and self.logs == LOGS:
             self.logs = other_images.chosen(LOGS, logs)
@@ -137,7 +139,7 @@ class ZooImage:
         return found + self._wrong_ports() + self._skipped_data()
 
     def _danger_of_skipping(self, file: Path) -> str:
-        """Say why the replica must not start without another image's file; "" if it may."""
+        """Return why it is unsafe to ignore another image's zoo.cfg, or "" if it is safe."""
         try:
             keys = other_images.keys_in(file)
         except OSError as error:
@@ -164,7 +166,7 @@ class ZooImage:
         ]
 
     def _skipped_members(self) -> list[str]:
-        others = ("ZOO_SERVERS", "SERVER_COUNT")  # the second is Debezium's
+        others = ("ZOO_SERVERS", "SERVER_COUNT")  # SERVER_COUNT is from Debezium's image
         named = self._unknown | {name: os.environ.get(name, "") for name in others}
         found = []
         if self.is_single and (names := other_images.showing_members(named)):
@@ -186,7 +188,7 @@ class ZooImage:
         return found
 
     def _unserved(self, folders: list[Path]) -> list[Path]:
-        """Return the folders that hold other data than the replica will serve."""
+        """Return the folders that hold data which this replica would not serve."""
         used = [each for each in (self.data, self.logs) if os.path.isdir(each)]
         filled = dict.fromkeys(filter(other_images.holds_data, folders))
         return [folder for folder in filled if not any(map(folder.samefile, used))]
@@ -215,7 +217,7 @@ class ZooImage:
 
 
 def _client_keys(server: str) -> dict[str, str]:
-    """Return the keys that stand for the client address at the end of a `server.N` line."""
+    """Convert the client address at the end of a `server.N` line into zoo.cfg keys."""
     _peer, client, secure, *_ = f"{server};;".split(";")
     host, _, port = client.strip().rpartition(":")
     named = {"clientPortAddress": host, "clientPort": port, "secureClientPort": secure}

@@ -37,7 +37,8 @@ async def create(shell: Shell, given: Arguments) -> None:
     if "t" in given.values and flags & {"c", "e"}:
         raise UsageError("a TTL znode cannot be ephemeral or a container: use -t without -e and -c")
     ttl = seconds_of(given.values["t"], "ms") if "t" in given.values else None
-    content, acls = _checked(data.encode(), given), parse_acl(acl) if acl else None
+    content = _checked(data.encode(), given)
+    acls = parse_acl(acl) if acl else None
     zk = await shell.zk()
     if "-dry-run" in flags:
         if "s" not in flags and await zk.exists(path):
@@ -84,7 +85,8 @@ def _show_difference(shell: Shell, path: str, before: bytes | None, after: bytes
 @command("get [-s] [-w] [-b|-x] PATH", "s w b x")
 async def get(shell: Shell, given: Arguments) -> None:
     """Show the data: -b as base64, -x as a hex dump, -s with the Stat; -w awaits a change."""
-    path, zk = given.path, await shell.zk()
+    path = given.path
+    zk = await shell.zk()
     reading = shell.watches.read(zk, path) if "w" in given.flags else zk.get(path)
     found = _existing(await reading, path)
     text: list[str | bytes] = [found.data]
@@ -120,7 +122,8 @@ async def set_data(shell: Shell, given: Arguments) -> None:
             raise UsageError(
                 f"{data[:40]} is not base64: encode the data, or leave out -b"
             ) from None
-    content, zk = _checked(content, given), await shell.zk()
+    content = _checked(content, given)
+    zk = await shell.zk()
     if "-dry-run" in given.flags:
         found = await zk.get(path)
         if version not in (-1, found.stat.version):
@@ -133,7 +136,8 @@ async def set_data(shell: Shell, given: Arguments) -> None:
 @command("stat [-w] PATH", "w")
 async def stat(shell: Shell, given: Arguments) -> None:
     """Show the Stat; -w awaits a change, or the znode's creation."""
-    path, zk = given.path, await shell.zk()
+    path = given.path
+    zk = await shell.zk()
     if "w" in given.flags:
         found = _existing(await shell.watches.read(zk, path, or_creation=True), path).stat
     else:
@@ -144,7 +148,9 @@ async def stat(shell: Shell, given: Arguments) -> None:
 @command("ls [-s] [-w] [-R] [PATH]", "s w R", words=(0, 1))
 async def ls(shell: Shell, given: Arguments) -> None:
     """List the children, with -R all descendants; -s adds the Stat, -w awaits a change."""
-    path, zk, output = given.path, await shell.zk(), shell.output
+    path = given.path
+    zk = await shell.zk()
+    output = shell.output
     if "R" in given.flags:
         await walks.show_paths(zk, path, output)
         return
@@ -162,7 +168,8 @@ async def ls(shell: Shell, given: Arguments) -> None:
 @command("delete [-v VERSION] [-r] PATH [VERSION]", "v: r", words=(1, 2))
 async def delete(shell: Shell, given: Arguments) -> None:
     """Delete a znode, with -r its descendants too."""
-    version, zk = given.version(place=1), await shell.zk()
+    version = given.version(place=1)
+    zk = await shell.zk()
     if "r" in given.flags:
         if not await delete_with_locks(zk, given.path, version):
             await walks.delete_recursively(zk, given.path, version, shell.output.bar)
@@ -235,7 +242,8 @@ async def get_acl(shell: Shell, given: Arguments) -> None:
 async def set_acl(shell: Shell, given: Arguments) -> None:
     """Replace the ACL (scheme:id:cdrwa,…), with -R of all descendants too."""
     path, text = given.words
-    acl, version = parse_acl(text), given.number("v", -1)
+    acl = parse_acl(text)
+    version = given.number("v", -1)
     zk = await shell.zk()
     if "R" in given.flags:
         paths = await walks.set_all_acls(zk, path, acl, version, shell.output.bar)

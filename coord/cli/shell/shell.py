@@ -47,7 +47,9 @@ class ShellSession(Instrument):
         self._nursery = nursery
         self._on_state = on_state
         self._failure: Exception | None = None
-        self._scope, self._decided, self._ended = trio.CancelScope(), trio.Event(), trio.Event()
+        self._scope = trio.CancelScope()
+        self._decided = trio.Event()
+        self._ended = trio.Event()
         """`_decided` is set once the session is open or has failed to open."""
         self._decided.set()
         self._ended.set()
@@ -55,8 +57,11 @@ class ShellSession(Instrument):
     async def open(self, hosts: str) -> None:
         """Close the current session, and start connecting in the background."""
         await self.close()
-        self.hosts, self.present = hosts, State.AWAY
-        self._scope, self._decided, self._ended = trio.CancelScope(), trio.Event(), trio.Event()
+        self.hosts = hosts
+        self.present = State.AWAY
+        self._scope = trio.CancelScope()
+        self._decided = trio.Event()
+        self._ended = trio.Event()
         self._nursery.start_soon(self._keep)
 
     async def close(self) -> None:
@@ -98,7 +103,8 @@ class ShellSession(Instrument):
         except Exception as error:  # noqa: BLE001  (raised where somebody asks for the client)
             self._failure = error
         finally:
-            self.client_nowait, self.present = None, State.CLOSED
+            self.client_nowait = None
+            self.present = State.CLOSED
             self._decided.set()
             self._ended.set()
 
@@ -148,7 +154,8 @@ class Shell:
     async def run(self, words: Sequence[str]) -> None:
         """Run a command. An error is printed, and sets `status`."""
         name = words[0]
-        before, self.status = self.status, DONE
+        before = self.status
+        self.status = DONE
         try:
             if name not in self.commands:
                 known = ", ".join(sorted(self.commands))
@@ -182,7 +189,8 @@ class Shell:
             self._fail_by(first_error(group))
 
     def _fail_by(self, error: Exception) -> None:
-        if failed_output(error):  # no later command could show its result either
+        if failed_output(error):
+            # Standard output is broken, so end the shell: no later command could print either.
             raise error
         self._fail(WRONG, "ValueError", str(error))
 

@@ -130,7 +130,8 @@ async def delete_recursively(zk: Client, root: str, version: int, bar: ProgressB
         with bar.counting("deleting", left) as advance:
             while True:
                 await trio.sleep(RECOUNT_S)
-                before, left = left, min(left, await _size(zk, root, bar))
+                before = left
+                left = min(left, await _size(zk, root, bar))
                 advance(before - left)
 
     async with trio.open_nursery() as nursery:

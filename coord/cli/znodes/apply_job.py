@@ -49,11 +49,11 @@ from coord.state.genesis import CLOSED
 from coord.text.difference import first_few, visible
 
 FIRST_REPORTS_S: Final = 3.0
-"""A reader that could not report tries again when it has judged a release. It gets this long."""
+"""How long to wait for readers that could not report earlier. They retry after each release."""
 
 
 class Review(NamedTuple):
-    """A plan, with what the user is told of it."""
+    """A plan, with the details that the user sees before confirming it."""
 
     plan: ApplyPlan
     live: LiveSubtree
@@ -63,23 +63,23 @@ class Review(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What `--wait` has found."""
+    """The result of `apply --wait`: which readers use the new release."""
 
     rows: Sequence[ReaderRow] = ()
     doubt: str = ""
-    """Why `rows` may lack readers."""
+    """Why some readers may be missing from `rows`; empty if the list is complete."""
 
 
 @frozen
 class ApplyJob:
-    """The files and the options of one command."""
+    """One run of `coord config diff` or `apply`, with its local files and options."""
 
     folders: Sequence[Path]
     path: str
     local: Mapping[str, LocalZnode]
     settings: ClientConfig
     acl: Sequence[Acl] | None
-    """Of new znodes; None: the parent's."""
+    """The ACL for new znodes. With None, each inherits its parent's ACL."""
     flags: Mapping[str, Any]
 
     @classmethod
@@ -91,9 +91,10 @@ class ApplyJob:
         acl: Sequence[Acl] | None,
         flags: Mapping[str, Any],
     ) -> Self:
-        """Read the folders."""
+        """Create a job from the files in the folders, and warn of skipped dotfiles."""
         refuse_odd_path(path)
-        local, settings = read_layers(folders, path), client_config(hosts)
+        local = read_layers(folders, path)
+        settings = client_config(hosts)
         if skipped := dotfiles(folders):
             named = visible(first_few([*map(str, skipped)]))
             warn(
@@ -105,7 +106,7 @@ class ApplyJob:
 
     @property
     def _spare(self) -> int:
-        """The client puts the chroot before each path."""
+        """The extra bytes in each operation, because the client prefixes paths with the chroot."""
         return len(self.settings.hosts.chroot.encode())
 
     def _transactions(self, edits: Sequence[ZnodeEdit]) -> list[Sequence[ZnodeEdit]]:
@@ -123,7 +124,8 @@ class ApplyJob:
         """Compare the files with the znodes."""
         plan, live = await self._compare(zk, copies)
         plan = sent = plan if live.znodes else await with_parents(zk, plan, self.path)
-        # ACLs take room too. If one cannot be read, count without them: the write will say why.
+        # ACLs add to a request's size, and so to the number of transactions. If an ACL cannot be
+        # read, estimate without ACLs. The write will report the error.
         with suppress(PublishError, NoAuth, NoNode):
             sent = await with_acls(zk, plan, self.acl)
         hidden = await hidden_among(zk, {edit.path: edit.acl for edit in sent.edits}, self.flags)
@@ -135,7 +137,7 @@ class ApplyJob:
         files = {e.file: e.data for e in written if e.data and e.file.suffix.lower() in FORMATS}
         if not files or self.flags["no_check"]:
             return []
-        # Large YAML files take seconds to parse, and the session must send its pings meanwhile.
+        # Parse in a thread: a large YAML file takes seconds, and the session must keep pinging.
         return await trio.to_thread.run_sync(syntax_warnings, files, abandon_on_cancel=True)
 
     def show(self, review: Review) -> ApplyPlan:
@@ -161,8 +163,9 @@ class ApplyJob:
         return plan
 
     async def publish(self, zk: Client, copies: Copies, plan: ApplyPlan) -> Outcome:
-        """Write a plan, and with --wait find out what the readers do with it."""
-        path, waits = self.path, self.flags["wait"]
+        """Write the planned changes. With --wait, wait for the readers to accept or reject them."""
+        path = self.path
+        waits = self.flags["wait"]
         is_new = any(edit.path == path and edit.before is None for edit in plan.edits)
         before = await read_readers(zk, path, copies) if waits else []
         hearing = await self._let_report(zk) if waits and not is_new else Hearing()
@@ -175,8 +178,9 @@ class ApplyJob:
         if is_new:
             hearing = await self._let_report(zk)
             if await access_mode(zk) == CLOSED:
-                # Readers could not report on the missing path. One that is still busy with the
-                # release appears only at its next retry, unless --readers makes us wait for it.
+                # Readers could not report while the path did not exist. A reader that is still
+                # loading the release appears only at its next retry, so wait that long. With
+                # --readers, `await_readers` waits for it anyway.
                 retry_s = RETRY_SECONDS if self.flags["readers"] is None else 0
                 await trio.sleep(min(timeout_s, FIRST_REPORTS_S + retry_s))
         elif hearing.was_opened:
@@ -186,7 +190,8 @@ class ApplyJob:
         rows = with_ignorers(rows, [at for at, each in self.local.items() if each.data])
         if closed := await unreadable_reports(zk, path, rows):
             return Outcome(rows, f"you may not read the reports {first_few(closed)}")
-        if rows and hearing.hears_writers:  # as with one login and the usual ACL
+        # Readers that share the writer's login can report. That is a common setup, so only warn.
+        if rows and hearing.hears_writers:
             warn(f"{hearing.doubt}, so those with another login, or none, were not checked")
             return Outcome(rows)
         return Outcome(rows, hearing.doubt)
@@ -198,9 +203,11 @@ class ApplyJob:
         return hearing
 
     async def write(self, zk: Client, copies: Copies, plan: ApplyPlan) -> None:
-        """Carry a plan out, by the rules of `applying`."""
-        edits, message = (await with_acls(zk, plan, self.acl)).edits, self.flags["message"]
-        transactions, done = self._transactions(edits), 0
+        """Commit the planned changes. Raise ChangedMeanwhile if another client interferes."""
+        edits = (await with_acls(zk, plan, self.acl)).edits
+        message = self.flags["message"]
+        transactions = self._transactions(edits)
+        done = 0
         reserve = room_for(message) + self._spare if message else 0
         guards = fitting(plan.guards, transactions[0], self._spare, reserve)
         try:

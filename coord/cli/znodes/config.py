@@ -120,7 +120,8 @@ def diff(folders: Sequence[Path], path: str, hosts: str, **flags: bool) -> None:
     with explained(ENDS):
         job = ApplyJob.of(folders, path, hosts, None, flags)
         plan = job.show(in_session(hosts, job.settings, job.review, WRONG))
-        sys.stdout.flush()  # a failure must not look like a difference
+        # Flush here, so that a write error exits with status 2. Status 1 means "differs".
+        sys.stdout.flush()
     sys.exit(DIFFERS if plan.edits else 0)
 
 
@@ -168,7 +169,7 @@ def apply(folders: Sequence[Path], path: str, hosts: str, acl: str | None, **fla
     is_approved = flags["yes"] or flags["approved"] is not None
 
     async def review_and_publish(zk: Client) -> tuple[ApplyPlan, Outcome | None]:
-        """Without a question in between, one reading of the subtree serves all steps."""
+        """Compare and write in one session, so that the subtree is read only once."""
         with Copies(zk) as copies:
             plan = job.show(await job.review(zk, copies))
             await say_if_guessed()
@@ -184,7 +185,8 @@ def apply(folders: Sequence[Path], path: str, hosts: str, acl: str | None, **fla
         flags["timeout"] = flags["timeout"] or TIMEOUT_S
         job = ApplyJob.of(folders, path, hosts, parse_acl(acl) if acl else None, flags)
         if flags["dry_run"] or not (is_approved or flags["wait"]):
-            plan, outcome = job.show(in_session(hosts, job.settings, job.review)), None
+            plan = job.show(in_session(hosts, job.settings, job.review))
+            outcome = None
             trio.run(say_if_guessed)
             if flags["dry_run"] or not plan.edits:
                 return

@@ -35,7 +35,7 @@ OLDER: Final = (
 
 @define
 class _Outcome:
-    """What the replicas tell after the mark is set."""
+    """The replicas' replies to a history query, sent after the request to forget was committed."""
 
     zxid: int
     answers: list[Any]
@@ -89,14 +89,17 @@ def forget(path: str, hosts: str, *, is_recursive: bool, yes: bool) -> None:
 
 
 async def _forget(zk: Client, path: str, full: str, *, is_recursive: bool) -> _Outcome | str:
-    """Set the mark, and return what it covers or why it is refused. `full` includes the chroot."""
+    """Ask the ensemble to forget a path's past values, then query each replica to verify it.
+
+    Return the replies, or the reason why the request was rejected. `full` includes the chroot.
+    """
     reply = await set_forget_mark(zk, full, is_recursive=is_recursive)
     if reply.refusal:
         return reply.refusal
     request = HistoryRequest(full, is_recursive, -1, -1, -1, reply.zxid, 0)
     try:
         outcome = _Outcome(reply.zxid, *await history_answers(zk, request, asks_all=True))
-    except NoAuth:  # ADMIN does not include READ
+    except NoAuth:  # the ADMIN permission allows forgetting, but verifying needs READ
         return _Outcome(reply.zxid, [{"is_refused": True}], [])
     try:
         outcome.exists = await zk.exists(path) is not None
@@ -108,7 +111,7 @@ async def _forget(zk: Client, path: str, full: str, *, is_recursive: bool) -> _O
 
 
 async def _is_folder(zk: Client, path: str, request: HistoryRequest) -> bool:
-    """Tell whether there are znodes below a path, now or in the history."""
+    """Return whether a path has descendants, now or in the history."""
     with suppress(NoAuth, NoNode):
         if any(_is_users(child_of(path, name)) for name in await zk.get_children(path)):
             return True
@@ -120,7 +123,7 @@ async def _is_folder(zk: Client, path: str, request: HistoryRequest) -> bool:
 
 
 def _is_users(path: str) -> bool:
-    """Tell a user's znode from those that the client library keeps beside it."""
+    """Return whether a znode is user data, and not a marker or report of the client library."""
     return not is_mark(path) and not is_report(path)
 
 
@@ -130,7 +133,7 @@ def _paths_in(answers: list[Any]) -> set[str]:
 
 
 def _report_older(outcome: _Outcome) -> None:
-    """Say what has happened to the history of coord 0.4, as far as the replicas tell it."""
+    """Tell the user if the history that coord 0.4 recorded was dropped, or may be."""
     finished = [e for e in outcome.answers if "events" in e and not e.get("why_not_forgotten")]
     if outcome.has_dropped_older:
         warn(
@@ -175,7 +178,7 @@ def _report(named: str, outcome: _Outcome) -> None:
 
 
 def _may_remain(answer: Any) -> bool:
-    """Tell whether a replica's answer shows a past value, or hides one."""
+    """Whether a replica's reply still has a past value, or omits one that we may not read."""
     changes = (
         each
         for each in answer.get("events", ())

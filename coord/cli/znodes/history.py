@@ -87,7 +87,10 @@ from coord.text.duration import seconds_of
 NAMED_ZNODES_MAX: Final = 50_000
 NAMING_S: Final = 10.0
 NAMING_BYTES_MAX: Final = 1 << 30
-"""Names need all data of the subtree. A list spends at most this much on them."""
+"""Limits for computing release names in `history list`.
+
+Each name is a hash of the whole subtree.
+"""
 ENDS: Final[Ends] = {
     (NoSuchVersion, NewerReleaseError, NoAuth): (REFUSED, error_text),
     (StorageError, ValueError, PublishError): (WRONG, lambda error: visible(str(error))),
@@ -212,7 +215,7 @@ def list_(version: Any, audit: Sequence[Path], *, as_json: bool, **source: Any) 
 
 
 def _print(past: ZnodeHistory, names: Mapping[int, str] | None, *, as_json: bool) -> None:
-    """Print the events; with `names`, by zxid, also the releases."""
+    """Print the changes and gaps. Given release names by zxid, also print a line per release."""
     releases = [] if names is None else releases_in(past)
     by_zxid = {write.zxid: release for release in releases for write in release}
     events = [each for each in past.events if isinstance(each, Gap) or not note_in(each)]
@@ -234,7 +237,7 @@ def _print(past: ZnodeHistory, names: Mapping[int, str] | None, *, as_json: bool
 
 
 def _listed(source: dict[str, Any]) -> tuple[ZnodeHistory, dict[int, str] | None]:
-    """Return the history to list; for a subtree also the names that a bounded effort finds."""
+    """Return the history to print. With --recursive, also return the release names by zxid."""
     if not source["is_recursive"]:
         return _read(**source), None
     whole, files = _with_files(source, is_bounded=True)
@@ -246,9 +249,15 @@ def _listed(source: dict[str, Any]) -> tuple[ZnodeHistory, dict[int, str] | None
 def _with_files(
     source: dict[str, Any], *, is_bounded: bool = False
 ) -> tuple[ZnodeHistory, Files | None]:
-    """Return a history up to its end, and the files from which its states follow, if known."""
-    path, hosts = source["path"], source["hosts"]
-    if source["folder"] is not None:  # its backups list all znodes
+    """Return the history up to its end, and a snapshot from which to reconstruct past states.
+
+    The snapshot is None if the subtree cannot be read completely, or if the history lags behind.
+    """
+    path = source["path"]
+    hosts = source["hosts"]
+    if source["folder"] is not None:
+        # A backup's history includes every znode, so its states can be replayed from an empty
+        # snapshot.
         return _read_with(source, since=ANY_TIME, until=ANY_TIME), Files({}, -1)
 
     _require_path(path)
@@ -263,7 +272,8 @@ def _with_files(
             return None if unreadable else Files(files, tree.zxid)
         return None
 
-    files = in_session(hosts, client_config(hosts), read)  # first, so that the history reaches it
+    # Read the snapshot before the history, so that the history covers the snapshot's zxid.
+    files = in_session(hosts, client_config(hosts), read)
     past = _read_with(source, until=ANY_TIME)
     return past, None if is_behind(past) else files
 
@@ -318,7 +328,8 @@ def revert(
         )
     with explained(ENDS):
         past = _read(**source)
-        path, wanted = past.path, past.version(**to)
+        path = past.path
+        wanted = past.version(**to)
     live, is_secret = in_session(hosts, settings, partial(_review, past=past, wanted=wanted))
     trio.run(say_if_guessed)
     if live is not None and live.data == wanted.data:
@@ -394,7 +405,7 @@ def _revert_subtree(
 def _to_undo(
     settings: ClientConfig, to: dict[str, Any] | None, source: dict[str, Any]
 ) -> tuple[ZnodeHistory, int, list[Undone]]:
-    """Return the history, the zxid to go back to, and the znodes to write. Say which ones stay."""
+    """Return the history, the target zxid and the znodes to revert. Print those kept for locks."""
     past, zxid, is_subtree = _state_wanted(to, source)
     live = in_session(source["hosts"], settings, lambda zk: read_subtree(zk, past.path))
     releases = without_lock_writes(past, live.znodes)
@@ -409,7 +420,10 @@ def _to_undo(
 def _state_wanted(
     to: dict[str, Any] | None, source: dict[str, Any]
 ) -> tuple[ZnodeHistory, int | None, bool]:
-    """Return the history, the zxid that --to names, and whether more than the root goes back."""
+    """Resolve --to.
+
+    Return the history, the target zxid, and whether descendants are reverted too.
+    """
     if to is None:
         return _read(**source), None, True
     if "name" in to:
@@ -426,14 +440,19 @@ def _state_wanted(
 
 
 def _beginning_above(past: ZnodeHistory, source: dict[str, Any]) -> int | None:
-    """Return the first zxid of the last release, if only an ancestor's history shows its parts."""
-    releases, path = releases_in(past), past.path
+    """Return the first zxid of the last release, if that release may have covered a larger tree.
+
+    The ancestors' histories then show which transactions belong together. Otherwise return None.
+    """
+    releases = releases_in(past)
+    path = past.path
     if not releases or (began := earliest_possible(releases)) is releases[-1][0]:
         return None
     last = releases[-1][-1]
     bounds = {"since": WantedState(zxid=began.zxid), "until": WantedState(zxid=last.zxid)}
     first = last.zxid
-    with suppress(NoAuth):  # the writer could not read more either
+    # Stop at an ancestor that we may not read. Publishing there would have needed that right too.
+    with suppress(NoAuth):
         while path != "/" and first > began.zxid:
             path = parent_of(path)
             around = releases_in(_read_with(source, path=path, **bounds))
@@ -501,7 +520,8 @@ async def _current(zk: Client, path: str, wanted: ZnodeVersion) -> Znode | None:
 
 def _require_expected(past: ZnodeHistory, live: Znode | None, if_version: int | None) -> None:
     """Exit unless the znode matches --if-version or, without that option, the history."""
-    version, last = live and live.stat.version, past.latest
+    version = live and live.stat.version
+    last = past.latest
     if if_version is not None:
         if version != if_version:
             give_up(
@@ -549,7 +569,8 @@ def _gap_text(gap: Gap) -> str:
 
 
 def _lines(change: ZnodeChange) -> list[str]:
-    before, after = change.before, change.after
+    before = change.before
+    after = change.after
     lines = difference(before.data if before else None, after.data if after else None)
     if any(side and side.is_forgotten for side in (before, after)):
         lines = ["@ the values are forgotten"]
@@ -562,7 +583,8 @@ def _lines(change: ZnodeChange) -> list[str]:
 def _record(event: ZnodeChange | Gap) -> dict[str, Any]:
     if isinstance(event, Gap):
         return {"action": "gap", **attrs.asdict(event, filter=attrs.filters.exclude("zxids"))}
-    after, author = event.after, event.author
+    after = event.after
+    author = event.author
     return {
         "action": event.action.name.lower(),
         "path": event.path,

@@ -1,11 +1,14 @@
-"""Tells the persistent writes of locks from those of releases, for a revert. It does no I/O.
+"""Separates the persistent writes of lock recipes from releases, so that a revert skips them.
+
+Recipes write persistent znodes in three cases:
 
 1. A lock, an election or a group creates its missing folders. Such a folder is created empty, and
    later has an ephemeral znode or a container below it.
-2. The first client of a semaphore stores the limit in such a folder, and uses the semaphore's door.
+2. The first client of a semaphore stores the limit in such a folder. The same session also takes
+   the semaphore's internal lock.
 3. A lease keeps its term in persistent znodes. Reverting them would admit a second holder.
 
-A transaction that also writes anything else is a release.
+A transaction that also writes anything else is a release. This module does no I/O.
 """
 
 import re
@@ -31,7 +34,7 @@ _is_term: Final = re.compile(f".*/{_TERM}").fullmatch
 _lease_part: Final = re.compile(f"(.*)/(?:{_TERM}|clock|lease_holder)").fullmatch
 
 Folders = dict[tuple[str, int], set[int]]
-"""Path and czxid of a lock's folder -> the sessions that are known to have used it."""
+"""Maps the path and czxid of a lock's folder to the sessions that are known to have used it."""
 
 
 def without_lock_writes(past: ZnodeHistory, live: Mapping[str, Znode]) -> ZnodeHistory:
@@ -49,7 +52,7 @@ def without_lock_writes(past: ZnodeHistory, live: Mapping[str, Znode]) -> ZnodeH
 
 
 def left_to_locks(undone: Sequence[Undone], releases: ZnodeHistory, zxid: int) -> set[str]:
-    """Return the paths that a revert to a zxid leaves as they are, although they differ.
+    """Return the changed paths that a revert must skip, because locks or ephemerals use them.
 
     releases: the result of `without_lock_writes`.
     """
@@ -64,7 +67,8 @@ def left_to_locks(undone: Sequence[Undone], releases: ZnodeHistory, zxid: int) -
     left = set()
     for path in needed:
         ancestry = set(upwards(path, releases.path))
-        if ancestry.isdisjoint(files):  # a file cannot be deleted without the folders below it
+        # If the revert deletes an ancestor that has data, the folders below it must go too.
+        if ancestry.isdisjoint(files):
             left |= {path} | (ancestry & deleted.keys())
     return left.intersection(each.path for each in undone) - restored
 
@@ -94,8 +98,8 @@ def _folders_in(past: ZnodeHistory, live: Mapping[str, Znode]) -> Folders:
             add_with_ancestors(parent_of(change.path), sessions)
         if change.after and change.after.kind != NodeKind.EPHEMERAL:
             czxids[change.path] = change.after.czxid
-    # The history discards ephemeral znodes and containers first. Their parent still shows that its
-    # children have changed, at a zxid that the history lacks.
+    # A full history evicts the changes of ephemeral znodes and containers first. Their parent can
+    # still be recognized: its pzxid is that of a change which the history lacks.
     known = {(parent_of(e.path), e.zxid) for e in past.events if isinstance(e, ZnodeChange)}
     for path, (_data, stat) in live.items():
         if stat.pzxid != stat.czxid and (path, stat.pzxid) not in known:
@@ -104,19 +108,24 @@ def _folders_in(past: ZnodeHistory, live: Mapping[str, Znode]) -> Folders:
 
 
 def _prepares(change: ZnodeChange, folders: Folders, live: Mapping[str, Znode]) -> bool:
-    """Tell whether a change creates a lock's folder, or stores a semaphore's first limit."""
+    """Return whether a change creates a lock's folder, or stores a semaphore's initial limit."""
     after = change.after
     if after is None or (change.path, after.czxid) not in folders:
         return False
     if change.before is None:
-        now = live.get(change.path)  # it still has the data if the history has forgotten them
+        # Prefer the live znode's data, because `coord history forget` may have erased the
+        # history's.
+        now = live.get(change.path)
         return not now.data if now and now.stat.mzxid == after.mzxid else _is_empty(after)
     is_first_number = _is_empty(change.before) and after.version == 1 and after.data.isdigit()
     return is_first_number and _is_by_semaphore(change, folders)
 
 
 def _is_by_semaphore(change: ZnodeChange, folders: Folders) -> bool:
-    """Tell a semaphore's limit from a number that the holder of a lock has written."""
+    """Return whether a number was written as a semaphore's limit, and not as user data.
+
+    It is a limit if the writer's session has also used the semaphore's internal lock.
+    """
     doors = {e.door.format(path=change.path) for e in SEMAPHORES.values() if e.stores_limit}
     session = change.author and change.author.session
     return any(path in doors and session in users for (path, _czxid), users in folders.items())
@@ -127,7 +136,7 @@ def _shows_lease(change: ZnodeChange) -> bool:
 
 
 def _names_holder(path: str, version: ZnodeVersion | None) -> bool:
-    """Tell whether a znode names a lease's holder. It is all that kazoo's lease writes."""
+    """Return whether a znode records a lease's holder. kazoo's lease writes no other znode."""
     if version is None or not path.endswith("/lease_holder"):
         return False
     return version.is_forgotten or b'"holder"' in version.data

@@ -39,9 +39,11 @@ class Access:
 
     def __init__(self, hosts: str, path: str, *, as_json: bool) -> None:
         allow_closed_output()
-        self.hosts, self.path, self._writes = hosts, path, False
+        self.hosts = hosts
+        self.path = path
+        self._writes = False
         self._advice = ""
-        """Replaces the usual meaning of the servers' refusal."""
+        """If set, this text is printed instead of the standard explanation of a server error."""
         self.output = Output(as_json=as_json, colours=False)
 
     def put(self, data: bytes, version: int | None) -> None:
@@ -89,7 +91,8 @@ class Access:
 
         async def work(zk: Client) -> None:
             await self._begin_to_write()
-            expected, deleted = -1 if version is None else version, True
+            expected = -1 if version is None else version
+            deleted = True
             try:
                 if not recursive:
                     await zk.delete(self.path, expected, idempotent=version is None)
@@ -121,7 +124,8 @@ class Access:
                 await work(zk)
                 nursery.cancel_scope.cancel()
 
-        is_interrupted, error = False, None
+        is_interrupted = False
+        error = None
         try:
             run_connected(client_config(self.hosts), watched)
         except* KeyboardInterrupt:
@@ -159,7 +163,9 @@ class Access:
     def _fail(self, error: Exception) -> NoReturn:
         name = type(error).__name__
         if isinstance(error, trio.TooSlowError):
-            name, status, text = "ConnectionLoss", UNAVAILABLE, no_answer(self.hosts)
+            name = "ConnectionLoss"
+            status = UNAVAILABLE
+            text = no_answer(self.hosts)
         elif name == "ConnectionLoss":
             status = UNAVAILABLE
             doubt = f", so {self.path} may or may not have changed" if self._writes else ""
@@ -170,7 +176,9 @@ class Access:
         elif isinstance(error, OSError):
             end_after_failed_output(error)
         else:
-            name, status, text = "ValueError", WRONG, str(error)
+            name = "ValueError"
+            status = WRONG
+            text = str(error)
         self.output.fault(name, text)
         sys.exit(status)
 

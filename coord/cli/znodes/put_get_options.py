@@ -38,7 +38,9 @@ class DashedValue(click.Command):
             if isinstance(each, click.Option)
             for name in each.opts
         }
-        options, plain, words = [], [], iter(args)
+        options = []
+        plain = []
+        words = iter(args)
         for word in words:
             if word == "--":
                 plain += [*words]

@@ -49,9 +49,10 @@ def print_json(rows: Sequence[ReaderRow]) -> None:
 
 
 def require_taken(rows: Sequence[ReaderRow], at_least: int | None, doubt: str = "") -> None:
-    """Print the result of a wait, and exit unless enough readers report and all use the release.
+    """Print the result of `apply --wait`. Exit unless enough readers report and all accept it.
 
-    doubt: why `rows` may lack readers. A user who has counted them, in `at_least`, knows better.
+    `doubt` says why `rows` may be incomplete. That is a failure too, unless the user has given the
+    expected number of readers in `at_least`.
     """
     failed = [row for row in rows if row.standing != "uses"]
     print_readers(failed)

@@ -1,12 +1,14 @@
-"""Finds the releases in the history of a subtree, and their names. It does no I/O.
+"""Groups the transactions in a subtree's history into releases, and computes their names.
 
-A release is one transaction, or several of one session:
+A release is one transaction, or several transactions of one session. Those are recognized so:
 
 1. `apply` and `revert` number their transactions in notes (see `coord.publishing.notes`).
-2. Older commands leave no notes. Their transactions follow each other, write different znodes, and
-   are too large to be one.
-3. A recursive delete that was not one transaction is a burst of deletes. A short burst is one
-   release only as far as it ends with the parent of what it has deleted.
+2. Older versions of these commands write no notes. Their transactions are consecutive, write
+   different znodes, and would not have fitted into one transaction.
+3. A recursive delete that is not atomic appears as a burst of deletes. A short burst counts as one
+   release only if it ends by deleting the parent of the other znodes.
+
+This module does no I/O.
 """
 
 from collections.abc import Iterator, Mapping
@@ -24,12 +26,12 @@ from coord.state.record import NodeKind
 from coord.wire.frames import FRAME_BYTES_MAX
 
 PAUSE_MS_MAX: Final = 30_000
-"""The longest pause within a release of rule 2 or 3. It outlasts an election."""
+"""The longest pause between unnumbered transactions of one release. It allows for an election."""
 BURST: Final = 10
-"""So many deletes are one release, even if the command was killed before it reached the parent."""
+"""This many deletes in quick succession count as one recursive delete, even an interrupted one."""
 BURST_PAUSE_MS: Final = 1000
 _FULL: Final = 0.9
-"""A history does not show all that took room in a transaction, such as the chroot."""
+"""A transaction counts as full at this fraction of the limits: its size can only be estimated."""
 
 
 def data_of(version: ZnodeVersion | None) -> bytes | None:
@@ -38,25 +40,25 @@ def data_of(version: ZnodeVersion | None) -> bytes | None:
 
 
 def is_forgotten(version: ZnodeVersion | None) -> bool:
-    """Whether the history no longer has the data of a version."""
+    """Whether `coord history forget` has erased this version's data."""
     return version is not None and version.is_forgotten
 
 
 def differ(old: ZnodeVersion | None, new: ZnodeVersion | None) -> bool:
-    """Whether two versions differ for a release, or may differ."""
+    """Whether two versions differ in persistent data. If data was erased, compare their zxids."""
     if old and new and data_of(new) is not None and (is_forgotten(old) or is_forgotten(new)):
         return old.mzxid != new.mzxid
     return data_of(old) != data_of(new)
 
 
 def note_in(change: ZnodeChange) -> Note | None:
-    """Return the note that a change creates or deletes."""
+    """Return the release note (message and part number) if the changed znode holds one."""
     side = change.after or change.before
     return Note.read(side.data) if side and is_mark(change.path) else None
 
 
 def changes_of(past: ZnodeHistory) -> list[ZnodeChange]:
-    """Return the changes, without those of marks and reports."""
+    """Return the changes to user data, without the client's marker znodes and readers' reports."""
     changes = (each for each in past.events if isinstance(each, ZnodeChange))
     return [
         each
@@ -75,27 +77,27 @@ class Write:
 
     @property
     def zxid(self) -> int:
-        """Its number."""
+        """The transaction's zxid."""
         return self.changes[0].zxid
 
     @property
     def time_ms(self) -> int:
-        """When it was applied."""
+        """When the transaction was applied, in milliseconds since the epoch."""
         return self.changes[0].time_ms
 
     @property
     def session(self) -> int | None:
-        """Its author; None if that is not known."""
+        """The id of the session that sent the transaction; None if it is unknown."""
         author = self.changes[0].author
         return author.session if author else None
 
     @property
     def only_deletes(self) -> bool:
-        """Whether it may be a step of a recursive delete."""
+        """Whether the transaction only deletes znodes, as a step of a recursive delete does."""
         return all(each.action == Action.DELETED for each in self.changes)
 
     def overflows(self, earlier: "Write") -> bool:
-        """Whether it continues an earlier transaction by rule 2."""
+        """Whether this transaction and `earlier` look like one release that was split for size."""
         both = [*earlier.changes, *self.changes]
         sizes = (len(e.after.data) + len(e.after.encoded_acl) for e in both if e.after)
         size = sum(sizes) + sum(PART_BYTES + len(each.path.encode()) for each in both)
@@ -105,7 +107,7 @@ class Write:
 
 
 def writes_in(past: ZnodeHistory) -> list[Write]:
-    """Return the transactions that have changed a release, oldest first."""
+    """Return the transactions that have changed persistent user data, oldest first."""
     told = (each for each in past.events if isinstance(each, ZnodeChange))
     notes = {each.zxid: note for each in told if (note := note_in(each))}
     changes = sorted((e for e in changes_of(past) if differ(e.before, e.after)), key=_zxid)
@@ -117,7 +119,7 @@ def _zxid(change: ZnodeChange) -> int:
 
 
 def releases_in(past: ZnodeHistory) -> list[list[Write]]:
-    """Return the transactions of each release. The release that ended last is the last."""
+    """Group the transactions into releases, sorted by the zxid at which each release ended."""
     by_session: dict[int | None, list[Write]] = {}
     for each in writes_in(past):
         by_session.setdefault(each.session, []).append(each)
@@ -131,10 +133,11 @@ def releases_in(past: ZnodeHistory) -> list[list[Write]]:
 
 
 def _parts_at_end(writes: list[Write]) -> int:
-    """Count the transactions of a session's last release, by rules 1 and 2."""
+    """Count how many of a session's last transactions are parts of one `apply` or `revert`."""
     count = 1
     while count < len(writes):
-        later, earlier = writes[-count], writes[-count - 1]
+        later = writes[-count]
+        earlier = writes[-count - 1]
         if later.note.part == 1 and not later.overflows(earlier):
             break
         count += 1
@@ -142,7 +145,7 @@ def _parts_at_end(writes: list[Write]) -> int:
 
 
 def _deletes_at_end(writes: list[Write]) -> int:
-    """Count the transactions of a session's last release, by rule 3."""
+    """Count how many of a session's last transactions are steps of one recursive delete."""
     last = writes[-1]
     if not last.only_deletes:
         return 1
@@ -164,7 +167,10 @@ def _deletes_at_end(writes: list[Write]) -> int:
 
 
 def earliest_possible(releases: list[list[Write]]) -> Write:
-    """Return the first write that may belong to the last release, if that wrote a larger tree."""
+    """Return the earliest transaction that could be part of the last release.
+
+    A release of a larger tree can look like several small releases in the history of one subtree.
+    """
     first = releases[-1][0]
     written = {change.path for write in releases[-1] for change in write.changes}
     for release in reversed(releases[:-1]):
@@ -174,7 +180,8 @@ def earliest_possible(releases: list[list[Write]]) -> Write:
         if release[-1].session == first.session:
             if paths & written:
                 break
-            first, written = release[0], written | paths
+            first = release[0]
+            written = written | paths
     return first
 
 
@@ -196,21 +203,23 @@ def lacks_beginning(past: ZnodeHistory, release: list[Write]) -> bool:
 
 @frozen
 class Files:
-    """The files of a subtree by relative path, as they were after a zxid."""
+    """A snapshot of a subtree at a zxid: each znode's data, by relative path."""
 
     data: Mapping[str, bytes]
     zxid: int
 
 
 def states_of(past: ZnodeHistory, files: Files) -> Iterator[tuple[int, Mapping[str, bytes]]]:
-    """Yield a zxid and the files after it, newest first, as far back as nothing is missing.
+    """Reconstruct the subtree's past states. Yield (zxid, data by path), newest first.
 
-    `past` must reach up to `files`. Each mapping is valid until the next.
+    Stop at the first gap in the history. `past` must cover the zxid of the snapshot `files`. The
+    mapping is reused, so it is valid only until the next iteration.
     """
     top = len(past.path.rstrip("/"))
     state = dict(files.data)
     gaps = [each.zxids[1] for each in past.events if isinstance(each, Gap) and each.zxids]
-    oldest, forgotten = max([past.closed_zxid, *gaps]), set[str]()
+    oldest = max([past.closed_zxid, *gaps])
+    forgotten = set[str]()
 
     def put(change: ZnodeChange, version: ZnodeVersion | None) -> None:
         path = change.path[top:] or "/"
@@ -238,8 +247,12 @@ def states_of(past: ZnodeHistory, files: Files) -> Iterator[tuple[int, Mapping[s
 
 
 def names_in(past: ZnodeHistory, files: Files, bytes_max: int) -> dict[int, str]:
-    """Return the names of the releases by their last zxid: the newest, until so much is hashed."""
-    ends, names = {release[-1].zxid for release in releases_in(past)}, {}
+    """Return each release's name (a hash of its content), keyed by the release's last zxid.
+
+    Begin with the newest release, and stop hashing after about `bytes_max` bytes.
+    """
+    ends = {release[-1].zxid for release in releases_in(past)}
+    names = {}
     for zxid, state in states_of(past, files):
         if zxid in ends and bytes_max > 0:
             names[zxid] = digest_of(state)

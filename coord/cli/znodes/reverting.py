@@ -45,9 +45,10 @@ class Undone:
 
 
 def before_last_release(past: ZnodeHistory, since: int | None = None) -> int:
-    """Return the zxid just before the last release, and before each that overlaps with it.
+    """Return the zxid to revert to in order to undo the last release.
 
-    since: where that release began, if a larger subtree's history has shown it.
+    Releases whose transactions interleave with it are undone too. `since` is the first zxid of the
+    last release, if an ancestor's history shows that it began earlier.
     """
     releases = releases_in(past)
     if not releases:
@@ -69,7 +70,10 @@ def before_last_release(past: ZnodeHistory, since: int | None = None) -> int:
 
 
 def zxid_named(past: ZnodeHistory, files: Files | None, name: str) -> tuple[int, bool]:
-    """Return the last zxid after which a release had this name, and whether it is a subtree's."""
+    """Find the newest state whose content hash is the release name `name`.
+
+    Return its zxid, and whether the hash covers the subtree (True) or only the root's data (False).
+    """
     if files is None:
         raise NoSuchVersion(
             f"the releases of {past.path} cannot be named, because you may not read all of it, or"
@@ -108,7 +112,8 @@ def undone_since(past: ZnodeHistory, zxid: int) -> list[Undone]:
         )
     found = []
     for path, change in sorted({each.path: each for each in later}.items()):
-        wanted, newest = first[path], change.after or change.before
+        wanted = first[path]
+        newest = change.after or change.before
         if newest is not None and differ(wanted, change.after):
             if is_forgotten(wanted) and data_of(wanted) is not None:
                 raise NoSuchVersion(
@@ -132,7 +137,7 @@ def acl_to_restore(path: str, version: ZnodeVersion) -> Sequence[Acl]:
 
 
 def is_behind(past: ZnodeHistory) -> bool:
-    """Whether a history ends before the present."""
+    """Whether the history lacks the most recent writes."""
     return any(isinstance(each, Gap) and each.until_ms is None for each in past.events)
 
 
@@ -154,7 +159,8 @@ async def edits_for(
         if (stat.mzxid > known and (data or stat.version)) or (has_ended and stat.pzxid > known)
     ]
     for each in undone:
-        now, last = live.get(each.path), each.last
+        now = live.get(each.path)
+        last = each.last
         if (now and writing(now.stat)) != (last and (last.czxid, last.mzxid, last.mtime_ms)):
             changed.append(each.path)
     if changed:

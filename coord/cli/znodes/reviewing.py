@@ -50,7 +50,10 @@ def show_changes(
     kept: Sequence[str],
     left_alone: Mapping[str, str],
 ) -> None:
-    """Print each (name, before, after, is hidden). A side is None, bytes, or has `data`."""
+    """Print a diff for each (name, before, after, is_hidden), and then a summary.
+
+    `before` and `after` are each bytes, an object with `data`, or None for a missing znode or file.
+    """
     counts = dict.fromkeys(("create", "change", "delete"), 0)
     for name, before, after, is_hidden in changes:
         verb = "create" if before is None else "delete" if after is None else "change"
@@ -78,9 +81,9 @@ async def hidden_among(
 
 
 async def hides_all_values(zk: Client) -> bool:
-    """Whether access is closed, and the output may end up in a log.
+    """Whether to hide all values: grants are enforced, and stdout may be a log, not a terminal.
 
-    Under closed access grants protect the data, so an open ACL does not show that they are public.
+    Where grants protect the data, an open ACL does not mean that a value is public.
     """
     return not sys.stdout.isatty() and await access_mode(zk) == CLOSED
 
@@ -110,7 +113,8 @@ def confirm(question: str) -> None:
     sys.stdout.flush()
     print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
     with explained({}):
-        answer = sys.stdin.readline() if sys.stdin else ""  # None after `<&-`
+        # sys.stdin is None if the command was started with standard input closed.
+        answer = sys.stdin.readline() if sys.stdin else ""
     if not answer.endswith("\n") or not sys.stdin.isatty():
         print(file=sys.stderr)
     if answer.strip().lower() not in ("y", "yes"):

@@ -79,8 +79,10 @@ class KitMigration:
     """A migration between two ensembles in memory. The test is the operator."""
 
     def __init__(self, monkeypatch, old, new):
-        self.probed, self.lines = None, []
-        source, target = ClientConfig("old:1"), ClientConfig("new:1")
+        self.probed = None
+        self.lines = []
+        source = ClientConfig("old:1")
+        target = ClientConfig("new:1")
         self.migration = Migration(source, target, lambda *_: None)
         self._send, signals = trio.open_memory_channel(1)
 
@@ -104,7 +106,8 @@ class KitMigration:
         if number:
             self._send.send_nowait(number)
         await trio.sleep(seconds)
-        said, self.lines[:] = "\n".join(self.lines), []
+        said = "\n".join(self.lines)
+        self.lines[:] = []
         return said
 
 
@@ -117,13 +120,16 @@ async def moving(monkeypatch, with_super_user, autojump_clock):
         new.connect(auth=SUPER) as target,
     ):
         made = KitMigration(monkeypatch, old, new)
-        made.source, made.target = source, target
+        made.source = source
+        made.target = target
         await source.create("/app", b"1")
         yield made
 
 
 async def test_the_switch_comes_on_request_after_the_first_copy_and_once(moving):
-    migration, source, target = moving.migration, moving.source, moving.target
+    migration = moving.migration
+    source = moving.source
+    target = moving.target
     async with trio.open_nursery() as nursery:
         nursery.start_soon(migration._handle_signals)
         nursery.start_soon(migration._report)
@@ -179,7 +185,8 @@ async def test_a_failure_before_the_first_copy_or_after_the_switch_ends_the_comm
 ):
     class BrokenMigration(Migration):
         async def _move(self):
-            self._copy, self._has_switched = has_copied or None, has_switched
+            self._copy = has_copied or None
+            self._has_switched = has_switched
             raise QuotaExceeded
 
     with pytest.raises(QuotaExceeded):

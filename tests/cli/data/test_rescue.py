@@ -70,7 +70,7 @@ def test_a_rescue_does_not_ask_a_member_without_a_client_address(survivor, monke
     assert asked == [third.client_address]
 
 
-def test_a_rescue_asks_a_voter_whose_removal_is_unfinished(survivor, monkeypatch):
+def test_rescue_also_queries_a_voter_whose_removal_is_unfinished(survivor, monkeypatch):
     others_say(monkeypatch, rescue, None)
     with closing(Rescue(survivor)) as found:
         before = found.survivor.configuration
@@ -81,7 +81,9 @@ def test_a_rescue_asks_a_voter_whose_removal_is_unfinished(survivor, monkeypatch
 
 @pytest.mark.parametrize("told", [None, {}, {"coord_ensemble": "2e", "coord_serving": "1"}])
 @pytest.mark.parametrize(("option", "step"), [("--yes", "done;"), ("--", "Create a new ensemble")])
-def test_a_rescue_first_names_the_voters_to_stop(survivor, monkeypatch, told, option, step):
+def test_rescue_lists_the_voters_to_stop_before_it_asks_or_writes(
+    survivor, monkeypatch, told, option, step
+):
     asked = others_say(monkeypatch, rescue, told)
     before, _after = run(rescue, option, survivor, typed="n\n").output.split(step)
     assert f"replica 2 at {asked[0]}" in before

@@ -80,7 +80,7 @@ def test_a_backup_on_standard_input_founds_an_ensemble_with_the_settings_of_the_
         (attrs.evolve(CLOSED, super_digest=None), "", "closed", "add super_digest or super_users"),
     ],
 )
-def test_a_restore_names_the_access_mode_and_warns_if_it_may_surprise(
+def test_restore_prints_the_access_mode_and_warns_if_it_is_unexpected(
     kept, stored, keys, restored, warning
 ):
     kept.config.write_text(keys + kept.config.read_text())

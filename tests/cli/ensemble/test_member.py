@@ -158,10 +158,12 @@ async def test_a_leader_that_keeps_refusing_is_reported(
 class OneMember:
     """An ensemble whose only member is NEW, with the roles that it has one after the other."""
 
-    tls, is_dry_run = None, False
+    tls = None
+    is_dry_run = False
 
     def __init__(self, *roles):
-        self.roles, self.changes = list(roles), []
+        self.roles = list(roles)
+        self.changes = []
 
     async def current(self):
         role = self.roles.pop(0) if len(self.roles) > 1 else self.roles[0]
@@ -328,7 +330,7 @@ def test_only_an_interrupted_change_may_use_an_id_again():
         f"move 3 {AT} --site ams",
     ],
 )
-def test_a_change_says_what_the_loss_of_the_new_site_does(kit, words):
+def test_a_member_change_prints_the_effect_of_an_outage_of_the_new_site(kit, words):
     status, lines = kit.run(member, f"{words} --dry-run")
     assert status == 0
     assert "after:  if site ams is lost: nothing is lost, and writes go on" in lines

@@ -80,7 +80,8 @@ async def test_a_preview_counts_replicas_that_are_down_in_each_phase(servers, re
 async def test_a_removal_that_is_refused_only_as_a_retry_counts_as_made(
     servers, reconfig, monkeypatch
 ):
-    ask, dropped = reconfig._ask, []
+    ask = reconfig._ask
+    dropped = []
 
     async def lose_the_reply_of_the_change(_self, wanted, *, is_trial):
         if not is_trial:
@@ -142,7 +143,7 @@ def test_a_quorum_migration_lists_its_commands_or_names_the_blocked_step():
     assert refused.stderr.count("\n") == 1
 
 
-async def test_changes_of_quorums_and_members_are_judged_by_the_sites(reconfig, capsys):
+async def test_quorum_and_member_changes_print_the_effect_of_each_site_outage(reconfig, capsys):
     lines = [f"server.{replica}.site={site}" for replica, site in enumerate("aabbc", 1)]
     await reconfig.change("\n".join([*lines, "leader_sites=a,c"]))
     await reconfig.show_and_change("", "5")

@@ -27,7 +27,8 @@ def test_the_leadership_moves_unless_it_is_there_or_this_is_a_dry_run(kit):
 
     kit.inspect = leads
     kit.run(member, "list")
-    old, new = kit.found, kit.found % 3 + 1
+    old = kit.found
+    new = kit.found % 3 + 1
     assert kit.run(leader, f"move {old}") == (0, [f"replica {old} leads"])
     status, shown = kit.run(leader, f"move {new} --dry-run")
     assert (status, len(shown), kit.found) == (0, 3, old)
@@ -60,7 +61,8 @@ def test_only_the_named_settings_change(kit, words, changed):
         return told.ttl, told.has_super
 
     kit.inspect = ttl_and_super
-    before, was = json.loads(kit.run(settings, "--json")[1][0]), kit.found
+    before = json.loads(kit.run(settings, "--json")[1][0])
+    was = kit.found
     after = before | changed
     status, lines = kit.run(settings, f"{words} --json --dry-run")
     assert (status, lines[0]) == (0, json.dumps(after))
@@ -79,7 +81,8 @@ def test_a_new_super_password_is_hashed_with_the_first_algorithm(
     async def change(_self, wanted):
         changes.append(wanted)
 
-    changes, real_change = [], ReconfigClient.change
+    changes = []
+    real_change = ReconfigClient.change
     monkeypatch.setattr(ReconfigClient, "change", change)
     kit.preparations = [lambda zk: real_change(ReconfigClient(zk), "digest_algorithm=SHA256,SHA1")]
     assert kit.run(settings, f"--super-password {option}", "new\nnew\n")[0] == 0

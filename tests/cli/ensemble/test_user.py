@@ -1,4 +1,4 @@
-"""`coord user` and `coord settings --access`, from their arguments to what the servers hold."""
+"""Tests `coord user` and `coord settings --access` against an in-memory ensemble."""
 
 import codecs
 import json
@@ -23,14 +23,17 @@ __all__ = ["with_super_user"]
 
 
 class Operator:
-    """Runs commands in a thread, and their sessions at one ensemble in memory."""
+    """Runs commands in a worker thread, and connects them to an in-memory ensemble."""
 
     def __init__(self, servers, clock):
-        self.servers, self._clock, self.auth = servers, clock, SUPER
+        self.servers = servers
+        self._clock = clock
+        self.auth = SUPER
 
     async def run(self, words, typed=b"", command=user):
         invoke = partial(CliRunner().invoke, command, words, typed, catch_exceptions=False)
-        self._clock.autojump_threshold = float("inf")  # the clock does not wait for a thread
+        # Stop the virtual clock from jumping ahead while the command runs in its thread.
+        self._clock.autojump_threshold = float("inf")
         try:
             return await trio.to_thread.run_sync(invoke)
         finally:
@@ -90,7 +93,7 @@ async def operator(monkeypatch, with_super_user, autojump_clock, level):
         yield made
 
 
-async def test_add_prints_only_a_plain_password_and_says_that_nothing_is_enforced(operator):
+async def test_add_prints_only_the_password_and_warns_if_grants_are_not_enforced(operator):
     added = await operator.run("add shop --write /teams/shop --read /common --read etc")
     password = added.stdout.removesuffix("\n")
     assert (added.exit_code, password.isascii(), password.isalpha()) == (0, True, True)
@@ -103,7 +106,7 @@ async def test_add_prints_only_a_plain_password_and_says_that_nothing_is_enforce
     assert (await operator.run("add pay")).stderr == ""
 
 
-async def test_the_list_shows_grants_as_options(operator):
+async def test_list_prints_each_users_grants_as_read_and_write_options(operator):
     await operator.done("add shop --write '/a b' --read /common")
     await operator.done("passwd shop")
     await operator.done("grant x509:CN=pay --write /pay")
@@ -133,7 +136,7 @@ async def test_the_old_password_works_until_it_is_dropped(operator):
         "sé: t\r\n".encode("utf-16"),
     ],
 )
-async def test_a_password_is_adopted_from_a_file_as_editors_save_it(operator, saved):
+async def test_password_stdin_accepts_the_encodings_and_line_endings_of_editors(operator, saved):
     await operator.done("--access closed", command=settings)
     assert await operator.done("add shop --password-stdin", saved) == ""
     assert await operator.logs_in("shop:sé: t")
@@ -165,7 +168,9 @@ async def test_a_password_is_adopted_from_a_file_as_editors_save_it(operator, sa
         ("remove pay", b"", 1, "no user 'pay'"),
     ],
 )
-async def test_a_slip_changes_nothing_and_prints_no_password(operator, words, typed, status, said):
+async def test_invalid_input_changes_no_user_and_prints_no_password(
+    operator, words, typed, status, said
+):
     await operator.done("add shop --write /shop")
     before = await operator.users()
     result = await operator.run(shlex.split(words), typed)
@@ -174,7 +179,7 @@ async def test_a_slip_changes_nothing_and_prints_no_password(operator, words, ty
     assert "secret" not in result.stderr
 
 
-async def test_revoke_names_the_grant_that_still_covers_the_path(operator):
+async def test_revoke_warns_if_another_grant_still_covers_the_path(operator):
     await operator.done("add shop --write /shop --write /shop/a")
     said = (await operator.run("revoke shop --write /shop/a")).stderr
     assert "shop may still write /shop/a, by the grant of shop on /shop" in said
@@ -182,7 +187,7 @@ async def test_revoke_names_the_grant_that_still_covers_the_path(operator):
 
 
 @pytest.mark.parametrize("words", ["list", "add pay", "remove shop", "grant shop --write /"])
-async def test_only_the_super_user_may(operator, words):
+async def test_only_the_super_user_may_list_or_change_users(operator, words):
     operator.auth = [f"digest:shop:{(await operator.done('add shop')).strip()}"]
     result = await operator.run(words)
     assert (result.exit_code, result.stdout) == (1, "")
@@ -190,7 +195,7 @@ async def test_only_the_super_user_may(operator, words):
 
 
 @pytest.mark.parametrize("fault", ["drop_next_reply", "drop_next_request"])
-async def test_each_change_is_made_once_although_its_connection_breaks(operator, fault):
+async def test_a_user_change_is_applied_once_if_its_request_or_reply_is_lost(operator, fault):
     async def after_a_loss(words):
         has_happened = getattr(operator.servers, fault)(None, OpCode.CHANGE_USER)
         result = await operator.run(words)
@@ -207,7 +212,7 @@ async def test_each_change_is_made_once_although_its_connection_breaks(operator,
     assert await after_a_loss("remove shop") == (1, None)
 
 
-async def test_a_change_whose_reply_never_comes_is_called_unknown(operator, nursery):
+async def test_a_user_change_without_a_reply_reports_an_unknown_outcome(operator, nursery):
     async def stop_all(dropped):
         await dropped.wait()
         for replica in operator.servers.replicas:
@@ -220,7 +225,7 @@ async def test_a_change_whose_reply_never_comes_is_called_unknown(operator, nurs
 
 
 @pytest.mark.parametrize("level", [ACCESS_LEVEL - 1])
-async def test_nothing_is_sent_until_all_members_know_users(operator):
+async def test_user_commands_ask_for_an_upgrade_until_all_replicas_support_users(operator):
     for command, words in ((user, "add shop"), (user, "list"), (settings, "--access warn")):
         result = await operator.run(words, command=command)
         assert (result.exit_code, "Upgrade every replica" in result.stderr) == (1, True)
@@ -228,7 +233,9 @@ async def test_nothing_is_sent_until_all_members_know_users(operator):
     assert not {OpCode.CHANGE_USER, OpCode.USERS} & {*operator.servers.requests}
 
 
-async def test_access_is_shown_and_a_dry_run_leaves_it(operator):
+async def test_settings_shows_and_changes_the_access_mode_but_a_dry_run_does_not_change_it(
+    operator,
+):
     async def shown(words=""):
         return json.loads(await operator.done(f"{words} --json", command=settings))["access"]
 
@@ -237,14 +244,14 @@ async def test_access_is_shown_and_a_dry_run_leaves_it(operator):
     assert [await shown("--access closed"), await shown("--access open")] == ["closed", "open"]
 
 
-async def test_a_password_that_is_adopted_twice_is_one_password(operator):
+async def test_setting_the_same_password_twice_stores_it_once(operator):
     await operator.done("add shop --password-stdin", b"had-before")
     await operator.done("passwd shop --password-stdin", b"had-before")
     assert (await operator.users())["shop"]["passwords"] == 1
 
 
 @pytest.mark.parametrize("slice_sessions", [1, 500])
-async def test_the_sessions_of_each_password_are_shown_before_they_are_ended(
+async def test_session_counts_per_password_are_shown_before_a_password_is_removed(
     operator, monkeypatch, slice_sessions
 ):
     monkeypatch.setattr("coord.operations.users.SLICE_SESSIONS", slice_sessions)
@@ -268,7 +275,7 @@ async def test_the_sessions_of_each_password_are_shown_before_they_are_ended(
         assert "ends 2 sessions" in (await operator.run("remove shop")).stderr
 
 
-async def test_only_an_add_with_the_same_password_and_grants_may_be_repeated(operator):
+async def test_repeating_add_succeeds_only_with_the_same_password_and_grants(operator):
     add = "add shop --write /shop --read /common --password-stdin"
     await operator.done(add, b"secret")
     before = await operator.users()
@@ -282,7 +289,9 @@ async def test_only_an_add_with_the_same_password_and_grants_may_be_repeated(ope
     assert (repeated.exit_code, "keeps its other grants" in repeated.stderr) == (0, True)
 
 
-async def test_a_new_super_password_warns_of_open_connections_and_backups(operator):
+async def test_changing_the_super_password_warns_about_open_connections_and_the_backup_service(
+    operator,
+):
     assert (await operator.run("--ttl", command=settings)).stderr == ""
     changed = await operator.run(f"--super-digest {digest_id(b'super:new')}", command=settings)
     assert "keep their rights until a rolling restart" in changed.stderr

@@ -28,12 +28,13 @@ def written():
 
 
 def verified(folder, host, output=OUTPUT, file="coord.pem", trusted="authority.pem"):
-    """A host's certificate, as seen by a client that is as strict as Python 3.13."""
+    """Return a host's certificate after a TLS handshake with Python 3.13's strict verification."""
     client = ssl.create_default_context(cafile=output / trusted)
     client.verify_flags |= ssl.VERIFY_X509_STRICT
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(output / folder / file)
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    there = ssl.MemoryBIO()
+    back = ssl.MemoryBIO()
     ends = [
         client.wrap_bio(back, there, server_hostname=certified_name(host)),
         server.wrap_bio(there, back, server_side=True),
@@ -57,8 +58,9 @@ def days_left(certificate):
         ("bücher.example", "bücher.example"),
     ],
 )
-def test_a_certificate_names_only_its_host_also_after_a_renewal(folder, host):
-    before, files = verified(folder, host), written()
+def test_renewal_changes_a_certificates_expiry_and_keeps_its_single_host_name(folder, host):
+    before = verified(folder, host)
+    files = written()
     assert coord_here("certificates", "--days", "30").returncode == 0
     after = verified(folder, host)
     assert (days_left(before), days_left(after)) == (730, 30)
@@ -69,13 +71,13 @@ def test_a_certificate_names_only_its_host_also_after_a_renewal(folder, host):
     assert (OUTPUT / folder / "coord.pem").stat().st_mode & 0o777 == 0o600
 
 
-def test_replicas_on_loopback_share_a_certificate_for_all_its_names():
+def test_replicas_on_loopback_share_a_certificate_valid_for_all_loopback_names():
     coord_here("init", "--secure", "127.0.0.2", "localhost", "-o", "local")
     for host in ("127.0.0.2", "localhost", "127.0.0.1", "::1"):
         assert verified("localhost", host, Path("local"))
 
 
-def test_a_new_member_gets_its_files_and_the_lines_that_use_them():
+def test_a_new_host_gets_a_certificate_and_working_tls_configuration_lines():
     files = written()
     done = coord_here("certificates", "192.0.2.5:3000")
     assert verified("192.0.2.5", "192.0.2.5")
@@ -89,19 +91,19 @@ def test_a_new_member_gets_its_files_and_the_lines_that_use_them():
     assert set(load(file).places) == {"tls_client_address", "peer"}
 
 
-def test_a_host_keeps_the_further_names_that_it_was_given():
+def test_renewal_keeps_the_extra_host_names_added_with_the_also_option():
     coord_here("certificates", "192.0.2.2", "--also", "b.example", "--also", "192.0.2.9")
     coord_here("certificates")
     for host in ("192.0.2.2", "b.example", "192.0.2.9"):
         assert verified("192.0.2.2", host)
 
 
-def test_no_certificate_outlasts_the_authority():
+def test_a_certificates_expiry_is_capped_at_that_of_the_authority():
     coord_here("certificates", "--days", "36500")
     assert days_left(verified("192.0.2.2", "192.0.2.2")) == 20 * 365
 
 
-def test_an_authority_that_has_ended_signs_nothing(monkeypatch):
+def test_an_expired_authority_issues_no_certificate(monkeypatch):
     monkeypatch.setattr(authority, "AUTHORITY_LASTS", timedelta(hours=-1))
     coord_here("init", "--secure", "a", "-o", "old")
     done = coord_here("certificates", "--folder", "old")
@@ -121,7 +123,7 @@ def test_an_authority_that_has_ended_signs_nothing(monkeypatch):
         ("", "a.example/coord.pem", "other/super.env", "not a certificate"),
     ],
 )
-def test_an_unusable_argument_or_file_is_named_and_nothing_is_written(
+def test_an_invalid_argument_or_file_is_reported_and_no_certificate_is_written(
     arguments, replaced, by, words
 ):
     coord_here("init", "--secure", "a", "-o", "other")
@@ -133,7 +135,7 @@ def test_an_unusable_argument_or_file_is_named_and_nothing_is_written(
     assert words in done.stderr
 
 
-def test_a_gateways_certificate_is_renewed_too_and_no_client_takes_it_for_a_replicas():
+def test_gateway_certificates_are_renewed_and_do_not_verify_against_the_replicas_authority():
     coord_here("init", "--secure", "--http", "a", "-o", "both")
     own = Path("both"), "coord-http.pem"
     assert days_left(verified("a", "a", *own, "http-authority.pem")) == 730

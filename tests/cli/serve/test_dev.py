@@ -69,7 +69,9 @@ async def test_dev_forwards_signals_to_its_command_and_ends_with_its_status(monk
     class SignalledChild(nullcontext):
         """Ends at its first signal."""
 
-        group, signal, wait = 7, forward.send_nowait, forwarded.receive
+        group = 7
+        signal = forward.send_nowait
+        wait = forwarded.receive
 
     send, arriving = trio.open_memory_channel(1)
     send.send_nowait(signal.SIGTERM)

@@ -129,7 +129,7 @@ def test_systemd_understands_a_unit_with_other_paths(tmp_path):
         (["a", "--program=/srv/tools/coord"], "coord", "/srv/tools"),
     ],
 )
-def test_a_replica_waits_for_a_disk_that_is_mounted_late(arguments, unit, disk, tmp_path):
+def test_the_systemd_unit_waits_for_the_mount_of_the_data_folder(arguments, unit, disk, tmp_path):
     coord_here("init", *arguments)
     folder = tmp_path / OUTPUT / "a"
     mount = run("systemd-escape", "--path", "--suffix=mount", disk).stdout.strip()
@@ -140,12 +140,12 @@ def test_a_replica_waits_for_a_disk_that_is_mounted_late(arguments, unit, disk, 
     assert f"After: {mount}" in done.stdout
 
 
-def test_a_plain_ensemble_is_called_open_in_one_line():
+def test_init_without_secure_warns_in_one_line_that_the_ensemble_is_open():
     [line] = [each for each in coord_here("init", "a").stdout.splitlines() if "--secure" in each]
     assert "This ensemble is open" in line
 
 
-def test_a_secure_ensemble_is_closed_and_has_no_port_without_tls_beyond_loopback():
+def test_init_secure_enforces_grants_and_uses_tls_on_all_ports_except_loopback():
     done = coord_here("init", "--secure", "a.example", "192.0.2.2:3000", "2001:db8::3")
     assert (done.returncode, done.stderr) == (0, "")
     for file in OUTPUT.glob("*/coord.toml"):
@@ -157,7 +157,7 @@ def test_a_secure_ensemble_is_closed_and_has_no_port_without_tls_beyond_loopback
         assert (checked.returncode, "access" in checked.stderr) == (0, False)
 
 
-def test_the_authoritys_key_stays_with_the_operator_and_only_certificates_are_public():
+def test_init_secure_copies_the_ca_key_to_no_host_and_makes_no_secret_world_readable():
     done = coord_here("init", "--secure", "a", "b", "c")
     files = written()
     key = files.pop(str(OUTPUT / "authority.key")).splitlines()[1]
@@ -168,33 +168,33 @@ def test_the_authoritys_key_stays_with_the_operator_and_only_certificates_are_pu
     assert len({files[str(OUTPUT / host / "coord.pem")] for host in "abc"}) == 3
 
 
-def test_a_hosts_folder_works_wherever_it_is_copied(tmp_path):
+def test_a_hosts_configuration_finds_its_tls_key_after_its_folder_is_moved(tmp_path):
     coord_here("init", "--secure", "a", "b", "c")
     moved = (OUTPUT / "a").rename(tmp_path / "~ $elsewhere")
     assert load(moved / "coord.toml").tls_key == moved / "coord.pem"
 
 
-def test_a_shell_finds_the_authority_from_any_folder(tmp_path):
+def test_super_env_gives_a_shell_the_absolute_quoted_path_of_the_ca_certificate(tmp_path):
     coord_here("init", "--secure", "a", "--output", "it's $here")
     done = run("sh", "-ec", '. "$0"; cat "$COORD_TLS_CA"', str(tmp_path / "it's $here/super.env"))
     assert done.stdout.startswith("-----BEGIN CERTIFICATE-----")
 
 
-def test_an_authority_is_never_overwritten():
+def test_init_fails_instead_of_overwriting_an_existing_ca_key():
     OUTPUT.mkdir()
     (OUTPUT / "authority.key").write_text("mine")
     done = coord_here("init", "--secure", "a", "b", "c")
     assert (done.returncode, written()) == (1, {str(OUTPUT / "authority.key"): "mine"})
 
 
-def test_only_certificates_need_their_library(tmp_path):
+def test_init_needs_the_cryptography_package_only_with_secure(tmp_path):
     without = coord_after("import sys; sys.modules['cryptography'] = None")
     done = run(*without, "init", "--secure", "a", folder=tmp_path)
     assert (done.returncode, "install coord[server]" in done.stderr, written()) == (2, True, {})
     assert run(*without, "init", "a", folder=tmp_path).returncode == 0
 
 
-def test_each_host_gets_one_gateway_at_an_unused_port():
+def test_init_http_gives_each_host_one_gateway_at_an_unused_port():
     assert coord_here("init", "--http", "a", "a:4181", "b:3000").returncode == 0
     for host, port in (("a", 4182), ("b", 5000)):
         unit = (OUTPUT / host / "coord-http.service").read_text()
@@ -203,7 +203,7 @@ def test_each_host_gets_one_gateway_at_an_unused_port():
     assert (done.returncode, "would be 66000" in done.stderr) == (2, True)
 
 
-def test_the_gateways_user_gets_no_secret_but_its_own_key():
+def test_the_gateways_system_user_can_read_no_secret_except_its_own_tls_key():
     steps = coord_here("init", "--secure", "--http", "a").stdout.splitlines()
     assert "\nUser=coord-http\n" in (OUTPUT / "a/coord-http.service").read_text()
     readable = {line.split()[-2] for line in steps if "-g coord-http" in line or "-m 644" in line}
@@ -219,7 +219,9 @@ def test_the_gateways_user_gets_no_secret_but_its_own_key():
         ("simple L=4 R=2", "if site fra or ams is lost: writes stop, and acknowledged writes can"),
     ],
 )
-def test_sites_are_written_and_judged_but_leave_the_quorums_alone(quorums, verdict):
+def test_init_stores_sites_and_prints_the_effect_of_outages_without_changing_quorums(
+    quorums, verdict
+):
     sites = ("--site=fra=a,b", "--site=ams=c,d", "--site=lon=e", "--leader-sites=fra,ams")
     assert verdict in coord_here("init", *sites, "--quorums", quorums).stdout
     config = load(OUTPUT / "c" / "coord.toml")

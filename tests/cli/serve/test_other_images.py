@@ -1,4 +1,4 @@
-"""What shows members or data to another vendor's image is honoured or refused, never skipped."""
+"""Settings for another vendor's ZooKeeper image must be used, or else prevent the start."""
 
 import os
 from pathlib import Path
@@ -15,7 +15,10 @@ TWO = "server.1=a:2888:3888;2181 server.2=b:2888:3888;2181"
 
 @pytest.fixture
 def image(tmp_path, monkeypatch):
-    """Reads a container whose root is `tmp_path`. Its `files` are made first."""
+    """Return a function that sets up a container's files and variables, and reads its settings.
+
+    The container's root is `tmp_path`.
+    """
     for name in ("DATA", "LOGS", "FILES", "STOCK_FILES", "VOLUMES"):
         paths = [f"{tmp_path}{each}" for each in getattr(other_images, name)]
         monkeypatch.setattr(other_images, name, paths)
@@ -51,13 +54,13 @@ def image(tmp_path, monkeypatch):
         ("ZK_ANYTHING", "[::1]:2888:3888,[::2]:2888:3888"),
     ],
 )
-def test_a_server_that_is_one_of_several_does_not_run_alone(image, name, value):
+def test_a_standalone_start_is_refused_if_a_variable_implies_several_servers(image, name, value):
     (fault,) = image(**{name: value}).faults()
     assert fault.startswith(f"{name}: this shows several servers")
     assert image(ZOO_SERVERS=TWO).faults() == []
 
 
-def test_servers_that_a_mounted_file_lacks_are_refused(image):
+def test_start_is_refused_if_zoo_servers_lists_servers_that_the_mounted_zoo_cfg_lacks(image):
     (fault,) = image("/conf/zoo.cfg", ZOO_SERVERS=TWO).faults()
     assert "in the mounted zoo.cfg" in fault
 
@@ -71,13 +74,15 @@ def test_servers_that_a_mounted_file_lacks_are_refused(image):
         {"ZOOKEEPER_DATA_DIR": "/empty"},
     ],
 )
-def test_a_single_server_without_data_starts(image, variables, tmp_path):
+def test_start_is_allowed_if_the_variables_describe_a_single_server_without_data(
+    image, variables, tmp_path
+):
     found = image(**variables)
     assert (found.faults(), found.data) == ([], tmp_path / "data")
 
 
 @pytest.mark.parametrize("name", ["ZOO_SERVER_ID", "ZOOKEEPER_SERVER_ID"])
-def test_another_images_id_counts(image, name):
+def test_the_server_id_is_read_from_another_images_variable(image, name):
     found = image(ZOO_SERVERS=TWO, **{name: "2"})
     assert (found.own_id(), found.ignored()) == ("2", [])
 
@@ -85,36 +90,38 @@ def test_another_images_id_counts(image, name):
 @pytest.mark.parametrize(
     "folder", [*(each[1:] for each in other_images.DATA), "data/zookeeper/data", "named"]
 )
-def test_data_elsewhere_is_served_unless_there_is_other_data(image, folder, tmp_path):
+def test_another_images_data_folder_is_used_but_two_folders_with_data_are_an_error(
+    image, folder, tmp_path
+):
     found = image(f"/{folder}/version-2/snapshot.0", ZOOKEEPER_DATA_DIR="/named")
     assert (found.faults(), found.data) == ([], tmp_path / folder)
     (fault,) = image("/data/coord/zoo.cfg").faults()
     assert fault.startswith(f"{tmp_path / folder} holds data")
 
 
-def test_confluents_logs_are_found_with_its_snapshots(image, tmp_path):
+def test_confluents_transaction_log_folder_is_found_beside_its_data_folder(image, tmp_path):
     found = image(*(f"/var/lib/zookeeper/{each}/version-2/a" for each in ("data", "log")))
     assert (found.faults(), found.logs) == ([], tmp_path / "var/lib/zookeeper/log")
 
 
-def test_data_beside_a_folder_that_the_user_has_named_is_refused(image):
+def test_start_is_refused_if_data_exists_outside_the_configured_data_folder(image):
     (fault,) = image("/bitnami/zookeeper/data/version-2/log.1", ZOO_DATA_DIR="/mine").faults()
     assert "name the folder in ZOO_DATA_DIR" in fault
 
 
 @pytest.mark.parametrize("folder", ["/theirs", "/theirs/data"])
-def test_data_that_any_other_variable_names_is_refused(image, folder):
+def test_start_is_refused_if_an_unknown_variable_points_to_zookeeper_data(image, folder):
     (fault,) = image(f"{folder}/version-2/log.1", ZOO_VOLUME_DIR="/theirs").faults()
     assert f"{folder} holds data" in fault
 
 
-def test_an_empty_volume_gets_the_data_unless_the_replica_has_its_folder(image, tmp_path):
+def test_another_images_empty_volume_becomes_the_data_folder_unless_coord_has_data(image, tmp_path):
     assert image(volume="/bitnami").data == tmp_path / "bitnami/zookeeper/data"
     found = image("/data/coord/zoo.cfg", volume="/bitnami")
     assert (found.faults(), found.data) == ([], tmp_path / "data")
 
 
-def test_another_images_file_is_refused(image):
+def test_start_is_refused_if_a_zoo_cfg_is_mounted_at_another_images_path(image):
     (fault,) = image("/opt/bitnami/zookeeper/conf/zoo.cfg").faults()
     assert fault.endswith("mount it at /conf/zoo.cfg")
 
@@ -123,7 +130,9 @@ def test_another_images_file_is_refused(image):
     "folder", ["zookeeper", "opt/zookeeper-3.4.13", "opt/zookeeper-3.4.6", "named"]
 )
 @pytest.mark.parametrize("text", [TWO.replace(" ", "\n"), "dynamicConfigFile=/missing"])
-def test_a_skipped_file_with_several_servers_is_refused(image, tmp_path, folder, text):
+def test_a_standalone_start_is_refused_if_an_unused_zoo_cfg_lists_several_servers(
+    image, tmp_path, folder, text
+):
     write(tmp_path, {f"{folder}/conf/zoo.cfg": text.encode()})
     (fault,) = image(ZK_HOME="/named").faults()
     assert fault.startswith(f"{tmp_path}/{folder}/conf/zoo.cfg shows several servers")
@@ -139,14 +148,16 @@ def test_a_skipped_file_with_several_servers_is_refused(image, tmp_path, folder,
         "dataDir={}/theirs",
     ],
 )
-def test_a_skipped_file_that_keeps_clients_out_or_names_data_is_refused(image, tmp_path, line):
+def test_start_is_refused_if_an_unused_zoo_cfg_restricts_access_or_points_to_data(
+    image, tmp_path, line
+):
     write(tmp_path, {"zookeeper/conf/zoo.cfg": line.format(tmp_path).encode()})
     (fault,) = image("/theirs/version-2/log.1").faults()
     assert fault.endswith("mount it at /conf/zoo.cfg")
     assert image(ZOO_CONF_DIR="/zookeeper/conf").skipped_files == []
 
 
-def test_a_single_server_starts_beside_its_old_images_default_file(image, tmp_path):
+def test_a_leftover_default_zoo_cfg_does_not_stop_a_single_server_from_starting(image, tmp_path):
     text = f"dataDir={tmp_path}/zookeeper/data\nserver.1=0.0.0.0:2888:3888\n#server.2=b:2888:3888"
     write(tmp_path, {"zookeeper/conf/zoo.cfg": text.encode()})
     assert image("/zookeeper/data/version-2/log.1").faults() == []
@@ -156,7 +167,8 @@ def test_a_single_server_starts_beside_its_old_images_default_file(image, tmp_pa
     ("name", "value", "client", "admin"),
     [
         ("ZOOKEEPER_CLIENT_PORT", "32181", "[::]:32181", "[::]:8080"),
-        ("ZOOKEEPER_CLIENT_PORT", "tcp://10.0.0.1:99", "[::]:2181", "[::]:8080"),  # Kubernetes's
+        # Kubernetes sets such a variable for each service. It is not a port setting.
+        ("ZOOKEEPER_CLIENT_PORT", "tcp://10.0.0.1:99", "[::]:2181", "[::]:8080"),
         ("ZOOKEEPER_CLIENT_PORT_ADDRESS", "127.0.0.1", "127.0.0.1:2181", "[::]:8080"),
         ("ZOOKEEPER_ADMIN_ENABLE_SERVER", "false", "[::]:2181", None),
         ("ZOOKEEPER_ADMIN_SERVER_ADDRESS", "::1", "[::]:2181", "[::1]:8080"),
@@ -169,7 +181,9 @@ def test_a_single_server_starts_beside_its_old_images_default_file(image, tmp_pa
         ("KAFKA_OPTS", "-Dzookeeper.admin.enableServer=false", "[::]:2181", None),
     ],
 )
-def test_the_server_listens_where_it_was_told_to(image, tmp_path, name, value, client, admin):
+def test_other_images_variables_set_the_client_and_admin_listen_addresses(
+    image, tmp_path, name, value, client, admin
+):
     found = image(**{name: value})
     settings = ZooCfg(found.text(tmp_path)).settings
     assert (settings["client_address"], settings.get("admin_address")) == (client, admin)
@@ -179,18 +193,20 @@ def test_the_server_listens_where_it_was_told_to(image, tmp_path, name, value, c
 @pytest.mark.parametrize(
     "official", [{"ZOO_PORT": "2181"}, {"ZOO_CFG_EXTRA": "clientPort=2181"}, {"ZOO_SERVERS": TWO}]
 )
-def test_a_port_that_the_official_variables_override_is_named_as_ignored(image, official):
+def test_a_port_variable_overridden_by_the_official_images_is_reported_as_ignored(image, official):
     assert image(ZOO_PORT_NUMBER="2182", **official).ignored() == ["ZOO_PORT_NUMBER"]
 
 
 @pytest.mark.parametrize("name", ["ZOO_PORT_NUMBER", "ZOO_CFG_enforce_auth_enabled"])
-def test_a_variable_that_cannot_be_honoured_is_refused_by_its_name(image, name):
+def test_an_invalid_or_unsupported_variable_gives_an_error_that_names_it(image, name):
     (fault,) = image(**{name: "true"}).faults()
     assert fault.startswith(name)
 
 
 @pytest.mark.parametrize("name", ["KAFKA_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS"])
-def test_logins_that_kafkas_flags_enforce_are_not_dropped(image, tmp_path, name):
+def test_a_sasl_requirement_in_kafkas_java_flags_is_reported_instead_of_ignored(
+    image, tmp_path, name
+):
     found = image(**{name: "-Xmx1g -Dzookeeper.sessionRequireClientSASLAuth=true"})
     (fault,) = ZooCfg(found.text(tmp_path)).faults
     assert fault.startswith("sessionRequireClientSASLAuth")

@@ -54,7 +54,8 @@ def kit(monkeypatch, tmp_path):
     (tmp_path / "app/port").write_bytes(b"2")
     (tmp_path / "app/new").write_bytes(b"n")
     made = KitCommands(monkeypatch)
-    made.preparations, made.inspect = [prepare], znodes
+    made.preparations = [prepare]
+    made.inspect = znodes
     return made
 
 
@@ -342,7 +343,8 @@ def test_values_that_an_acl_closes_are_shown_only_if_asked(kit, tmp_path, comman
         for name in ("changed", "deleted"):
             await zk.create(f"/app/db/{name}", b"secret", closed)
 
-    kit.preparations, kit.auth = [close], [("digest", "ann:word")]
+    kit.preparations = [close]
+    kit.auth = [("digest", "ann:word")]
     write(tmp_path / "app", {"a": b"1", "db/changed": b"secret 2", "db/created": b"secret 3"})
     said = "\n".join(kit.run(config, f"{command} app /app --delete {option}")[1])
     assert {word for word in ("open", "secret") if word in said} == shown
@@ -389,7 +391,7 @@ def test_an_empty_file_is_changed_and_neither_created_nor_deleted(capsys):
     assert capsys.readouterr().out.endswith("1 to create, 2 to change\n")
 
 
-def test_a_later_folders_file_replaces_an_earlier_ones(kit, tmp_path):
+def test_apply_of_several_folders_lets_a_later_folder_override_an_earlier_one(kit, tmp_path):
     write(tmp_path / "base", {"@data": b"root", "port": b"huge" * 2_000_000, "db/host": b"h"})
     write(tmp_path / "app", {"db/user": b"u"})
     kit.inspect = lambda zk: data_below(zk, "/app")
@@ -399,14 +401,14 @@ def test_a_later_folders_file_replaces_an_earlier_ones(kit, tmp_path):
     assert kit.found == layered | {f"/{name}": data for name, data in AFTER.items()}
 
 
-def test_a_layer_replaces_no_directory_by_a_file(kit, tmp_path):
+def test_apply_fails_if_a_path_is_a_file_in_one_folder_and_a_directory_in_another(kit, tmp_path):
     write(tmp_path / "base", {"port/http": b"80"})
     for layers in ("base app", "app base"):
         status, lines = kit.run(config, f"apply {layers} /app --yes")
         assert (status, "the other a directory" in lines[-1]) == (2, True)
 
 
-def test_a_huge_file_is_not_read(kit, tmp_path):
+def test_apply_rejects_and_fetch_replaces_a_huge_file_without_reading_it(kit, tmp_path):
     with (tmp_path / "app/port").open("wb") as sparse:
         sparse.truncate(1 << 36)
     status, lines = kit.run(config, "apply app /app --yes")
@@ -415,7 +417,7 @@ def test_a_huge_file_is_not_read(kit, tmp_path):
     assert (tmp_path / "app/port").read_bytes() == b"1"
 
 
-def test_dotfiles_are_named_except_those_of_git(kit, tmp_path):
+def test_diff_warns_of_skipped_dotfiles_except_those_of_git(kit, tmp_path):
     write(tmp_path / "app", {".env": b"1", "db/.pgpass": b"2", ".gitignore": b""})
     assert (
         "begins with a dot: app/.env, app/db/.pgpass. " in kit.run(config, "diff app /app")[1][-1]
@@ -425,13 +427,16 @@ def test_dotfiles_are_named_except_those_of_git(kit, tmp_path):
 @pytest.mark.parametrize(
     ("option", "modes"), [("", {"secret": 0o600}), ("--mode 640", {"secret": 0o640, "kept": 0o640})]
 )
-def test_only_the_owner_may_read_the_new_file_of_a_closed_znode(kit, tmp_path, option, modes):
+def test_fetch_creates_the_file_of_a_protected_znode_as_0600_unless_a_mode_is_given(
+    kit, tmp_path, option, modes
+):
     async def close(zk):
         await prepare(zk)
         await zk.create("/app/secret", b"s", closed := parse_acl("auth::cdrwa"))
         await zk.set_acls("/app/port", closed)
 
-    kit.preparations, kit.auth = [close], [("digest", "ann:word")]
+    kit.preparations = [close]
+    kit.auth = [("digest", "ann:word")]
     usual = (tmp_path / "app/new").stat().st_mode & 0o777
     assert kit.run(config, f"fetch app /app --yes --force {option}")[0] == 0
     found = {each.name: each.stat().st_mode & 0o777 for each in (tmp_path / "app").iterdir()}
@@ -439,7 +444,7 @@ def test_only_the_owner_may_read_the_new_file_of_a_closed_znode(kit, tmp_path, o
 
 
 async def applied(zk, folder, path="/app", **changed):
-    """Run the steps of `apply --yes --wait`; return the readers' standings, and the doubt."""
+    """Run `apply --yes --wait`. Return each reader's state, and why readers may be missing."""
     flags = dict.fromkeys(("delete", "hide_values", "show_values", "no_check", "readers"))
     flags |= {"wait": True, "timeout": 60, "message": ""} | changed
     job = module.ApplyJob.of([folder], path, "a:1", None, flags)
@@ -449,7 +454,9 @@ async def applied(zk, folder, path="/app", **changed):
 
 
 @pytest.mark.usefixtures("autojump_clock", "with_super_user")
-async def test_the_first_release_waits_for_a_slow_reader_that_could_not_report_before(tmp_path):
+async def test_the_first_apply_waits_for_a_slow_reader_that_started_before_the_path_existed(
+    tmp_path,
+):
     async def fail_slowly(_settings):
         await trio.sleep(30)
         raise ValueError
@@ -468,7 +475,7 @@ async def test_the_first_release_waits_for_a_slow_reader_that_could_not_report_b
             assert await applied(zk, tmp_path, "/shop/app") == ({"web": "refuses"}, "")
 
 
-def test_one_changed_file_among_a_thousand_costs_at_most_1200_requests(kit, tmp_path):
+def test_applying_one_changed_file_among_a_thousand_takes_at_most_1200_requests(kit, tmp_path):
     files = {f"flag-{number}": b"off" for number in range(1000)}
     write(tmp_path / "flags", files | {"flag-7": b"on"})
 
@@ -480,17 +487,21 @@ def test_one_changed_file_among_a_thousand_costs_at_most_1200_requests(kit, tmp_
         kit.servers.requests.clear()
 
     async def count(_zk):
-        requests = kit.servers.requests.total()  # with the reader's
+        requests = kit.servers.requests.total()  # includes the reader's requests
         await stack.aclose()
         return requests
 
-    stack, kit.preparations, kit.inspect = AsyncExitStack(), [publish], count
+    stack = AsyncExitStack()
+    kit.preparations = [publish]
+    kit.inspect = count
     assert kit.run(config, "apply flags /app --yes --wait")[1][-1] == "1 reader: 1 up to date"
     assert 1000 < kit.found <= 1200
 
 
 @pytest.mark.usefixtures("autojump_clock")
-async def test_a_reader_of_the_roots_data_has_not_taken_the_folder(servers, tmp_path):
+async def test_apply_wait_counts_a_reader_as_refusing_if_it_reads_only_the_root_znode(
+    servers, tmp_path
+):
     write(tmp_path, {"rate": b"9"})
     async with servers.connect() as zk, reporting(zk, "/app", "old") as reporter:
         await zk.put("/app", b'{"rate": 2}')
@@ -511,7 +522,9 @@ def login(servers, name, acl=GUIDES_ACL):
 
 @pytest.mark.parametrize("rate", [b"2", b"1"])
 @pytest.mark.usefixtures("autojump_clock")
-async def test_the_wait_lets_readers_report_below_a_protected_parent(servers, tmp_path, rate):
+async def test_apply_wait_lets_readers_report_even_if_they_may_not_write_to_the_parent(
+    servers, tmp_path, rate
+):
     write(tmp_path, {"rate": rate})
     async with login(servers, "ci") as ci, login(servers, "web") as web:
         await ci.put("/prod/app/rate", b"1")
@@ -522,7 +535,7 @@ async def test_the_wait_lets_readers_report_below_a_protected_parent(servers, tm
 
 @pytest.mark.parametrize("owner", ["ci", "web"])
 @pytest.mark.usefixtures("autojump_clock")
-async def test_the_wait_doubts_a_closed_folder_of_reports_and_keeps_its_acl(
+async def test_apply_wait_fails_if_the_report_folders_acl_excludes_readers_and_keeps_that_acl(
     servers, tmp_path, owner
 ):
     write(tmp_path, {"rate": b"2"})
@@ -537,7 +550,9 @@ async def test_the_wait_doubts_a_closed_folder_of_reports_and_keeps_its_acl(
 
 
 @pytest.mark.usefixtures("autojump_clock")
-async def test_the_wait_of_a_team_with_one_login_passes_with_a_warning(servers, tmp_path, capsys):
+async def test_apply_wait_passes_with_a_warning_if_only_the_writers_login_can_report(
+    servers, tmp_path, capsys
+):
     write(tmp_path, {"rate": b"2"})
     async with login(servers, "ci") as ci, login(servers, "ci") as web:
         await ci.put("/app/rate", b"1")
@@ -548,7 +563,7 @@ async def test_the_wait_of_a_team_with_one_login_passes_with_a_warning(servers, 
 
 
 @pytest.mark.usefixtures("autojump_clock")
-async def test_the_wait_doubts_a_report_that_it_may_not_read(servers, tmp_path):
+async def test_apply_wait_says_so_if_it_may_not_read_a_readers_report(servers, tmp_path):
     write(tmp_path, {"rate": b"2"})
     async with servers.connect() as ci, login(servers, "web", parse_acl("auth::cdrwa")) as web:
         await ci.put_many({"/app/rate": b"1", "/app.coord-readers": b""})
@@ -557,7 +572,9 @@ async def test_the_wait_doubts_a_report_that_it_may_not_read(servers, tmp_path):
 
 
 @pytest.mark.usefixtures("autojump_clock")
-async def test_a_message_leaves_no_znode_and_needs_the_right_to_create_one(servers, tmp_path):
+async def test_apply_with_a_message_needs_create_permission_and_leaves_no_extra_znode(
+    servers, tmp_path
+):
     async with servers.connect() as zk:
         await zk.put("/app/rate", b"1")
         write(tmp_path, {"rate": b"2"})

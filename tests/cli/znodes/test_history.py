@@ -22,7 +22,8 @@ def kit(monkeypatch, night):
 
     night.run("set /app a; set /app b; create:1 /app/mine x; create /p; create /p/c y")
     made = KitCommands(monkeypatch)
-    made.preparations, made.inspect = [lambda zk: zk.create("/app", b"b")], data
+    made.preparations = [lambda zk: zk.create("/app", b"b")]
+    made.inspect = data
     return made
 
 
@@ -90,7 +91,9 @@ def test_a_deleted_znode_comes_back_with_its_last_acl_and_not_the_versions(kit, 
 
 
 @pytest.mark.parametrize(("option", "line"), [("", "@ values hidden"), ("--show-values", "+ a")])
-def test_a_revert_keeps_values_that_an_acl_closes_out_of_a_log(kit, night, option, line):
+def test_revert_hides_acl_protected_values_in_piped_output_without_show_values(
+    kit, night, option, line
+):
     kit.auth = [("digest", "ann:word")]
     kit.preparations = [lambda zk: zk.create("/app", b"b", parse_acl("auth::cdrwa"))]
     words = f"revert /app --to 1 --if-version 0 --dry-run {option} --from {night.folder}"

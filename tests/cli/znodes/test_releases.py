@@ -1,4 +1,4 @@
-"""Which transactions of a history are one release."""
+"""Tests how the transactions in a history are grouped into the release that a revert undoes."""
 
 import pytest
 
@@ -10,17 +10,24 @@ from coord.state.record import OPEN_ACL, NodeKind
 
 
 def history(script):
-    """Each transaction is `SESSION WORD…`: a name to set, `-name` to delete, `#part`, or `wait`."""
-    events, time_ms = [], 0
+    """Build a history from transactions of the form `SESSION WORD…`, separated by semicolons.
+
+    `name` sets a znode, `NAME` sets a large value, `-name` deletes a znode, `#2` numbers the
+    transaction as part 2 of a release, and `wait` lets a minute pass.
+    """
+    events = []
+    time_ms = 0
     for zxid, line in enumerate(script.split("; "), 1):
         session, *words = line.split()
         if session == "gap":
             events.append(Gap(None, time_ms, "lost", (-1, zxid)))
         for word in words:
             time_ms += 60_000 * (word == "wait")
-            name, data = word.lstrip("-"), str(zxid).encode() * (600_000 if word.isupper() else 1)
+            name = word.lstrip("-")
+            data = str(zxid).encode() * (600_000 if word.isupper() else 1)
             if word[0] == "#":
-                name, data = f"op-once-{zxid:032x}", Note(part=int(word[1:])).encoded
+                name = f"op-once-{zxid:032x}"
+                data = Note(part=int(word[1:])).encoded
             old, new = (
                 ZnodeVersion(each, 0, 0, 0, 0, NodeKind.PERSISTENT, OPEN_ACL)
                 for each in (b"", data)
@@ -53,11 +60,11 @@ BURST = "; ".join(f"1 -d/{number}" for number in range(10))
         (f"gap; 1 wait -x; 1 wait x; {BURST}", 3),
     ],
 )
-def test_a_revert_goes_back_before_all_parts_of_the_last_release(script, zxid):
+def test_a_revert_undoes_all_transactions_of_the_last_release(script, zxid):
     assert before_last_release(history(script)) == zxid
 
 
 @pytest.mark.parametrize("script", ["gap; 1 x #3", "gap; 1 x #2; 1 y #3", f"gap; {BURST}"])
-def test_a_release_whose_beginning_is_lost_is_not_undone(script):
+def test_a_revert_fails_if_the_history_lacks_the_first_transactions_of_the_release(script):
     with pytest.raises(NoSuchVersion, match="cannot be undone whole"):
         before_last_release(history(script))
