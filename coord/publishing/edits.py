@@ -39,7 +39,7 @@ class ZnodeEdit:
     """For a create; None permits everything to everybody."""
     only_checks: bool = False
     """Whether it writes nothing, and only demands the version of `before`."""
-    is_passing: bool = False
+    is_history_only: bool = False
     """Whether one transaction creates and deletes the znode, so only the history records it."""
 
     @property
@@ -47,7 +47,7 @@ class ZnodeEdit:
         """An upper bound of its size in a request."""
         acl = sum(12 + len(f"{each.id.scheme}{each.id.id}".encode()) for each in self.acl or ())
         written = 0 if self.only_checks else len(self.after or b"") + acl
-        return (PART_BYTES + len(self.path.encode())) * (1 + self.is_passing) + written
+        return (PART_BYTES + len(self.path.encode())) * (1 + self.is_history_only) + written
 
 
 def transactions_of(
@@ -114,7 +114,7 @@ async def commit(zk: Client, edits: Sequence[ZnodeEdit]) -> None:
         else:
             transaction.set_data(edit.path, edit.after, edit.before.stat.version)
     for edit in edits:
-        if edit.is_passing:
+        if edit.is_history_only:
             transaction.delete(edit.path)
     try:
         results = await transaction.commit()

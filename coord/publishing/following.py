@@ -55,7 +55,7 @@ class FolderFollower:
     allows_empty: bool = False
     tell: Callable[[str], None]
     warn: Callable[[str], None]
-    _judged: dict[str, Stat] = attrs.field(factory=dict, init=False)
+    _checked: dict[str, Stat] = attrs.field(factory=dict, init=False)
     """The stat of each znode at its last ACL check. An unchanged znode is not checked again."""
 
     async def run(self, zk: Client) -> None:
@@ -112,15 +112,15 @@ class FolderFollower:
             return
         files = await trio.to_thread.run_sync(public_files, self.folder.link, live)
         stats = {path: live.znodes[path].stat for path in files}
-        changed = [path for path, stat in stats.items() if self._judged.get(path) != stat]
+        changed = [path for path, stat in stats.items() if self._checked.get(path) != stat]
         if closed := await secrets_among(zk, changed, with_deleted=False):
             named = first_few([str(files[path]) for path in sorted(closed)])
             self.warn(
                 f"warning: every user of this host may read {named}, but not everybody may read"
                 " their znodes: add --mode 600, or --mode 640"
             )
-        self._judged.clear()
-        self._judged.update(stats)
+        self._checked.clear()
+        self._checked.update(stats)
 
     def _refuse(self, reporter: ReleaseReporter, tree: Mapping[str, Znode], reason: str) -> None:
         reporter.refuses(release_of(tree), [reason], tree)

@@ -40,8 +40,8 @@ class Note:
     def read(cls, data: bytes) -> "Note | None":
         """Parse the data of a marker znode. Return None if it is not a release note."""
         with suppress(ValueError, LookupError, TypeError, OverflowError, RecursionError):
-            told = json.loads(data)["release"]
-            return cls(str(told["message"]), int(told["part"]))
+            fields = json.loads(data)["release"]
+            return cls(str(fields["message"]), int(fields["part"]))
         return None
 
 
@@ -61,9 +61,9 @@ async def commit_with(
         try:
             path = child_of(root, MARK + new_marker())
             acl = await _acl_for(zk, root, edits)
-            passing = ZnodeEdit(path, None, note.encoded, acl, is_passing=True)
-            if fitting([passing], edits, spare):
-                await commit(zk, [*edits, passing])
+            note_edit = ZnodeEdit(path, None, note.encoded, acl, is_history_only=True)
+            if fitting([note_edit], edits, spare):
+                await commit(zk, [*edits, note_edit])
                 return
             if note.message and note.part == 1:
                 raise PublishError(

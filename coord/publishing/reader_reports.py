@@ -22,7 +22,7 @@ from coord.client._configuration.readers import ReaderReport, read_reports, watc
 from coord.client._requests.parallel import AT_ONCE, for_each, results_of
 from coord.client.releases import REPORTS
 from coord.client.znodes import child_of, parent_of
-from coord.publishing.subtree import REPORTED, Copies, read_subtree
+from coord.publishing.subtree import REPORTED, SubtreeCache, read_subtree
 from coord.text.difference import first_few
 
 OTHERS_S: Final = 2.0
@@ -38,12 +38,14 @@ class ReaderRow(NamedTuple):
     report: ReaderReport
 
 
-async def read_readers(zk: Client, root: str, copies: Copies | None = None) -> list[ReaderRow]:
+async def read_readers(
+    zk: Client, root: str, subtrees: SubtreeCache | None = None
+) -> list[ReaderRow]:
     """Return the readers of a subtree (rule 1), sorted by path and name."""
-    if copies is None:
-        with Copies(zk) as own:
+    if subtrees is None:
+        with SubtreeCache(zk) as own:
             return await read_readers(zk, root, own)
-    inner = (await read_subtree(zk, root, copies=copies)).left_alone
+    inner = (await read_subtree(zk, root, subtrees=subtrees)).left_alone
     paths = {root, *(path.removesuffix(REPORTS) for path, why in inner.items() if why == REPORTED)}
     above = root
     while above != "/":
@@ -52,7 +54,7 @@ async def read_readers(zk: Client, root: str, copies: Copies | None = None) -> l
             paths.add(above)
     reports = await results_of(lambda path: read_reports(zk, path), sorted(paths))
     read = [path for path, its in reports.items() if its]
-    rows = [_rows(root, path, await copies.files(path), reports[path]) for path in read]
+    rows = [_rows(root, path, await subtrees.files(path), reports[path]) for path in read]
     return [row for some in rows for row in some]
 
 
@@ -70,7 +72,7 @@ def _rows(
     return rows
 
 
-def with_ignorers(rows: Sequence[ReaderRow], files: Collection[str]) -> list[ReaderRow]:
+def flag_ignored_files(rows: Sequence[ReaderRow], files: Collection[str]) -> list[ReaderRow]:
     """Mark a reader as refusing if it reads only a znode's data, and ignores the files below.
 
     `files` are the published paths that have data.
@@ -82,7 +84,7 @@ def with_ignorers(rows: Sequence[ReaderRow], files: Collection[str]) -> list[Rea
         below = (each for each in files if each != path and each.startswith(child_of(path, "")))
         return sorted(each for each in below if not f"{each}/".startswith(others))
 
-    def judged(row: ReaderRow) -> ReaderRow:
+    def flagged(row: ReaderRow) -> ReaderRow:
         using = row.report.using
         if row.standing != "uses" or not using or using.is_subtree or not ignored_below(row.path):
             return row
@@ -92,14 +94,14 @@ def with_ignorers(rows: Sequence[ReaderRow], files: Collection[str]) -> list[Rea
         )
         return ReaderRow(row.path, "refuses", attrs.evolve(row.report, problems=(problem,)))
 
-    return [judged(row) for row in rows]
+    return [flagged(row) for row in rows]
 
 
 async def unreadable_reports(zk: Client, root: str, rows: Sequence[ReaderRow]) -> list[str]:
     """Return the paths of the reports that `rows` lack because this client may not read them."""
     found = []
 
-    async def look(path: str) -> None:
+    async def try_read(path: str) -> None:
         with suppress(NoNode):
             try:
                 await zk.get(path)
@@ -110,7 +112,7 @@ async def unreadable_reports(zk: Client, root: str, rows: Sequence[ReaderRow]) -
         with suppress(NoNode):
             names = await zk.get_children(folder := path + REPORTS)
             if len(names) > sum(row.path == path and row.standing != "gone" for row in rows):
-                await for_each(look, [child_of(folder, name) for name in names])
+                await for_each(try_read, [child_of(folder, name) for name in names])
     return sorted(found)
 
 
@@ -121,21 +123,21 @@ async def await_readers(
     at_least: int,
     timeout_s: float,
     *,
-    copies: Copies | None = None,
+    subtrees: SubtreeCache | None = None,
 ) -> list[ReaderRow]:
     """Wait until all readers use the subtree as it is now, or one refuses; return the readers.
 
     before: the readers from before the release was written.
     """
-    if copies is None:
-        with Copies(zk) as own:
-            return await await_readers(zk, root, before, at_least, timeout_s, copies=own)
+    if subtrees is None:
+        with SubtreeCache(zk) as own:
+            return await await_readers(zk, root, before, at_least, timeout_s, subtrees=own)
     paths = {root, *(row.path for row in before)}
     rows = {p: [r._replace(standing="behind") for r in before if r.path == p] for p in paths}
     unheard = set(paths)
 
     async def follow(path: str) -> None:
-        tree = await copies.files(path)
+        tree = await subtrees.files(path)
         async with watch_reports(zk, path) as lists:
             async for reports in lists:
                 rows[path] = _rows(root, path, tree, reports) + _gone(reports, rows[path])

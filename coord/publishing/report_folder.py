@@ -19,40 +19,40 @@ from coord.state.permissions import user_name
 _TO_REPORT: Final = Permission.CREATE | Permission.DELETE | Permission.READ
 
 
-class Hearing(NamedTuple):
+class ReportAccess(NamedTuple):
     """Whether the ACLs let all readers of a configuration create their report znodes."""
 
-    was_opened: bool = False
+    was_created: bool = False
     """Whether this command has just created the report folder."""
-    doubt: str = ""
+    why_incomplete: str = ""
     """Why some readers cannot report; empty if all can."""
-    hears_writers: bool = False
+    writers_can_report: bool = False
     """Whether at least the logins that may write the configuration can report."""
 
 
-async def let_readers_report(zk: Client, root: str) -> Hearing:
+async def let_readers_report(zk: Client, root: str) -> ReportAccess:
     """Create the report folder if the readers cannot, and return whether all of them can report."""
     folder = root + REPORTS
     own = None if root == "/" else await _acl_of(zk, root)
     if own is None:
-        return Hearing()
+        return ReportAccess()
     readers = [Acl(e.perms | _TO_REPORT, e.id) for e in own if e.perms & Permission.READ]
-    hears_writers = False
+    writers_can_report = False
     with suppress(NoAuth):
         if await zk.exists(folder) is None:
             if await _can_create_folder(zk, root, own, readers):
-                return Hearing()
+                return ReportAccess()
             with suppress(NodeExists):
                 if known := [each for each in readers if not is_masked(each)]:
                     await zk.create(folder, acl=known, idempotent=True)
-                    if not _shut_out(readers, known):
-                        return Hearing(was_opened=True)
+                    if not _lacking_create(readers, known):
+                        return ReportAccess(was_created=True)
         with suppress(NoNode):
-            if not (unheard := _shut_out(readers, (await zk.get_acls(folder))[0])):
-                return Hearing()
-            hears_writers = not any(each.perms & Permission.WRITE for each in unheard)
-    doubt = f"not all who may read {root} may create a report below {folder}"
-    return Hearing(doubt=doubt, hears_writers=hears_writers)
+            if not (unheard := _lacking_create(readers, (await zk.get_acls(folder))[0])):
+                return ReportAccess()
+            writers_can_report = not any(each.perms & Permission.WRITE for each in unheard)
+    why_incomplete = f"not all who may read {root} may create a report below {folder}"
+    return ReportAccess(why_incomplete=why_incomplete, writers_can_report=writers_can_report)
 
 
 async def _acl_of(zk: Client, path: str) -> Sequence[Acl] | None:
@@ -73,10 +73,10 @@ async def _can_create_folder(
         # Do not check the parent's ACL: the user's grant usually does not cover the parent.
         return True
     parent = await _acl_of(zk, parent_of(root))
-    return parent is not None and not _shut_out(readers, parent)
+    return parent is not None and not _lacking_create(readers, parent)
 
 
-def _shut_out(readers: Iterable[Acl], acl: Sequence[Acl]) -> list[Acl]:
+def _lacking_create(readers: Iterable[Acl], acl: Sequence[Acl]) -> list[Acl]:
     """Return the readers to whom an ACL does not give the permission CREATE."""
     if is_public(acl, Permission.CREATE):
         return []

@@ -40,7 +40,7 @@ class LiveSubtree:
         return len(self.znodes) <= 1 and not any(each.data for each in self.znodes.values())
 
 
-class Copies:
+class SubtreeCache:
     """A cache of subtrees that watches keep current, so a second read fetches only the changes.
 
     Use it as a context manager. Its methods return the newest state, and can raise NoAuth.
@@ -76,13 +76,13 @@ class Copies:
 
 
 async def read_subtree(
-    zk: Client, root: str, *, has_chroot: bool = False, copies: Copies | None = None
+    zk: Client, root: str, *, has_chroot: bool = False, subtrees: SubtreeCache | None = None
 ) -> LiveSubtree:
     """Return the znodes at and below a path; none if it does not exist."""
     if not has_chroot and f"{root}/".startswith("/zookeeper/"):
         return LiveSubtree(root, {}, {root: RESERVED}, {})
     try:
-        tree, unreadable = await (copies.tree(root) if copies else read_tree(zk, root))
+        tree, unreadable = await (subtrees.tree(root) if subtrees else read_tree(zk, root))
     except NoAuth as error:
         if error.reason:  # the server's reason names the missing grant, so show it to the user
             raise
@@ -95,8 +95,8 @@ async def read_subtree(
 
 async def read_tree(zk: Client, root: str) -> tuple[Tree, list[str]]:
     """Return the newest release at a path, and the paths below it that it lacks as unreadable."""
-    with Copies(zk) as copies:
-        return await copies.tree(root)
+    with SubtreeCache(zk) as subtrees:
+        return await subtrees.tree(root)
 
 
 async def subtree_of(zk: Client, root: str, tree: Tree, unreadable: Iterable[str]) -> LiveSubtree:

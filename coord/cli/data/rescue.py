@@ -101,17 +101,17 @@ def _ask_others(survivor: Survivor) -> Answers:
 
 
 def _objections(survivor: Survivor, answers: Answers) -> Iterator[str]:
-    for member, told in answers.items():
-        if told and (reason := objection(survivor, told)):
+    for member, status in answers.items():
+        if status and (reason := objection(survivor, status)):
             yield f"replica {member.id} at {member.client_address} {reason}"
 
 
 def _to_stop_first(answers: Answers) -> Iterator[str]:
     """Yield warnings about replicas that could keep serving beside the rescued ensemble."""
-    for member, told in answers.items():
-        if told == {}:
+    for member, status in answers.items():
+        if status == {}:
             yield NOT_KNOWN.format(member.id, member.client_address)
-        elif told and told.get("coord_serving") == "1":
+        elif status and status.get("coord_serving") == "1":
             yield (
                 f"Warning: replica {member.id} at {member.client_address} serves another ensemble,"
                 " perhaps from an earlier rescue. Stop that ensemble first, or join it with an"
@@ -119,7 +119,7 @@ def _to_stop_first(answers: Answers) -> Iterator[str]:
             )
     # Warn of every unreachable member except observers. The survivor's membership may be outdated:
     # the quorums may have changed, and a learner may be a voter by now.
-    silent = [m for m, told in answers.items() if not told and m.role != MemberRole.OBSERVER]
+    silent = [m for m, status in answers.items() if not status and m.role != MemberRole.OBSERVER]
     if not silent:
         return
     yield "Warning: these voters did not answer, and could still be committing writes:"
@@ -132,13 +132,15 @@ def _to_stop_first(answers: Answers) -> Iterator[str]:
     )
 
 
-def objection(survivor: Survivor, told: Mapping[str, str]) -> str:
+def objection(survivor: Survivor, status: Mapping[str, str]) -> str:
     """Return why another replica's status forbids the rescue, or ""."""
-    if told.get("coord_ensemble") != shown_number(survivor.configuration.ensemble):
+    if status.get("coord_ensemble") != shown_number(survivor.configuration.ensemble):
         return ""
-    if told.get("coord_serving") == "1":
+    if status.get("coord_serving") == "1":
         return "serves, so no rescue is needed: start this replica, and it catches up"
-    epoch, last = (int(told.get(f"coord_{name}", 0)) for name in ("adopted_epoch", "durable_index"))
+    epoch, last = (
+        int(status.get(f"coord_{name}", 0)) for name in ("adopted_epoch", "durable_index")
+    )
     if (epoch, last) > (survivor.epoch, survivor.last_index):
         return (
             "holds more of what was written than this folder: stop that replica, and rescue its"

@@ -55,7 +55,7 @@ CONFINED: Final = (
 Load = dict[str, Any]
 
 
-class _UnableError(Exception):
+class _UnsupportedError(Exception):
     """The server does not support the load statistics that `coord top` requests."""
 
 
@@ -88,12 +88,12 @@ def top(*, hosts: str, rows: int | None, once: bool, as_json: bool) -> None:
     }
     with explained(ends):
         config = client_config(hosts)
-        with suppress(_UnableError):
+        with suppress(_UnsupportedError):
             run_connected(config, work)
             return
         # This server is too old. During a rolling upgrade another member may be newer, so try each.
         for member in _each_member(config):
-            with suppress(_UnableError, trio.TooSlowError):
+            with suppress(_UnsupportedError, trio.TooSlowError):
                 run_connected(member, work)
                 return
     give_up(UNABLE, REFUSED)
@@ -116,7 +116,7 @@ async def _measure(zk: Client) -> Load:
             await trio.sleep(ASK_AGAIN_S)
         # If the server rejects every request of this client, `sync` raises the real reason.
         await zk.sync()
-    raise _UnableError
+    raise _UnsupportedError
 
 
 async def _print(zk: Client, *, rows: int | None, as_json: bool) -> None:

@@ -191,8 +191,8 @@ def passwd(name: str, hosts: str, *, password_stdin: bool, drop_old: bool, dry_r
 @connecting
 async def list_command(reconfig: ReconfigClient, *, as_json: bool) -> None:
     """Show all users and grants, and how many sessions use each password."""
-    told = await UsersClient(reconfig).listed()
-    uses = uses_in(told)
+    reply = await UsersClient(reconfig).listed()
+    uses = uses_in(reply)
     if as_json:
         users = [
             {
@@ -202,42 +202,44 @@ async def list_command(reconfig: ReconfigClient, *, as_json: bool) -> None:
                 "write": one.writes,
                 "password_use": use_as_json(one, uses.get(one.name)),
             }
-            for one in told.grantees
+            for one in reply.grantees
         ]
-        print(json.dumps({"access": told.access, "users": users}))
+        print(json.dumps({"access": reply.access, "users": users}))
         return
-    print(f"access: {told.access}{'' if told.access == CLOSED else ', so no grant is enforced'}")
-    for each in told.grantees:
+    print(f"access: {reply.access}{'' if reply.access == CLOSED else ', so no grant is enforced'}")
+    for each in reply.grantees:
         print(_line_of(each), *use_lines(each, uses.get(each.name)), sep="\n")
-    if not uses and any(each.passwords > 1 for each in told.grantees):
+    if not uses and any(each.passwords > 1 for each in reply.grantees):
         warn(f"sessions may still use old passwords; {NOT_COUNTED}")
-    if not told.grantees:
+    if not reply.grantees:
         print("no users: add one with `coord user add NAME --write PATH`")
 
 
-def _line_of(told: GranteeTold) -> str:
+def _line_of(grantee: GranteeTold) -> str:
     """Format a user's line of `coord user list`, with its grants as --read and --write options."""
-    words = [word for path in told.writes for word in ("--write", path)]
-    words += [word for path in told.reads for word in ("--read", path)]
-    passwords = f" ({told.passwords} passwords)" if told.passwords > 1 else ""
-    return f"{told.name}{passwords}: {shlex.join(words) or 'no grants'}"
+    words = [word for path in grantee.writes for word in ("--write", path)]
+    words += [word for path in grantee.reads for word in ("--read", path)]
+    passwords = f" ({grantee.passwords} passwords)" if grantee.passwords > 1 else ""
+    return f"{grantee.name}{passwords}: {shlex.join(words) or 'no grants'}"
 
 
 async def _remove(reconfig: ReconfigClient, name: str) -> None:
-    told = await UsersClient(reconfig).listed()
-    grantee = next((each for each in told.grantees if each.name == name), None)
+    reply = await UsersClient(reconfig).listed()
+    grantee = next((each for each in reply.grantees if each.name == name), None)
     await _take_away(reconfig, UserAction.REMOVE, name, exists=grantee is not None)
     if grantee is not None:
-        ended = ended_by_removing(grantee, uses_in(told).get(name), is_closed=told.access == CLOSED)
+        ended = ended_by_removing(
+            grantee, uses_in(reply).get(name), is_closed=reply.access == CLOSED
+        )
         _say_what_ends(reconfig, f"removing {name}", ended)
-    _say_if_not_enforced(told.access)
+    _say_if_not_enforced(reply.access)
 
 
 async def _drop_old(reconfig: ReconfigClient, name: str) -> None:
-    told = await UsersClient(reconfig).listed()
-    exists = any(each.name == name and each.passwords for each in told.grantees)
+    reply = await UsersClient(reconfig).listed()
+    exists = any(each.name == name and each.passwords for each in reply.grantees)
     await _take_away(reconfig, UserAction.DROP_OLD_PASSWORDS, name, exists=exists)
-    ended = ended_by_dropping(uses_in(told).get(name))
+    ended = ended_by_dropping(uses_in(reply).get(name))
     _say_what_ends(reconfig, f"dropping the old passwords of {name}", ended)
 
 

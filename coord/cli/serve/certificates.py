@@ -1,28 +1,19 @@
 """`coord certificates`: renews the hosts' TLS certificates, or issues one for a new host."""
 
-import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 from typing import TYPE_CHECKING
 
 import click
 
+from coord.certificates.names import HTTP_CERTIFICATE
 from coord.cli.options import FOLDER, option, parsed
 from coord.cli.output import REFUSED, WRONG, give_up
 from coord.cli.serve.ensemble_files import (
-    AUTHORITY,
-    AUTHORITY_KEY,
-    CERTIFICATE,
     DAYS,
-    HTTP_AUTHORITY,
-    HTTP_AUTHORITY_KEY,
-    HTTP_CERTIFICATE,
-    HTTP_SUBJECT,
     INSTALL_CERTIFICATES,
     INSTALL_HTTP_CERTIFICATE,
     OUTPUT,
-    TRUSTED,
     folder_of,
     names_of,
     places_in,
@@ -31,13 +22,13 @@ from coord.cli.serve.ensemble_files import (
 from coord.wire.address import Address
 
 if TYPE_CHECKING:
-    from coord.cli.serve.authority import Authority
+    from coord.certificates.authority import Authority
 
 
 def authority_class() -> "type[Authority]":
     """Import `Authority`. Exit if `cryptography` is missing, as it may be after an upgrade."""
     try:
-        from coord.cli.serve.authority import Authority
+        from coord.certificates.authority import Authority
     except ImportError as error:
         give_up(
             f"certificates need a package that is not installed ({error}): install coord[server]",
@@ -72,69 +63,25 @@ def certificates(hosts: list[Address], folder: Path, also: list[Address], days: 
     """
     if also and len(hosts) != 1:
         raise click.UsageError("--also gives one host further names: name exactly one HOST")
+    authority_class()  # exits with advice if `cryptography` is not installed
+    from coord.certificates.issuing import certified_hosts, issue
+
+    names: dict[str, list[str]] = {}
+    for host in hosts:
+        names.setdefault(folder_of(host), []).extend(names_of([host, *also]))
     try:
-        authority = _authority_in(folder / AUTHORITY, folder / AUTHORITY_KEY)
-        kinds = [(CERTIFICATE, authority, "coord replica")]
-        if has_gateways := (folder / HTTP_AUTHORITY).exists():
-            theirs = _authority_in(folder / HTTP_AUTHORITY, folder / HTTP_AUTHORITY_KEY)
-            kinds.append((HTTP_CERTIFICATE, theirs, HTTP_SUBJECT))
-        known = {path.parent.name for path in folder.glob(f"*/{CERTIFICATE}")}
-        issued = {}
-        for name in dict.fromkeys(map(folder_of, hosts)) or sorted(known):
-            kept = _hosts_in(authority, folder / name / CERTIFICATE) if name in known else []
-            named = [*(each for each in hosts if folder_of(each) == name), *also]
-            for file, signer, subject in kinds:
-                text = signer.issue([*kept, *names_of(named)], days, subject)
-                issued[folder / name / file] = text, signer.end_after(days)
-        if not issued:
-            give_up(f"{folder} has no host's certificate to renew: name the hosts", WRONG)
-        for path, (text, end) in issued.items():
-            _replace(path.with_name(TRUSTED), authority.certificate_pem, 0o644)
-            _replace(path, text, 0o600)
-            print(f"{path}  ends on {end:%Y-%m-%d}")
+        issued = issue(folder, names, days)
+        known = certified_hosts(folder)
+        for certificate in issued:
+            certificate.write()
+            print(f"{certificate.path}  ends on {certificate.expiry:%Y-%m-%d}")
     except OSError as error:
         give_up(f"cannot use {error.filename or folder}: {error.strerror}", REFUSED)
     except ValueError as error:
         give_up(str(error), WRONG)
+    has_gateways = any(each.path.name == HTTP_CERTIFICATE for each in issued)
     new = [each for each in hosts if folder_of(each) not in known]
     print("\n".join(_next_steps(new, has_gateways=has_gateways)))
-
-
-def _authority_in(*paths: Path) -> "Authority":
-    try:
-        return authority_class().of(*(path.read_bytes() for path in paths))
-    except FileNotFoundError as error:
-        raise ValueError(
-            f"{error.filename} does not exist: name the folder that `coord init --secure` has"
-            " written with --folder"
-        ) from None
-    except ValueError as error:
-        raise ValueError(
-            f"cannot sign with {paths[0]} and {paths[1]}: {error}; nothing was written"
-        ) from None
-
-
-def _hosts_in(authority: "Authority", path: Path) -> list[str]:
-    try:
-        return authority.hosts_in(path.read_bytes())
-    except ValueError as error:
-        raise ValueError(
-            f"cannot renew {path}: {error}; nothing was written. Move it away, and name its host"
-        ) from None
-
-
-def _replace(path: Path, text: str, mode: int) -> None:
-    """Replace a file atomically, because a running replica may read it at any time."""
-    path.parent.mkdir(0o700, exist_ok=True)
-    with NamedTemporaryFile("w", encoding="ascii", dir=path.parent, delete=False) as file:
-        try:
-            file.write(text)
-            file.flush()
-            os.chmod(file.name, mode)
-            os.replace(file.name, path)
-        except OSError:
-            os.unlink(file.name)
-            raise
 
 
 def _next_steps(new: Sequence[Address], *, has_gateways: bool) -> Iterator[str]:

@@ -11,13 +11,23 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
+from coord.certificates.names import (
+    AUTHORITY,
+    AUTHORITY_KEY,
+    CERTIFICATE,
+    HTTP_AUTHORITY,
+    HTTP_AUTHORITY_KEY,
+    HTTP_CERTIFICATE,
+    HTTP_SUBJECT,
+    TRUSTED,
+)
 from coord.config.config import BESIDE
 from coord.state.passwords import digest_id
 from coord.state.sites import Sites, site_name
 from coord.wire.address import Address
 
 if TYPE_CHECKING:
-    from coord.cli.serve.authority import Authority
+    from coord.certificates.authority import Authority
 
 CLIENT_PORT: Final = 2181
 OFFSETS: Final = {"peer": 2888 - CLIENT_PORT, "admin": 8181 - CLIENT_PORT}
@@ -27,24 +37,12 @@ DATA_DIR: Final = "/var/lib/coord"
 """These two are the paths in `coord.service`."""
 OUTPUT: Final = "coord-ensemble"
 SECRET: Final = "super.env"
-AUTHORITY: Final = "authority.pem"
-AUTHORITY_KEY: Final = "authority.key"
-"""SECRET and the authority's files are at the top of OUTPUT.
-
-Each host's folder has the next two.
-"""
-CERTIFICATE: Final = "coord.pem"
-TRUSTED: Final = "coord-authority.pem"
 INSTALL_CERTIFICATES: Final = (
     f"install -m 640 -g coord {CERTIFICATE} /etc/",
     f"install -m 644 {TRUSTED} /etc/",
 )
 HTTP_OFFSET: Final = 2000
 HTTP_UNIT: Final = "coord-http.service"
-HTTP_AUTHORITY: Final = "http-authority.pem"
-HTTP_AUTHORITY_KEY: Final = "http-authority.key"
-HTTP_CERTIFICATE: Final = "coord-http.pem"
-HTTP_SUBJECT: Final = "coord gateway"
 INSTALL_HTTP_CERTIFICATE: Final = f"install -m 640 -g coord-http {HTTP_CERTIFICATE} /etc/"
 DAYS: Final = 730
 """How long a host's certificate is valid. Apple's systems refuse more than 825 days."""

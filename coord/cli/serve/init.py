@@ -11,16 +11,18 @@ from typing import Any, Final
 import attrs
 import click
 
+from coord.certificates.names import (
+    AUTHORITY,
+    AUTHORITY_KEY,
+    HTTP_AUTHORITY,
+    HTTP_AUTHORITY_KEY,
+)
 from coord.cli.options import FOLDER, flag, option, parsed
 from coord.cli.output import REFUSED, WRONG, give_up, warn
 from coord.cli.serve.certificates import authority_class
 from coord.cli.serve.ensemble_files import (
-    AUTHORITY,
-    AUTHORITY_KEY,
     DATA_DIR,
     DAYS,
-    HTTP_AUTHORITY,
-    HTTP_AUTHORITY_KEY,
     HTTP_UNIT,
     INSTALL_CERTIFICATES,
     INSTALL_HTTP_CERTIFICATE,

@@ -57,7 +57,7 @@ from coord.publishing.notes import MESSAGE_BYTES_MAX
 from coord.publishing.permissions import secrets_among
 from coord.publishing.reader_reports import read_readers
 from coord.publishing.release_folder import SwitchedFolder
-from coord.publishing.subtree import Copies, LiveSubtree, read_subtree
+from coord.publishing.subtree import LiveSubtree, SubtreeCache, read_subtree
 from coord.text.difference import first_few, visible
 
 DIFFERS: Final = 1
@@ -170,16 +170,16 @@ def apply(folders: Sequence[Path], path: str, hosts: str, acl: str | None, **fla
 
     async def review_and_publish(zk: Client) -> tuple[ApplyPlan, Outcome | None]:
         """Compare and write in one session, so that the subtree is read only once."""
-        with Copies(zk) as copies:
-            plan = job.show(await job.review(zk, copies))
+        with SubtreeCache(zk) as subtrees:
+            plan = job.show(await job.review(zk, subtrees))
             await say_if_guessed()
             if _objection(job, plan) or (plan.edits and not is_approved):
                 return plan, None
-            return plan, await job.publish(zk, copies, plan)
+            return plan, await job.publish(zk, subtrees, plan)
 
     async def publish(zk: Client) -> Outcome:
-        with Copies(zk) as copies:
-            return await job.publish(zk, copies, plan)
+        with SubtreeCache(zk) as subtrees:
+            return await job.publish(zk, subtrees, plan)
 
     with explained(ENDS):
         flags["timeout"] = flags["timeout"] or TIMEOUT_S
@@ -198,7 +198,7 @@ def apply(folders: Sequence[Path], path: str, hosts: str, acl: str | None, **fla
         confirm("Apply?")
         outcome = in_session(hosts, job.settings, publish)
     if flags["wait"]:
-        require_taken(outcome.rows, flags["readers"], outcome.doubt)
+        require_taken(outcome.rows, flags["readers"], outcome.why_incomplete)
 
 
 def _objection(job: ApplyJob, plan: ApplyPlan) -> str:
@@ -210,9 +210,11 @@ def _objection(job: ApplyJob, plan: ApplyPlan) -> str:
             " config diff` again, and review the new plan"
         )
     erases = any(edit.before and edit.after in (None, b"") for edit in plan.edits)
-    is_empty = all(each.data is None for each in job.local.values())
+    is_empty = all(each.data is None for each in job.publication.local.values())
     if erases and is_empty and not job.flags["allow_empty"]:
-        return _ERASES.format(f"{visible(str(job.folders[-1]))} has no files", visible(job.path))
+        return _ERASES.format(
+            f"{visible(str(job.folders[-1]))} has no files", visible(job.publication.path)
+        )
     return ""
 
 

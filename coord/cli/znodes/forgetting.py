@@ -113,16 +113,16 @@ async def _forget(zk: Client, path: str, full: str, *, is_recursive: bool) -> _O
 async def _is_folder(zk: Client, path: str, request: HistoryRequest) -> bool:
     """Return whether a path has descendants, now or in the history."""
     with suppress(NoAuth, NoNode):
-        if any(_is_users(child_of(path, name)) for name in await zk.get_children(path)):
+        if any(_is_user_data(child_of(path, name)) for name in await zk.get_children(path)):
             return True
     try:
         answers, _silent = await history_answers(zk, attrs.evolve(request, is_recursive=True))
     except NoAuth:
         return False
-    return any(map(_is_users, _paths_in(answers) - {request.path}))
+    return any(map(_is_user_data, _paths_in(answers) - {request.path}))
 
 
-def _is_users(path: str) -> bool:
+def _is_user_data(path: str) -> bool:
     """Return whether a znode is user data, and not a marker or report of the client library."""
     return not is_mark(path) and not is_report(path)
 

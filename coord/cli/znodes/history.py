@@ -1,7 +1,6 @@
 """`coord history`: lists the versions of a znode, or reverts to one."""
 
 import json
-import math
 import re
 import sys
 import time
@@ -31,24 +30,6 @@ from coord.cli.options import (
 from coord.cli.output import REFUSED, WRONG, Ends, explained, give_up, progress, shown_time, warn
 from coord.cli.znode_format import data_record, for_terminal
 from coord.cli.znodes.forgetting import forget
-from coord.cli.znodes.lock_folders import left_to_locks, require_no_lease, without_lock_writes
-from coord.cli.znodes.releases import (
-    Files,
-    changes_of,
-    earliest_possible,
-    names_in,
-    note_in,
-    releases_in,
-)
-from coord.cli.znodes.reverting import (
-    Undone,
-    acl_to_restore,
-    before_last_release,
-    edits_for,
-    is_behind,
-    undone_since,
-    zxid_named,
-)
 from coord.cli.znodes.reviewing import (
     HIDDEN,
     confirm,
@@ -59,10 +40,8 @@ from coord.cli.znodes.reviewing import (
     review_options,
     show,
 )
-from coord.client import Client, ClientConfig, NoAuth, NoNode, Znode
+from coord.client import Client, ClientConfig, NoAuth, Znode
 from coord.client._ensemble.admin_requests import kept_history
-from coord.client.releases import files_of
-from coord.client.znodes import parent_of, writing
 from coord.history.audit_log import with_audit
 from coord.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
 from coord.history.queries import decoded, request_for
@@ -71,26 +50,45 @@ from coord.publishing.edits import (
     PublishError,
     ZnodeEdit,
     commit,
-    fitting,
-    require_unchanged,
-    transactions_of,
 )
-from coord.publishing.notes import Note, commit_with, room_for
-from coord.publishing.subtree import read_subtree, read_tree
+from coord.publishing.reverts.lock_folders import (
+    left_to_locks,
+    require_no_lease,
+    without_lock_writes,
+)
+from coord.publishing.reverts.release_names import (
+    NAMING_BYTES_MAX,
+    SubtreeSnapshot,
+    names_in,
+    read_snapshot,
+    zxid_named,
+)
+from coord.publishing.reverts.releases import (
+    changes_of,
+    note_in,
+    releases_in,
+)
+from coord.publishing.reverts.subtree_revert import (
+    ChangedZnode,
+    before_last_release,
+    changed_since,
+    is_behind,
+    plan_revert,
+    start_in_ancestors,
+)
+from coord.publishing.reverts.znode_revert import (
+    acl_to_restore,
+    matches_history,
+    read_revertible,
+    with_last_acl,
+)
+from coord.publishing.subtree import read_subtree
 from coord.state.genesis import NewerReleaseError
 from coord.state.paths import is_path
-from coord.state.record import NodeKind
 from coord.storage.errors import StorageError
 from coord.text.difference import difference, first_few, visible
 from coord.text.duration import seconds_of
 
-NAMED_ZNODES_MAX: Final = 50_000
-NAMING_S: Final = 10.0
-NAMING_BYTES_MAX: Final = 1 << 30
-"""Limits for computing release names in `history list`.
-
-Each name is a hash of the whole subtree.
-"""
 ENDS: Final[Ends] = {
     (NoSuchVersion, NewerReleaseError, NoAuth): (REFUSED, error_text),
     (StorageError, ValueError, PublishError): (WRONG, lambda error: visible(str(error))),
@@ -248,7 +246,7 @@ def _listed(source: dict[str, Any]) -> tuple[ZnodeHistory, dict[int, str] | None
 
 def _with_files(
     source: dict[str, Any], *, is_bounded: bool = False
-) -> tuple[ZnodeHistory, Files | None]:
+) -> tuple[ZnodeHistory, SubtreeSnapshot | None]:
     """Return the history up to its end, and a snapshot from which to reconstruct past states.
 
     The snapshot is None if the subtree cannot be read completely, or if the history lags behind.
@@ -258,20 +256,11 @@ def _with_files(
     if source["folder"] is not None:
         # A backup's history includes every znode, so its states can be replayed from an empty
         # snapshot.
-        return _read_with(source, since=ANY_TIME, until=ANY_TIME), Files({}, -1)
+        return _read_with(source, since=ANY_TIME, until=ANY_TIME), SubtreeSnapshot({}, -1)
 
     _require_path(path)
 
-    async def read(zk: Client) -> Files | None:
-        with suppress(NoAuth), trio.move_on_after(NAMING_S if is_bounded else math.inf):
-            with suppress(NoNode):
-                if is_bounded and await zk.get_all_children_number(path) > NAMED_ZNODES_MAX:
-                    return None
-            tree, unreadable = await read_tree(zk, path)
-            files = {inner: znode.data for inner, znode in files_of(tree).items()}
-            return None if unreadable else Files(files, tree.zxid)
-        return None
-
+    read = partial(read_snapshot, path=path, is_bounded=is_bounded)
     # Read the snapshot before the history, so that the history covers the snapshot's zxid.
     files = in_session(hosts, client_config(hosts), read)
     past = _read_with(source, until=ANY_TIME)
@@ -342,7 +331,7 @@ def revert(
     )
     _require_expected(past, live, if_version)
     with explained(ENDS):
-        acl = None if live else acl_to_restore(path, _with_last_acl(past, wanted))
+        acl = None if live else acl_to_restore(path, with_last_acl(past, wanted))
     if dry_run:
         return
     if not yes:
@@ -362,8 +351,11 @@ def _revert_subtree(
         past, zxid, undone = _to_undo(settings, to, source)
     with explained({PublishError: (REFUSED, error_text)}):
         require_no_lease(undone)
-    plan = partial(edits_for, past=past, zxid=zxid, undone=undone)
-    edits, checks = in_session(source["hosts"], settings, plan)
+    spare = len(settings.hosts.chroot.encode())
+    plan = in_session(
+        source["hosts"], settings, lambda zk: plan_revert(zk, past, zxid, undone, spare)
+    )
+    edits = plan.edits
     trio.run(say_if_guessed)
     if not edits:
         show(f"{past.path} is as it was at zxid {zxid:#x} already")
@@ -375,43 +367,31 @@ def _revert_subtree(
         is_shown = flags["show_values"] or (each.is_public and not hides_all)
         lines = difference(edit.before and edit.before.data, edit.after) if is_shown else [HIDDEN]
         show(f"{verb} {edit.path}", lines)
-    spare = len(settings.hosts.chroot.encode())
-    first, *later = transactions_of(edits, spare, room_for(""))
-    if later:
+    if (count := len(plan.transactions)) > 1:
         warn(
-            f"the revert needs {1 + len(later)} transactions, so readers may see the states"
+            f"the revert needs {count} transactions, so readers may see the states"
             " between them; if they cannot bear that, stop them first"
         )
     if flags["dry_run"]:
         return
     if not flags["yes"]:
         confirm("Revert?")
-
-    async def write(zk: Client) -> None:
-        await plan(zk)  # the user may have taken long
-        await require_unchanged(zk, checks)
-        for number, part in enumerate(([*fitting(checks, first, spare), *first], *later), 1):
-            try:
-                await commit_with(zk, part, past.path, Note(part=number), spare)
-            except Exception as error:
-                if number > 1:
-                    error.add_note(f"only a part is reverted: run it again with --to {zxid:#x}")
-                raise
-
-    in_session(source["hosts"], settings, write)
+    in_session(source["hosts"], settings, plan.write)
     show(f"reverted: {len(edits)} znode{'s' * (len(edits) > 1)}")
 
 
 def _to_undo(
     settings: ClientConfig, to: dict[str, Any] | None, source: dict[str, Any]
-) -> tuple[ZnodeHistory, int, list[Undone]]:
+) -> tuple[ZnodeHistory, int, list[ChangedZnode]]:
     """Return the history, the target zxid and the znodes to revert. Print those kept for locks."""
     past, zxid, is_subtree = _state_wanted(to, source)
     live = in_session(source["hosts"], settings, lambda zk: read_subtree(zk, past.path))
     releases = without_lock_writes(past, live.znodes)
     if zxid is None:
-        zxid = before_last_release(releases, _beginning_above(releases, source))
-    undone = [each for each in undone_since(past, zxid) if is_subtree or each.path == past.path]
+        zxid = before_last_release(
+            releases, start_in_ancestors(releases, partial(_read_with, source))
+        )
+    undone = [each for each in changed_since(past, zxid) if is_subtree or each.path == past.path]
     if left := left_to_locks(undone, releases, zxid):
         show(f"left alone, used by locks or other ephemeral znodes: {first_few(sorted(left))}")
     return past, zxid, [each for each in undone if each.path not in left]
@@ -437,27 +417,6 @@ def _state_wanted(
             to = {"zxid": int(to["name"])}
     [zxid] = to.values()
     return _read_with(source, since=WantedState(zxid=zxid + 1)), zxid, True
-
-
-def _beginning_above(past: ZnodeHistory, source: dict[str, Any]) -> int | None:
-    """Return the first zxid of the last release, if that release may have covered a larger tree.
-
-    The ancestors' histories then show which transactions belong together. Otherwise return None.
-    """
-    releases = releases_in(past)
-    path = past.path
-    if not releases or (began := earliest_possible(releases)) is releases[-1][0]:
-        return None
-    last = releases[-1][-1]
-    bounds = {"since": WantedState(zxid=began.zxid), "until": WantedState(zxid=last.zxid)}
-    first = last.zxid
-    # Stop at an ancestor that we may not read. Publishing there would have needed that right too.
-    with suppress(NoAuth):
-        while path != "/" and first > began.zxid:
-            path = parent_of(path)
-            around = releases_in(_read_with(source, path=path, **bounds))
-            first = min([first, *(each[0].zxid for each in around if each[-1].zxid == last.zxid)])
-    return first
 
 
 def _read_with(source: dict[str, Any], **changed: Any) -> ZnodeHistory:
@@ -499,29 +458,13 @@ async def _review(
     zk: Client, past: ZnodeHistory, wanted: ZnodeVersion
 ) -> tuple[Znode | None, bool]:
     """Return the znode as it is now, and whether its values are hidden by default."""
-    acls = (wanted.acl, _with_last_acl(past, wanted).acl)
-    return await _current(zk, past.path, wanted), await hides_revert(zk, past.path, acls)
-
-
-async def _current(zk: Client, path: str, wanted: ZnodeVersion) -> Znode | None:
-    """Return the znode; None if it is missing and can be created."""
-    await zk.sync()
-    with suppress(NoNode):
-        return await zk.get(path)
-    if wanted.kind == NodeKind.EPHEMERAL:
-        raise PublishError(
-            f"{path} was ephemeral, so it cannot be reverted: only the program that owned it can"
-            " create it again"
-        )
-    if await zk.exists(parent_of(path)) is None:
-        raise PublishError(f"the parent {parent_of(path)} is gone, too: revert or create it first")
-    return None
+    acls = (wanted.acl, with_last_acl(past, wanted).acl)
+    return await read_revertible(zk, past.path, wanted), await hides_revert(zk, past.path, acls)
 
 
 def _require_expected(past: ZnodeHistory, live: Znode | None, if_version: int | None) -> None:
     """Exit unless the znode matches --if-version or, without that option, the history."""
     version = live and live.stat.version
-    last = past.latest
     if if_version is not None:
         if version != if_version:
             give_up(
@@ -529,7 +472,7 @@ def _require_expected(past: ZnodeHistory, live: Znode | None, if_version: int | 
                 " get --json` shows its version",
                 REFUSED,
             )
-    elif (live and writing(live.stat)) != (last and (last.czxid, last.mzxid, last.mtime_ms)):
+    elif not matches_history(live, past.latest):
         way_out = "" if live is None else f", or replace that change with --if-version {version}"
         give_up(
             f"somebody has changed {visible(past.path)} since the last write in the history;"
@@ -537,11 +480,6 @@ def _require_expected(past: ZnodeHistory, live: Znode | None, if_version: int | 
             f" was written. Read the history again{way_out}",
             REFUSED,
         )
-
-
-def _with_last_acl(past: ZnodeHistory, wanted: ZnodeVersion) -> ZnodeVersion:
-    changes = (each for each in reversed(past.events) if isinstance(each, ZnodeChange))
-    return next((each.after or each.before for each in changes), None) or wanted
 
 
 def _heading(change: ZnodeChange) -> str:

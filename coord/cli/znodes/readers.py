@@ -48,11 +48,13 @@ def print_json(rows: Sequence[ReaderRow]) -> None:
         print(json.dumps(told | {"host": report.host, "pid": report.pid}))
 
 
-def require_taken(rows: Sequence[ReaderRow], at_least: int | None, doubt: str = "") -> None:
+def require_taken(
+    rows: Sequence[ReaderRow], at_least: int | None, why_incomplete: str = ""
+) -> None:
     """Print the result of `apply --wait`. Exit unless enough readers report and all accept it.
 
-    `doubt` says why `rows` may be incomplete. That is a failure too, unless the user has given the
-    expected number of readers in `at_least`.
+    `why_incomplete` says why readers may be missing from `rows`. That is a failure too, unless the
+    user has given the expected number of readers in `at_least`.
     """
     failed = [row for row in rows if row.standing != "uses"]
     print_readers(failed)
@@ -64,9 +66,10 @@ def require_taken(rows: Sequence[ReaderRow], at_least: int | None, doubt: str = 
             " the files and apply again, or run `coord history revert -r`",
             NOT_TAKEN,
         )
-    if at_least is None and doubt:
+    if at_least is None and why_incomplete:
         give_up(
-            f"the release is written, but not every reader was checked: {visible(doubt)}. Change"
+            "the release is written, but not every reader was checked:"
+            f" {visible(why_incomplete)}. Change"
             " that ACL, or say with --readers how many readers must report",
             NOT_TAKEN,
         )

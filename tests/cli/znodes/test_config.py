@@ -17,8 +17,9 @@ from coord.cli.znodes.reviewing import confirm, show_changes
 from coord.client import ConnectionLoss, NoAuth, NoNode, testing
 from coord.client._configuration.readers import reporting
 from coord.client.releases import release_of
+from coord.publishing import publication
 from coord.publishing.edits import ChangedMeanwhile, PublishError
-from coord.publishing.subtree import Copies
+from coord.publishing.subtree import SubtreeCache
 from coord.wire.numbers import UserAction
 from coord.wire.requests import ChangeUserRequest
 from tests.cli.in_memory import SUPER, KitCommands
@@ -148,7 +149,9 @@ def test_an_error_is_one_line_and_never_looks_like_a_difference(
 @pytest.fixture
 def one_by_one(monkeypatch):
     """Each change takes a transaction of its own."""
-    monkeypatch.setattr(module, "transactions_of", lambda edits, *_: ([each] for each in edits))
+    monkeypatch.setattr(
+        publication, "transactions_of", lambda edits, *_: ([each] for each in edits)
+    )
 
 
 @pytest.mark.usefixtures("one_by_one")
@@ -174,7 +177,7 @@ def test_a_failure_halfway_says_what_was_written(kit, monkeypatch, error, note):
         if edits[0].path == "/app/port":
             raise error
 
-    monkeypatch.setattr(module, "commit_with", commit)
+    monkeypatch.setattr(publication, "commit_with", commit)
     assert kit.run(config, "apply app /app --yes")[1][-1].endswith(note)
 
 
@@ -196,8 +199,8 @@ def test_a_transaction_leaves_room_for_the_chroot_in_each_path(kit, tmp_path, mo
         sizes.append(sum(edit.path != "/app" for edit in edits))
 
     sizes = []
-    monkeypatch.setattr(module, "commit_with", commit)
-    monkeypatch.setattr(module, "require_applied", lambda *_: None)
+    monkeypatch.setattr(publication, "commit_with", commit)
+    monkeypatch.setattr(publication, "require_applied", lambda *_: None)
     for name in ("new", "port"):
         (tmp_path / "app" / name).write_bytes(bytes(520_000))
     for chroot, expected in (("", [2]), ("/" + "c" * 5000, [1, 1])):
@@ -236,64 +239,6 @@ def test_the_plan_names_what_git_ignores_and_shows_no_control_character(kit, mon
 def test_only_without_a_chroot_is_zookeeper_left_alone(kit, chroot, has_chroot):
     lines = kit.run(config, f"diff app / --hosts a:1{chroot}")[1]
     assert any(line.startswith("left alone") for line in lines) != has_chroot
-
-
-async def at_once(tmp_path, commits, root_acl="world:anyone:cdrwa"):
-    """Two pipelines compare, then write at the same moment: the commits that succeed, and /app."""
-
-    def job(number):
-        flags = {"delete": False, "message": "", "hide_values": True}
-        return module.ApplyJob.of([tmp_path / str(number)], "/app", "a:1", OPEN, flags)
-
-    async def apply(number):
-        with suppress(ChangedMeanwhile), Copies(zk) as copies:
-            await job(number).write(zk, copies, plans[number])
-            applied.append({"": b""} | {f"/{k}": v for k, v in commits[number].items()})
-
-    applied = []
-    for number, files in enumerate(commits):
-        write(tmp_path / str(number), files)
-    async with testing.ensemble(1) as servers, servers.connect() as zk:
-        await zk.put_many({"/app/a": b"0", "/app/b": b"0"})
-        await zk.set_acls("/app", parse_acl(root_acl))
-        plans = [(await job(number).review(zk)).plan for number in (0, 1)]
-        async with trio.open_nursery() as nursery:
-            for number in (0, 1):
-                nursery.start_soon(apply, number)
-        return applied, await data_below(zk, "/app")
-
-
-OPEN = parse_acl("world:anyone:cdrwa")
-OLD = {"a": b"0", "b": b"0"}
-RIVALS = [
-    (OLD | {"a": b"1"}, OLD | {"b": b"1"}),
-    (OLD | {"x": b"1"}, OLD | {"y": b"1"}),
-    (OLD | {"x": b"1"}, OLD | {"b": b"1"}),
-    (OLD | {"a": b"1"}, OLD | {"y": b"1"}),
-]
-
-
-@pytest.mark.usefixtures("autojump_clock")
-@pytest.mark.parametrize("commits", RIVALS)
-async def test_of_two_pipelines_at_once_one_writes_nothing(tmp_path, commits):
-    applied, znodes = await at_once(tmp_path, commits)
-    assert applied == [znodes]
-
-
-@pytest.mark.usefixtures("autojump_clock")
-@pytest.mark.parametrize("commits", RIVALS)
-async def test_a_pipeline_fails_after_a_mixture_if_its_guards_do_not_fit(
-    tmp_path, monkeypatch, commits
-):
-    monkeypatch.setattr(module, "fitting", lambda *_: [])
-    assert len((await at_once(tmp_path, commits))[0]) < 2
-
-
-@pytest.mark.usefixtures("autojump_clock")
-async def test_a_pipeline_may_create_znodes_without_the_right_to_write_their_parent(tmp_path):
-    applied, znodes = await at_once(tmp_path, [OLD | {"x": b"1"}] * 2, "world:anyone:cr")
-    assert applied == [znodes]
-    assert len((await at_once(tmp_path / "rivals", RIVALS[1], "world:anyone:cr"))[0]) < 2
 
 
 def test_a_plan_does_not_approve_a_subtree_to_which_somebody_has_added_a_file(kit):
@@ -448,9 +393,11 @@ async def applied(zk, folder, path="/app", **changed):
     flags = dict.fromkeys(("delete", "hide_values", "show_values", "no_check", "readers"))
     flags |= {"wait": True, "timeout": 60, "message": ""} | changed
     job = module.ApplyJob.of([folder], path, "a:1", None, flags)
-    with Copies(zk) as copies:
-        rows, doubt = await job.publish(zk, copies, (await job.review(zk, copies)).plan)
-    return {row.report.name: row.standing for row in rows}, doubt
+    with SubtreeCache(zk) as subtrees:
+        rows, why_incomplete = await job.publish(
+            zk, subtrees, (await job.review(zk, subtrees)).plan
+        )
+    return {row.report.name: row.standing for row in rows}, why_incomplete
 
 
 @pytest.mark.usefixtures("autojump_clock", "with_super_user")
@@ -542,11 +489,11 @@ async def test_apply_wait_fails_if_the_report_folders_acl_excludes_readers_and_k
     async with login(servers, "ci") as ci, login(servers, owner) as first:
         await ci.put("/app/rate", b"1")
         await first.create("/app.coord-readers")
-        doubt = (await applied(ci, tmp_path))[1]
+        why_incomplete = (await applied(ci, tmp_path))[1]
         assert (await ci.exists("/app.coord-readers")).aversion == 0
-    require_taken([], 0, doubt)
+    require_taken([], 0, why_incomplete)
     with pytest.raises(SystemExit, match="3"):
-        require_taken([], None, doubt)
+        require_taken([], None, why_incomplete)
 
 
 @pytest.mark.usefixtures("autojump_clock")

@@ -1,6 +1,6 @@
-"""Groups the transactions in a subtree's history into releases, and computes their names.
+"""Groups the transactions in a subtree's history into releases.
 
-A release is one transaction, or several transactions of one session. Those are recognized so:
+A release is one transaction, or several transactions of one session. There are three such cases:
 
 1. `apply` and `revert` number their transactions in notes (see `coord.publishing.notes`).
 2. Older versions of these commands write no notes. Their transactions are consecutive, write
@@ -11,11 +11,10 @@ A release is one transaction, or several transactions of one session. Those are 
 This module does no I/O.
 """
 
-from collections.abc import Iterator, Mapping
 from itertools import groupby
 from typing import Final
 
-from coord.client.releases import digest_of, is_any_mark, is_report
+from coord.client.releases import is_any_mark, is_report
 from coord.client.znodes import is_mark, parent_of
 from coord.frozen import frozen
 from coord.history.changes import Action, Gap, ZnodeChange, ZnodeVersion
@@ -108,8 +107,8 @@ class Write:
 
 def writes_in(past: ZnodeHistory) -> list[Write]:
     """Return the transactions that have changed persistent user data, oldest first."""
-    told = (each for each in past.events if isinstance(each, ZnodeChange))
-    notes = {each.zxid: note for each in told if (note := note_in(each))}
+    events = (each for each in past.events if isinstance(each, ZnodeChange))
+    notes = {each.zxid: note for each in events if (note := note_in(each))}
     changes = sorted((e for e in changes_of(past) if differ(e.before, e.after)), key=_zxid)
     return [Write([*some], notes.get(zxid, Note())) for zxid, some in groupby(changes, _zxid)]
 
@@ -199,62 +198,3 @@ def lacks_beginning(past: ZnodeHistory, release: list[Write]) -> bool:
         for gap in past.events
         if isinstance(gap, Gap) and gap.zxids
     )
-
-
-@frozen
-class Files:
-    """A snapshot of a subtree at a zxid: each znode's data, by relative path."""
-
-    data: Mapping[str, bytes]
-    zxid: int
-
-
-def states_of(past: ZnodeHistory, files: Files) -> Iterator[tuple[int, Mapping[str, bytes]]]:
-    """Reconstruct the subtree's past states. Yield (zxid, data by path), newest first.
-
-    Stop at the first gap in the history. `past` must cover the zxid of the snapshot `files`. The
-    mapping is reused, so it is valid only until the next iteration.
-    """
-    top = len(past.path.rstrip("/"))
-    state = dict(files.data)
-    gaps = [each.zxids[1] for each in past.events if isinstance(each, Gap) and each.zxids]
-    oldest = max([past.closed_zxid, *gaps])
-    forgotten = set[str]()
-
-    def put(change: ZnodeChange, version: ZnodeVersion | None) -> None:
-        path = change.path[top:] or "/"
-        (forgotten.add if is_forgotten(version) else forgotten.discard)(path)
-        if version is None:
-            state.pop(path, None)
-        else:
-            state[path] = version.data
-
-    sides = ((each, each.after or each.before) for each in changes_of(past))
-    changes = sorted((e for e, it in sides if it and it.kind != NodeKind.EPHEMERAL), key=_zxid)
-    for each in changes:
-        if each.zxid > files.zxid:
-            put(each, each.after)
-    zxid = max([files.zxid, oldest])
-    for zxid, some in groupby(reversed(changes), _zxid):
-        if not forgotten and "/" in state:
-            yield max(zxid, oldest), state
-        if zxid <= oldest:
-            return
-        for each in some:
-            put(each, each.before)
-    if not forgotten and "/" in state:
-        yield zxid - bool(changes), state
-
-
-def names_in(past: ZnodeHistory, files: Files, bytes_max: int) -> dict[int, str]:
-    """Return each release's name (a hash of its content), keyed by the release's last zxid.
-
-    Begin with the newest release, and stop hashing after about `bytes_max` bytes.
-    """
-    ends = {release[-1].zxid for release in releases_in(past)}
-    names = {}
-    for zxid, state in states_of(past, files):
-        if zxid in ends and bytes_max > 0:
-            names[zxid] = digest_of(state)
-            bytes_max -= sum(500 + len(data) for data in state.values())
-    return names

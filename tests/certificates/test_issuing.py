@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli.serve import authority
+from coord.certificates import authority
 from coord.config import load
 from coord.wire.address import certified_name
 from tests.support.commands import coord_here

@@ -17,8 +17,6 @@ from typing import Final
 
 import attrs
 
-from coord.cli.znodes.releases import changes_of, writes_in
-from coord.cli.znodes.reverting import Undone
 from coord.client import Znode
 from coord.client.recipes._locking.layouts import SEMAPHORES
 from coord.client.znodes import parent_of
@@ -27,6 +25,8 @@ from coord.history.reading import ZnodeHistory
 from coord.history.visibility import upwards
 from coord.publishing.edits import PublishError
 from coord.publishing.notes import Note
+from coord.publishing.reverts.releases import changes_of, writes_in
+from coord.publishing.reverts.subtree_revert import ChangedZnode
 from coord.state.record import NodeKind
 
 _TERM: Final = "term-[0-9a-f]{32}"
@@ -45,13 +45,13 @@ def without_lock_writes(past: ZnodeHistory, live: Mapping[str, Znode]) -> ZnodeH
         write.zxid
         for write in writes_in(past)
         if write.note == Note()
-        and all(_prepares(e, folders, live) or _is_of_lease(e, leases) for e in write.changes)
+        and all(_is_lock_setup(e, folders, live) or _is_of_lease(e, leases) for e in write.changes)
     }
     events = [each for each in past.events if isinstance(each, Gap) or each.zxid not in skipped]
     return attrs.evolve(past, events=events)
 
 
-def left_to_locks(undone: Sequence[Undone], releases: ZnodeHistory, zxid: int) -> set[str]:
+def left_to_locks(undone: Sequence[ChangedZnode], releases: ZnodeHistory, zxid: int) -> set[str]:
     """Return the changed paths that a revert must skip, because locks or ephemerals use them.
 
     releases: the result of `without_lock_writes`.
@@ -73,7 +73,7 @@ def left_to_locks(undone: Sequence[Undone], releases: ZnodeHistory, zxid: int) -
     return left.intersection(each.path for each in undone) - restored
 
 
-def require_no_lease(undone: Iterable[Undone]) -> None:
+def require_no_lease(undone: Iterable[ChangedZnode]) -> None:
     """Raise PublishError if a revert would take a lease from its holder."""
     for each in undone:
         if _names_holder(each.path, each.last):
@@ -107,7 +107,7 @@ def _folders_in(past: ZnodeHistory, live: Mapping[str, Znode]) -> Folders:
     return folders
 
 
-def _prepares(change: ZnodeChange, folders: Folders, live: Mapping[str, Znode]) -> bool:
+def _is_lock_setup(change: ZnodeChange, folders: Folders, live: Mapping[str, Znode]) -> bool:
     """Return whether a change creates a lock's folder, or stores a semaphore's initial limit."""
     after = change.after
     if after is None or (change.path, after.czxid) not in folders:

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.cli.znodes.reverting import before_last_release
 from coord.history.changes import Action, Author, Gap, ZnodeChange, ZnodeVersion
 from coord.history.reading import NoSuchVersion, ZnodeHistory
 from coord.publishing.notes import Note
+from coord.publishing.reverts.subtree_revert import before_last_release
 from coord.state.record import OPEN_ACL, NodeKind
 
 

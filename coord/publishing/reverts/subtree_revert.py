@@ -3,38 +3,49 @@
 Only persistent znodes belong to a release. Those of locks, members and readers stay as they are.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 
-from coord.cli.znodes.releases import (
-    Files,
-    changes_of,
-    data_of,
-    differ,
-    is_forgotten,
-    lacks_beginning,
-    releases_in,
-    states_of,
-)
-from coord.client import Acl, Client
-from coord.client.releases import digest_of
-from coord.client.znodes import parent_of, writing
+from coord.backups.replay import WantedState
+from coord.client import Client, NoAuth
+from coord.client.znodes import parent_of
 from coord.frozen import frozen
 from coord.history.changes import Gap, ZnodeChange, ZnodeVersion
 from coord.history.reading import NoSuchVersion, ZnodeHistory
-from coord.publishing.edits import ChangedMeanwhile, PublishError, ZnodeEdit
-from coord.publishing.permissions import is_masked
+from coord.publishing.edits import (
+    ChangedMeanwhile,
+    PublishError,
+    ZnodeEdit,
+    fitting,
+    require_unchanged,
+    transactions_of,
+)
+from coord.publishing.notes import Note, commit_with, room_for
+from coord.publishing.reverts.releases import (
+    changes_of,
+    data_of,
+    differ,
+    earliest_possible,
+    is_forgotten,
+    lacks_beginning,
+    releases_in,
+)
+from coord.publishing.reverts.znode_revert import (
+    acl_to_restore,
+    matches_history,
+)
 from coord.publishing.subtree import read_subtree
 from coord.state.permissions import may_read
 
 
 @frozen
-class Undone:
+class ChangedZnode:
     """A znode whose data differ from those at the wanted zxid."""
 
     path: str
     wanted: ZnodeVersion | None
     last: ZnodeVersion | None
-    """What the history takes it to be now."""
+    """The znode's newest version in the history; None if it was deleted."""
     with_last_acl: ZnodeVersion
 
     @property
@@ -69,29 +80,33 @@ def before_last_release(past: ZnodeHistory, since: int | None = None) -> int:
     return first - 1
 
 
-def zxid_named(past: ZnodeHistory, files: Files | None, name: str) -> tuple[int, bool]:
-    """Find the newest state whose content hash is the release name `name`.
+def start_in_ancestors(past: ZnodeHistory, read: Callable[..., ZnodeHistory]) -> int | None:
+    """Return the first zxid of the last release, if that release may have covered a larger tree.
 
-    Return its zxid, and whether the hash covers the subtree (True) or only the root's data (False).
+    The ancestors' histories then show which transactions belong together. Otherwise return None.
+    `read(path=, since=, until=)` returns the history of a subtree.
     """
-    if files is None:
-        raise NoSuchVersion(
-            f"the releases of {past.path} cannot be named, because you may not read all of it, or"
-            " the history lacks the newest writes: name a zxid with --to"
-        )
-    for zxid, state in states_of(past, files):
-        if digest_of(state) == name:
-            return zxid, True
-        if state["/"] and digest_of({"/": state["/"]}) == name:
-            return zxid, False
-    raise NoSuchVersion(
-        f"the history of {past.path} has no release {name}, or lacks changes or values since then:"
-        " `coord history -r PATH` lists the releases"
-    )
+    releases = releases_in(past)
+    path = past.path
+    if not releases or (began := earliest_possible(releases)) is releases[-1][0]:
+        return None
+    last = releases[-1][-1]
+    bounds = {"since": WantedState(zxid=began.zxid), "until": WantedState(zxid=last.zxid)}
+    first = last.zxid
+    # Stop at an ancestor that we may not read. Publishing there would have needed that right too.
+    with suppress(NoAuth):
+        while path != "/" and first > began.zxid:
+            path = parent_of(path)
+            around = releases_in(read(path=path, **bounds))
+            first = min([first, *(each[0].zxid for each in around if each[-1].zxid == last.zxid)])
+    return first
 
 
-def undone_since(past: ZnodeHistory, zxid: int) -> list[Undone]:
-    """Return what differs from the state after a zxid: parents first, but deleted last."""
+def changed_since(past: ZnodeHistory, zxid: int) -> list[ChangedZnode]:
+    """Return the znodes that have changed since a zxid, in the order in which to revert them.
+
+    Creates and updates come first, parents before children. Deletes follow, children first.
+    """
     for gap in past.events:
         if isinstance(gap, Gap) and gap.zxids and gap.zxids[0] < zxid < gap.zxids[1]:
             raise NoSuchVersion(
@@ -121,19 +136,11 @@ def undone_since(past: ZnodeHistory, zxid: int) -> list[Undone]:
                     " cannot come back: apply its files again, or name a later state with --to"
                 )
             found.append(
-                Undone(path, None if data_of(wanted) is None else wanted, change.after, newest)
+                ChangedZnode(
+                    path, None if data_of(wanted) is None else wanted, change.after, newest
+                )
             )
     return [each for each in found if each.wanted] + [e for e in found[::-1] if not e.wanted]
-
-
-def acl_to_restore(path: str, version: ZnodeVersion) -> Sequence[Acl]:
-    """Return the ACL for a znode that comes back; raises PublishError if its hashes are masked."""
-    if any(map(is_masked, version.acl)):
-        raise PublishError(
-            f"{path} comes back with its last ACL, whose password hashes you may not read: log in"
-            " as a user with the ADMIN permission on it"
-        )
-    return version.acl
 
 
 def is_behind(past: ZnodeHistory) -> bool:
@@ -141,8 +148,51 @@ def is_behind(past: ZnodeHistory) -> bool:
     return any(isinstance(each, Gap) and each.until_ms is None for each in past.events)
 
 
-async def edits_for(
-    zk: Client, past: ZnodeHistory, zxid: int, undone: Sequence[Undone]
+@frozen
+class RevertPlan:
+    """The writes that bring a subtree back to its state at `zxid`."""
+
+    past: ZnodeHistory
+    zxid: int
+    undone: Sequence[ChangedZnode]
+    edits: Sequence[ZnodeEdit]
+    checks: Sequence[ZnodeEdit]
+    """Version checks of the subtree's other znodes, which the revert does not write."""
+    chroot_bytes: int
+
+    @property
+    def transactions(self) -> list[Sequence[ZnodeEdit]]:
+        """The edits, split into as few transactions as possible."""
+        return [*transactions_of(self.edits, self.chroot_bytes, room_for(""))]
+
+    async def write(self, zk: Client) -> None:
+        """Commit the edits. Raise ChangedMeanwhile if the subtree has changed since planning."""
+        # Compare the subtree with the history again: the user may have taken long to confirm.
+        await _edits_for(zk, self.past, self.zxid, self.undone)
+        await require_unchanged(zk, self.checks)
+        first, *later = self.transactions
+        guarded = [*fitting(self.checks, first, self.chroot_bytes), *first]
+        for number, part in enumerate((guarded, *later), 1):
+            try:
+                await commit_with(zk, part, self.past.path, Note(part=number), self.chroot_bytes)
+            except Exception as error:
+                if number > 1:
+                    error.add_note(
+                        f"only a part is reverted: run it again with --to {self.zxid:#x}"
+                    )
+                raise
+
+
+async def plan_revert(
+    zk: Client, past: ZnodeHistory, zxid: int, undone: Sequence[ChangedZnode], chroot_bytes: int
+) -> RevertPlan:
+    """Plan one edit for each znode in `undone`; raises ChangedMeanwhile and PublishError."""
+    edits, checks = await _edits_for(zk, past, zxid, undone)
+    return RevertPlan(past, zxid, undone, edits, checks, chroot_bytes)
+
+
+async def _edits_for(
+    zk: Client, past: ZnodeHistory, zxid: int, undone: Sequence[ChangedZnode]
 ) -> tuple[list[ZnodeEdit], list[ZnodeEdit]]:
     """Return the writes, and the checks of the subtree's other znodes.
 
@@ -151,18 +201,15 @@ async def edits_for(
     """
     live = (await read_subtree(zk, past.path)).znodes
     known = max([zxid, *(each.zxid for each in past.events if isinstance(each, ZnodeChange))])
-    # Only the parent shows a delete. Locks change it too, so it counts only if the history ends.
+    # A delete that the history lacks shows only in the parent's pzxid. Locks change the pzxid too,
+    # so it is compared only if the history lags behind.
     has_ended = is_behind(past)
     changed = [
         path
         for path, (data, stat) in live.items()
         if (stat.mzxid > known and (data or stat.version)) or (has_ended and stat.pzxid > known)
     ]
-    for each in undone:
-        now = live.get(each.path)
-        last = each.last
-        if (now and writing(now.stat)) != (last and (last.czxid, last.mzxid, last.mtime_ms)):
-            changed.append(each.path)
+    changed += [each.path for each in undone if not matches_history(live.get(each.path), each.last)]
     if changed:
         raise ChangedMeanwhile(
             f"somebody has changed {changed[0]} since the last write in the history; nothing was"
@@ -177,6 +224,7 @@ async def edits_for(
         now = live.pop(each.path, None)
         acl = None if now else acl_to_restore(each.path, each.with_last_acl)
         edits.append(ZnodeEdit(each.path, now, data_of(each.wanted), acl))
-    parents = {parent_of(path) for path in live}  # an empty znode may be a lock's, and go any time
+    # Do not check empty leaves: such a znode may be a lock's folder, which can vanish at any time.
+    parents = {parent_of(path) for path in live}
     files = ((path, znode) for path, znode in live.items() if znode.data or path in parents)
     return edits, [ZnodeEdit(path, znode, znode.data, only_checks=True) for path, znode in files]

@@ -1,0 +1,1 @@
+"""The certificate authority behind `coord init --secure` and `coord certificates`."""

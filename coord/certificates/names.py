@@ -1,0 +1,17 @@
+"""The names of the certificate files. Importing them does not need the package `cryptography`."""
+
+from typing import Final
+
+# The authorities' files, at the top of the folder that `coord init --secure` writes.
+AUTHORITY: Final = "authority.pem"
+AUTHORITY_KEY: Final = "authority.key"
+HTTP_AUTHORITY: Final = "http-authority.pem"
+HTTP_AUTHORITY_KEY: Final = "http-authority.key"
+
+# The files in each host's subfolder.
+CERTIFICATE: Final = "coord.pem"
+TRUSTED: Final = "coord-authority.pem"
+HTTP_CERTIFICATE: Final = "coord-http.pem"
+
+HTTP_SUBJECT: Final = "coord gateway"
+"""The common name in an HTTP gateway's certificate."""

@@ -1,0 +1,1 @@
+"""Finds the releases in a history, and plans the writes of `coord history revert`."""

@@ -1,0 +1,50 @@
+"""Checks whether one znode can be reverted, and chooses its ACL if it must be created again."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from coord.client import Acl, Client, NoNode, Znode
+from coord.client.znodes import parent_of, writing
+from coord.history.changes import ZnodeChange, ZnodeVersion
+from coord.history.reading import ZnodeHistory
+from coord.publishing.edits import (
+    PublishError,
+)
+from coord.publishing.permissions import is_masked
+from coord.state.record import NodeKind
+
+
+async def read_revertible(zk: Client, path: str, wanted: ZnodeVersion) -> Znode | None:
+    """Return the live znode, or None if it is deleted. Raise if it cannot be created again."""
+    await zk.sync()
+    with suppress(NoNode):
+        return await zk.get(path)
+    if wanted.kind == NodeKind.EPHEMERAL:
+        raise PublishError(
+            f"{path} was ephemeral, so it cannot be reverted: only the program that owned it can"
+            " create it again"
+        )
+    if await zk.exists(parent_of(path)) is None:
+        raise PublishError(f"the parent {parent_of(path)} is gone, too: revert or create it first")
+    return None
+
+
+def matches_history(live: Znode | None, last: ZnodeVersion | None) -> bool:
+    """Whether a znode is unchanged since its last version in the history. None means deleted."""
+    return (live and writing(live.stat)) == (last and (last.czxid, last.mzxid, last.mtime_ms))
+
+
+def with_last_acl(past: ZnodeHistory, wanted: ZnodeVersion) -> ZnodeVersion:
+    """Return the znode's newest known version, whose ACL a recreated znode gets."""
+    changes = (each for each in reversed(past.events) if isinstance(each, ZnodeChange))
+    return next((each.after or each.before for each in changes), None) or wanted
+
+
+def acl_to_restore(path: str, version: ZnodeVersion) -> Sequence[Acl]:
+    """Return the ACL for a recreated znode. Raise PublishError if its hashes are masked."""
+    if any(map(is_masked, version.acl)):
+        raise PublishError(
+            f"{path} comes back with its last ACL, whose password hashes you may not read: log in"
+            " as a user with the ADMIN permission on it"
+        )
+    return version.acl
