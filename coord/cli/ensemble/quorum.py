@@ -43,7 +43,7 @@ from coord.quorums.tolerance import LiveVoters, named, tolerance
 from coord.text.textfile import read_text
 
 ROWS = 12
-"""The rows that `plan` prints without --all, besides the baselines."""
+"""How many quorum systems `plan` prints without --all, in addition to the baselines."""
 
 
 class _Commands(click.Group):
@@ -207,11 +207,12 @@ def _system(text: str, replicas: int | None) -> QuorumSystem:
 def _layout(
     replicas: int | None, given: dict[str, Any], named_id: int = 0, default: int = 0
 ) -> Layout:
-    """Combine the options. --delays and --site replace what the ensemble reports."""
+    """Build the planner's layout from the options. --delays and --site override measured values."""
     site_of = read_sites(given["sites"])
     delays = None if given["delays"] is None else read_delays(given["delays"])
     if given["hosts"] is not None:
-        from coord.cli.ensemble.quorum_measured import ask_layout  # it imports the client
+        # Imported late, because only --hosts needs the client library.
+        from coord.cli.ensemble.quorum_measured import ask_layout
 
         layout = ask_layout(given["hosts"])
         if replicas not in (None, len(layout.voters)):

@@ -128,7 +128,8 @@ def _columns(*, is_measured: bool) -> dict[str, Callable[[Analysis], str]]:
 def print_outlook(outlook: Outlook) -> None:
     """Print what still works, what is missing, and what each further failure would stop."""
     now = outlook.now
-    for_commits, for_elections = outlook.missing_for_commits, outlook.missing_for_elections
+    for_commits = outlook.missing_for_commits
+    for_elections = outlook.missing_for_elections
     console = table_console()
     rows = [
         ("a leader that is up commits", now.commits, for_commits),
@@ -159,7 +160,8 @@ def examples(expression: Expression) -> str:
 
 
 def _without_leader(system: QuorumSystem, analysis: Analysis) -> Iterator[str]:
-    fast, voters = system.replicates_fast, len(system.members)
+    fast = system.replicates_fast
+    voters = len(system.members)
     aboard = " (All Aboard)" if analysis.fast == voters else ""
     yield f"legal fast quorums: any {analysis.fast} voters or more{aboard}"
     if fast is None:

@@ -14,19 +14,23 @@ from coord.quorums.site_loss import voters_by_site
 
 @attrs.frozen
 class Layout:
-    """Where the voters stand."""
+    """The planner's input: the voters, their sites, and the network delays between them."""
 
     voters: tuple[int, ...]
     delays: Delays | None = None
     site_of: Mapping[int, str] = attrs.Factory(dict)
     is_inferred: bool = False
-    """The sites were inferred from the delays."""
+    """Whether the sites were inferred from the delays, because nobody named them."""
     quorums: str = ""
-    """The quorum system of the running ensemble, if one was asked."""
+    """The current quorum system of the ensemble at --hosts; empty without that option."""
     leader: int = 0
 
     def completed(self) -> "Layout":
-        """Infer the sites if none is named. Otherwise a voter without a site is its own site."""
+        """Return the layout with the missing sites filled in.
+
+        If no site is named, the sites are inferred from the delays. If only some voters have a
+        site, each other voter counts as a site of its own.
+        """
         if self.delays is not None and self.delays.count != len(self.voters):
             raise click.UsageError(
                 f"--delays has {self.delays.count} rows, but needs one for each of the"

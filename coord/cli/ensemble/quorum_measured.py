@@ -18,11 +18,11 @@ from coord.status.diagnosis import ensemble_of, newest_of
 from coord.status.sites import round_trips_of, sites_of
 
 FEW_FLUSHES = 100
-"""The slow flushes of a replica's start distort the mean of fewer flushes than this."""
+"""Trust the mean flush time only after this many flushes: slow ones at startup distort it."""
 
 
 def ask_layout(hosts: str) -> Layout:
-    """Ask the replicas at these client addresses, and no others."""
+    """Query the replicas at `hosts` for the layout. Other members are not contacted."""
     variables = {name: text for name, text in os.environ.items() if name.startswith("COORD_TLS")}
     try:
         config = ClientConfig.from_env({**variables, "COORD_HOSTS": hosts})

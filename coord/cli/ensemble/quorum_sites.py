@@ -1,4 +1,4 @@
-"""Prints what quorum systems mean for each site: its clients' latency, and what its loss does."""
+"""Prints, for each quorum system and site, the write latency and the effect of a site outage."""
 
 from collections.abc import Sequence
 

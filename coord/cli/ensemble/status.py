@@ -125,7 +125,8 @@ def _share_by_votes(rows: Sequence[Row]) -> str:
     def total(name: str) -> int:
         return sum(int(row.get(f"coord_{name}_total", 0)) for row in rows)
 
-    decided, entries = total("entries_by_votes"), total("entries")
+    decided = total("entries_by_votes")
+    entries = total("entries")
     if not decided:
         return ""
     return (

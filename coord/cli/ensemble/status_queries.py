@@ -39,7 +39,8 @@ def one_per_replica(
 
     `members` maps ids to client addresses. `owners` maps "IP:port" to ids.
     """
-    replicas: dict[tuple[int, int], Row] = {}  # by id and ensemble: two ensembles can share an id
+    # The key is (replica id, ensemble id), because two ensembles can use the same replica id.
+    replicas: dict[tuple[int, int], Row] = {}
     unknown = []
     for row in sorted(rows, key=lambda row: "fault" in row):  # prefer an answer to a fault
         if "coord_replica" in row:

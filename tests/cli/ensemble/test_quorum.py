@@ -80,7 +80,8 @@ def test_a_plan_is_a_table_or_json_sorted_by_the_objective():
 
 
 def test_a_check_says_when_it_would_pay_to_commit_without_the_leader(tmp_path):
-    five, three = tmp_path / "five.txt", tmp_path / "three.txt"
+    five = tmp_path / "five.txt"
+    three = tmp_path / "three.txt"
     for path, sites in ((five, 5), (three, 3)):
         rows = [[0 if a == b else 25 for a in range(sites)] for b in range(sites)]
         path.write_text("\n".join(" ".join(map(str, row)) for row in rows))
@@ -265,7 +266,7 @@ def three_sites(tmp_path):
 
 
 @pytest.mark.parametrize("objective", ["latency", "availability", "load"])
-def test_a_plan_infers_sites_and_shows_a_copy_in_any_two_as_in_the_manual(three_sites, objective):
+def test_plan_infers_sites_from_delays_and_prints_the_example_in_the_manual(three_sites, objective):
     said = " ".join(run("plan", "--delays", three_sites, "--objective", objective).split())
     assert "sites, inferred from the delays: A=1,2 B=3,4 C=5" in said
     assert "coord member site REPLICA SITE" in said
@@ -274,7 +275,7 @@ def test_a_plan_infers_sites_and_shows_a_copy_in_any_two_as_in_the_manual(three_
     assert 'unless they use prove="ping"' in said
 
 
-def test_json_has_the_sites_and_the_command(three_sites):
+def test_plan_as_json_includes_latency_per_site_and_the_quorum_set_command(three_sites):
     found = {each["text"]: each for each in told("plan", "--delays", three_sites)}
     assert found[ANY_TWO]["command"] == f'coord quorum set "{ANY_TWO}"'
     assert found[ANY_TWO]["sites_inferred"]
@@ -283,12 +284,12 @@ def test_json_has_the_sites_and_the_command(three_sites):
     assert found["simple L=4 R=2"]["sites"][0]["loss"] == "acknowledged writes can be lost"
 
 
-def test_a_check_warns_of_a_replication_quorum_within_a_site():
+def test_check_warns_of_data_loss_if_a_replication_quorum_fits_in_one_site():
     said = run("check", "majority even", "--site", "fra=1,2", "--site", "ams=3,4")
     assert said.count("acknowledged writes can be lost") == 2
     assert "fits into one site" in run("check", "majority even", "--replicas", "4")
 
 
-def test_the_planner_ignores_the_hosts_of_the_environment(monkeypatch):
+def test_plan_ignores_the_coord_hosts_environment_variable(monkeypatch):
     monkeypatch.setenv("COORD_HOSTS", ":")
     assert "majority" in run("plan", "--replicas", "3")

@@ -21,7 +21,7 @@ TRIPS = {
 }
 
 
-def test_the_delays_are_half_of_the_voters_round_trips_and_their_flush_times():
+def test_measured_delays_are_half_a_round_trip_between_voters_and_the_flush_time_locally():
     layout = layout_of([LEADER | TRIPS]).completed()
     assert layout.delays.ms == ((2, 0.5, 20), (0.5, 2, 21), (20, 21, 2))
     assert layout.site_of == {1: "A", 4: "A", 7: "B"}
@@ -30,12 +30,12 @@ def test_the_delays_are_half_of_the_voters_round_trips_and_their_flush_times():
 
 
 @pytest.mark.parametrize(("flushes", "disk_ms"), [("10", 1), ("1000", 12)])
-def test_the_mean_flush_time_counts_only_after_many_flushes(flushes, disk_ms):
+def test_the_planner_uses_the_mean_flush_time_only_after_many_flushes(flushes, disk_ms):
     disk = {"cnt_fsynctime": flushes, "min_fsynctime": "1", "avg_fsynctime": "12.0"}
     assert layout_of([LEADER | TRIPS | disk]).delays.ms[0][0] == disk_ms
 
 
-def test_named_sites_are_known_without_round_trips(capsys):
+def test_the_layout_keeps_named_sites_and_warns_if_round_trips_are_not_measured(capsys):
     layout = layout_of([LEADER | {"coord_site_1": "fra", "coord_site_4": "ams"}]).completed()
     assert layout.site_of == {1: "fra", 4: "ams", 7: "unnamed-7"}
     assert layout.delays is None
@@ -49,6 +49,8 @@ def test_named_sites_are_known_without_round_trips(capsys):
         ([LEADER, LEADER | {"coord_ensemble": "b2"}], "different ensembles"),
     ],
 )
-def test_exactly_one_ensemble_must_answer(rows, complaint):
+def test_measuring_fails_if_no_replica_answers_or_replicas_are_of_different_ensembles(
+    rows, complaint
+):
     with pytest.raises(click.ClickException, match=complaint):
         layout_of(rows)

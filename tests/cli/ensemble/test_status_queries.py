@@ -36,7 +36,7 @@ def test_each_replica_behind_a_name_has_one_row(answers, shown):
     assert [row["address"] for row in found] == shown
 
 
-def test_replicas_of_two_ensembles_with_one_id_and_name_both_have_a_row():
+def test_replicas_with_the_same_id_in_different_ensembles_get_separate_status_rows():
     rows = [{"address": each, "coord_replica": "1", "coord_ensemble": each} for each in "ab"]
     assert one_per_replica(Address("zk", 2181), rows, MEMBERS, {}) == rows
 
