@@ -21,17 +21,21 @@ class Contenders(Source):
     waiters_max: ClassVar = 100
 
     async def read(self, zk: Client) -> View:
-        """Describe the lock. The tag leaves out the time left, so renewals wake nobody."""
+        """Read the lock's holders and waiters.
+
+        The ETag does not cover the remaining TTL, so a renewal does not wake long polls.
+        """
         lock = await describe(lock_queue(zk, self.path), self.path, self.waiters_max)
         names = [
             [(each.name, each.token, each.data) for each in side]
             for side in (lock.holders, lock.waiting)
         ]
         tag = f'W/"{blake2b(repr(names).encode(), digest_size=12).hexdigest()}"'
-        holders, waiters = [*map(_told, lock.holders)], [*map(_told, lock.waiting)]
-        told = {"holder": holders[0] if holders else None, "waiters": waiters}
+        holders = [*map(_contender_json, lock.holders)]
+        waiters = [*map(_contender_json, lock.waiting)]
+        content = {"holder": holders[0] if holders else None, "waiters": waiters}
         sharing = {"other_holders": holders[1:]} if holders[1:] else {}
-        return View(tag, respond(200, {**told, **sharing}, {"etag": tag}))
+        return View(tag, respond(200, {**content, **sharing}, {"etag": tag}))
 
     async def watch(self, zk: Client, changed: Callable[[], object]) -> None:
         """Call `changed` once the watches are set, and whenever the view may have changed."""
@@ -39,12 +43,16 @@ class Contenders(Source):
 
 
 class Holder(Contenders):
-    """Only the holder. A waiter must hear of its refusal soon, to keep its place."""
+    """Reads only a lock's holder, for the 409 response to a failed acquire.
+
+    That response must be quick, because the caller keeps its place in the queue only if it retries
+    soon.
+    """
 
     waiters_max: ClassVar = 0
 
 
-def _told(each: Contending) -> dict[str, object]:
+def _contender_json(each: Contending) -> dict[str, object]:
     left = {} if each.seconds_left is None else {"left_ms": int(each.seconds_left * 1000)}
     return {"token": each.token, **shown(each.data), **left}
 

@@ -137,7 +137,8 @@ def test_the_listen_address_may_differ_from_the_advertised_one(tmp_path):
 def test_an_address_that_cannot_be_dialled_is_only_warned_of(tmp_path):
     wildcards = GOOD.replace("127.0.0.1:2182", "0.0.0.0:2182").replace("[::1]", "[::]")
     second, third = (loaded(tmp_path, wildcards.replace("id = 2", f"id = {n}", 1)) for n in (2, 3))
-    (client,), (peer,) = third.doubts, second.doubts
+    (client,) = third.doubts
+    (peer,) = second.doubts
     assert client.startswith('client = "0.0.0.0:2182" of replica 2 is published')
     assert 'client_address = "0.0.0.0:2182"' in client
     assert peer.startswith('peer = "[::]:2890" of replica 3 is')
@@ -306,7 +307,7 @@ def test_a_file_tells_whether_its_replica_is_alone_and_has_other_voters(
         ({}, {"leader_sites": ["fra"]}, "move it above the first"),
     ],
 )
-def test_a_mistake_about_sites_is_explained(keys, own, fault):
+def test_invalid_site_settings_are_rejected_with_an_explanation(keys, own, fault):
     replicas = [{"id": 1, "peer": "a:2888", "client": "a:2181", **own}]
     with pytest.raises(ConfigError, match=fault):
         structure({"id": 1, "data_dir": "/d", "replicas": replicas, **keys})

@@ -65,7 +65,8 @@ class TlsSocket:
         self.fault = ""
         """The TLS error that ended the connection, if any."""
         self.socket = sock
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(
             self._incoming,
             self._outgoing,
@@ -157,7 +158,8 @@ class TlsSocket:
             # With a buffer, `read` returns a count, whatever its type stub says.
             while piece := cast("int", self._tls.read(len(view) - size, view[size:])):
                 size += piece
-                if not self._incoming.pending:  # saves a read that would raise an exception
+                # No input is left, so another read would only raise SSLWantReadError.
+                if not self._incoming.pending:
                     return size, False
         except ssl.SSLWantReadError:
             return size, False
@@ -248,7 +250,7 @@ async def shake_hands(tls: TlsSocket, seconds: float) -> TlsSocket:
         raise MuteError(timeout_text(seconds)) from None
     except OSError as error:
         if isinstance(error, ssl.SSLError):
-            await say_farewell(tls.socket)
+            await drain_and_close(tls.socket)
         raise HandshakeError(failure_text(error)) from None
     finally:
         if not is_done:
@@ -266,14 +268,14 @@ def timeout_text(seconds: float) -> str:
 
 def failure_text(error: OSError) -> str:
     """Describe the error of a handshake."""
-    if isinstance(error, ssl.SSLZeroReturnError):  # it has sent close_notify
+    if isinstance(error, ssl.SSLZeroReturnError):  # the other side has sent close_notify
         return CLOSED_EARLY
     if isinstance(error, ssl.SSLError):
         return f"{reason_of(error)}. The TLS handshake has failed: check both sides' certificates"
     return error.strerror or str(error)
 
 
-async def say_farewell(sock: socket.socket) -> None:
+async def drain_and_close(sock: socket.socket) -> None:
     """Drain a socket, then close it. With unread bytes, a reset would overtake the TLS alert."""
     with sock, contextlib.suppress(OSError), trio.move_on_after(FAREWELL_S):
         sock.shutdown(socket.SHUT_WR)
