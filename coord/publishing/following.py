@@ -55,8 +55,8 @@ class FolderFollower:
     allows_empty: bool = False
     tell: Callable[[str], None]
     warn: Callable[[str], None]
-    _judged: dict[str, Stat] = attrs.field(factory=dict, init=False)
-    """The znodes whose ACLs were read, as they were then."""
+    _checked: dict[str, Stat] = attrs.field(factory=dict, init=False)
+    """The stat of each znode at its last ACL check. An unchanged znode is not checked again."""
 
     async def run(self, zk: Client) -> None:
         """Follow until cancelled. Raises StraysError."""
@@ -94,7 +94,9 @@ class FolderFollower:
                 else:
                     reporter.uses(release_of(tree))
                     self.tell(f"{self.folder.link} has release {release_of(tree)}")
-                    with suppress(OSError):  # somebody has removed a file
+                    with suppress(
+                        OSError
+                    ):  # skip the warning if somebody has removed a file meanwhile
                         await self._warn_of_secrets(zk, live)
                 with suppress(OSError):  # the next release is refused with this error
                     await trio.to_thread.run_sync(self.folder.discard_staged)
@@ -105,20 +107,20 @@ class FolderFollower:
                 pause_s = RETRY_S[0]
 
     async def _warn_of_secrets(self, zk: Client, live: LiveSubtree) -> None:
-        """Name each new or changed file that is more open than its znode."""
+        """Warn of each new or changed file that is world-readable although its znode is not."""
         if self.folder.mode is not None:
             return
         files = await trio.to_thread.run_sync(public_files, self.folder.link, live)
         stats = {path: live.znodes[path].stat for path in files}
-        changed = [path for path, stat in stats.items() if self._judged.get(path) != stat]
+        changed = [path for path, stat in stats.items() if self._checked.get(path) != stat]
         if closed := await secrets_among(zk, changed, with_deleted=False):
             named = first_few([str(files[path]) for path in sorted(closed)])
             self.warn(
                 f"warning: every user of this host may read {named}, but not everybody may read"
                 " their znodes: add --mode 600, or --mode 640"
             )
-        self._judged.clear()
-        self._judged.update(stats)
+        self._checked.clear()
+        self._checked.update(stats)
 
     def _refuse(self, reporter: ReleaseReporter, tree: Mapping[str, Znode], reason: str) -> None:
         reporter.refuses(release_of(tree), [reason], tree)

@@ -40,10 +40,10 @@ class LiveSubtree:
         return len(self.znodes) <= 1 and not any(each.data for each in self.znodes.values())
 
 
-class Copies:
-    """Keeps subtrees in memory while a block runs, so that a second reading costs only the changes.
+class SubtreeCache:
+    """A cache of subtrees that watches keep current, so a second read fetches only the changes.
 
-    Its methods return the newest state, and raise NoAuth.
+    Use it as a context manager. Its methods return the newest state, and can raise NoAuth.
     """
 
     def __init__(self, zk: Client) -> None:
@@ -59,14 +59,14 @@ class Copies:
             watch.stop()
 
     async def tree(self, root: str) -> tuple[Tree, list[str]]:
-        """Return the release at a path, and the paths below it that it lacks as unreadable."""
+        """Return the subtree at `root`, and the paths omitted because we may not read them."""
         async with self._reading:
             if root not in self._watches:
                 self._watches[root] = watch_releases(self._zk, root)
             return await self._watches[root].newest(), self._watches[root].unreadable
 
     async def files(self, root: str) -> Mapping[str, Znode]:
-        """Return the znodes of the release at a path, from a copy around it if there is one."""
+        """Return the znodes at and below `root`. Reuse an ancestor's cached subtree if possible."""
         around = (each for each in self._watches if root.startswith(child_of(each, "")))
         top = min(around, key=len, default=root)
         tree, _ = await self.tree(top)
@@ -76,15 +76,15 @@ class Copies:
 
 
 async def read_subtree(
-    zk: Client, root: str, *, has_chroot: bool = False, copies: Copies | None = None
+    zk: Client, root: str, *, has_chroot: bool = False, subtrees: SubtreeCache | None = None
 ) -> LiveSubtree:
     """Return the znodes at and below a path; none if it does not exist."""
     if not has_chroot and f"{root}/".startswith("/zookeeper/"):
         return LiveSubtree(root, {}, {root: RESERVED}, {})
     try:
-        tree, unreadable = await (copies.tree(root) if copies else read_tree(zk, root))
+        tree, unreadable = await (subtrees.tree(root) if subtrees else read_tree(zk, root))
     except NoAuth as error:
-        if error.reason:  # it names the grant
+        if error.reason:  # the server's reason names the missing grant, so show it to the user
             raise
         return LiveSubtree(root, {}, {root: UNREADABLE}, {})
     live = await subtree_of(zk, root, tree, unreadable)
@@ -95,8 +95,8 @@ async def read_subtree(
 
 async def read_tree(zk: Client, root: str) -> tuple[Tree, list[str]]:
     """Return the newest release at a path, and the paths below it that it lacks as unreadable."""
-    with Copies(zk) as copies:
-        return await copies.tree(root)
+    with SubtreeCache(zk) as subtrees:
+        return await subtrees.tree(root)
 
 
 async def subtree_of(zk: Client, root: str, tree: Tree, unreadable: Iterable[str]) -> LiveSubtree:
