@@ -192,7 +192,8 @@ class Client(Operations):
         return [
             attrs.evolve(each, path=self._user_path(each.path))
             for each in self._calls.loop.pending()
-            if each.operation != "introduce" and each.path != ABILITIES_PATH  # the library's own
+            # Hide internal requests.
+            if each.operation != "introduce" and each.path != ABILITIES_PATH
         ]
 
     def watch(self, path: str) -> Watch:
@@ -260,9 +261,9 @@ class Client(Operations):
             async for zxid, changes in zk.changes("/app"):
                 print(zxid, [(change.path, change.data) for change in changes])
 
-        The changes come in order and without a gap, across reconnects and new sessions. A znode's
-        changes are left out unless this client may read it, both then and by its last ACL, and
-        may list the folders down to it. A new ACL is no change.
+        The changes come in order and without a gap, across reconnects and new sessions. A change is
+        left out unless this client may read the znode, both by its ACL at that time and by its
+        latest ACL, and may list its ancestors. Setting an ACL does not count as a change.
 
         since: begin after this zxid, such as that of a `ChangeSet` or a `Tree`. None: now.
         recursive: False leaves out the znodes below `path`.
@@ -796,9 +797,9 @@ class Client(Operations):
                 await work(held.token)
 
         ticket: the `id` of a `Ticket`.
-        timeout: how long to wait while another block is inside the ticket, before TimedOut.
-        takeover: after so many seconds without a renewal the block gives up, and another may enter.
-            That one has the same token, but the guards of this one fail.
+        timeout: how long to wait while another block uses the same ticket, before TimedOut.
+        takeover: after this many seconds without a renewal, this block gives up and another may
+            enter. The new block has the same token, but this block's guarded writes fail.
 
         An exception releases the reservation too. To retry a task with the same ticket, as Celery
         does, call `held.keep()` inside the block before you raise. The retry must enter before the
@@ -968,7 +969,7 @@ async def running(
                 background.cancel_scope.cancel()
     except BaseExceptionGroup as group:
         if not is_made_of(group, error):
-            # After an abort, the body's errors of these kinds only hide the cause.
+            # After an abort these errors are only consequences. Drop them, and raise the cause.
             effects = (ClientClosed, Ended, LockLost, SessionChanged) if loop.why_aborted else ()
             error = without(group, *effects) or without(group)
     if error is not None:
@@ -985,8 +986,8 @@ async def _background(
     The tasks are shielded, so that a cancelled program still has a connection on which to release
     its locks and close the session. `close_timeout` limits that cleanup.
 
-    An error of any task ends them all. The holders hear of it first, because the end of the body
-    cannot be awaited: a thread goes on until it is told, and `shared()` has no body.
+    An error in any task ends all tasks. Lock holders are notified first, without waiting for the
+    body of `connect` to end: a thread cannot be cancelled, and `shared()` has no body.
     """
 
     def abort(error: BaseException) -> None:

@@ -49,7 +49,8 @@ RETRY_SECONDS = 5.0
 """The pause after an error, such as NoAuth."""
 
 PROBED_MAX = 20
-"""How many znodes below one with data a named reader examines for files that these data hide."""
+"""If a configuration's znode has data, the files below it are ignored. A named reader checks at
+most this many descendants, to report such files."""
 
 _REFUSALS = (NoAuth, AuthFailed, SessionClosedRequireSaslAuth)
 _WAITS = "waiting until a valid configuration is published at %s, so publish one: %s"
@@ -192,13 +193,13 @@ class ConfigReader:
         self._unjudged: tuple[dict[str, Znode], list[str]] | None = None
         self._full = full
         self._refusal: Refusal | None = None
-        """Of the servers' latest state."""
+        """Why the latest configuration on the servers was rejected; None if it is valid."""
         self._told: str | None = None
         """The digest of the last release for which `on_change` has returned or raised."""
         self._raised: str | None = None
-        """What a report says of that call, if it has raised."""
+        """The problem to report if the last call of `on_change` raised an error."""
         self._below: tuple[bool, bool] | None = None
-        """Whether the znode has children, and whether its data hide one that would be a field."""
+        """Whether the znode has children, and whether its own data shadow a file among them."""
         self._may_recall = self._file is not None
         self._reading, self._recalling = trio.Lock(), trio.Lock()
         self._scope = trio.CancelScope()
@@ -229,7 +230,7 @@ class ConfigReader:
         self._may_recall = parent._may_recall
 
     async def first_answer(self) -> None:
-        """Wait until the servers have answered or failed, but not for long."""
+        """Wait up to START_SECONDS for the first read after a fork; warn if no server answers."""
         with trio.move_on_after(START_SECONDS):
             while not self.number and not self.has_ended:
                 await self.news.wait()
@@ -291,7 +292,7 @@ class ConfigReader:
                 self.path,
                 error,
             )
-            # Another error is a hook's, and its text may quote the data.
+            # Other errors come from the user's hooks and may quote secrets: report only their type.
             told = repr(error) if isinstance(error, ZooKeeperError | Away) else type(error).__name__
             self._refusal = Refusal(release_of({}), [told])
             self.failure = error
@@ -356,14 +357,15 @@ class ConfigReader:
         self._refusal = None
 
     def _report(self) -> None:
-        """Tell the reporter what the program uses and refuses (rule 6)."""
+        """Update this reader's status report with the release in use, and any rejected release."""
         if self._reporter is None:
             return
         using, refusal = None if self.valid is None else self.valid.release, self._refusal
         if using is not None and self._options.on_change is not None:
             if using.digest != self._told:
                 if refusal is None:
-                    return  # until `on_change` has ended
+                    # `on_change` has not finished with this release, which is reported afterwards.
+                    return
             elif self._raised is not None:
                 refusal = refusal or Refusal(using, [self._raised])
         if using is not None and not using.is_subtree and refusal is None:
@@ -371,12 +373,14 @@ class ConfigReader:
                 return
             if self._below[1]:
                 refusal = Refusal(using, [_IGNORES % self.path])
-            elif not self._below[0]:  # so a folder that is published below finds this reader behind
+            elif not self._below[0]:
+                # No children: report a subtree, so that files published later show this reader as
+                # behind.
                 using = attrs.evolve(using, is_subtree=True)
         _tell(self._reporter, using, refusal)
 
     async def _watch_below(self) -> None:
-        """Once the configuration is the znode's own data, watch for files that these hide."""
+        """If the configuration is the znode's own data, watch for child files that are ignored."""
         while self.valid is None or self.valid.release.is_subtree:
             await self.news.wait()
         async with ChildrenWatch(self._calls, self._full) as listings:
@@ -393,7 +397,10 @@ class ConfigReader:
                     await trio.sleep(RETRY_SECONDS)
 
     async def _hides_a_field(self, names: list[str]) -> bool:
-        """A lock's folder hides nothing, and a child with named readers is a configuration."""
+        """Whether a child has settings that are ignored because the parent znode has data.
+
+        Folders of locks do not count, nor do children that have named readers of their own.
+        """
         reported = {each.removesuffix(REPORTS) for each in names if is_report(each)}
         names = [each for each in names if not is_report(each) and each not in reported]
         if (fields := fields_among(names, self._cls)) is None:
@@ -458,7 +465,8 @@ class ConfigReader:
                         await result
                     self._raised = None
                 except Exception as error:  # noqa: BLE001  (it is logged)
-                    kind = type(error).__name__  # its text may quote any secret of the program
+                    # Report only the type: the message may contain secrets.
+                    kind = type(error).__name__
                     self._raised = _RAISED % kind
                     _log.exception(
                         "the on_change function for the configuration at %s has raised an error;"
@@ -529,7 +537,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
             self.stop()
 
     def _succeed(self, parent: "ConfigWatch[Settings]") -> bool:
-        """Go on in a fork where the parent's watch was; return whether a task follows it."""
+        """Take over the parent process's watch after a fork; return whether it keeps updating."""
         self._reader.inherit(parent._reader)
         if parent._is_closed:
             self.stop()

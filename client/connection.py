@@ -396,9 +396,9 @@ def _session(response: ConnectResponse, sent_at: float) -> Session:
 SASL: Final = "sasl"
 """The scheme of a SASL identity; its credential is "user:password"."""
 ANONYMOUS: Final = "anonymous"
-"""The scheme that sheds the identities of the client's address and certificate."""
+"""The auth scheme that drops the identities given by the client's IP address and certificate."""
 FIRST_SCHEMES: Final = (ANONYMOUS, SASL)
-"""The client sends nothing else until the server has accepted these."""
+"""The auth schemes that the server must accept before the client sends any other request."""
 
 
 async def log_in(connection: SessionConnection, scheme: str, credential: bytes) -> None:

@@ -277,7 +277,7 @@ def _record(converter: "cattrs.Converter", cls: Any) -> Structure:
 
     def structure(value: dict[Any, Any], cls: Any) -> Any:
         if type(value) is dict and not all(isinstance(key, str) for key in value):
-            # YAML has such keys. They name no field, and cattrs 24 cannot report them.
+            # YAML allows keys that are not strings. cattrs 24 cannot report those as unknown.
             value = {key if isinstance(key, str) else str(key): value[key] for key in value}
         try:
             return make(value, cls)
@@ -331,7 +331,10 @@ def _validate(raw: Any, cls: Any) -> Any:
 
 
 def _model_of(raw: Any, cls: Any, options: dict[str, Any]) -> Any:
-    """Validate as JSON, from which even a strict model takes dates and tuples; files as bytes."""
+    """Build a pydantic model in JSON mode, where even strict models accept dates and tuples.
+
+    Data that JSON would corrupt, such as binary files, are validated in Python mode.
+    """
     if _has_odd_key(raw):
         return cls.model_validate(raw, **options)
     files: list[bytes] = []
@@ -473,8 +476,8 @@ def structured(codec: Codec, raw: Any, cls: type[T], *, ignore_unknown: bool = F
 def readable(codec: Codec, value: object, cls: Any) -> bytes:
     """Encode an object; raise BadData unless readers will get it back.
 
-    A program's own hooks may round on purpose, so only the built-in codecs demand an equal object.
-    All demand equal secrets, which pydantic writes as stars.
+    Only the built-in codecs require the decoded object to be equal, because custom hooks may round
+    on purpose. Every codec requires equal secrets, because pydantic writes them as asterisks.
     """
     data = codec.encode(value, cls)
     try:
@@ -503,7 +506,7 @@ def readable(codec: Codec, value: object, cls: Any) -> bytes:
 
 
 def _secrets_in(value: Any) -> Iterator[str]:
-    """Yield the repr of what each `SecretStr` or the like in an object hides."""
+    """Yield the repr of the plain value of each `SecretStr` or similar secret in an object."""
     kind = type(value)
     parts: Any = ()
     if hasattr(kind, "get_secret_value"):
@@ -512,7 +515,7 @@ def _secrets_in(value: Any) -> Iterator[str]:
         parts = value.values()
     elif is_many(kind):
         parts = value
-    elif is_model(kind):  # it does not write the fields that it excludes
+    elif is_model(kind):  # skip the fields that pydantic excludes from its output
         left_out = {name for name, field in kind.model_fields.items() if field.exclude}
         parts = (each for name, each in value if name not in left_out)
     elif is_record(kind):

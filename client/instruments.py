@@ -158,7 +158,7 @@ class Instruments(list[Instrument]):
                 )
                 self.remove(each)
             except SystemExit:
-                self.remove(each)  # else it would interrupt the cleanup, too
+                self.remove(each)  # otherwise the instrument would raise again during the cleanup
                 raise
 
 

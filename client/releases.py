@@ -88,7 +88,7 @@ def release_of(
 
 
 def digest_of(files: Mapping[str, bytes]) -> str:
-    """Return the name of the release with these data, by path below its root (rule 2)."""
+    """Return the hash that identifies a release, from its files' relative paths and data."""
     digest = hashlib.sha256()
     for path, data in sorted(files.items()):
         digest.update(b"%b\0%d\0%b" % (path.encode(), len(data), data))
@@ -124,8 +124,9 @@ class Releases(TreeWatch):
         return self._feed.mirror.is_visited and self._feed.mirror.starved < STARVED_PASSES
 
     async def newest(self) -> Tree:
-        """Return a state with all writes that ended before this call. It reads what has changed."""
-        await self._calls.sync()  # the events of those writes precede its reply
+        """Return a snapshot that includes every write that completed before this call."""
+        # The watch events of earlier writes arrive before the sync's reply.
+        await self._calls.sync()
         mirror = self._feed.mirror
         heard = mirror.heard
         while not (mirror.is_visited and (mirror.is_current or mirror.included >= heard)):

@@ -1,4 +1,4 @@
-"""One session, and the watchdog that ends its *holds*, such as locks, by the rules of `proofs`."""
+"""A session, and the watchdog that declares its locks lost before the session can expire."""
 
 import math
 import sys

@@ -97,7 +97,7 @@ class Sharing:
         """Start without a connection. A fork calls this: the connection belongs to the parent."""
         self._opening = threading.Lock()
         self._openers: set[int] = set()
-        """The threads that have or want that lock."""
+        """The threads that hold or wait for `_opening`, to detect reentry by a signal handler."""
         self._opened: tuple[ThreadBlock, Client] | None = None
 
     __repr__ = object.__repr__  # a proxy's repr would connect
@@ -117,7 +117,7 @@ class Sharing:
 
     def _open(self) -> tuple[ThreadBlock, Client]:
         if (me := threading.get_ident()) in self._openers:
-            return self._replace()  # a signal handler must not wait for itself
+            return self._replace()  # a signal handler has reentered: taking the lock would deadlock
         try:
             self._openers.add(me)
             return self._open_in_turn()
@@ -178,9 +178,10 @@ class EarlySharing(Sharing):
                 await zk._calls.loop.connected()  # noqa: SLF001
             except Exception:  # noqa: BLE001  (waiting requests raise it; the next use tries again)
                 while (opened := self._opened) is None or opened[1] is not zk:  # noqa: ASYNC110
-                    await trio.sleep(0.01)  # another thread is about to set it
+                    await trio.sleep(0.01)  # the connecting thread is about to set `_opened`
                 self._opened = None
-                opened[0].body.end(Value(None))  # else this client would go on dialling
+                # Close the failed client, or it would keep reconnecting.
+                opened[0].body.end(Value(None))
 
         async with running(self._config) as zk:
             spawn(zk._nursery, await_connection)  # noqa: SLF001

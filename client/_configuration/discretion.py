@@ -1,11 +1,13 @@
-"""Keeps what *closed* znodes hold out of a reader's report. Not everybody may read such a znode.
+"""Redacts the data of *restricted* znodes, which not everybody may read, from a reader's report.
 
-Whoever may read a configuration may read its reports, and a reason may quote keys and values.
+A program that rejects a configuration publishes its reasons in a report. Anybody who may read the
+configuration may read that report, and a reason may quote keys and values.
 
-1. A reason is *about* the file or the field that it names, with all above and below that. A reason
-   that names none is about all znodes.
-2. A reason about a closed znode is replaced by a fixed text. The reader's log has the real one.
-3. A validator may quote another field. So the remaining reasons omit the words of closed znodes.
+1. A reason is *about* the file or field that it names, and about its ancestors and descendants. A
+   reason that names no file or field is about all znodes.
+2. A reason about a restricted znode is replaced by a fixed text. The reader logs the real reason.
+3. A validator may quote another field. So the remaining reasons omit every word that occurs in a
+   restricted znode.
 """
 
 import re
@@ -21,7 +23,7 @@ from coord.wire.records import Id
 from coord.wire.requests import GetAclRequest
 
 TAIL = 5
-"""A word of a reason quotes a znode if its last so many letters occur in that znode."""
+"""A word counts as quoted from a znode if a suffix of this length occurs in the znode's data."""
 
 WITHHELD = "the reason may quote a znode that not everybody may read: see the reader's log"
 
@@ -29,7 +31,10 @@ WITHHELD = "the reason may quote a znode that not everybody may read: see the re
 async def discreet(
     calls: Calls, root: str, problems: Sequence[str], tree: Mapping[str, Znode]
 ) -> list[str]:
-    """Return the problems as everybody may see them. tree: the znodes that they may quote."""
+    """Return the validation errors without data from znodes that not everybody may read.
+
+    tree: the znodes that the errors may quote.
+    """
 
     async def is_closed(below: str) -> bool:
         path = (root.rstrip("/") + below).rstrip("/") or "/"
@@ -56,7 +61,7 @@ async def discreet(
 
 
 def _plain(text: str) -> str:
-    """Spell a path and the key of its field alike: `/db/max-rate` and `.db['max_rate']`."""
+    """Normalize a path or a field's key, so that `/db/max-rate` equals `.db['max_rate']`."""
     return "".join(f"{word}/" for word in re.findall(r"[^\W_]+", text))
 
 
@@ -65,18 +70,18 @@ def _spellings(path: str) -> tuple[str, str]:
 
 
 def _subjects(problem: str, spellings: Mapping[str, tuple[str, str]]) -> Collection[str]:
-    """Return the paths that a reason is about (rule 1)."""
+    """Return the paths of the znodes that an error names, with their ancestors and descendants."""
     places = []
     if f"/{(file := problem.partition(': ')[0])}" in spellings:
         places.append(file)
-    if " @ $" in problem:  # an index of a list is no name of a file
+    if " @ $" in problem:  # keep the key only up to its first list index, which names no file
         places.append(re.split(r"[.\[]\d+\b", problem.rpartition(" @ $")[2])[0])
     return {path for place in places or [""] for path in _around(_plain(place), spellings)}
 
 
 def _around(place: str, spellings: Mapping[str, tuple[str, str]]) -> set[str]:
     above = [path for path, both in spellings.items() if any(map(place.startswith, both))]
-    # A field may have another name than its file, so take all below the last znode that matches.
+    # A field's name may differ from its file's. So include all below the deepest matching znode.
     matches = (each for path in above for each in spellings[path] if place.startswith(each))
     last = max(matches, key=len, default="")
     below = [path for path, both in spellings.items() if any(e.startswith(last) for e in both)]
@@ -85,7 +90,7 @@ def _around(place: str, spellings: Mapping[str, tuple[str, str]]) -> set[str]:
 
 def _quoted(told: set[str], znode: Znode) -> set[str]:
     text = znode.data.decode(errors="replace")
-    # A reason may have cut a word short, or put an escape such as \n before it.
+    # Match suffixes too: an error may truncate a word, or put an escape such as \n before it.
     cut = {word for word in told if len(word) >= TAIL and word[-TAIL:] in text}
     return cut | told.intersection(re.findall(r"\w+", text))
 

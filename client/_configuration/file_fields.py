@@ -17,7 +17,7 @@ from coord.wire.errors import NoAuth
 
 FORMATS = {"json": JSON, "toml": TOML}
 YAML_SUFFIXES = ("yaml", "yml")
-"""These mean YAML only for a file that its field does not take otherwise, as a text or as JSON."""
+"""A file with such a suffix is parsed as YAML only if its field rejects it as text or as JSON."""
 
 _log = LibraryLog("readers")
 
@@ -48,9 +48,9 @@ class FileFields:
         self._shapes: dict[int, Shape] = {}
         self._yaml_files: set[str] = set()
         self._is_in_model = False
-        """Whether pydantic will judge the current file, and not the codec's converter."""
+        """Whether pydantic validates the current file, instead of the codec's converter."""
         self._is_in_extra = False
-        """Whether the current file is an extra of a model, and may have any type."""
+        """Whether the current file is an undeclared key of a model with `extra="allow"`."""
 
     def _shape(self, cls: Any) -> Shape:
         """Look at each type once, for a folder may have a thousand files of it."""
@@ -98,7 +98,7 @@ class FileFields:
             child, key = child_of(path, name), _key_of(name, fields)
             if fields is None or key in fields:
                 value = self._value(child, item if fields is None else fields[key])
-            elif not self._has_data(child):  # it may be the folder of a lock
+            elif not self._has_data(child):  # skip an unknown folder without data, such as a lock's
                 continue
             elif is_model(cls) and cls.model_config.get("extra") == "allow":
                 key, value = _key_of(name, None), self._extra(child, cls)
@@ -130,7 +130,8 @@ class FileFields:
             )
 
     def _extra(self, path: str, model: Any) -> Any:
-        with suppress(NameError):  # a name that only pydantic can resolve
+        # The annotation has a forward reference that only pydantic resolves.
+        with suppress(NameError):
             if "__pydantic_extra__" in getattr(model, "__annotations__", ()):
                 kind = get_type_hints(model)["__pydantic_extra__"]
                 return self._value(path, (*get_args(_required(kind)), Any, Any)[1])
@@ -141,7 +142,7 @@ class FileFields:
             self._is_in_extra = outer
 
     def _unknown(self, path: str) -> Any:
-        """The codec refuses or ignores an unknown key. But a model's validator may rename it."""
+        """Read a file that matches no field, but only if a model's validator may rename its key."""
         count = len(self._problems)
         try:
             return self._value(path, Any) if self._is_in_model else None
@@ -180,7 +181,8 @@ class FileFields:
             return None
 
     def _usual(self, cls: Any) -> Codec:
-        return JSON if self._codec is TOML and is_many(cls) else self._codec  # TOML has no such top
+        # A TOML document cannot be a list.
+        return JSON if self._codec is TOML and is_many(cls) else self._codec
 
     def _maybe_yaml(self, path: str, data: bytes, shape: Shape) -> Any:
         if not shape.is_nested:
@@ -205,7 +207,10 @@ class FileFields:
         return conversion.parsed(with_hooks, data, cls)
 
     def _as_written(self, value: Any, data: bytes, cls: Any) -> Any:
-        """Read a YAML file that is also JSON, such as `[3.10]`, by its type if both agree."""
+        """Parse a file that is both JSON and YAML as typed YAML, if both give the same value.
+
+        That keeps the spelling: `[3.10]` for a `list[str]` becomes ["3.10"].
+        """
         with suppress(BadData):
             if conversion.parsed(YAML, data) == value:
                 return self._yaml(data, cls)
@@ -248,7 +253,7 @@ def _is_container(cls: Any) -> bool:
 
 
 def fields_among(names: list[str], cls: Any) -> list[str] | None:
-    """Return the names of znodes that would be fields of a class; None if it takes any name."""
+    """Return the znode names that match fields of `cls`; None if `cls` accepts any name."""
     needed = _required(cls)
     if (fields := _fields_of(needed)) is not None:
         return [name for name in names if _key_of(name, fields) in fields]
@@ -263,7 +268,7 @@ def _required(cls: Any) -> Any:
 
 
 def _keys_of_model(cls: Any) -> dict[str, Any]:
-    """Return the type for each key under which a model of pydantic takes a field."""
+    """Map each key that a pydantic model accepts, name or alias, to the type of its value."""
     config = cls.model_config
     keys: dict[str, Any] = {}
     for name, field in cls.model_fields.items():

@@ -2,11 +2,11 @@
 
 A report of PATH is the ephemeral znode `PATH.coord-readers/NAME@MARKER`, with JSON as its data.
 
-1. Reports lie beside the configuration, so writing one wakes no reader.
+1. Reports are stored outside the configuration's subtree, so writing a report wakes no reader.
 2. Each session of a reader writes a znode of its own. So readers may share a name, and a reader
    that restarts need not wait for its old session to expire.
-3. Reporting never delays or stops a reader. A refusal by the servers is logged once, and retried.
-4. Others may read a report, so it tells nothing of closed znodes: see `discretion`.
+3. Reporting never delays or stops a reader. A rejected write is logged once, and retried.
+4. Other users may read a report, so it omits data that an ACL protects: see `redaction`.
 """
 
 import json
@@ -56,7 +56,7 @@ class ReaderReport:
     """When the report was written, by the servers' clock."""
     host: str | None = None
     pid: int | None = None
-    """With `host`, it tells forked workers apart, which share a name. Older readers omit both."""
+    """The process id, which distinguishes workers that share a name. Older readers omit it."""
 
     @classmethod
     def read(cls, znode: Znode) -> Self | None:

@@ -33,7 +33,7 @@ _LOOPS = (f"{Path(trio.__file__).parent}{os.sep}", f"{_STDLIB}asyncio{os.sep}")
 _INSTALLED = {"site-packages", "dist-packages"}
 _CLIENT = f"{Path(__file__).parents[1]}{os.sep}"
 _COMMANDS = f"{Path(coord.__file__).with_name('cli')}{os.sep}"
-"""coord's commands use the client too. Their user cannot change a line of them."""
+"""The folder of coord's own commands. Warnings skip its frames, which a user cannot change."""
 _LOCKING = f"{Path(_CLIENT, 'recipes', '_locking')}{os.sep}"
 _RELEASES = {"__aexit__", "release", "remove", "_remove_by"}
 """The functions in that folder in which a task waits, briefly, for the release of another hold."""

@@ -1,7 +1,8 @@
-"""What an error needs to know of its client: the chroot, the logins, and whether grants count.
+"""The context that error messages need: the client's chroot and logins, and the access mode.
 
-A NoAuth has only its code, which ACLs give too. So a connection asks for the server's abilities
-before it passes one on (see `_network.pipeline`), and only closed access makes it speak of grants.
+A missing grant and an ACL both give the same NoAuth code. So a connection reads the server's
+abilities before it delivers a NoAuth (see `_network.pipeline`). The error mentions grants only if
+the ensemble enforces them, with `access=closed`.
 """
 
 from collections import deque
@@ -27,30 +28,34 @@ RECIPES_KEPT: Final = 256
 
 
 class Viewpoint:
-    """Called with a server's path, it returns the path without the chroot."""
+    """Builds a client's NoAuth errors. Calling it strips the chroot from a server path."""
 
     def __init__(
         self, own: Callable[[str], str], logins: Sequence[Any], *, has_certificate: bool
     ) -> None:
-        """logins: the client's own list of `Auth`, which may grow."""
+        """Keep a reference to `logins`, the client's list of `Auth`, which `add_auth` extends."""
         self._own, self._logins, self._has_certificate = own, logins, has_certificate
         self.is_closed = False
-        """Whether access was closed when a server last refused a request."""
+        """Whether the ensemble enforced grants (`access=closed`) at the last NoAuth."""
         self.recipes: deque[str] = deque(maxlen=RECIPES_KEPT)
-        """The paths of the newest recipes. A recipe needs to write, even if it reads first."""
+        """The paths of recently used recipes, such as locks. A NoAuth there is reported as a
+        missing right to write, even if the rejected request was a read."""
 
     def __call__(self, full: str) -> str:
         return self._own(full)
 
     def learn(self, abilities: Reply) -> bool:
-        """Take the reply to a read of the abilities; return whether access may yet be closed."""
+        """Record from the server's abilities whether it enforces grants.
+
+        Returns whether to ask again at the next NoAuth, because enforcement may be turned on later.
+        """
         self.is_closed = f"{ACCESS}closed".encode() in abilities.body
         return not (self.is_closed or abilities.error)
 
     def refusal(self, full: str, request: object = None) -> NoAuth:
-        """Return the error of a request for a server's path; by default of a read.
+        """Return the NoAuth error for a request at a server path. No `request` means a read.
 
-        It names no command, because a client cannot know whose subtree a grant would open.
+        The message suggests no grant command, because that grant might expose another user's data.
         """
         names = [name for each in self._logins if (name := name_in(each.scheme, each.credential))]
         error = NoAuth(self._own(full))
@@ -82,7 +87,7 @@ class Viewpoint:
 
 
 def name_in(scheme: str, credential: bytes) -> str:
-    """Return a login's name as grants have it; "" if it has none, and may be all secret."""
+    """Return a login's user name as grants spell it; "" if the credential shows no name."""
     name, colon, _password = credential.partition(b":")
     if not (name and colon and scheme in ("digest", "sasl")):
         return ""

@@ -72,13 +72,13 @@ async def log_entries(zk: Operations, after: int, rehearsed_s: int = 0) -> Entri
 
 
 async def whereabouts(zk: Operations, paths: Sequence[str]) -> dict[str, WhereaboutsReply]:
-    """Return where the owners of ephemeral znodes run, as far as the server knows and tells."""
+    """Return the host and process of each ephemeral znode's owner, if the server reveals them."""
     requests = {path: WhereaboutsRequest(zk._full(path)) for path in paths}  # noqa: SLF001
     return await _ask_if_able(zk, WHEREABOUTS, OpCode.WHEREABOUTS, requests)
 
 
 async def reservations(zk: Operations, owners: Mapping[str, int]) -> dict[str, ReservationReply]:
-    """Return the reservations of these znodes with these owners, as far as the server tells."""
+    """Return the reservation behind each znode, given a mapping from path to ephemeral owner."""
     requests = {
         path: GetReservationRequest(zk._full(parent_of(path)), owner)  # noqa: SLF001
         for path, owner in owners.items()
@@ -87,7 +87,7 @@ async def reservations(zk: Operations, owners: Mapping[str, int]) -> dict[str, R
 
 
 async def top(zk: Operations, survey: int) -> TopReply | None:
-    """Ask for the ensemble's load; None if the server cannot tell it."""
+    """Return the load statistics for `coord top`; None if the server does not provide them."""
     replies = await _ask_if_able(zk, "top", OpCode.TOP, {"": TopRequest(survey)})
     return replies.get("")
 
@@ -100,7 +100,8 @@ async def _ask_if_able(
     left, able = [*requests], None
     while left:
         connection = await loop.room()
-        if connection is not able:  # another server may drop a client that sends this op code
+        # Check each new server first: it may disconnect on an unknown op code.
+        if connection is not able:
             connection.post(asked := Pending(OpCode.GET_DATA, ASK_ABILITIES))
             await asked.settled()
             if asked.error == 0 and ability in abilities_in(asked.reply):
@@ -122,10 +123,10 @@ async def _ask_if_able(
 
 
 async def kept_history(zk: Operations, request: HistoryRequest) -> bytes | None:
-    """Return the best answer of the replicas that keep a history; None if no replica does.
+    """Return the most complete history that the replicas have; None if no replica keeps one.
 
-    It asks until one has no gap. The request's path includes the chroot. Raises NoAuth, and Away if
-    none answers but one that is silent may keep a history.
+    Replicas are queried until an answer has no gap. The request's path includes the chroot. Raises
+    NoAuth, and Away if no replica returned a history and some were unreachable.
     """
     answers, silent = await history_answers(zk, request)
     if silent and not answers:
@@ -139,7 +140,7 @@ async def kept_history(zk: Operations, request: HistoryRequest) -> bytes | None:
 async def history_answers(
     zk: Operations, request: HistoryRequest, *, asks_all: bool = False
 ) -> tuple[list[Any], list[str]]:
-    """Return the replicas' answers as JSON's types, and the addresses of the silent ones."""
+    """Return each replica's history as parsed JSON, and the addresses of unreachable replicas."""
     loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
     answers, silent = [], []
     for address in loop.servers:
@@ -148,7 +149,8 @@ async def history_answers(
                 with suppress(Unimplemented):
                     if await server.can("history"):
                         answers.append(json.loads(await _history_pieces(server, request)))
-        except (*VISIT_FAILURES, BadArguments):  # the latter: this process stood still
+        except (*VISIT_FAILURES, BadArguments):
+            # BadArguments: this process paused, and the query expired.
             silent.append("{}:{}".format(*address))
         if answers and _lack_of(answers[-1]) == (0, 0) and not asks_all:
             break
@@ -156,7 +158,7 @@ async def history_answers(
 
 
 def _lack_of(answer: Any) -> tuple[int, float]:
-    """Rank an answer by its failure, and by the zxid at which its last gap ends."""
+    """Return a sort key that puts complete histories first, then older gaps, then failures."""
     if "events" not in answer:
         return 1 + ("error" in answer), math.inf
     return 0, max([0, *(_place_of(each) for each in answer["events"] if "reason" in each)])
@@ -169,7 +171,7 @@ def _place_of(event: Any) -> float:
 
 
 def _joined(answers: list[Any]) -> Any:
-    """Return the answer that lacks least, with the changes that others have of its gaps."""
+    """Return the most complete history, with its gaps filled from the other replicas' answers."""
     best, *others = sorted(answers, key=_lack_of)
     for other in (each for each in others if "events" in each):
         told = [each for each in best["events"] if "action" in each]
@@ -188,7 +190,7 @@ def _joined(answers: list[Any]) -> Any:
 
 
 async def set_forget_mark(zk: Operations, path: str, *, is_recursive: bool) -> ForgetReply:
-    """Set a mark of `coord history forget`. The path includes the chroot; raises NoAuth."""
+    """Ask the ensemble to erase a path's history. The path includes the chroot; raises NoAuth."""
     loop = zk._requests.loop  # noqa: SLF001 - no operation of a client: nothing is said of znodes
     silent = []
     for address in loop.servers:
@@ -202,7 +204,7 @@ async def set_forget_mark(zk: Operations, path: str, *, is_recursive: bool) -> F
                     OpCode.FORGET, ForgetRequest(path, is_recursive)
                 )
                 return reply
-        except VISIT_FAILURES:  # a second mark does no harm
+        except VISIT_FAILURES:  # repeating the request at the next replica is harmless
             silent.append("{}:{}".format(*address))
     raise Away(
         f"cannot forget, because these replicas do not answer: {', '.join(silent)}. Start"

@@ -111,7 +111,7 @@ class TrioThread:
         self.has_failed = False
 
     def fail_errands(self, reason: str) -> None:
-        """End all calls and blocks that have begun, without Trio."""
+        """Fail all unfinished calls and `with` blocks. This works after Trio has crashed."""
         for errand in list(self.unfinished):
             errand.fail(reason)
 
@@ -193,7 +193,7 @@ def is_body_error(outcome: Outcome[Any], error: BaseException | None) -> bool:
 
 
 def take_back(thread: TrioThread, function: Any, outcome: Outcome[Any]) -> None:
-    """Undo a result that came after its caller gave up: a watch's change, or a ticket."""
+    """Undo a result whose caller was cancelled: requeue a watch's change, or release a ticket."""
     if function.func in (Iteration.__anext__, Client.reserve) and isinstance(outcome, Value):
         thread.soon(function.args[0]._take_back, outcome.value)
 
@@ -213,7 +213,7 @@ def loss_in(value: Any, thread: TrioThread) -> LockLost | None:
     return None
 
 
-_beginning = threading.RLock()  # a signal handler may call the client while the thread starts
+_beginning = threading.RLock()  # reentrant: a signal handler may use the client during the start
 _thread: TrioThread | None = None
 
 
@@ -232,7 +232,8 @@ def _begin_once() -> TrioThread:
     global _thread
     with _beginning:
         begun = _working() or TrioThread.begin()
-        thread = _thread = _working() or begun  # that handler may have started one meanwhile
+        # A signal handler may have started another thread meanwhile.
+        thread = _thread = _working() or begun
     return thread
 
 
@@ -401,7 +402,7 @@ class Errand:
         self._is_cancelled = False
         self._visit: Visit | None = None
         self.body: Body | None = None
-        """The body of the block that this errand keeps open."""
+        """The caller's `with` body, if this errand keeps a context manager open."""
         self.outcome: Outcome[Any] | None = None
         """The outcome. Ctrl-C may make the caller drop the copy that `_tell` gave it."""
 
@@ -415,7 +416,7 @@ class Errand:
         self.thread.spawn(self._run, self.context)
 
     def fail(self, reason: str) -> None:
-        """Tell the caller and its body that the Trio thread has failed."""
+        """Fail the call, and interrupt its `with` body, because the Trio thread has crashed."""
         lost: Exception | None = None
         if (body := self.body if self._visit is None else self._visit.body) is not None:
             body.must_end()

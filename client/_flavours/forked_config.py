@@ -1,4 +1,4 @@
-"""Makes a configuration of a shared client follow into a forked child, such as a web worker.
+"""Keeps a shared client's `zk.config` working in a forked child, such as a web worker.
 
 1. The child makes its own `ConfigWatch`, which begins with the parent's last valid release. Its
    client does not wait for a session, so a worker also starts while the servers are down.
@@ -29,33 +29,34 @@ from coord.client.conversion import JSON
 from coord.client.releases import release_of
 
 DELAY_SECONDS = 0.2
-"""Before the thread of rule 3 begins. A child may first close all files, fork again, or exec."""
+"""The delay before a forked child resumes `on_change`. It may first close files, fork or exec."""
 
 _log = LibraryLog("readers")
 
 
 class Generation(NamedTuple):
-    """The watch of one process."""
+    """The `ConfigWatch` that one process uses, with the Trio thread that runs it."""
 
     process: int
     thread: TrioThread
     watch: ConfigWatch[Any]
     answered: threading.Event
-    """Set once a use need not wait for the servers (rule 2)."""
+    """Set once the servers have answered after the fork, or the wait for them has timed out."""
 
 
 class Lineage:
-    """One call of `config`, and its watch in the latest process that has used it."""
+    """Remembers a call of `zk.config`, and repeats it in each forked child that uses the result."""
 
     def __init__(self, flavour: Flavour, client: Any, call: "partial[Any]") -> None:
-        """call: `Client.config` with all arguments but the client."""
+        """Start the watch. `call` is `Client.config` with all arguments bound but the client."""
         self._flavour, self._client, self._call = flavour, client, call
         self._on_change = call.keywords.get("on_change")
         self._has_loop = flavour.running_loop() is not None
         self._calling: int | None = None
         """The thread in which `on_change` runs now."""
         self.proxy: Callable[[], object] = lambda: None
-        # A fork without hooks could copy another thread's unfinished import, and wait for ever.
+        # Trigger the lazy imports now. A child that is forked without Python's fork hooks during
+        # another thread's import would deadlock on the import lock.
         _ = JSON.converter, release_of({})
         self.latest = self._begin(client, None)
         if self._on_change is not None:
@@ -69,7 +70,7 @@ class Lineage:
         return not self.latest.watch._is_closed
 
     def here(self) -> Generation:
-        """Return the watch of this process."""
+        """Return this process's watch, and create it at the first use after a fork."""
         if self.latest.process != os.getpid():
             notice_fork()
             with _lock:
@@ -116,7 +117,7 @@ class Lineage:
             self._calling = None
 
     def forked(self) -> None:
-        """Go on calling `on_change` in this new child (rules 3 and 4)."""
+        """Resume the calls of `on_change` in a new child, unless `on_change` itself forked it."""
         calling, self._calling = self._calling, None
         if calling == threading.get_ident():
             self._on_change = None
@@ -174,7 +175,7 @@ def following_config(flavour: Flavour) -> Callable[..., Any]:
 
 _lock = threading.RLock()
 _calling_back: list[Lineage] = []
-"""The configurations that have an `on_change`. The program need not keep a reference to these."""
+"""Keeps configurations with an `on_change` alive, even if the program drops its reference."""
 
 
 def _after_fork() -> None:
@@ -186,7 +187,7 @@ def _after_fork() -> None:
 
 
 def _hook_into_uwsgi() -> None:
-    """Hear of uWSGI's forks, which call none of Python's hooks."""
+    """Register a post-fork hook with uWSGI, whose forks bypass `os.register_at_fork`."""
     uwsgi: Any = sys.modules.get("uwsgi")
     if uwsgi is not None and not _calling_back:
         earlier = getattr(uwsgi, "post_fork_hook", None)

@@ -54,7 +54,11 @@ class Mailbox:
         schedule(self._run)
 
     def _may_be_stuck(self) -> bool:
-        """Whether a signal handler or a finalizer may delay the wake-up, and wait for this call."""
+        """Whether the thread that is waking the loop may be stuck in a signal handler.
+
+        Such a handler, or a finalizer, may wait for the current call. The caller must then wake the
+        loop itself.
+        """
         return get_ident() in self._wakers or main_thread().ident in self._wakers
 
     def _run(self) -> None:
@@ -64,7 +68,8 @@ class Mailbox:
                 function, arguments = self._calls.popleft()
                 function(*arguments)
         except BaseException:
-            self._schedule(self._run)  # for the rest: asyncio goes on, even after Ctrl-C
+            # Run the remaining calls later: asyncio's loop survives even Ctrl-C.
+            self._schedule(self._run)
             raise
 
 

@@ -129,7 +129,7 @@ class ThreadBody:
 
 
 def _abort_of(value: Any) -> Exception | None:
-    """Return ClientClosed if an error has ended the client that a block's value belongs to."""
+    """Return ClientClosed if a background error has aborted the client that owns `value`."""
     calls = getattr(value, "_calls", None)
     return calls.loop.closed() if isinstance(calls, Calls) and calls.loop.why_aborted else None
 
@@ -186,7 +186,8 @@ class ThreadBlock(ThreadBody):
         life = self._life = block.life
         if context is not None:
             life.context = context
-        elif _inside.get():  # else each block that another thread leaves keeps all earlier ones
+        elif _inside.get():
+            # Do not inherit the open blocks: if other threads exit them, the chain would leak.
             life.context.run(_inside.set, ())
         self.thread.check_caller()
         try:

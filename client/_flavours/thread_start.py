@@ -1,8 +1,8 @@
 """Starts the background thread that runs Trio for the clients of threads and asyncio.
 
-An error outside the tasks of any client, or in Trio itself, leaves the state of all of them in
-doubt. Trio then stops for good, so that their sessions expire. The thread tells their holders, and
-stays to refuse their calls. Later clients get a new thread.
+An error in Trio itself, or outside any client's tasks, may have corrupted every client. Trio then
+stops permanently, so that their sessions expire. The thread notifies the holders of locks, and
+keeps running only to reject further calls. Later clients get a new thread.
 """
 
 import sys
@@ -25,12 +25,12 @@ _log = LibraryLog("bridge")
 
 
 class Failing(Protocol):
-    """The callers' side of the thread."""
+    """The interface through which a crashed Trio thread fails its callers."""
 
     has_failed: bool
 
     def fail_errands(self, reason: str) -> None:
-        """End all calls and blocks that have begun, without Trio."""
+        """Fail all unfinished calls and `with` blocks. This works after Trio has crashed."""
 
 
 Made = TypeVar("Made", bound=Failing)
@@ -71,7 +71,7 @@ def start_thread(make: Callable[[Mailbox, trio.Nursery], Made]) -> Made:
 
 
 def _warn_in_uwsgi() -> None:
-    """By default uWSGI forks while another thread may have the GIL, and the child never gets it."""
+    """Warn if uWSGI may fork while our thread holds the GIL, which would hang the worker."""
     with suppress(KeyError, AttributeError):
         uwsgi = sys.modules["uwsgi"]
         if not (uwsgi.worker_id() or uwsgi.mule_id() or "py-call-uwsgi-fork-hooks" in uwsgi.opt):
@@ -89,5 +89,5 @@ def _outlive_trio(thread: Failing, mailbox: Mailbox, error: BaseException) -> No
     PROCESS.abandon(error)
     while True:
         thread.fail_errands(reason)
-        with suppress(BaseException):  # whatever needs Trio fails
+        with suppress(BaseException):  # callbacks that need Trio raise, now that it has stopped
             wake_ups.get()()

@@ -31,11 +31,11 @@ else:
 
 
 class Preprocessed:
-    """Stands among the alternatives of a value that the user's validator sees before its type."""
+    """Marks, in a list of types, that a user's validator gets the raw value before conversion."""
 
 
 class AliasStep(NamedTuple):
-    """Stands for a dict or list through which an `AliasPath` of pydantic leads."""
+    """A pseudo-type for one step of pydantic's `AliasPath`: a container with `kind` at `key`."""
 
     key: str | int
     kind: Any

@@ -1,7 +1,21 @@
-"""Applies the reader's rule for unknown keys to pydantic models, but respects their own `extra`.
+"""Rejects or ignores unknown keys in pydantic models, while respecting their own `extra`.
 
-pydantic's argument `extra` overrides the setting of every nested model. If the models differ, the
-object is therefore built without that argument, and a second validation finds the unknown keys.
+pydantic ignores unknown keys by default. coord rejects them, so that a typo is noticed:
+
+    class Labels(BaseModel, extra="allow"): ...
+
+    class Shop(BaseModel):
+        rate: int = 1
+        labels: Labels
+
+    {"labels": {"team": "a"}}    # accepted: Labels allows any key
+    {"labels": {}, "rtae": 2}    # rejected; with `ignore_unknown`, "rtae" is dropped
+
+Passing `extra="forbid"` to pydantic would reject "team" too, because that argument overrides the
+setting of every nested model. So if the settings differ, this module builds the object without the
+argument. A second validation lists all unknown keys, and the model that contains each key decides.
+
+A *location* is pydantic's path to a value, such as `("labels", "team")`.
 """
 
 import sys
@@ -28,8 +42,11 @@ _UNKNOWN = ("extra_forbidden", "unexpected_keyword_argument")
 
 
 def validated(validate: Validate, raw: Any, cls: Any, *, is_lenient: bool) -> Any:
-    """Return the model for the data; raise pydantic's ValidationError."""
-    if "extra" not in signature(cls.model_validate_json).parameters:  # before 2.12
+    """Build a model of `cls` from parsed data, or raise pydantic's ValidationError.
+
+    is_lenient: whether to drop unknown keys instead of rejecting them.
+    """
+    if "extra" not in signature(cls.model_validate_json).parameters:  # pydantic before 2.12
         return validate(raw, cls, {})
     settings = _settings_within(cls)
     if is_lenient or _setting(cls) == "ignore":
@@ -37,7 +54,7 @@ def validated(validate: Validate, raw: Any, cls: Any, *, is_lenient: bool) -> An
             return validate(raw, cls, {"extra": "ignore"})
         if "forbid" in settings:
             raw = _without_forbidden(validate, raw, cls)
-            if _unknown_keys(validate, raw, cls, {}):  # as when a validator has moved them
+            if _unknown_keys(validate, raw, cls, {}):  # some remain if a validator has moved them
                 return validate(raw, cls, {"extra": "allow"})
         return validate(raw, cls, {})
     if settings <= {None, "forbid"}:
@@ -46,16 +63,18 @@ def validated(validate: Validate, raw: Any, cls: Any, *, is_lenient: bool) -> An
 
 
 def _by_own_settings(validate: Validate, raw: Any, cls: Any) -> Any:
-    """Build a model whose parts differ in `extra`, and refuse the keys that none asks for."""
+    """Build a model whose nested models differ in `extra`; reject keys that they do not allow."""
     model = validate(deepcopy(raw), cls, {})
     if _setting(cls) in (None, "forbid"):
         try:
             exact = validate(deepcopy(raw), cls, {"extra": "forbid"})
         except sys.modules["pydantic"].ValidationError as error:
             faults = [each for each in error.errors() if each["type"] in _UNKNOWN]
-        except (AttributeError, TypeError):  # a validator uses `model_extra`, which is None now
+        except (AttributeError, TypeError):
+            # A user's validator read `model_extra`, which "forbid" sets to None.
             faults = list(_extras(validate(deepcopy(raw), cls, {"extra": "allow"}), ()))
-        else:  # without "forbid", a union may have chosen a member that drops keys
+        else:
+            # Prefer the strict result if it chose another union member: ours may have dropped keys.
             return model if _classes_in(model) == _classes_in(exact) else exact
         faults = [each for each in faults if not _is_kept(model, each["loc"])]
         if faults := [each for each in faults if _is_unwanted(model, each["loc"])]:
@@ -64,7 +83,7 @@ def _by_own_settings(validate: Validate, raw: Any, cls: Any) -> Any:
 
 
 def _classes_in(value: Any) -> Any:
-    """Return the classes that were built from the data, in the shape of the object."""
+    """Return the nested types of an object, to compare which members of unions were chosen."""
     if is_model(type(value)):
         fields = {name: each for name, each in value if name in value.model_fields_set}
         return type(value), _classes_in(fields)
@@ -93,7 +112,7 @@ def _unknown_keys(validate: Validate, raw: Any, cls: Any, options: dict[str, Any
 
 
 def _extras(value: Any, location: tuple[Any, ...]) -> Iterator[Any]:
-    """Yield an error in pydantic's form for each extra value of the models in an object."""
+    """Yield an "extra_forbidden" error for each undeclared key of the models nested in `value`."""
     value = _content(value)
     parts: Any = ()
     if is_model(type(value)):
@@ -123,24 +142,27 @@ def _without_forbidden(validate: Validate, raw: Any, cls: Any) -> Any:
 
 
 def _is_kept(model: Any, location: Sequence[Any]) -> bool:
-    """Whether a TypedDict has kept a key. Its value is a plain dict, which shows no setting."""
+    """Whether the key at `location` survived in a TypedDict, which thus allows extra keys."""
     owner = _along(model, location[:-1])[-1]
     return isinstance(owner, dict) and location[-1] in owner
 
 
 def _is_unwanted(model: Any, location: Sequence[Any]) -> bool:
-    """Whether the object at a key's place neither has such a field nor accepts other keys."""
+    """Whether the key at `location` is undeclared, in a class that does not allow extra keys."""
     *parents, key = location
     owners = [type(each) for each in _along(model, parents)]
     if has_fields(owners[-1]) and key in declared_fields(owners[-1]):
-        return False  # only another member of a union lacks the key
-    # A dataclass or TypedDict without a setting has that of the model around it.
+        return False  # the error came from a union member that was not chosen
+    # A dataclass or TypedDict without its own `extra` inherits that of the enclosing model.
     deciding = [each for each in owners if is_model(each) or _setting(each)]
     return not deciding or _setting(deciding[-1]) in (None, "forbid")
 
 
 def _along(value: Any, location: Sequence[Any]) -> list[Any]:
-    """Return the objects on the way to a location. Names of a union's members are skipped."""
+    """Return `value` and each nested object down to `location`.
+
+    pydantic also puts the names of union members into a location. Those steps are skipped.
+    """
     found = [_content(value)]
     for step in location:
         with suppress(LookupError):

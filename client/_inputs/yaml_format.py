@@ -1,7 +1,7 @@
-"""YAML, by PyYAML's safe loader: between bytes and dicts, lists and the like.
+"""Parses and writes YAML with PyYAML's safe loader and dumper.
 
-Beyond that loader it refuses duplicate keys, aliases that blow a text up, and the types that a
-conversion would misread.
+Parsing also rejects duplicate keys, aliases that expand too much ("billion laughs"), and tags such
+as `!!binary`, whose values the conversion to classes would misread.
 """
 
 import json
@@ -18,10 +18,10 @@ else:
     yaml = LazyModule("yaml")
 
 GROWTH_MAX = 1_000_000
-"""How many characters the aliases may add to a text. Each value counts as 10 more than it has."""
+"""How many characters expanding aliases may add. Each node counts as its length plus 10."""
 
 DIGITS_MAX = 4300
-"""Python's own limit. The loader needs quadratic time for a longer number such as 1:2:3."""
+"""The longest number, as in Python's `int`. PyYAML parses base 60 (1:2:3) in quadratic time."""
 
 _REFUSED = ("binary", "omap", "pairs", "set")
 
@@ -64,7 +64,7 @@ def from_yaml(data: bytes, cls: Any = Any, convert: Convert | None = None) -> An
 
 
 def to_yaml(raw: Any) -> bytes:
-    """Return YAML; raise ValueError for a value that JSON lacks."""
+    """Serialize to YAML; raise ValueError for a value that JSON cannot represent."""
     _demand_package()
     return yaml.safe_dump(json.loads(to_json(raw)), sort_keys=False).encode()
 
@@ -85,7 +85,7 @@ class _Inspection:
                     f" to the text: use fewer aliases of the value in {_line(node)}"
                 )
             return self._sizes[node]
-        self._sizes[node] = GROWTH_MAX + 1  # what an alias inside this node would add
+        self._sizes[node] = GROWTH_MAX + 1  # so that a recursive alias exceeds the limit
         kind = node.tag.removeprefix(PREFIX)
         if kind in _REFUSED:
             raise ValueError(f"the tag !!{kind} in {_line(node)} is not supported: remove it")

@@ -1,8 +1,18 @@
-"""Gives YAML's unquoted scalars the meaning that their declared types ask for.
+"""Reads unquoted YAML values by the declared types of their fields.
 
-YAML 1.1 guesses a type from the spelling: `22:30` is 1350, `3.10` is 3.1 and `on` is True. The
-spelling is lost once the value is built, so this module corrects the tags of the nodes before that.
-It copies the nodes, because an alias may bring one node to fields of different types.
+YAML 1.1 guesses a value's type from its spelling, and often guesses wrong:
+
+    YAML             declared type   YAML's guess   with this module
+    version: 3.10    str             3.1            "3.10"
+    country: no      str             False          "no"
+    closes: 22:30    time            1350           time(22, 30)
+    ratio: 1e3       float           "1e3"          1000.0
+    name: null       str             None           an error that advises quotes
+
+PyYAML first parses a document into nodes. A scalar node has the original text, and the guess as its
+*tag*. `retagged` walks the nodes together with the declared types, and corrects the tags before
+PyYAML builds the values. It copies the nodes, because an alias may use one node for fields of
+different types.
 """
 
 import re
@@ -37,7 +47,7 @@ _DATETIMES = {"datetime", "AwareDatetime", "NaiveDatetime", "PastDatetime", "Fut
 _MOMENTS = {"date", "PastDate", "FutureDate", *_DATETIMES}
 _NUMBERS = {"int", "float", "Decimal", "timedelta"}
 _TAKERS = {"bool": {"bool"}, "int": _NUMBERS, "float": _NUMBERS - {"int"}, "timestamp": _MOMENTS}
-"""The classes that take each of YAML's guesses. They go by name, so that none must be imported."""
+"""For each YAML tag, the classes that accept such a value. Using names avoids importing them."""
 
 _OCTAL = r"[-+]?0[0-7_]+"
 _DECIMAL = r"[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d\d?)?"
@@ -52,7 +62,7 @@ class Misread(ValueError):  # noqa: N818  (says what would happen)
 
 
 def retagged(node: "yaml.Node", declared: list[Any], convert: Convert | None) -> "yaml.Node":
-    """Return the node as a value of one of the declared types. Raises Misread.
+    """Return the node with its tags corrected for the declared types. Raises Misread.
 
     convert: None if pydantic will build the value.
     """
@@ -85,7 +95,7 @@ def retagged(node: "yaml.Node", declared: list[Any], convert: Convert | None) ->
 
 
 def _likely(node: "yaml.Node", kinds: list[Any]) -> list[Any]:
-    """Drop the classes of a union that fit the mapping's keys and choices worse than another."""
+    """Narrow a union to the classes that best match the mapping's keys and `Literal` values."""
     written = {key.value: value for key, value in node.value if isinstance(key.value, str)}
 
     def misfit(kind: Any) -> tuple[int, int]:
@@ -108,14 +118,14 @@ def _entry(
         sources = value.value if isinstance(value, yaml.SequenceNode) else [value]
         merged = [retagged(each, kinds, convert) for each in sources]
         return key, yaml.SequenceNode(f"{PREFIX}seq", merged, value.start_mark, value.end_mark)
-    if not isinstance(key, yaml.ScalarNode):  # the loader refuses it
+    if not isinstance(key, yaml.ScalarNode):  # PyYAML rejects such a key later
         return key, value
     value = retagged(
         value, [each for kind in kinds for each in value_types(kind, key.value)], convert
     )
     key_types = alternatives(*((*get_args(kind), Any)[0] for kind in kinds if is_mapping(kind)))
     if any(has_fields(kind) or isinstance(kind, AliasStep) for kind in kinds):
-        # A hook of the class may expect numbers as keys.
+        # Field names are strings, but a custom hook for the class may expect integer keys.
         key_types += [str, int] if _keeps_spelling(key.value) else [str]
     if key.tag == f"{PREFIX}null" and str in key_types and NoneType not in key_types:
         return _as("str", key), value
@@ -123,13 +133,17 @@ def _entry(
 
 
 def _is_guessed(node: "yaml.ScalarNode") -> bool:
-    """Whether the scalar has neither quotes nor a tag that contradicts its spelling."""
+    """Whether YAML inferred the scalar's tag: it has no quotes, and no differing explicit tag."""
     resolver: Any = yaml.resolver.Resolver()
     return not node.style and node.tag == resolver.resolve(type(node), node.value, (True, False))
 
 
 def _hook_wants_text(node: "yaml.Node", kinds: list[Any], convert: Convert) -> bool:
-    """Whether the hook of a program's own class refuses YAML's guess, or takes it as a text."""
+    """Whether a custom class's hook should get the original text instead of YAML's guess.
+
+    The hook is tried with both. It gets the text if it rejects the guess, or treats the guess like
+    a string, as a version class would that turns 3.10 into "3.1".
+    """
     classes = [kind for kind in kinds if kind is not NoneType]
     if len(classes) != 1 or node.tag.removeprefix(PREFIX) not in _TAKERS:
         return False
@@ -143,7 +157,8 @@ def _hook_wants_text(node: "yaml.Node", kinds: list[Any], convert: Convert) -> b
             made = convert(value, cls)
         except Exception:  # noqa: BLE001  (a hook may raise anything)
             return None
-        return getattr(made, "__dict__", None) or [made]  # the class may lack `==`
+        # Compare attributes: the class may lack `==`.
+        return getattr(made, "__dict__", None) or [made]
 
     text: str = node.value
     if (written := state_from(text)) is None:
@@ -151,7 +166,8 @@ def _hook_wants_text(node: "yaml.Node", kinds: list[Any], convert: Convert) -> b
     guess = yaml.safe_load(text)
     if (guessed := state_from(guess)) is None:
         return True
-    # `int` takes texts too, but would make 644 of 0644. So such a spelling must survive the hook.
+    # A hook that calls `int` accepts text too, but would read the octal 0644 as 644. So pass an
+    # integer as text only if the hook's result preserves that text.
     is_safe = "." in text or ":" in text or repr(text) in repr(written)
     return is_safe and guessed == state_from(str(guess))
 
@@ -216,7 +232,7 @@ def _in_another_base(node: "yaml.Node", names: set[str], *, is_text: bool) -> "y
 
 
 def _keeps_spelling(text: str) -> bool:
-    """Whether the value that YAML guesses still tells what was written."""
+    """Whether YAML's guess prints as the same text again: true for `3.1`, false for `3.10`."""
     if re.fullmatch(r"-?\d+\.\d+", text):
         return str(float(text)) == text
     return re.fullmatch(r"0|-?[1-9]\d*|true|false", text) is not None

@@ -1,13 +1,13 @@
-"""Counts the znodes that a mirror has heard of, to find those that were created without an event.
+"""Counts the znodes that a mirror knows, to detect those created without a watch event.
 
 A server sends no event for a znode that the client may not read. Listing every folder finds such a
 znode, but costs a request for each folder. One request tells the number of all znodes instead.
 
 1. The census has every name that a listing or an event has shown. Events precede later replies, so
-   its total is the server's, unless a znode was created or deleted without an event.
-2. A silent deletion could offset a silent creation. Only the deletion of an unreadable znode is
-   silent, so an equal total counts only if the folders of such znodes have lost no name.
-3. The children of an unreadable folder are in no listing. While it has any, the totals differ.
+   its total equals the server's, unless a znode was created or deleted without an event.
+2. An unnoticed deletion could cancel out an unnoticed creation. Only unreadable znodes are deleted
+   without an event. So if the totals are equal, the mirror still lists the parents of those znodes.
+3. The client cannot list an unreadable folder. While that folder has children, the totals differ.
 """
 
 from collections.abc import Collection
@@ -20,7 +20,7 @@ class Census:
 
     def __init__(self) -> None:
         self.folders: dict[str, set[str]] = {}
-        """The names in each znode that has or had children, or that has no data."""
+        """The children's names by folder. A folder has or had children, or has no data."""
         self.hidden: set[str] = set()
         """The paths that the mirror never reads. So it cannot know whether they are readable."""
 
@@ -44,7 +44,7 @@ class Census:
         return was_counted
 
     def take_listing(self, folder: str, names: Collection[str]) -> bool:
-        """Take the names in a folder; return whether one has gone without an event."""
+        """Record a folder's children; return whether a child was deleted without a watch event."""
         gone = self.folders.get(folder, set()).difference(names)
         for name in gone:
             self.remove(f"{folder.rstrip('/')}/{name}")

@@ -62,7 +62,7 @@ QUESTIONS: dict[Need, tuple[OpCode, Callable[[str, bool], object], WatcherType]]
     Need.COUNT: (
         OpCode.GET_ALL_CHILDREN_NUMBER,
         lambda path, _watch: GetAllChildrenNumberRequest(path),
-        WatcherType.ANY,  # never set: a mirror with one-time watches does not count
+        WatcherType.ANY,  # a placeholder: a count request never sets a watch
     ),
 }
 """For each thing that the mirror may need: the request, and the kind of watch that it can set."""

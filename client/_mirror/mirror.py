@@ -47,7 +47,8 @@ PATIENCE = 2
 """The passes without a state after which a cut may omit new znodes (rule 6)."""
 
 FEW_FOLDERS = 32
-"""Up to so many folders are listed after each change. With more, the mirror counts first."""
+"""With at most this many folders, the mirror lists them all after a change to find unreadable
+znodes. With more, it first compares the server's count of znodes with its own."""
 
 _SEQUENTIAL = re.compile(r"0\d{9}$")
 
@@ -131,9 +132,10 @@ class Mirror:
         self.passes = 0
         """How many passes have ended."""
         self.relists = sight.relists
-        """A caller clears this once it has another way to learn of new unreadable znodes."""
+        """Whether to search for new unreadable znodes after each change. A caller turns this off
+        once it has another way to detect them."""
         self._sight = sight
-        self._generation = 0  # odd while the published state changes
+        self._generation = 0  # a seqlock: odd while the published state is being changed
         self._is_deep = is_deep
         self._has_data = has_data
         self._hidden = hidden
@@ -164,7 +166,8 @@ class Mirror:
         self._created: list[str] | None = None  # by that transaction; None: it did more than that
         self._is_relisted = False  # since the last reply
         self._census = Census() if self._sight.relists else None
-        self._is_listing_all = False  # in this pass, since the last count
+        # Whether this pass has requested all listings since the last count.
+        self._is_listing_all = False
         self.starved = 0
         """How many passes in a row have published nothing."""
 
@@ -269,7 +272,7 @@ class Mirror:
         self._answered(read, zxid)
 
     def counted(self, read: ZnodeRead, zxid: int, total: int) -> None:
-        """Take the number of all znodes below the root, and list what it leaves in doubt."""
+        """Handle the server's count of znodes: list the folders that may have changed unnoticed."""
         census = self._census
         assert census is not None, "only a mirror with a census asks for a count"
         self._open.discard(read)
@@ -287,7 +290,7 @@ class Mirror:
             if census.take_listing(path, names):
                 self._list_all(census)
         elif not self._is_visiting and stat.num_children != len(census.folders.get(path, ())):
-            self._list_now([path])  # as for a file that has become a folder
+            self._list_now([path])  # it has children that we do not know, or has lost some
 
     def _list_all(self, census: Census) -> None:
         if not (self._is_listing_all or self._is_visiting or self.is_piecemeal):
@@ -295,7 +298,7 @@ class Mirror:
             self._list_now(census.folders)
 
     def _list_now(self, folders: Collection[str]) -> None:
-        """List folders in this pass, so that no state is published before."""
+        """Request listings of these folders, which must arrive before a state is published."""
         for folder in sorted(folders):
             read = ZnodeRead(Need.NAMES, folder)
             if read not in self._flying and self._known(folder) is not None:
@@ -432,7 +435,7 @@ class Mirror:
             for folder in self._census.folders:
                 if self._known(folder) is not None:
                     self._ask(Need.NAMES, folder)
-        elif not self.is_piecemeal:  # a watch on a folder's children tells of unreadable ones too
+        elif not self.is_piecemeal:  # one-time child watches already fire for unreadable children
             self._ask(Need.COUNT, "/")
 
     def _count(self, kind: EventType, path: str) -> None:
@@ -528,7 +531,7 @@ class Mirror:
     def _publish(self, cut: Cut) -> None:
         if cut.omitted:
             self._postpone(cut)
-        self._generation += 1  # first: a `glance` after the look at `_handed` must fail
+        self._generation += 1  # before reading `_handed`, so that a concurrent `glance` fails
         news, old = cut.news, self.nodes.znodes
         if cut.is_whole:
             news.update((path, None) for path in old.keys() - news.keys())

@@ -29,16 +29,16 @@ NAMES_SECONDS = 0.05
 """How long a race waits for the other names after the first has been resolved."""
 SURVEY_SECONDS = 2.0
 SAMPLES = 2
-"""A distance is the least of so many measurements, because one packet can be late."""
+"""How many round trips are kept for a route. The minimum counts, because a packet can be late."""
 
 HostPort = tuple[str, int]
 
 
 class Route(NamedTuple):
-    """One way to a server. A name has a route for each of its IP addresses."""
+    """One IP address of a server. A host name has a route for each address that it resolves to."""
 
     address: HostPort
-    """As the user wrote it. TLS checks this name."""
+    """The host and port as the user configured them. TLS verifies this name."""
     place: HostPort | None = None
     """The IP address and the port; None if the name has not been resolved."""
 
@@ -51,7 +51,7 @@ async def timed_connect(ip: str, port: int) -> tuple[trio.abc.Stream, float]:
     try:
         began = trio.current_time()
         await sock.connect(target)
-        # Unlike the clock, the kernel does not count the time for which this process was busy.
+        # Prefer the kernel's RTT, which excludes the time for which this process was busy.
         return trio.SocketStream(sock), tcp.round_trip_of(sock) or trio.current_time() - began
     except BaseException:
         sock.close()
@@ -70,10 +70,10 @@ class Distances:
         self._connect = connect
         self._priorities: dict[HostPort, float] = {}
         self._routes: dict[HostPort, list[Route]] = {}
-        """In the client's random order."""
+        """The routes of each server, in the random order that this client has drawn."""
         self._samples: dict[Route, list[float]] = {}
         self.has_raced = False
-        """Whether a race has compared the servers, which a near first server postpones."""
+        """Whether all servers were dialled to compare them. A near first server postpones that."""
 
     def consider(self, priorities: dict[HostPort, float]) -> None:
         """Set the servers. Known ones keep their order, and new ones follow in the order given."""
@@ -101,7 +101,7 @@ class Distances:
         return stream
 
     def ranked(self) -> list[Route]:
-        """Return all routes, the best first (rules 1 and 3)."""
+        """Return all routes by SRV priority, then by round trip. Unmeasured routes come last."""
         ranked: list[Route] = []
         left = self._drawn()
         while left:
@@ -112,7 +112,7 @@ class Distances:
         return ranked
 
     def better_than(self, current: Route) -> list[Route]:
-        """Return the routes that are worth a move: the first choice, and clearly nearer ones."""
+        """Return the routes to prefer to `current`: the top-ranked one, and clearly nearer ones."""
         priority, seconds = self._cost(current)
         measured = [each for each in self.ranked() if each in self._samples]
         nearer = (priority, seconds - EQUAL_SECONDS)
@@ -123,7 +123,7 @@ class Distances:
         ]
 
     def in_doubt(self, current: Route) -> list[Route]:
-        """Return the routes that a further measurement could show to be better (rule 3)."""
+        """Return the routes that have too few measurements, and might be better than `current`."""
         priority, seconds = self._cost(current)
         rivals = self._drawn()
         if current in rivals and (seconds <= EQUAL_SECONDS or len(rivals) == 1):
@@ -145,12 +145,12 @@ class Distances:
         return self._priorities.get(route.address, math.inf), seconds
 
     def _is_of_unserved_family(self, route: Route) -> bool:
-        """Whether the name answers only by the other of IPv4 and IPv6, as `localhost` may."""
+        """Whether the host has answered only over the other IP version, as `localhost` may."""
         served = {_is_ipv6(each) for each in self._routes[route.address] if each in self._samples}
         return bool(served) and _is_ipv6(route) not in served
 
     async def race(self, failed: Collection[Route] = ()) -> dict[Route, trio.abc.Stream]:
-        """Find the best route that has not failed (rule 2). Return its connection, if any."""
+        """Dial the routes that have not failed; return the best with its connection, if any."""
         await self._resolve_all(NAMES_SECONDS)
         best = min(self._priorities.values(), default=0)
         routes = [each for each in self._drawn() if each.place and self._cost(each)[0] == best]
@@ -199,7 +199,7 @@ class Distances:
                     spawn(nursery, dial, route)
 
     async def survey(self, current: Route) -> None:
-        """Measure the routes that are in doubt."""
+        """Measure the round trips of the routes that might be better than `current`."""
 
         async def measure(route: Route) -> None:
             with suppress(OSError):

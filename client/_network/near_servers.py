@@ -1,7 +1,7 @@
-"""Tries near servers first, and finds a better server for a client that a failure has displaced.
+"""Connects to near servers first, and finds a better server to return to after a failover.
 
-Distance decides only where a pass over the servers begins. A server that gives no session goes to
-the end as in any `ServerList`, so near replicas without a leader cannot trap the client.
+Distance only decides which server is tried first. A server that grants no session moves to the end
+of the list, so a client still reaches far replicas if the near ones have no leader.
 """
 
 from contextlib import suppress
@@ -14,7 +14,7 @@ from coord.client._network.server_choice import ATTEMPT_SECONDS, ServerList, ope
 from coord.client.config import ClientConfig, OpenStream, Tls, encrypted, encryption
 
 _TAKES_WRITES = b"rw"
-"""The answer to the four-letter word `isro`, which no replica's configuration can forbid."""
+"""A writable server's answer to the four-letter word `isro`, which cannot be disabled."""
 
 
 def servers_for(config: ClientConfig, open_stream: OpenStream) -> ServerList:
@@ -32,7 +32,7 @@ async def _unencrypted(open_stream: OpenStream, host: str, port: int) -> trio.ab
 
 
 class NearServers(ServerList):
-    """A server list in the order of `Distances`."""
+    """A server list that tries the servers with the shortest round trip first."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class NearServers(ServerList):
         self._used: dict[HostPort, Route] = {}
         """The route of the latest connection to each server."""
         self._failed_routes: list[Route] = []
-        """The routes that have failed since the last connection that lasted, the latest last."""
+        """The routes that have failed since the last stable connection, oldest failure first."""
         self._tell_distances()
 
     def follow(self, members: list[HostPort]) -> None:
@@ -81,7 +81,7 @@ class NearServers(ServerList):
 
     async def _race(self) -> None:
         reasons = self._reasons.copy()
-        for address in self:  # for an error that is raised while the DNS holds the race up
+        for address in self:  # so that a timeout during the DNS lookups can name each server
             self._note_no_answer(address)
         self._from_race = await self._distances.race(self._failed_routes)
         self._reasons = reasons
@@ -123,7 +123,7 @@ class NearServers(ServerList):
         return super().failed(why, all_failed=all_failed)
 
     def worked(self) -> None:
-        """Begin again at the nearest server, but try the lost one last of its priority."""
+        """After a stable connection is lost, try near servers first and the lost server last."""
         self._failed_routes = [self.current]
         self._sort()
         self._order.sort(key=lambda each: each != self.reached)
@@ -131,17 +131,17 @@ class NearServers(ServerList):
 
     @property
     def is_displaced(self) -> bool:
-        """Whether `better` can find anything. Only a new connection or member makes this true."""
+        """Whether a better server than the current one is known, or may yet be measured."""
         current = self.current
         return bool(self._distances.better_than(current) or self._distances.in_doubt(current))
 
     async def better(self) -> Route | None:
-        """Return the first choice or a nearer server, if it serves now; None: the client stays."""
+        """Return a preferred or nearer server that accepts writes now; None if there is none."""
         if self.is_displaced:
             await self._distances.survey(self.current)
         for route in self._distances.better_than(self.current):
             serves = await self._takes_writes(route)
-            # The question has measured the distance again, which may have grown.
+            # The `isro` probe has measured the round trip again, so check that it is still better.
             if serves and route in self._distances.better_than(self.current):
                 return route
         return None

@@ -239,7 +239,7 @@ class Pipeline:
         self.lost: str | None = None
         """Why the connection ended; None while it lives."""
         self.is_paused = False
-        """Whether it has no room because the client is about to move to another server."""
+        """Whether new requests must wait, because the client is about to switch servers."""
         self.stream = stream
         self._in_flight = in_flight
         self._clock = clock
@@ -266,13 +266,14 @@ class Pipeline:
         self.refused = ""
         """Why the server refused a credential, after which it closes the connection; else ""."""
         self.on_abilities: Callable[[Reply], bool] | None = None
-        """Hears the server's abilities before a NoAuth; returns whether to ask at the next too."""
+        """Called with the server's abilities before a NoAuth is delivered, so that the error can
+        explain itself. Returns whether to read the abilities at the next NoAuth too."""
         self._held: list[ClientEvent] = []
-        """That refusal and all after it, until the abilities come. They keep their order."""
+        """A NoAuth reply and all later messages, buffered in order until the abilities arrive."""
         self._abilities_xid = 0
 
     def _settle_all(self) -> None:
-        self._held.clear()  # as if the connection had broken before they came
+        self._held.clear()  # buffered replies count as lost with the connection
         sent = len(self._pending) - self._unsent
         for number, pending in enumerate(self._pending):
             pending.settle(self._loss_of(pending) if number < sent else NotSent())
@@ -486,7 +487,7 @@ class Pipeline:
             proofs.add(pending.sent_at, ordered=is_ordered)
 
     def _refuse_all(self, reply: Reply) -> NoReturn:
-        """Give every request the refusal of a server that requires a login.
+        """Fail all pending requests with the server's "login required" error.
 
         The server answers only the first request, and runs none. If the others counted as lost, a
         read behind a sync would be repeated for ever.

@@ -140,7 +140,7 @@ class Lifelines:
             self._fall_back(self._why_none or _REFUSALS.get(verdict, _UNKNOWN))
 
     def cut(self) -> None:
-        """Cut the newest connection, if it has a lifeline (rule 2)."""
+        """Reset the newest connection, so that the server does not take its close for a crash."""
         if self._newest is not None:
             self._newest.cut()
 

@@ -66,7 +66,7 @@ FORGETTERS: list[Callable[[], object]] = []
 """Called once in each fork."""
 
 _process = os.getpid()
-_forgetting = threading.RLock()  # a signal handler may call the client meanwhile
+_forgetting = threading.RLock()  # reentrant: a signal handler may use the client meanwhile
 
 
 def notice_fork() -> None:

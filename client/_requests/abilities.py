@@ -23,7 +23,7 @@ from coord.wire.requests import CloseSessionRequest, GetDataReply, GetDataReques
 
 ASK_ABILITIES: Final = GetDataRequest(ABILITIES_PATH, watch=False)
 WHEREABOUTS: Final = "whereabouts"
-"""The ability to take the op codes INTRODUCE and WHEREABOUTS."""
+"""The ability that a server advertises if it supports the op codes INTRODUCE and WHEREABOUTS."""
 VISIT_FAILURES: Final = (ConnectionBroken, *FAILURES)
 GOODBYE_SECONDS: Final = 1.0
 
@@ -73,7 +73,7 @@ def visit(loop: SessionLoop, address: tuple[str, int]) -> AbstractAsyncContextMa
 async def visit_by(
     loop: SessionLoop, connect: Callable[[], Awaitable[trio.abc.Stream]]
 ) -> AsyncIterator[ServerVisit]:
-    """Like `visit`, at the server that `connect` reaches."""
+    """Open a temporary session, as `visit` does, over the stream that `connect` returns."""
     seconds = loop.config.session_timeout
     with trio.fail_after(seconds / 2):
         stream = await connect()

@@ -1,6 +1,7 @@
 """Tells coord's servers the client's host and process, so that `coord locks` can name a holder.
 
-A session does it with its first lock: other sessions cost no write. Nobody waits for the replies.
+A session sends this *introduction* with its first lock, so sessions without locks cost no write.
+The lock does not wait for the replies.
 """
 
 import os
@@ -19,25 +20,25 @@ from coord.wire.numbers import OpCode
 from coord.wire.requests import IntroduceRequest
 
 ROOM_MIN: Final = 5
-"""With room for fewer requests, ours could make a lock's own requests wait."""
+"""The free request slots needed to send an introduction without delaying a lock's requests."""
 
 
 def this_process() -> IntroduceRequest:
-    """Return what the client tells."""
+    """Return the request that reports this process's host name and pid."""
     return IntroduceRequest(socket.gethostname().encode(errors="replace").decode(), os.getpid())
 
 
 class Introduction:
-    """Asks each connection's server whether it can be told, until the session has told one."""
+    """Sends the client's host and pid once for each session, if the server supports that."""
 
     def __init__(self, loop: SessionLoop) -> None:
         self._loop = loop
         self._told: Session | None = None
         self._asked: trio.Event | None = None
-        """Stands for the connection that was asked last: its session's `detached`."""
+        """Identifies the last connection whose abilities were read, by its `detached` event."""
 
     def offer(self, session: Session) -> None:
-        """Begin the introduction of a session, if it is due."""
+        """Start to send the host and pid, unless this session or connection has done so already."""
         if session is self._told or session.detached is self._asked:
             return
         connection = self._loop.live

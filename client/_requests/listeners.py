@@ -28,7 +28,7 @@ class EventListener:
     """Gets each event of a znode or a subtree as it arrives."""
 
     shows_gaps = False
-    """Whether the program would notice a new connection, which keeps the client from moving."""
+    """Whether a reconnect may lose events. If so, the client does not move to a nearer server."""
 
     def __init__(self, path: str, *, recursive: bool) -> None:
         self.path = path

@@ -43,7 +43,7 @@ async def put(  # noqa: PLR0913
         try:
             try:
                 stat = await calls.exists(path)
-            except NoAuth:  # a grant to read would not do
+            except NoAuth:  # report the missing right as "write", although a read was rejected
                 raise calls.user_path.refusal(path, SetDataRequest(path, b"", -1)) from None
             if stat is not None:
                 return await calls.set(path, data)

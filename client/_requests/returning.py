@@ -1,18 +1,18 @@
-"""Decides when a displaced client moves to a better server, so that its program does not notice.
+"""Moves a client back to a better server after a failover, without disturbing the program.
 
 `NearServers` names the server, and `SessionLoop.move` reconnects. A move is as safe as any other
 reconnect. These rules only keep it from disturbing the program:
 
-1. The client stays while it has a *tie*: a hold, a place in a lock's queue, or a watch whose events
-   it cannot make up for by reading again. It also stays with a local session, which only its
-   replica knows, with an exported one, which another process may be resuming, and on ZooKeeper.
+1. The client stays while it is *pinned*: it holds or waits for a lock, or has a watch that would
+   lose events in a reconnect. It also stays on ZooKeeper, with a local session (only its replica
+   knows it), and with an exported session (another process may be resuming it).
 2. The client first opens a short trial session at the new server. That shows that the server has a
-   leader and accepts the client's logins. A refused login would end the client.
-3. The client waits for a moment without ties. A loop over a lock has one only when it asks for the
-   lock again, so `SessionLoop.attached` reports that moment. If the locks of several tasks always
-   overlap, new ones wait briefly for the others' release.
-4. The client pauses new requests, and waits for the replies in flight. It gives up its connection
-   only when it has a new one. If anything fails before that, it goes on where it is.
+   leader and accepts the client's logins. A rejected login would end the client.
+3. The client waits until nothing pins it. A loop over a lock is unpinned only just before it asks
+   for the lock again, so `SessionLoop.attached` reports that moment. If the locks of several tasks
+   always overlap, new acquisitions wait briefly for the others' release.
+4. The client pauses new requests, and waits for the replies in flight. It closes the old connection
+   only when the new one is open. If anything fails before that, it stays at the old server.
 """
 
 import random
@@ -35,20 +35,20 @@ from coord.wire.numbers import OpCode
 WAIT_SECONDS = (10.0, 40.0)
 """The range of the random wait before each attempt, so that clients do not all move at once."""
 DOUBLINGS_MAX = 4
-"""The wait doubles after each failed attempt but the first, at most so often."""
+"""Limits the backoff: the wait doubles after each failed move but the first, up to this often."""
 GAP_SECONDS = 5.0
-"""How long an attempt waits for a moment without ties."""
+"""How long a move waits for a moment at which no lock or watch pins the client to its server."""
 HOLD_BACK_SECONDS = 1.0
-"""How long new locks then wait for the release of the others."""
+"""How long a move may delay new lock acquisitions, so that the held locks are released first."""
 PAUSE_SECONDS = 2.0
-"""The time limit for the replies in flight and the new connection."""
+"""How long requests may be paused while replies in flight arrive and the new connection opens."""
 PAUSES_MAX = 3
-"""A reply in flight can begin a hold. An attempt then waits for another moment without ties."""
+"""How often one move may pause requests. It starts over if a reply in flight grants a lock."""
 POLL_SECONDS = 0.005
-"""An attempt polls, so that requests and locks need not report to it."""
+"""How often a move checks whether the client is idle. Polling adds no cost to requests."""
 
 LOCAL_IDS = range(1 << 61, 1 << 62)
-"""The ids of sessions that began as local ones. A client is not told of an upgrade."""
+"""The ids of sessions that began as local sessions. A client cannot tell if one became global."""
 
 _log = LibraryLog("keeper")
 
@@ -60,7 +60,7 @@ class Returning:
         self._loop = loop
         self._servers = servers
         self._resumed = loop.session
-        """The session that another client has exported."""
+        """The exported session that this client has resumed, if any. Such a session never moves."""
         self._failures = 0
 
     async def run(self) -> None:
@@ -113,7 +113,8 @@ class Returning:
             if not (connection.is_paused and self._may_leave(connection)):
                 break
             with trio.fail_after(PAUSE_SECONDS):
-                await connection.post_ping().settled()  # the move then has a full session timeout
+                # Renew the session, so that the move has a full session timeout.
+                await connection.post_ping().settled()
                 if await self._drained(connection):
                     stream = await self._servers.open_at(route)
                     if self._is_free(connection) and not any(connection.unanswered()):
@@ -123,7 +124,7 @@ class Returning:
         return None
 
     async def _pause_between_ties(self, connection: SessionConnection) -> None:
-        """Pause the connection at the first moment without ties, if one comes in time (rule 3)."""
+        """Pause requests as soon as no lock or watch pins the client, or give up after a limit."""
         holds_back = False
         ended = trio.Event()
 
@@ -145,7 +146,8 @@ class Returning:
             await poll(GAP_SECONDS - HOLD_BACK_SECONDS)
             earlier_ties = self._ties()
             await poll(HOLD_BACK_SECONDS)
-            if not earlier_ties & self._ties():  # else new locks would probably wait in vain
+            # Delay new locks only if the current ones are short-lived.
+            if not earlier_ties & self._ties():
                 holds_back = True
                 await poll(HOLD_BACK_SECONDS)
         finally:

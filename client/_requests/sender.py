@@ -47,9 +47,10 @@ class Sender(Generic[Connection]):
         self.is_ending = False
         """Whether the close has begun. No new hold can be acquired then."""
         self.queued: set[object] = set()
-        """Stands for the client's places in the queues of locks. It does not move with any."""
+        """One entry for each lock that the client holds or awaits. Any entry prevents a move to a
+        nearer server."""
         self.before_hold: Callable[[], Awaitable[None]] | None = None
-        """What `attached` calls first, while the client waits for a moment to move."""
+        """A hook that runs before each lock acquisition while the client waits to move."""
         self._connection: Connection | None = None
         self._refusal: Exception | None = None
         """Set at the close: the error for new requests. Requests that already wait go on."""

@@ -93,13 +93,13 @@ def _unless_throttled(then: Callable[[Reply], None], reply: Reply) -> None:
 
 @define
 class _Move:
-    """A move, from the end of the old connection until there is a new one or the client is away."""
+    """The state of a voluntary switch of servers, while the client is between connections."""
 
     stream: trio.abc.Stream
     on_arrival: Callable[[], None]
     go_back: Callable[[], Awaitable[trio.abc.Stream]]
     deferred: list[Pending] = attrs.field(factory=list)
-    """The requests of `post_first`."""
+    """Requests that `post_first` got during the move. They are sent first on the new connection."""
     failure: str = ""
     ended: trio.Event = attrs.field(factory=trio.Event)
 
@@ -111,7 +111,7 @@ class SessionLoop(Sender[SessionConnection]):
     nursery: trio.Nursery
     """For tasks that may run as long as the client."""
     why_aborted: str | None = None
-    """Set if an error has ended the client before its block."""
+    """The message for ClientClosed, if a background error has aborted the client."""
 
     def __init__(
         self,
@@ -189,11 +189,11 @@ class SessionLoop(Sender[SessionConnection]):
         return self.why_aborted is not None or (self._failure is not None and not self.is_ending)
 
     def closed(self) -> ClientClosed:
-        """Return the error for work that the client's end has cut short."""
+        """Return the ClientClosed error for calls that a close or an abort has interrupted."""
         return ClientClosed(self.why_aborted or CLOSED)
 
     def refuse_if_aborted(self) -> None:
-        """Raise ClientClosed after `abort`: else a reader would get an old state for ever."""
+        """Raise ClientClosed after `abort`, so that caches do not serve stale data for ever."""
         if self.why_aborted:
             raise self.closed()
 
@@ -560,7 +560,7 @@ class SessionLoop(Sender[SessionConnection]):
         self._tell_state()
 
     def abort(self, error: BaseException) -> None:
-        """End the client after an error that no caller gets. The session is left to expire."""
+        """Stop the client after an error in a background task. The session is left to expire."""
         if self.why_aborted is None:
             self.why_aborted = (
                 f"the client has ended, because its background work raised {error!r:.200}:"
@@ -587,7 +587,7 @@ class SessionLoop(Sender[SessionConnection]):
                 spawn(self.nursery, fail)
 
     def halt(self, reason: str) -> None:
-        """Lose all holds and fail all calls, without a word to the servers."""
+        """Mark all locks and leases as lost, and fail all calls. Nothing is sent to the servers."""
         self.is_ending, self._refusal = True, ClientClosed(reason)
         for lease in self.leases.copy():
             lease._lose(reason)
@@ -601,16 +601,16 @@ class SessionLoop(Sender[SessionConnection]):
             self._told_state = state
             self.instruments.tell(Instrument.state, state)
 
-    # Moves.
+    # Moving the session to a better server.
 
     @property
     def is_moving(self) -> bool:
-        """Whether the client is between the two connections of a move."""
+        """Whether the client has left its server for a better one, and is not yet connected."""
         return self._move is not None
 
     @property
     def has_just_moved(self) -> bool:
-        """Whether watches may still be reading again because of a move."""
+        """Whether the client switched servers so recently that watches may still be catching up."""
         return self.now() < self._moved_at + CATCH_UP_SECONDS
 
     def unless_moved(self, stale_since: float | None) -> float | None:
@@ -630,8 +630,9 @@ class SessionLoop(Sender[SessionConnection]):
     ) -> None:
         """Give up the idle connection, and resume the session over `stream`.
 
-        Raises ConnectionBroken if the session has not arrived there. `go_back` then connects to the
-        old server: the server list could pick the failed one again, until the session has expired.
+        Raises ConnectionBroken if the new server does not resume the session. The client then
+        reconnects to the old server with `go_back`, because the server list might keep choosing the
+        failed server until the session expires.
         """
         assert self._live is not None
         move = self._move = _Move(stream, on_arrival, go_back)
@@ -647,7 +648,7 @@ class SessionLoop(Sender[SessionConnection]):
             raise ConnectionBroken(move.failure)
 
     async def _finish_move(self, move: _Move) -> SessionConnection | None:
-        """Resume the session at the new server, else at the old one; None: the client is away."""
+        """Resume the session at the new server, or else at the old one; None if both fail."""
         session = self.session
         assert session is not None
         connection = None
@@ -696,7 +697,8 @@ class SessionLoop(Sender[SessionConnection]):
                 elif self.servers.failed(f"connection lost: {connection.lost}"):
                     await self.servers.pause()
             for hold in () if self.session is None else self.session.holds.copy():
-                hold._lose(f"the client cannot go on: {self._failure}")  # the watchdog ends now
+                # The watchdog stops now, and cannot report the loss later.
+                hold._lose(f"the client cannot go on: {self._failure}")
             nursery.cancel_scope.cancel()
 
     async def _serve(self, connection: SessionConnection) -> None:

@@ -25,7 +25,7 @@ class _Listing:
         self._calls, self._root = calls, root
         self._children: dict[str, list[str]] = {}
         self.unlistable: set[str] = set()
-        """A client may delete these if they have no children."""
+        """The znodes whose listing raised NoAuth. Deleting them still works if they are leaves."""
 
     async def read(self, busy: set[str]) -> list[str] | None:
         """Return the paths, children first; None if one request cannot hold them.
@@ -45,7 +45,8 @@ class _Listing:
         paths = [self._root]
         for path in paths:
             paths += self._children.get(path, ())
-        # The highest numbers first: a lock's waiter hears of its own end before its blocker's.
+        # Delete the highest sequence numbers first. A lock's waiter then sees its own znode go
+        # before its predecessor's, and does not believe that it has the lock.
         return sorted(paths, key=lambda path: (path.count("/"), path[-10:]), reverse=True)
 
     async def _list(self, path: str) -> list[str]:
@@ -69,7 +70,7 @@ async def delete_at_once(calls: Calls, root: str, version: int) -> bool:
         with suppress(ReplyLost):  # the next listing shows what is left
             try:
                 failed, code = await _first_failure(calls, deletes)
-            except ValueError:  # a lock's guard takes room too
+            except ValueError:  # the request is too large once a lock's guard is added
                 return False
             if failed is None or (failed.path, code) == (root, NoNode.code):
                 return True

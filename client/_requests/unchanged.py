@@ -1,7 +1,8 @@
 """Finds out from the znodes' Stats that nothing has changed at or below a path since a zxid.
 
-A write raises the `mzxid` of its znode. A create or a delete raises the `pzxid` of the parent, and
-deleting that parent raises the next one. So each change leaves a trace while the top znode exists.
+A write raises the `mzxid` of its znode. A create or a delete raises the parent's `pzxid`, and
+deleting that parent raises the grandparent's. So each change leaves a trace while the top znode
+exists.
 """
 
 from typing import Final
@@ -12,7 +13,7 @@ from coord.client.znodes import child_of
 from coord.wire.errors import NoAuth, NoNode
 
 RESTORED: Final = 1 << 39
-"""A restore undoes writes without a trace, but it makes zxids jump by more than this."""
+"""A jump in zxids of this size may mean a restore from backup, which undoes writes unnoticed."""
 
 
 async def is_unchanged(calls: Calls, top: str, since: int, *, recursive: bool) -> bool:

@@ -93,7 +93,7 @@ class WatchRegistry:
         """The watches that the program has set on this connection with `add_watch`."""
 
     def irreplaceable(self) -> list[object]:
-        """Return the watches whose events a new connection cannot make up for."""
+        """Return the watches that would lose events during a reconnect."""
         return [*self.raw, *(each for each in self._all_listeners() if each.shows_gaps)]
 
     def check_seconds(self) -> float:

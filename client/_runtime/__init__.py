@@ -1,1 +1,1 @@
-"""Tasks and time: how tasks start and wait, what runs without one, how long a session is sure."""
+"""How the client's tasks start and wait, how it polls sockets, and when a session may expire."""

@@ -23,7 +23,7 @@ _supervisors: dict[trio.Nursery, Callable[[BaseException], object]] = {}
 
 @contextmanager
 def supervised(nursery: trio.Nursery, tell: Callable[[BaseException], object]) -> Iterator[None]:
-    """Call `tell` with the error of a task from here, before that error cancels the nursery."""
+    """Call `tell` when a task that `spawn` started fails, before the nursery is cancelled."""
     _supervisors[nursery] = tell
     try:
         yield
@@ -64,7 +64,7 @@ async def _reported(
     except trio.Cancelled:
         raise
     except BaseException as error:
-        # Only at Python's end is a supervised task closed: else its GeneratorExit is an error too.
+        # GeneratorExit is normal while the interpreter shuts down. At other times, report it too.
         tell = None if sys.is_finalizing() else _supervisors.get(nursery)
         if tell is not None and (cause := without(error, trio.Cancelled)) is not None:
             tell(cause)

@@ -124,7 +124,8 @@ class Barrier:
             await once_permitted(self._calls.sync)
             while True:
                 waiter.lower_flag()
-                # Unlike `exists`, this raises NoAuth on every server that would withhold the event.
+                # Use getData, which raises NoAuth for an unreadable znode. On some servers `exists`
+                # would succeed, and its watch would never fire.
                 if await self._calls.find(self._full, watch=True) is None:
                     return
                 if not wait:

@@ -233,7 +233,8 @@ class Observation(ZnodeWatch[Leader]):
                 if await head_holds(self._calls, self._node, znode.stat):
                     leader = Leader(znode.data, znode.stat.czxid)
                     return leader, leader
-                if await self._calls.exists(self._node):  # otherwise the next one may lead
+                # If it was deleted, the next contender may be the leader.
+                if await self._calls.exists(self._node):
                     self._awaits_grant = True
                     return None, ()
             self._node = None

@@ -64,7 +64,7 @@ class LeaseTerm(Place):
     """The znodes of a term. They are persistent, so the client must delete them."""
 
     sent_at = 0.0
-    """When the write that began it was sent, by the client's clock."""
+    """When the write that acquired the lease was sent, by the client's clock."""
     ahead = 0.0
     """By how many seconds the servers' clock was ahead of the client's at the last renewal."""
 

@@ -222,7 +222,7 @@ def _entering(cls: type[AnyHeld], path: str, source: Acquirer, *, wait: bool) ->
     if loop.instruments:
         try:
             loop.instruments.tell(Instrument.lock_waited, path, place.token, loop.clock() - began)
-        except BaseException:  # such as SystemExit: no block would release the place
+        except BaseException:  # such as SystemExit: release now, because `__exit__` will not run
             yield from source.releasing(place)
             raise
     return (yield from held._entering())

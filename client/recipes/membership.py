@@ -277,7 +277,8 @@ class Member:
                 elif stat is None or stat.ephemeral_owner != session.id or self._is_out:
                     self.token = 0  # the health check fails, or the znode is another session's
                     if stat is None or stat.ephemeral_owner not in self._sessions:
-                        if stat is not None:  # raises NoAuth if the server would withhold the event
+                        # Read it to raise NoAuth: a watch on an unreadable znode never fires.
+                        if stat is not None:
                             await self._calls.find(self._full, session=session)
                         return False
                     await self._calls.delete(self._full, stat.version, session)

@@ -1,7 +1,7 @@
-"""Reservations as a program sees them: a ticket, and the block that works inside it.
+"""The public API of reservations: `Ticket`, and the `with` block that renews a ticket.
 
-`_locking.reserving` gets the hold. A block tells the servers a random number with each renewal, by
-which they keep other blocks out until that renewal is `takeover` seconds old.
+`_locking.reserving` acquires the lock. Each block sends its own random id with every renewal. The
+servers reject other blocks for the same ticket until that renewal is `takeover` seconds old.
 """
 
 import math
@@ -40,7 +40,7 @@ from coord.wire.reservations import Act, Stage
 
 TAKEOVER_SECONDS: Final = 30.0
 RETRY_SECONDS: Final = 1.0
-"""A block that waits for another asks this often: no event tells that the other has died."""
+"""The retry interval while another block uses the ticket. No event reports that block's crash."""
 
 
 @frozen
@@ -52,7 +52,7 @@ class Ticket:
     """
 
     path: str
-    """The lock."""
+    """The path of the reserved lock."""
     id: str = attrs.field(repr=False)
     """A random secret, which `Client.reservation` takes in any process."""
     token: int
@@ -71,11 +71,11 @@ class Ticket:
 
 
 class ReservedPlace(Place):
-    """A reservation that this client has to release, or out of which its block has to step."""
+    """The cleanup of a reservation: it is released, or kept for the next `with` block."""
 
     act = Act.RELEASE
     stays_until = -math.inf
-    """Until this time of the client's clock, it blocks the queue even after its release."""
+    """The lock stays taken until this time of the client's clock, even after the release."""
     watch: Waiter | None = None
 
     def __init__(self, session: Session, key: ReservationKey, block: int = 0) -> None:
@@ -83,17 +83,17 @@ class ReservedPlace(Place):
         self.key, self.block = key, block
 
     def finish(self) -> None:
-        """Record that it is gone, or that the janitor has given up."""
+        """Mark the release as finished or abandoned, and stop watching the reservation's znode."""
         Place.finish(self)
         if self.watch is not None:
             self.key.calls.watches.leave(self.watch)
 
     async def take_away(self, calls: Calls) -> None:
-        """Release it; raise NoNode if it had ended, or another block has taken over."""
+        """Release or leave the reservation; raise NoNode if it has ended or was taken over."""
         left_ms = math.ceil(1000 * max(0, self.stays_until - calls.loop.clock()))
         stage = await self.key.change(self.act, left_ms, self.block)
         if self.act == Act.LEAVE and self.key.attempts > 1:
-            return  # the next block may have entered after an attempt whose reply was lost
+            return  # a rejected retry is no loss: the first attempt may have let the next block in
         if stage == Stage.REFUSED or (stage == Stage.OVER and self.key.attempts == 1):
             raise NoNode(self.path)
 
@@ -106,11 +106,11 @@ class Reserver(Acquirer):
     parent: str
 
     async def reserve(self, seconds: float, data: bytes, *, wait: bool) -> Ticket:
-        """Return a ticket. A failed or cancelled call leaves nothing behind."""
+        """Reserve the lock and return its ticket. A failed or cancelled call leaves no znode."""
         path, take = self.calls.user_path(self.parent), self.reservations.take
         ms_of(seconds)
         refuse_long_data(data)
-        while True:  # a waiter that was cut off, or displaced by `resign_to`, joins again
+        while True:  # join again if our waiter has expired, or `resign_to` has removed it
             secret = new_marker()
             with self.calls.waiting_for("its turn to reserve", self.parent):
                 key = await self.reservations.key(self.parent, secret)
@@ -137,14 +137,15 @@ class Reserver(Acquirer):
     async def entered(
         self, secret: str, takeover_ms: int, *, wait: bool
     ) -> AsyncIterator["Reservation"]:
-        """Hold a ticket while the body runs. Without a body, it stays for the next block."""
+        """Renew a reservation while the body runs. If the body never starts, do not release it."""
         block = 1 + int.from_bytes(os.urandom(7))
         with self.calls.waiting_for("the reservation of", self.parent):
             key = await self.reservations.key(self.parent, secret)
             place = ReservedPlace(await self.calls.loop.attached(), key, block)
             try:
                 held = await self._enter(place, takeover_ms, wait=wait)
-                while held.seconds_left() <= 0:  # the reply came too late to prove anything
+                # The renewal had run out by the time its reply arrived.
+                while held.seconds_left() <= 0:
                     held = await self._enter(place, takeover_ms, wait=wait)
             except (WouldBlock, LockLost):
                 raise
@@ -169,7 +170,8 @@ class Reserver(Acquirer):
                 " is of another path. To retry a task, call `held.keep()` before its block ends",
             )
         if self.calls.loop.is_ending:
-            raise self.calls.loop.closed()  # no task would be left to cancel the body
+            # A closing client could not interrupt the body when the lock is lost.
+            raise self.calls.loop.closed()
         await trio.lowlevel.checkpoint_if_cancelled()
         place.path, place.token = got.znode, got.token
         return Reservation(
@@ -186,7 +188,7 @@ class Reserver(Acquirer):
 
 @define(eq=False)
 class Reservation(RenewedHold):
-    """A reservation, while a block works inside it.
+    """A held reservation, which the client renews while the block of `Client.reservation` runs.
 
     ticket = await zk.reserve("/exports/7", 600)
     async with zk.reservation("/exports/7", ticket.id) as held:
@@ -238,9 +240,9 @@ class Reservation(RenewedHold):
         self._pass_on()
 
     def _stay(self, seconds: float) -> None:
-        """Block the queue this long from now on, even if the block ends sooner or is lost.
+        """Keep the lock taken for `seconds` from now, even if the block ends sooner or is lost.
 
-        After that time renewals are short, so a dead host blocks no longer than with a lock.
+        Afterwards renewals use a short TTL, so a crashed host blocks no longer than with `lock`.
         """
         self.seconds = self._lasts
         self._place.stays_until = self._calls.loop.clock() + seconds
@@ -250,7 +252,8 @@ class Reservation(RenewedHold):
         self._place.act = Act.LEAVE
 
     def _lose(self, reason: str) -> None:
-        if self._place.stays_until == -math.inf:  # after `_stay` no other block follows
+        # Keep the ticket for a retry, except for `coord lock --at-least`.
+        if self._place.stays_until == -math.inf:
             self._pass_on()
         super()._lose(reason)
 
@@ -271,7 +274,7 @@ class Reservation(RenewedHold):
         return True
 
     async def _rest(self, seconds: float) -> None:
-        """Watch the znode meanwhile, to hear of `coord unlock` before the next renewal."""
+        """Wait for the next renewal while watching the znode, to notice `coord unlock` at once."""
         place = self._place
         place.watch = watch = place.watch or self._calls.watches.wait_for(
             place.path, WatcherType.DATA

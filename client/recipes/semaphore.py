@@ -53,7 +53,7 @@ DOOR_SECONDS = 1.0
 """How long a client that does not want to wait gives others to pass the door."""
 
 WARNINGS_MAX = 1000
-"""A client warns of this many limits that differ from the stored ones."""
+"""The most warnings that a client logs about semaphore limits that differ from the stored ones."""
 
 _log = LibraryLog("recipes.semaphore")
 
@@ -271,7 +271,7 @@ class Semaphore(Acquirer):
             before = [] if count.permits else [parent]
             await create(calls, place, requests, also=also, before=before, behind=after)
 
-        entry.leave_line()  # the next task's create travels behind this multi
+        entry.leave_line()  # admit this client's next task: its create is ordered after our multi
         try:
             await join(calls, place, make, container=is_container)
         except MultiFailed as failed:

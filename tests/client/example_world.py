@@ -167,7 +167,7 @@ def names_in(code: str) -> frozenset[str]:
 
 
 async def run_example(servers: testing.Ensemble, number: int, name: str, code: str) -> bool:
-    """Return whether the example has ended by itself."""
+    """Run a docstring's example; return whether it finished before the time limit."""
     chroot, missing = f"/example-{number}", MISSING.get(name, "")
     async with names_for(code, servers, chroot, missing) as found:
         with trio.move_on_after(SECONDS) as limit, expected_refusal(name):
@@ -204,7 +204,7 @@ def run_plain_example(name: str, code: str, *, ends: bool) -> None:
 
 
 def completed(found: dict[str, Any], code: str) -> dict[str, Any]:
-    """Add the names that the user's own program would have."""
+    """Add placeholders for the names that an example uses but does not define."""
     unknown = names_in(code) - {*dir(builtins), *client.__all__}
     return dict.fromkeys(unknown, Anything()) | found
 

@@ -8,7 +8,7 @@ import trio
 from tests.support.processes import PATIENCE_S, wait_for
 
 WAITS_S = 0.3
-"""A contender that has not entered so long after it joined the queue counts as waiting."""
+"""A contender counts as blocked if it lacks the lock this many seconds after joining the queue."""
 
 OURS = {
     "lock": lambda zk, path, **how: zk.lock(path, **how),

@@ -218,7 +218,7 @@ async def test_a_reader_needs_the_right_to_read_then_and_now(servers, zk):
 
 
 @pytest.mark.parametrize("closed", ["/app/dir", "/app/dir/db"])
-async def test_what_was_closed_at_its_delete_stays_closed(servers, zk, closed):
+async def test_changes_of_a_read_protected_znode_stay_hidden_after_it_is_deleted(servers, zk, closed):
     start = (await zk.put("/app/dir", b"")).mzxid
     await zk.create("/app/dir/db", b"secret")
     await zk.set_acls(closed, ONLY_ANN)
@@ -236,7 +236,7 @@ async def test_what_was_closed_at_its_delete_stays_closed(servers, zk, closed):
     assert await taken(zk.changes("/app", since=start)) == [[(CREATED, "/app/dir/db", b"secret")]]
 
 
-async def test_a_start_before_a_forgotten_value_is_too_old(zk):
+async def test_starting_before_a_value_erased_by_history_forget_raises_start_too_old(zk):
     start = (await zk.put("/other", b"0")).mzxid
     await zk.create("/db", b"secret")
     await zk.set("/other", b"1")
@@ -268,7 +268,7 @@ def test_threads_get_the_changes_from_coord_and_a_reason_from_zookeeper(request,
 
 
 @pytest.mark.parametrize("missed", [None, "set", "create", "delete", "both", "restore"])
-async def test_an_old_start_is_good_if_nothing_has_changed_since(servers, zk, missed, monkeypatch):
+async def test_a_start_older_than_the_log_is_accepted_only_if_the_subtree_is_unchanged(servers, zk, missed, monkeypatch):
     await zk.put_many({"/a/b/c": b"", "/a/d": b""})
     since = (await zk.put("/elsewhere", b"")).mzxid
     if missed == "set":

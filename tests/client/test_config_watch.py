@@ -337,7 +337,7 @@ async def test_a_release_is_accepted_once_on_change_has_returned(zk, other):
 
 
 @pytest.mark.parametrize(("cls", "file"), [(Limits, "burst.txt"), (dict, "rate"), (dict, "new")])
-async def test_a_reader_refuses_files_that_the_data_of_their_folder_hide(zk, other, cls, file):
+async def test_a_reader_reports_files_that_are_ignored_because_their_parent_has_data(zk, other, cls, file):
     await other.put("/app", b'{"rate": 1}')
     async with zk.config("/app", cls, name="web"):
         outcome, before = await standing(other)
@@ -347,18 +347,18 @@ async def test_a_reader_refuses_files_that_the_data_of_their_folder_hide(zk, oth
         outcome, report = await standing(other)
         assert outcome == "refuses"
         assert "ignores the files below /app" in report.problems[0]
-        assert file not in report.problems[0]  # not everybody may list the znode
+        assert file not in report.problems[0]  # an ACL may protect the names of the children
         await other.delete(f"/app/{file}")
         assert (await standing(other))[0] == "uses"
 
 
-async def test_znodes_below_a_value_that_are_no_fields_leave_it_in_use(zk, other):
+async def test_children_that_match_no_field_do_not_make_a_reader_refuse_the_config(zk, other):
     await other.put_many({"/app": b'{"rate": 1}', "/app/workers": b'{"rate": 2}'})
     async with zk.config("/app", Limits, name="web"), other.lock("/app/locks/job"):
         assert (await standing(other))[0] == "uses"
 
 
-async def test_a_folder_with_the_name_of_a_field_is_hidden_only_if_it_has_files(zk, other):
+async def test_a_folder_named_like_a_field_is_reported_as_ignored_only_if_it_has_files(zk, other):
     await other.put("/app", b'{"rate": 1}')
     async with other.lock("/app/rate", b"me"), zk.config("/app", Limits, name="web"):
         assert (await standing(other))[0] == "uses"
@@ -369,7 +369,7 @@ async def test_a_folder_with_the_name_of_a_field_is_hidden_only_if_it_has_files(
 
 
 @pytest.mark.parametrize("cls", [Limits, dict])
-async def test_a_configuration_with_its_own_readers_may_lie_below_a_value(zk, other, cls):
+async def test_a_nested_config_with_its_own_readers_is_not_reported_as_ignored(zk, other, cls):
     await other.put_many({"/app": b'{"rate": 1}', "/app/burst": b"2"})
     async with zk.config("/app", cls, name="web"), other.config("/app/burst", int, name="job"):
         assert (await standing(other))[0] == "uses"
@@ -398,7 +398,7 @@ async def test_one_changed_file_among_a_thousand_folders_costs_few_requests(fake
 @at_real_servers
 @pytest.mark.parametrize("count", [3, 2 * FEW_FOLDERS])
 @pytest.mark.parametrize("gone", [None, "/app/0/old", "/app/0/old/below", "/app/1/burst"])
-async def test_a_new_closed_file_is_found_even_if_another_znode_goes(fake, zk, count, gone):
+async def test_a_new_unreadable_file_is_detected_even_if_a_delete_keeps_the_count_equal(fake, zk, count, gone):
     async with fake.connect(auth=ANN) as ann:
         await put_folders(ann, count)
         await ann.create("/app/0/old", acl=MINE)
@@ -418,7 +418,7 @@ async def test_a_new_closed_file_is_found_even_if_another_znode_goes(fake, zk, c
 
 
 @pytest.mark.parametrize("count", [3, 2 * FEW_FOLDERS])
-async def test_a_closed_file_in_a_folder_that_was_empty_is_found(fake, zk, count):
+async def test_an_unreadable_file_created_in_an_empty_folder_raises_no_auth(fake, zk, count):
     await put_folders(zk, count)
     await zk.create("/app/empty")
     cls = dict[str, dict[str, int]]

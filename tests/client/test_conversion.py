@@ -204,7 +204,7 @@ def test_a_literal_takes_its_choices_and_no_equal_value_of_another_type():
         client.JSON.decode(b"true", Literal["a", 1])
 
 
-def test_no_codec_writes_stars_over_a_secret():
+def test_encoding_fails_if_a_secret_would_be_written_as_asterisks():
     class Login(pydantic.BaseModel):
         passwords: dict[str, pydantic.SecretStr]
 
@@ -230,7 +230,7 @@ def test_bytes_are_base85_unless_the_converter_is_for_base64():
         client.strict_converter(bytes_as="hex")
 
 
-@pytest.mark.timeout(60)  # comparing each key with each takes ten minutes
+@pytest.mark.timeout(60)  # a quadratic search for duplicates would take ten minutes
 def test_a_duplicate_among_many_keys_is_named_quickly():
     data = b"{%b}" % b",".join(b'"%d":0' % number for number in (*range(200_000), 7))
     with pytest.raises(client.BadData, match=r"duplicate keys: 7\."):

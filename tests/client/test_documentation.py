@@ -71,7 +71,7 @@ def test_the_reference_begins_with_connect_and_has_every_name():
 
 
 @pytest.mark.parametrize("example", PAGE.examples, ids=lambda example: example[0])
-def test_an_example_of_the_reference_runs_in_plain_python_and_ends_if_it_does_in_trio(example):
+def test_each_blocking_example_in_the_reference_runs_like_its_trio_original(example):
     async def in_trio():
         async with testing.ensemble(replicas=1) as servers:
             return await run_example(servers, 0, name, written)

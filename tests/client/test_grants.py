@@ -1,4 +1,4 @@
-"""What a program hears when a grant is missing, or is taken away."""
+"""The errors that a program gets when a grant is missing or revoked."""
 
 import re
 from contextlib import nullcontext
@@ -39,7 +39,7 @@ async def servers(with_super_user, autojump_clock):
 
 @pytest.fixture
 async def root(servers):
-    """The super user of a closed ensemble, where shop may write /teams/shop."""
+    """A super user's client. Grants are enforced, and the user shop may write /teams/shop."""
     async with servers.connect(auth=SUPER) as zk:
         await change(zk, UserAction.ADD, write="/teams/shop", password="hush")
         await zk.create("/teams/pay/it's", b"{}", makepath=True)
@@ -117,7 +117,7 @@ LOCKS = ("lock", "zk's lock", "lead", "semaphore", "lease", "reserve")
 
 
 @pytest.mark.parametrize("work", WORK)
-async def test_a_refusal_names_the_missing_right_and_no_command(servers, root, work, caplog):
+async def test_no_auth_names_the_missing_right_but_suggests_no_grant_command(servers, root, work, caplog):
     async with servers.connect(chroot="/teams", auth=SHOP) as zk:
         with pytest.raises(NoAuth) as refused:
             await WORK[work](zk, "/pay/it's")
@@ -133,7 +133,7 @@ async def test_a_refusal_names_the_missing_right_and_no_command(servers, root, w
 
 @pytest.mark.parametrize("work", LOCKS)
 @pytest.mark.parametrize("auth", [[], SHOP])
-async def test_a_lock_that_an_acl_refuses_claims_no_leftover(servers, work, auth, caplog):
+async def test_a_lock_rejected_by_an_acl_logs_no_warning_about_a_leftover_znode(servers, work, auth, caplog):
     async with servers.connect(auth=auth) as zk:
         await zk.create("/a", acl=[Acl(Permission.ADMIN, Id("world", "anyone"))])
         with pytest.raises(NoAuth) as refused:
@@ -160,7 +160,7 @@ async def test_coord_locks_advises_a_path_when_the_root_is_refused(servers, root
             await run(LockReport("/", Output(as_json=False, colours=False)), zk)
 
 
-async def test_grants_are_named_only_once_access_is_closed(servers, root):
+async def test_no_auth_mentions_grants_only_when_they_are_enforced(servers, root):
     await ReconfigClient(root).change("access=warn")
     await root.set_acls("/teams/shop", [Acl(Permission.READ, Id("world", "anyone"))])
     async with servers.connect(auth=SHOP) as zk:
@@ -172,14 +172,14 @@ async def test_grants_are_named_only_once_access_is_closed(servers, root):
 
 
 @pytest.mark.parametrize("auth", [[], ["digest:hush"]])
-async def test_a_client_without_a_name_is_told_to_log_in(servers, root, auth):
+async def test_no_auth_advises_a_client_without_a_user_name_to_log_in(servers, root, auth):
     async with servers.connect(auth=auth) as zk:
         with pytest.raises(NoAuth, match=r"Log in with COORD_AUTH=digest:USER:PASSWORD$") as told:
             await zk.get("/teams/shop")
     assert "hush" not in str(told.value)
 
 
-async def test_replies_keep_their_order_behind_a_refusal(servers, root):
+async def test_replies_after_a_no_auth_keep_their_order(servers, root):
     async with servers.connect(auth=SHOP) as zk:
         servers.drop_next_reply(zk, OpCode.EXISTS)
         async with zk.batch() as batch:
@@ -248,7 +248,7 @@ async def drop_password(root):
 
 @pytest.mark.parametrize("take", [revoke, remove, drop_password])
 @pytest.mark.parametrize("follow", FOLLOW)
-async def test_work_that_loses_its_right_ends_with_an_error(servers, root, nursery, follow, take):
+async def test_watches_and_locks_end_with_an_error_when_their_access_is_revoked(servers, root, nursery, follow, take):
     async def later():
         await trio.sleep(3)
         servers.requests.clear()
@@ -263,7 +263,7 @@ async def test_work_that_loses_its_right_ends_with_an_error(servers, root, nurse
     assert servers.requests.total() < 100
 
 
-async def test_a_client_sheds_its_address_first_on_every_connection(servers, root):
+async def test_the_anonymous_scheme_drops_the_ip_identity_on_every_connection(servers, root):
     address = dict(await root.who_am_i())["ip"]
     await root.create("/teams/shop/a", acl=[Acl(Permission.ALL, Id("ip", f"{address}/0"))])
     async with servers.connect(auth=SHOP) as zk:
@@ -278,7 +278,7 @@ async def test_a_client_sheds_its_address_first_on_every_connection(servers, roo
             servers.disconnect(zk)
 
 
-async def test_a_super_password_counts_after_shedding(servers, root):
+async def test_a_super_user_login_still_works_after_the_anonymous_scheme(servers, root):
     async with servers.connect(auth=["anonymous:", *SUPER]) as zk, zk.lock("/teams/pay/l"):
         session = zk.session.id
         await change(root, UserAction.REVOKE, write="/teams/shop")
@@ -286,13 +286,13 @@ async def test_a_super_password_counts_after_shedding(servers, root):
         assert zk.session.id == session
 
 
-async def test_a_server_that_cannot_shed_gets_no_request(servers, monkeypatch):
+async def test_connect_fails_if_the_server_lacks_the_anonymous_scheme(servers, monkeypatch):
     monkeypatch.setattr("coord.operations.acls.ANONYMOUS", "unknown to older releases")
     with pytest.raises(AuthFailed, match="upgrade all replicas"):
         await entered(servers.connect(auth=["anonymous:"]))
 
 
-async def test_a_reservation_needs_only_its_grant_and_outlasts_its_loss(servers, root):
+async def test_revoking_a_grant_stops_renewals_but_the_reservation_lasts_its_ttl(servers, root):
     async with servers.connect(auth=SHOP) as zk:
         with pytest.raises(NoAuth, match="grant"):
             await zk.reserve("/teams/pay/job", 60)

@@ -251,7 +251,7 @@ def test_a_session_can_be_copied_and_pickled():
 @pytest.mark.parametrize(
     "home", ["client.deadline", "coord.client.session", "coord.client._proofs"]
 )
-def test_a_new_process_finds_the_proofs_where_the_pickles_of_releases_name_them(home):
+def test_proofs_pickled_by_older_versions_load_under_their_old_module_names(home):
     pickled = f"c{home}\nProofs\n(F10\nF2\nF1\ntR.".encode()
     program = f"import pickle; assert pickle.loads({pickled}).heard == 2"
     subprocess.run([sys.executable, "-c", program], check=True)

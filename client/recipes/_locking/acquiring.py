@@ -69,7 +69,9 @@ def in_line(
     alone: bool,
     until: float,
 ) -> Steps[Place]:
-    """Wait for this client's other tasks, then acquire a place, which keeps the position.
+    """Wait behind this client's other tasks that want the lock, then acquire it at the servers.
+
+    The returned place keeps its position in the local line until the release.
 
     until: when to stop waiting; minus infinity for a single try.
     """
@@ -277,7 +279,7 @@ class Acquisition:
 
 
 class _Wait:
-    """Watches the blockers of one contender until they are gone (rules 5 and 6)."""
+    """Watches the znodes ahead of one contender in a lock's queue, until they are deleted."""
 
     def __init__(self, watches: WatchRegistry, place: QueuePlace, *, is_syncing: bool) -> None:
         self._watches, self._place = watches, place

@@ -1,4 +1,4 @@
-"""Ends the waiters whose callers have departed, once they keep a free lock from others.
+"""Withdraws waiters that HTTP callers have abandoned, when they block a lock that is free.
 
 An HTTP caller *departs* when its request is refused or its connection closes. Its waiter stays in
 the queue for some seconds, because the caller may ask again. Nobody may overtake that waiter, since
@@ -11,7 +11,8 @@ another gateway could be granting it. So the client that saw the departure watch
 3. It then also withdraws those further back that departed over `RETURN_SECONDS` ago. Gateways whose
    waiters alternate in the queue therefore need not take turns.
 
-Safety rests on none of this: the servers refuse to withdraw a waiter that holds or has asked again.
+Mutual exclusion does not depend on these rules. The servers reject the withdrawal of a waiter that
+has got the lock, or whose caller has asked again.
 """
 
 import math
@@ -37,22 +38,22 @@ RETURN_SECONDS: Final = 0.5
 LOOK_SECONDS: Final = 0.1
 """The pause between two listings of a lock that is free, or that changes hands quickly."""
 FORGET_SECONDS: Final = 5.0
-"""Behind a lasting holder, the queue is listed this often to forget the waiters that expired."""
+"""While one holder keeps the lock, the queue is listed this often to drop expired waiters."""
 
 
 @frozen
 class Departed:
-    """A waiter whose caller has departed."""
+    """An entry in a lock's queue whose HTTP caller has timed out or disconnected."""
 
     token: int
     asks: int
-    """How often the waiter had asked, including the request that departed."""
+    """The waiter's request count when its caller left. A later request voids the withdrawal."""
     at: float
     withdraw: Callable[[], Awaitable[object]]
 
 
 class Departures:
-    """The departed waiters of one client at one lock."""
+    """Tracks and withdraws the waiters that one gateway's callers have abandoned at a lock."""
 
     def __init__(
         self,
@@ -61,18 +62,18 @@ class Departures:
         listing: Callable[[], Awaitable[Listing]],
         live_tokens: Callable[[], Collection[int]],
     ) -> None:
-        """live_tokens: returns the waiters for which this client still serves a request."""
+        """`live_tokens` returns the tokens of the waiters that still have an open request here."""
         self._calls = calls
         self._path = path
         self._listing = listing
         self._live_tokens = live_tokens
         self._departed: dict[str, Departed] = {}
-        """By the path of the waiter's znode."""
+        """The abandoned waiters, by the paths of their znodes."""
         self._free_since = math.inf
         self._pause = trio.CancelScope()
 
     def add(self, znode: str, waiter: Departed) -> None:
-        """Note a departure. Of two requests for one waiter, the one that asked later counts."""
+        """Record that a waiter's caller has left, unless a later request is recorded already."""
         if waiter.asks >= self._departed.get(znode, waiter).asks:
             self._departed[znode] = waiter
         if self._is_jammed():
@@ -83,7 +84,7 @@ class Departures:
         self._departed.pop(znode, None)
 
     async def run(self) -> None:
-        """Watch the queue until no departed waiter is left, and the lock is held or unwanted."""
+        """Watch the queue until no abandoned waiter is left, and the lock is held or unused."""
         await trio.sleep(LOOK_SECONDS)  # a caller that asks again at once costs no listing
         with suppress(ZooKeeperError, ClientClosed):  # without access, the waiters just expire
             while self._departed or self._is_jammed():
@@ -96,7 +97,8 @@ class Departures:
     async def _look(self) -> None:
         """List the queue, withdraw the waiters that are due, and wait for a change."""
         self._pause = trio.CancelScope()
-        known = set(self._departed)  # later ones may be newer than the listing
+        # Waiters added during the request may be missing from its reply.
+        known = set(self._departed)
         queue = [f"{self._path}/{each.name}" for each in (await self._listing()).queue]
         for znode in known.difference(queue):
             self.discard(znode)
@@ -132,7 +134,7 @@ class Departures:
         return bool(reply.stage != Stage.WAITING)
 
     async def _withdraw_due(self, queue: list[str]) -> None:
-        """Rules 2 and 3. All writes travel together."""
+        """Withdraw, in parallel, the abandoned waiters that head the queue or left long ago."""
         live = set(self._live_tokens())
         gone = {znode: each for znode, each in self._departed.items() if each.token not in live}
         at_head = set(takewhile(gone.__contains__, queue))
@@ -145,5 +147,6 @@ class Departures:
 
 
 async def _withdraw(waiter: Departed) -> None:
-    with suppress(ZooKeeperError, ClientClosed):  # the waiter then expires
+    # If the withdrawal fails, the waiter's TTL removes it.
+    with suppress(ZooKeeperError, ClientClosed):
         await waiter.withdraw()

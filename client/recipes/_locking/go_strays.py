@@ -81,7 +81,8 @@ class GoShield:
 
 
 def _shield_in(data: bytes | None) -> GoShield | None:
-    with suppress(ValueError, TypeError, OverflowError, RecursionError):  # foreign data
+    # Another program may have written anything.
+    with suppress(ValueError, TypeError, OverflowError, RecursionError):
         return GoShield(**json.loads(data or b""))
     return None
 
@@ -91,8 +92,8 @@ def failed_among(
 ) -> set[str]:
     """Return the znodes of Go programs whose Lock has failed: they neither hold nor wait.
 
-    shield_data: None if there is no shield, or it may not be read.
-    owner: returns the session of the znode with a name.
+    shield_data: the data of the queue's `GoShield` znode; None if it is missing or unreadable.
+    owner: returns the id of the session that owns the named znode.
     """
     queue, foreign, _ = sort_names(names)
     shield, theirs = _shield_in(shield_data), set(foreign)
@@ -111,7 +112,7 @@ class Sweep:
     _place: Place
     """A place of ours in that listing. Its znodes make Go fail."""
     _own: Contender
-    """Its position in the queue. It keeps that while a stand-in stands for it."""
+    """Our contender's position in the queue, even after a placeholder has replaced its znode."""
 
     async def run(self, listing: Listing) -> bool:
         """Delete strays, also from the listing; return False if the queue must be listed again."""

@@ -64,7 +64,7 @@ class Acquirer:
         raise NotImplementedError
 
     def acquiring(self, *, wait: bool) -> Steps[Place]:
-        """Return `acquire` as steps. By default they need a task."""
+        """Run `acquire` as a generator of steps. This default delegates to a Trio task."""
         place: Place = yield partial(self.acquire, wait=wait)
         return place
 
@@ -73,7 +73,7 @@ class Acquirer:
         return await Run(self.releasing(place)).finish()
 
     def releasing(self, place: Place) -> Steps[bool]:
-        """Delete the znode, then admit the client's next task: `release` as steps."""
+        """Delete the znode, then admit this client's next waiting task (generator of steps)."""
         try:
             return (yield from self.janitor.removing(place))
         finally:
@@ -108,7 +108,8 @@ class Acquirer:
         if session.ended is not None:
             raise SessionChanged(session.ended)
         if loop.is_ending:
-            raise loop.closed()  # no task would be left to cancel the body
+            # A closing client could not interrupt the body when the lock is lost.
+            raise loop.closed()
         await trio.lowlevel.checkpoint_if_cancelled()
 
 

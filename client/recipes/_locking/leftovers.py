@@ -193,7 +193,7 @@ class Janitor:
         return await Run(self.removing(place)).finish()
 
     def removing(self, place: Place) -> Steps[bool]:
-        """Send the delete and wait briefly; leave retries to a task. This is `remove` as steps."""
+        """Send the delete and wait briefly for its reply. A background task does any retries."""
         place.is_unwanted = True
         place.presence.then = None
         if place.is_done or place in self._leaving:
@@ -331,7 +331,7 @@ class Janitor:
 
 
 def _was_never_created(place: Place, error: ZooKeeperError) -> bool:
-    """Tell whether the refusal of a cleanup only repeats the refusal of the create."""
+    """Whether a cleanup's access error implies that the create failed too, and left no znode."""
     if place.token:
         return False
     if isinstance(error, NoAuth):

@@ -50,9 +50,9 @@ class _Line:
         self.waiting: OrderedDict[Position, Flag] = OrderedDict()
         """The positions that are not admitted yet, in order of arrival."""
         self.writer: Position | None = None
-        """The admitted position that excludes others."""
+        """The position of the admitted task that wants the lock exclusively, if any."""
         self.by_asker: dict[int, list[Position]] = {}
-        """The same positions by `Asker.key`: thousands of tasks may stand in line."""
+        """The positions indexed by task or thread, to avoid scanning thousands of waiters."""
         self.watching: trio.CancelScope | None = None
         self.notes: dict[str, list[str]] = {}
 
@@ -79,7 +79,7 @@ class _Line:
                     _warn_of_wait(path, holder.asker, waiter.asker)
 
     def _suspects(self, waiters: "set[Position]") -> "Iterator[tuple[Position, Position]]":
-        """Yield each holder with a later position that waits for it, and on which it may depend.
+        """Yield the pairs of a holder and a waiter that may be deadlocked with each other.
 
         A holder may depend on a task that it has started, and on any if it waits for a thread.
         """
@@ -166,7 +166,7 @@ class Lines:
         return await Run(self.taking(path, alone=alone, wait=wait, until=until)).finish()
 
     def taking(self, path: str, *, alone: bool, wait: bool, until: float) -> Steps[Position]:
-        """Join the line and wait to be admitted: `take` as steps."""
+        """Queue behind this client's other tasks for `path`: the generator form of `take`."""
         asker = ASKER.get(None) or TrioAsker(trio.lowlevel.current_task())
         line = self._lines[path] = self._lines.get(path) or _Line()
         own = line.by_asker.get(asker.key)

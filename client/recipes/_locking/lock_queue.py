@@ -38,7 +38,7 @@ class LockQueue(Acquirer):
         return await Run(self.acquiring(wait=wait, until=until)).finish()
 
     def acquiring(self, *, wait: bool, until: float = math.inf) -> Steps[Place]:
-        """Return `acquire` as steps, which usually need no task."""
+        """Acquire the lock as a generator of steps, which usually runs without a Trio task."""
         until = until if wait else -math.inf
         return Acquisition(
             self, self.parent, self.layout, self.data, self.kind, self.base, self.purpose, until

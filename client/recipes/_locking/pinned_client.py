@@ -29,7 +29,7 @@ class PinnedCalls(Calls):
     """The requests of a client within one hold."""
 
     session: Session | None = attrs.field(kw_only=True)
-    """None for a hold that outlives sessions."""
+    """The session in which requests must run; None for a reservation, which outlives sessions."""
     guard: Guard = attrs.field(kw_only=True)
     lost: Callable[[str], LockLost] = attrs.field(kw_only=True)
     """Makes the error for a hold that has ended, from the reason."""

@@ -68,7 +68,7 @@ class Presence:
             self.then("")
 
     def ask_again(self) -> None:
-        """Make `questions` return all its requests again: the latest may not have been sent."""
+        """Forget which znodes are watched, because the watch requests may not have been sent."""
         self._watched.clear()
         self.is_blind = True
 

@@ -24,7 +24,7 @@ async def head_holds(calls: Calls, path: str, stat: Stat) -> bool:
 
 
 async def until_event_or_poll(waiter: Waiter) -> None:
-    """Wait for an event, or until it is time to look for a grant that has fired none."""
+    """Wait for a watch event or the poll interval, since not every grant fires an event."""
     with trio.move_on_after(GRANT_POLL_SECONDS):
         await waiter.wait()
 
@@ -51,7 +51,7 @@ async def watch_queue(queue: LockQueue, changed: Callable[[], object]) -> None:
 async def _watch_children(queue: LockQueue) -> str:
     """Set the watches on a queue's parent. Return the first contender's path; "" for none."""
     if await queue.calls.exists(queue.parent, watch=True):
-        with suppress(NoNode):  # then the first watch has fired
+        with suppress(NoNode):  # the parent was just deleted, which fires the `exists` watch
             names, _ = await queue.calls.children(queue.parent, watch=True)
             if contenders := await queue.contenders_among(names):
                 return f"{queue.parent}/{contenders[0].name}"
@@ -70,7 +70,7 @@ async def _follow_head(
             changed()
             return
         holds = await head_holds(calls, path, znode.stat)
-        changed()  # only now: a grant between the caller's read and ours would go unnoticed
+        changed()  # after our read, or the caller could miss a grant between its read and ours
         if holds:
             await waiter.wait()
         while not (holds or waiter.is_raised):

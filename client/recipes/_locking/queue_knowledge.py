@@ -53,7 +53,8 @@ class QueueKnowledge:
         self._covered: set[Place] = set()
         """The holders that rely on the watch of the listing (rule 2)."""
         self._is_at_front = False
-        """Whether one of our contenders holds the lock or is about to. The client then sweeps."""
+        """Whether this client holds the lock or is about to, and so must delete the znodes that
+        failed Go clients leave behind."""
         self._changes = self._watches.wait_for(parent, WatcherType.CHILDREN)
         self._changes.then = self._on_change
         self._has_watch = False
@@ -90,16 +91,16 @@ class QueueKnowledge:
             self._next_number = number_of(place.path) + 1 + len(place.twins)
 
     def come_to_front(self) -> None:
-        """Start to look out for strays: at most two groups are ahead of one of our contenders."""
+        """Start checking for znodes left by failed Go clients, as our contender is nearly first."""
         self._is_at_front = True
         self._plan_patrol()
 
     def excuse_change(self) -> None:
-        """Take the next change of the queue for the deletion of a blocker, not for a new stray."""
+        """Assume that the next child event is a predecessor's release, not a new Go znode."""
         self._is_excused = self._is_current
 
     def cover(self, place: Place) -> None:
-        """Let a new holder rely on the listing's watch instead of watching its znodes (rule 2)."""
+        """Let a new holder rely on the parent's child watch, instead of watching its own znodes."""
         if (
             place.presence.is_blind
             and self._is_current
@@ -123,7 +124,7 @@ class QueueKnowledge:
         return self._latest if self._decoded() is self._cleaned else None
 
     def sweeper_behind(self, place: Place) -> str | None:
-        """Return the path of another client's next contender that sweeps, by the latest listing."""
+        """Return another client's contender behind `place` that also cleans up after Go clients."""
         listing = self._cleaned
         if listing is None or not listing.queue or listing.queue[-1].name == _name_of(place):
             return None
@@ -134,7 +135,7 @@ class QueueKnowledge:
         return None
 
     def begin_leaving(self, place: Place) -> None:
-        """Stop counting a place as queued. The patrol ends with the last one."""
+        """Stop counting a contender as queued. After the last one, stop the cleanup task."""
         self.staying.pop(place, None)
         self._covered.discard(place)
         if not self.staying:

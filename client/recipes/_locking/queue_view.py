@@ -1,7 +1,9 @@
 """The requests and tasks by which a client's contenders list a queue, sweep it, and leave it.
 
-To *sweep* is to delete strays (`go_strays`). The *patrol* is a task that sweeps while a contender
-holds the lock or is about to. The numbered rules are those of `queue_knowledge`.
+A *stray* is a znode that a failed go-zookeeper lock has left behind (see `go_strays`). To *sweep*
+is to delete strays, and a *sweeper* is another client's contender that does so too. The *patrol* is
+a task that sweeps while our contender holds the lock or is about to. The numbered rules are those
+of `queue_knowledge`.
 """
 
 import math
@@ -34,10 +36,12 @@ from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import DeleteRequest, ExistsRequest
 
 PAUSE_SECONDS: Final = 0.1
-"""The patrol waits this long before it watches a sweeper, and after a long listing or a sweep."""
+"""The pause of the task that deletes stray Go znodes: after a cleanup or a long listing, and before
+it watches another client that also deletes them."""
 
 REST_SECONDS: Final = 1.0
-"""A holder that has a sweeper begins its patrol after this time. Most holds have ended by then."""
+"""How long a holder delays checking for stray Go znodes, if a waiter behind it checks too. Most
+locks are released sooner, and so cost no extra request."""
 
 PATROLLED_PER_SECOND: Final = 100
 """The patrol pauses longer in a long queue, so that it lists this many contenders a second."""
@@ -53,7 +57,7 @@ class QueuePlace(Place):
     """A contender of this client."""
 
     _has_looked = False
-    """Whether the release has dealt with strays (rule 4), or need not."""
+    """Whether the release has checked for znodes left by failed Go clients, or need not check."""
     _has_tried = False
     """Whether `usual_delete` has begun the release."""
     _has_asked_sweeper = False
@@ -63,7 +67,8 @@ class QueuePlace(Place):
         self.view = view
         self.kind: Kind = kind
         self._was_janitor_idle = view.janitor.is_idle
-        """Whether the client was deleting nothing at the join. Changes then come from others."""
+        """Whether this client had no deletes pending when the contender joined. If so, changes of
+        the queue come from other clients."""
 
     @property
     def contender(self) -> Contender:
@@ -80,7 +85,7 @@ class QueuePlace(Place):
         return listing.has_all(self.parent, self.path, self.twins)
 
     def usual_delete(self) -> Pending | None:
-        """Return the delete of a contender that need not sweep, or that has a sweeper (rule 4)."""
+        """Return one request that releases the lock; None if the release needs more than that."""
         view = self.view
         if self not in view.staying:
             return None
@@ -96,7 +101,7 @@ class QueuePlace(Place):
         return deletes(self.paths)
 
     async def take_away(self, calls: Calls) -> None:
-        """Delete the contender's znodes (rule 4); raise NoNode when they are missing."""
+        """Delete the contender's znodes and any stray Go znodes; raise NoNode if ours are gone."""
         view = self.view
         if not (self._has_tried or self in view.staying) and len(view.places) > FEW:
             self._has_looked = True  # one of many that give up as they join: not a listing each
@@ -115,25 +120,26 @@ class QueuePlace(Place):
         return await self.view.marked(self.marker)
 
     def _plan_leaving(self) -> tuple[str | None, bool]:
-        """Decide who deletes the strays after this contender has left (rule 4).
+        """Decide which client deletes stray Go znodes after this contender has left.
 
-        Returns the sweeper whose existence the release must check, if any, and whether the first
-        round trip must prepare a sweep of our own.
+        Returns the path of another client's contender that will do it, if any; the release must
+        verify that it still exists. Also returns whether to prepare for doing it ourselves.
         """
         view = self.view
         if not view.sweeps or view.staying or self._has_looked:
             return None, False
-        if self._has_asked_sweeper:  # in vain: the sweeper has left
+        if self._has_asked_sweeper:  # the contender that should have cleaned up has left
             return None, True
         if sweeper := view.sweeper_behind(self):
-            is_reader = self.kind == "read"  # its sweeper may be leaving at the same moment
+            # A reader behind us may be releasing at the same moment.
+            is_reader = self.kind == "read"
             self._has_asked_sweeper = not is_reader
             return sweeper, is_reader
         self._has_looked = not view.may_have_strays
         return None, not self._has_looked
 
     async def _leave_strays(self, calls: Calls, sweeper: str | None, *, may_sweep: bool) -> bool:
-        """Leave the strays to the sweeper, or sweep them. Return whether our znodes are deleted."""
+        """Delete stray Go znodes, or leave that to `sweeper`. Return whether ours are gone."""
         view = self.view
         before = [deletes(self.paths, sweeper)] if sweeper else []
         if not may_sweep:
@@ -145,7 +151,8 @@ class QueuePlace(Place):
         create = multi.create(calls, stand_in, b"", CreateFlag.EPHEMERAL)
         swap = multi.pending(multi.delete(self.path), create)
         after = [] if before else [view.question()]
-        self.twins = (*twins, stand_in)  # until the reply shows whether it exists
+        # If the reply is lost, the cleanup must delete the placeholder too.
+        self.twins = (*twins, stand_in)
         await calls.exchange_all([*before, swap, *after], self.session)
         if before and is_applied(before[0]):
             return True
@@ -217,7 +224,7 @@ class QueueView(QueueKnowledge):
             yield partial(self._calls.read_again, reads, self.session)
 
     def listed(self, *, again: bool, is_busy: bool = False) -> Steps[Listing]:
-        """Return the latest listing, without strays: `listing` as steps."""
+        """Return the queue's latest listing without stray Go znodes: `listing` as a generator."""
         if again and len(self.places) == 1:  # no other contender could share the reply
             yield from self.reading([self.question(is_busy=is_busy)])
             again = False

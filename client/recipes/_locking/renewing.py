@@ -1,4 +1,4 @@
-"""Holds that last a time instead of a session: their renewals, and their deadline."""
+"""Renews leases and reservations, which have a TTL, and reports their loss at the deadline."""
 
 from typing import ClassVar, Final
 
@@ -20,16 +20,16 @@ LOOK_SECONDS: Final = 1.0
 
 @define(eq=False)
 class RenewedHold(BaseHold):
-    """A hold that the client renews three times in each period."""
+    """A lease or reservation that the client renews three times per TTL."""
 
     _kind: ClassVar[str]
     _renews_when_lost: ClassVar[bool] = False
-    """Whether it still tries to keep others out after its deadline, until the body has ended."""
+    """Whether renewals continue after a reported loss, to keep others out until the body ends."""
 
     _sent_at: float = attrs.field(kw_only=True, repr=False)
     """When the last answered renewal was sent, by the client's clock."""
     _lasts: float = attrs.field(kw_only=True, repr=False)
-    """The period, in seconds."""
+    """The TTL: how many seconds each renewal is valid."""
     _renewing: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False, repr=False)
     _stopped: trio.Event = attrs.field(factory=trio.Event, init=False, repr=False)
 

@@ -1,12 +1,12 @@
-"""Takes, renews and releases reservations: contenders that last a time instead of a session.
+"""Takes, renews and releases reservations: locks that end with a TTL, not with a session.
 
-The servers keep their time, by the rules of `coord.operations.reservations`. The client adds these:
+The servers track the TTL (see `coord.operations.reservations`). The client follows these rules:
 
-1. It asks for the hold only after a listing that shows its own znode and no contender ahead.
-2. A waiter lasts a few seconds at a time, so one that vanishes does not block the queue for long.
-3. Of the client's waiters at one path, only the first lists the queue and watches its blocker.
-4. A holder counts its time from the moment before it sent the request.
-5. A gateway withdraws the waiters of departed callers from a free lock: see `departures`.
+1. It requests the grant only after a listing that shows its own znode and no contender ahead.
+2. A waiter has a TTL of a few seconds, so a crashed waiter does not block the queue for long.
+3. Of the client's waiters at one path, only the first lists the queue and watches its predecessor.
+4. A holder counts its TTL from the moment before it sent the request.
+5. A gateway withdraws abandoned waiters that block a free lock: see `departures`.
 
 Each request names the reservation by its id, and may be repeated by any client in any session.
 """
@@ -51,9 +51,9 @@ from coord.wire.reservations import (
 
 WAIT_SECONDS: Final = 5.0
 WAITERS_PER_SECOND: Final = 200
-"""A waiter lasts a second longer for so many others of its client, which bounds their writes."""
+"""A waiter's TTL grows by 1 s per this many waiters of the client, to bound the renewal rate."""
 WAIT_SHARE: Final = 0.4
-"""A waiter renews after this share of its time."""
+"""The fraction of its TTL after which a waiter renews its place in the queue."""
 
 
 @frozen
@@ -67,19 +67,19 @@ class Granted:
 
     @property
     def deadline(self) -> float:
-        """Until when it is certain."""
+        """The time until which the lock is certainly held, allowing for clock drift."""
         return self.sent_at + self.seconds * (1 - DRIFT - MARGIN)
 
 
 def ms_of(seconds: float, name: str = "the time of a reservation") -> int:
-    """Return a time in milliseconds, or raise ValueError."""
+    """Convert seconds to milliseconds; raise ValueError unless they are from 1 s to a week."""
     if not 1 <= seconds <= TIME_MS_MAX / 1000:
         raise ValueError(f"{name} must be from 1 s to a week, not {seconds:g} s")
     return round(seconds * 1000)
 
 
 def refuse_long_data(data: bytes) -> None:
-    """Raise ValueError unless the servers take this data."""
+    """Raise ValueError if the data exceed the size limit of a reservation."""
     if len(data) > DATA_BYTES_MAX:
         raise ValueError(
             f"the data of a reservation may have {DATA_BYTES_MAX} bytes, not {len(data)}: keep the"
@@ -92,25 +92,26 @@ class ReservationKey:
 
     def __init__(self, calls: Calls, path: str, secret: str, token: int = 0) -> None:
         self.calls, self.path, self.token = calls, path, token
-        self._key = seal_of(b"", secret.encode())  # the servers' log must not show the id
+        # Send a hash, to keep the secret out of the servers' log.
+        self._key = seal_of(b"", secret.encode())
         self.owner = owner_of(seal_of(path.encode(), self._key))
         self.reply, self.sent_at = ReservationReply(Stage.OVER), 0.0
         self.attempts = 0
         """How often the latest write was sent."""
         self.asks = 0
-        """The waiter's count of requests, as of this key's own `reserve`."""
+        """How many requests the servers had counted for this waiter at our last `reserve`."""
         self.has_departed = False
-        """Whether its caller has gone, so that nothing may be reserved for it any more."""
+        """Whether the HTTP request has ended. No RESERVE is sent or retried after that."""
 
     @property
     def paths(self) -> list[str]:
-        """Its znode, and the twins."""
+        """The reservation's znode, followed by the twin znodes that exclude other libraries."""
         names = names_of(self.owner, self.reply.token, self.reply.number)
         return [f"{self.path}/{name}" for name in names]
 
     @property
     def granted(self) -> Granted | None:
-        """The hold that the latest reply shows."""
+        """The granted reservation, if the latest reply says that it is held; otherwise None."""
         if self.reply.stage != Stage.HELD:
             return None
         return Granted(self.token, self.paths[0], self.reply.time_ms / 1000, self.sent_at)
@@ -136,7 +137,8 @@ class ReservationKey:
     async def _write(self, opcode: OpCode, request: object) -> int:
         async def attempt() -> None:
             self.attempts += 1
-            await self.calls.loop.attached()  # an outage must not count against the hold
+            # Connect before reading the clock, so that an outage does not use up the TTL.
+            await self.calls.loop.attached()
             if self.has_departed and opcode == OpCode.RESERVE:
                 return
             sent_at = self.calls.loop.clock()
@@ -166,11 +168,12 @@ class Reservations:
         self._are_known = False
         """Whether the servers have said that they keep reservations."""
         self._lines: dict[str, dict[trio.Event, int]] = {}
-        """By path: the token of each waiter, under the event that makes it the first (rule 3)."""
+        """This client's waiters by lock path. Each entry maps an event to the waiter's token. The
+        event is set when that waiter becomes the client's first, which watches the queue."""
         self._waiters = 0
 
     async def key(self, path: str, secret: str, token: int = 0) -> ReservationKey:
-        """Return what sends a reservation's requests; raise Unimplemented if no server would."""
+        """Return a reservation's handle; raise Unimplemented if the servers lack the feature."""
         if len(path.encode()) > PATH_BYTES_MAX:
             raise ValueError(f"the path of a reservation may have {PATH_BYTES_MAX} bytes at most")
         if not self._are_known:
@@ -188,7 +191,7 @@ class Reservations:
     async def take(
         self, path: str, secret: str, seconds: float, data: bytes, *, wait: float
     ) -> Granted | None:
-        """Hold for `seconds`; return None after `wait` seconds, or if the waiter was removed.
+        """Reserve the lock for `seconds`; return None after `wait` seconds, or if dequeued.
 
         The waiter outlasts this call by a few seconds, so another call keeps its place. A call that
         does not wait leaves no new waiter behind.
@@ -201,7 +204,7 @@ class Reservations:
     async def take_for_caller(
         self, path: str, secret: str, seconds: float, data: bytes, *, wait: float
     ) -> Granted | None:
-        """Like `take`, for a caller that may never come back to leave the queue (rule 5)."""
+        """Like `take`, for an HTTP caller. If it gives up, its waiter may be withdrawn early."""
         time_ms = ms_of(seconds)
         refuse_long_data(data)
         key = await self.key(path, secret)
@@ -212,8 +215,11 @@ class Reservations:
             self._note_departure(key)
 
     async def _ask(self, key: ReservationKey, data: bytes, time_ms: int, wait_ms: int) -> int:
-        """Reserve in a task that outlives a hang-up, because a withdrawal needs the reply."""
-        if not wait_ms:  # no hang-up cancels a request that does not wait
+        """Send RESERVE from a background task, which survives if the HTTP caller disconnects.
+
+        Withdrawing the abandoned waiter needs the token and the request count from the reply.
+        """
+        if not wait_ms:  # a request that does not wait is never cancelled by a disconnect
             return await key.reserve(data, time_ms, 0)
         done = trio.Event()
         failure: Exception | None = ClientClosed("the client was closed during this request")
@@ -271,7 +277,7 @@ class Reservations:
         time_ms: int,
         wait: float,
     ) -> Granted | None:
-        """reserve: sends the `ReserveRequest` with a `wait_ms`."""
+        """Join the queue and wait for the grant. `reserve` sends RESERVE with a waiter's TTL."""
         until = trio.current_time() + wait
         wait_ms = self._wait_ms()
         is_try = await reserve(wait_ms if wait > 0 else 0) == Stage.REFUSED
@@ -291,13 +297,13 @@ class Reservations:
     async def renew(
         self, path: str, secret: str, token: int, seconds: float | None
     ) -> Granted | None:
-        """Hold on for `seconds`, or for the time last asked; return None if the hold has ended."""
+        """Renew for `seconds`, or for the previous TTL; return None if the reservation is over."""
         key = await self.key(path, secret, token or -1)
         await key.change(Act.RENEW, 0 if seconds is None else ms_of(seconds))
         return key.granted
 
     async def leave(self, path: str, secret: str) -> int:
-        """Remove a waiter, and return 0. A holder stays: return its token."""
+        """Leave the queue and return 0; or keep a lock that is granted, and return its token."""
         key = await self.key(path, secret)
         return key.token if await key.change(Act.LEAVE) == Stage.HELD else 0
 
@@ -309,7 +315,7 @@ class Reservations:
         return key.reply.stage != Stage.OVER or key.attempts > 1
 
     async def guard(self, path: str, secret: str, token: int) -> Guard | None:
-        """Return the guard of a hold; None if it has ended."""
+        """Return a transaction guard that checks this reservation; None if it is no longer held."""
         key = await self.key(path, secret)
         key.reply = await read_reservation(self._calls.synced(sync=True), path, key.owner)
         is_held = (key.reply.stage, key.reply.token) == (Stage.HELD, token)
@@ -364,7 +370,8 @@ class Reservations:
         finally:
             if watch is not None:
                 calls.watches.leave(watch)
-        if key.reply.stage != Stage.OVER:  # also if another call holds: this one's time starts now
+        # Even if a concurrent call got the grant: this call needs a fresh TTL.
+        if key.reply.stage != Stage.OVER:
             await key.change(Act.GRANT, time_ms)
 
     async def _blocker(self, key: ReservationKey) -> str:
@@ -374,7 +381,8 @@ class Reservations:
                 place = Place(await self._calls.loop.attached(), key.path, "", key.paths[0])
                 listing, own = await self._listing(key.path), contender_named(place.name, "write")
                 if place.name not in listing.names:
-                    await key.change(Act.LEAVE)  # rule 1, also if this replica lags
+                    # A listing without our znode may be stale, and must not lead to a grant.
+                    await key.change(Act.LEAVE)
                     return ""
                 if await self._clear(key, place, own, listing):
                     ahead = listing.blockers(own)
@@ -383,7 +391,10 @@ class Reservations:
     async def _clear(
         self, key: ReservationKey, place: Place, own: Contender, listing: Listing
     ) -> bool:
-        """Refuse a path of another recipe, and delete Go's strays. Return False to list again."""
+        """Delete znodes left by failed Go clients; return False if the queue must be listed again.
+
+        Raises ValueError, after leaving the queue, if a semaphore or a lease uses the path.
+        """
         try:
             await rivals.refuse(self._calls, place, listing.others, "a reservation")
         except ValueError:
@@ -398,7 +409,7 @@ class Reservations:
 
 
 def occupied(key: ReservationKey) -> WouldBlock:
-    """Return the error for a reservation inside which another block runs."""
+    """Return the error for a ticket that another `with zk.reservation` block is using."""
     return WouldBlock(
         f"another block is inside this reservation of {key.calls.user_path(key.path)}, as when a"
         " task is delivered twice: leave the work to that one, or try again later"

@@ -34,7 +34,7 @@ def refusal(calls: Calls, path: str, rival: str, wanted: str) -> ValueError:
 
 
 async def refuse(calls: Calls, own: Place, names: Collection[str], wanted: str) -> None:
-    """Raise ValueError if these siblings of a contender show a holder of another kind."""
+    """Raise ValueError if the children `names` show that a semaphore or a lease uses the path."""
     if await semaphore_at(calls, own.parent, names, own.session):
         raise refusal(calls, own.parent, "a semaphore", wanted)
     if wanted != "a lease" and await has_lease(calls, own.parent, names, own):

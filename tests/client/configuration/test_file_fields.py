@@ -74,7 +74,7 @@ def read(cls, files, codec=client.JSON):
     return structured(codec, FileFields(tree, codec, "/app").read(cls), cls)
 
 
-async def test_a_text_that_typed_has_put_under_a_json_name_arrives_without_quotes(zk):
+async def test_a_string_written_by_typed_to_a_json_file_is_read_without_quotes(zk):
     await zk.typed("/app/motd.json", str).put("hello")
     assert await anext(zk.config("/app", dict[str, str])) == {"motd": "hello"}
 
@@ -116,7 +116,7 @@ NAMINGS = st.sampled_from(
 
 
 @given(KINDS, NAMINGS, st.dictionaries(st.sampled_from("xy"), st.booleans()), st.data())
-def test_a_model_gets_from_files_what_model_validate_makes_of_their_values(
+def test_a_pydantic_model_read_from_files_equals_model_validate_of_their_values(
     kind, naming, more, data
 ):
     (annotation, values, written), (options, config, name) = kind, naming
@@ -132,7 +132,7 @@ def test_a_model_gets_from_files_what_model_validate_makes_of_their_values(
     assert read(model, files) == model.model_validate(raw | more, strict=False)
 
 
-def test_a_root_model_a_renaming_validator_and_typed_extras_get_the_files():
+def test_files_are_read_into_root_models_renaming_validators_and_typed_extras():
     class Renamed(pydantic.BaseModel):
         rate: int | None = 1
 
@@ -149,7 +149,7 @@ def test_a_root_model_a_renaming_validator_and_typed_extras_get_the_files():
     assert read(Texts, {"a": b"5"}).a == "5"
 
 
-def test_a_model_inside_a_record_gets_bytes_and_so_does_the_record():
+def test_binary_files_reach_bytes_fields_of_an_attrs_class_and_its_nested_model():
     model = pydantic.create_model("Model", keys=(dict[str, bytes], ...))
     cls = attrs.make_class("Both", {"a": attrs.field(type=model), "b": attrs.field(type=bytes)})
     files = {"a/keys/one": b"\xff", "a/keys": b"", "b": b"\xfe"}
@@ -166,10 +166,10 @@ def test_a_model_inside_a_record_gets_bytes_and_so_does_the_record():
         (str, b"rate: 5\n", "rate: 5"),
         (bytes, b"rate: 5\n", b"rate: 5\n"),
         (Any, b"rate: 5\n", "rate: 5"),
-        (list[float], b"[1e3]", [1000.0]),  # YAML 1.1 would read a text
+        (list[float], b"[1e3]", [1000.0]),  # YAML 1.1 would read 1e3 as a string
     ],
 )
-def test_the_suffix_means_yaml_unless_the_field_takes_the_file_as_it_is(
+def test_a_yaml_file_is_parsed_as_yaml_unless_its_field_accepts_the_raw_content(
     kind, data, value, is_model
 ):
     if is_model:
@@ -188,7 +188,7 @@ def test_only_a_file_that_is_read_as_yaml_loses_its_suffix_as_a_key():
         read(dict[str, Limits], files | {"a.json": b'{"rate": 3}'})
 
 
-def test_a_file_that_is_no_text_reaches_an_extra_and_a_secret_as_it_is():
+def test_a_binary_file_is_passed_unchanged_to_extra_and_secret_bytes_fields():
     class Keys(pydantic.BaseModel, extra="allow"):
         key: pydantic.SecretBytes
         motd: str = ""
@@ -212,13 +212,13 @@ def test_a_model_gets_the_keys_of_yaml_as_they_were_written():
 @pytest.mark.parametrize(
     ("kind", "data"), [(list[str], b"[]"), (list[str], b""), (Annotated[list[str], "why"], b"[]")]
 )
-def test_with_the_yaml_codec_a_key_does_not_depend_on_the_content(codec, kind, data, caplog):
+def test_the_yaml_codec_strips_the_suffix_from_dict_keys_even_for_empty_or_json_files(codec, kind, data, caplog):
     files = {"north.yaml": b"- a", "south.yaml": data}
     assert read(dict[str, kind], files, codec) == {"north": ["a"], "south": []}
     assert not caplog.records
 
 
-def test_keys_with_and_without_a_suffix_are_logged(caplog):
+def test_a_warning_is_logged_if_only_some_yaml_files_keep_their_suffix_as_dict_keys(caplog):
     files = {"north.yaml": b"- a", "south.yaml": b"[3.10]"}
     assert read(dict[str, list[str]], files) == {"north": ["a"], "south.yaml": ["3.10"]}
     assert "south.yaml. With codec=client.YAML" in caplog.text

@@ -80,7 +80,7 @@ async def test_a_report_of_an_older_reader_has_no_process(zk):
 
 
 async def told(fake, other, secret, problem):
-    """Return what a report says of a problem, in a tree with one closed file."""
+    """Return a problem as the report shows it, when an ACL protects `db/login.json`."""
     async with fake.connect(auth=ANN) as ann, reporting(ann, "/app", "web") as reporter:
         await ann.put_many({"/app/max-rate.txt": b"plain", "/app/db/host": b"a"})
         await ann.create("/app/db/login.json", secret, acl=MINE)
@@ -104,16 +104,16 @@ async def told(fake, other, secret, problem):
         "refused @ $.alias",
     ],
 )
-async def test_a_reason_that_may_be_about_a_closed_znode_is_withheld(fake, other, problem):
+async def test_a_report_withholds_an_error_that_may_concern_a_read_protected_znode(fake, other, problem):
     assert await told(fake, other, b'{"customer-7": "hunter2"}', problem) == WITHHELD
 
 
 @pytest.mark.parametrize("problem", ["no @ $.max_rate", "no @ $.db.host", "max-rate.txt: no"])
-async def test_a_reason_about_an_open_znode_is_told(fake, other, problem):
+async def test_a_report_shows_an_error_about_a_world_readable_znode(fake, other, problem):
     assert await told(fake, other, b"hunter2", problem) == problem
 
 
-async def test_a_reason_does_not_quote_what_an_acl_closes(fake, other):
+async def test_a_report_redacts_words_from_a_read_protected_znode(fake, other):
     said = await told(fake, other, b'{"key": "hunter2"}', "'hunter2' is not plain @ $.max_rate")
     assert said == "'…' is not plain @ $.max_rate"
 

@@ -131,7 +131,7 @@ def test_a_waiter_of_another_recipe_of_curators_keeps_its_place_ahead(zk, curato
 
 @pytest.mark.parametrize("recipe", ["mutex", "reader", "writer", "latch", "selector"])
 @pytest.mark.coord_only
-def test_each_of_curators_recipes_waits_for_a_reservation_and_the_reverse(zk, curator, recipe):
+def test_curators_locks_and_reservations_exclude_each_other(zk, curator, recipe):
     def hold(body):
         assert curator(f"enter {recipe} /x") == "entered"
         body()

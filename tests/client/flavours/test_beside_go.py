@@ -68,7 +68,7 @@ def test_a_go_lock_takes_turns_with_ours_in_the_layout_zk(zk, go):
 
 
 @pytest.mark.coord_only
-def test_a_go_lock_fails_beside_a_reservation_which_waits_for_a_go_holder(zk, go):
+def test_a_reservation_waits_for_a_go_lock_and_a_go_lock_fails_while_reserved(zk, go):
     assert go("lock") == DONE
     with pytest.raises(client.TimedOut):
         zk.reserve("/x", 600, timeout=0)

@@ -205,7 +205,7 @@ def test_each_of_our_recipes_excludes_each_of_kazoos_on_one_path(zk, kazoo):
 @pytest.mark.costly
 @pytest.mark.parametrize("recipe", [Lock, ReadLock, WriteLock, Election])
 @pytest.mark.coord_only
-def test_each_of_kazoos_recipes_waits_for_a_reservation_and_the_reverse(zk, kazoo, recipe):
+def test_kazoos_locks_and_reservations_exclude_each_other(zk, kazoo, recipe):
     def hold(body):
         with theirs:
             body()

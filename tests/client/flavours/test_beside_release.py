@@ -67,7 +67,7 @@ def test_locks_exclude_those_of_each_release_and_queues_are_shared(hosts, zk, tm
 
 
 @pytest.mark.parametrize("revision", RELEASES)
-def test_each_release_waits_for_a_reservation_and_keeps_one_out(
+def test_locks_of_older_coord_versions_and_reservations_exclude_each_other(
     real_server, hosts, zk, tmp_path, revision
 ):
     if not isinstance(real_server, CoordEnsemble):

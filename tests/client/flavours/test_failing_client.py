@@ -1,6 +1,7 @@
-"""Whatever ends a client or one of its tasks, each holder is told and each waiting call raises.
+"""When a client or one of its tasks crashes, holders are notified and waiting calls raise.
 
-One program runs in every flavour. Each of its holds and waits has a thread or task of its own.
+The same program runs with Trio, asyncio and threads. Each lock that it holds, and each call that
+waits, has its own thread or task.
 """
 
 import asyncio
@@ -50,7 +51,7 @@ class BugError(Exception):
 
 
 class Unhandled(BaseException):
-    """For the tasks that report an `Exception` to their own block or reader, and end nothing."""
+    """Crashes even those background tasks that catch and report every `Exception`."""
 
 
 async def done(result):
@@ -126,12 +127,12 @@ FLAVOURS = {
 
 
 class Program:
-    """Holds all that can be held, and waits for all that can be waited for."""
+    """A test program that holds every kind of lock, and waits in every kind of blocking call."""
 
     def __init__(self, flavour, hosts):
         self.flavour, self.hosts = flavour, hosts
         self.exits_in = None
-        """The function that calls sys.exit() from now on."""
+        """The name of the callback that is to call sys.exit() when it next runs."""
         self.jobs, self.ready, self.ends = {}, set(), {}
         self.zk = self.loop = self.config = self.error = None
 
@@ -282,7 +283,7 @@ def tasks_below(nursery):
 
 
 def raise_in(name, kind=BugError):
-    """Raise an error where a task of that name waits."""
+    """Return a fault that throws an error into the client's background task of that name."""
 
     def throw(program):
         for task in tasks_below(program.loop.nursery):
@@ -315,7 +316,7 @@ OF_CONNECT = {
     "exit in an instrument's reply": exit_in("instrument's reply", publish),
     "exit in an instrument's lock_lost": exit_in("instrument's lock_lost", delete_a_holder),
 }
-"""`shared()` takes none of these functions."""
+"""Faults in callbacks that only `connect()` accepts, so they do not apply to `shared()`."""
 
 TASKS = {
     "Watchdog.run": BugError,
@@ -339,7 +340,7 @@ OF_THE_THREAD = {
     "bug in a system task": lambda one, _: one.soon(trio.lowlevel.spawn_system_task, buggy_task),
     "bug in the poller": break_the_poller,
 }
-"""A Trio program has no such thread."""
+"""Faults in the client's background thread, which only blocking and asyncio programs have."""
 
 FAULTS = {
     "exit in on_change": exit_in("on_change", publish),
@@ -392,7 +393,7 @@ def other(hosts, other_thread, monkeypatch):
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")  # of on_lost
 @pytest.mark.parametrize(("flavour", "fault"), TABLE)
-def test_a_client_that_dies_tells_every_holder_and_waiter(flavour, fault, hosts, other, caplog):
+def test_a_crashed_client_notifies_every_holder_and_fails_every_waiting_call(flavour, fault, hosts, other, caplog):
     program = Program(FLAVOURS[flavour], hosts)
     running = threading.Thread(target=program.run, daemon=True)
     running.start()
@@ -427,7 +428,7 @@ def test_a_client_that_dies_tells_every_holder_and_waiter(flavour, fault, hosts,
         assert isinstance(program.error, kind)
 
 
-def test_a_shared_client_refuses_its_old_caches_and_instances(hosts, other):
+def test_caches_and_discovery_of_a_crashed_shared_client_raise_client_closed(hosts, other):
     zk = blocking.shared(hosts, session_timeout=SESSION_SECONDS)
     with pytest.raises(client.ClientClosed), zk.cache("/a") as cache, zk.discover("/b") as web:
         zk.config("/settings", dict, on_change=sys.exit)
@@ -440,7 +441,7 @@ def test_a_shared_client_refuses_its_old_caches_and_instances(hosts, other):
     zk.close()
 
 
-def test_a_log_handler_that_exits_keeps_no_news_from_a_holder(hosts, other, monkeypatch):
+def test_on_lost_is_called_even_if_a_log_handler_calls_sys_exit(hosts, other, monkeypatch):
     exiting, told = logging.Handler(logging.ERROR), threading.Event()
     exiting.emit = sys.exit
     monkeypatch.setattr(logging.root, "handlers", [exiting])
@@ -450,7 +451,7 @@ def test_a_log_handler_that_exits_keeps_no_news_from_a_holder(hosts, other, monk
         wait_for(told.is_set, "on_lost")
 
 
-def test_a_refused_login_loses_the_holds_and_a_shared_client_connects_anew(hosts, other):
+def test_a_login_rejected_at_reconnect_loses_locks_and_the_shared_client_recovers(hosts, other):
     zk = blocking.shared(hosts, session_timeout=SESSION_SECONDS)
     loop, told = zk._target._calls.loop, threading.Event()
     with pytest.raises(client.LockLost), zk.lock("/lock") as held:
@@ -463,7 +464,7 @@ def test_a_refused_login_loses_the_holds_and_a_shared_client_connects_anew(hosts
 
 
 @pytest.mark.parametrize("method", ["request", "reply", "lock_waited", "lock_held"])
-def test_an_exit_in_an_instrument_during_a_call_comes_out_of_that_call(hosts, other, method):
+def test_sys_exit_in_an_instrument_propagates_to_the_caller_and_frees_the_lock(hosts, other, method):
     exiting = type("Own", (client.Instrument,), {method: lambda *_: sys.exit(7)})
     with blocking.connect(hosts, instruments=[exiting()]) as zk:
         with pytest.raises(SystemExit), zk.lock("/lock"):

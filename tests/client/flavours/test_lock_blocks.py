@@ -1,6 +1,6 @@
 """The lock of a thread or an asyncio task: callbacks run the usual one, and a task all others.
 
-The test plays the calling thread, so that no thread decides the order.
+The test itself acts as the calling thread, so the order of events is deterministic.
 """
 
 from functools import partial
@@ -247,7 +247,7 @@ async def test_a_loss_that_the_release_finds_is_the_error_of_the_block(
     assert ephemerals(fake) == []
 
 
-async def test_a_release_whose_sweeper_has_left_deletes_all_its_znodes(fake, zk, other, call):
+async def test_a_release_deletes_all_its_znodes_even_if_the_next_waiter_has_just_left(fake, zk, other, call):
     async with other.lock("/x"):
         caller = call(zk.lock)
         await until_quiet()

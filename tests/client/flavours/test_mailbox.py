@@ -74,7 +74,7 @@ async def test_bytes_that_came_before_a_call_are_read_before_it(nursery):
     assert order == [b"event", "call"] * 20
 
 
-def test_a_signal_handler_does_not_count_on_the_wake_up_that_it_interrupts():
+def test_a_put_that_interrupts_another_puts_wake_up_wakes_the_loop_itself():
     def wake(run):
         if not tries:
             tries.append(run)
@@ -88,7 +88,7 @@ def test_a_signal_handler_does_not_count_on_the_wake_up_that_it_interrupts():
     mailbox.put(called.append, 0)
 
 
-def test_the_calls_behind_one_that_raises_still_run():
+def test_queued_calls_still_run_after_an_earlier_call_raises():
     wake_ups, called = [], []
     mailbox = Mailbox(wake_ups.append)
     mailbox.put(sys.exit)

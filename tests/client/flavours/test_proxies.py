@@ -81,7 +81,7 @@ def test_threads_that_make_a_proxy_class_together_get_the_same():
     assert first is second is flavour.remote_class(client.Barrier)
 
 
-def test_an_asyncio_client_takes_the_open_stream_of_the_test_kit_as_a_blocking_one_does():
+def test_an_asyncio_client_connects_through_the_test_kits_open_stream():
     async def main():
         async with (
             client.asyncio.entered(testing.ensemble(replicas=1)) as servers,

@@ -87,7 +87,7 @@ def test_a_fork_does_not_inherit_the_connection_of_a_shared_client(monkeypatch):
 
 
 def test_a_signal_handler_may_call_the_client_at_any_line_of_another_call(servers):
-    """The first use of a shared client included."""
+    """This includes the first call, during which the shared client connects."""
 
     def trace(frame, event, _argument):
         if event == "line" and "client" in frame.f_code.co_filename:

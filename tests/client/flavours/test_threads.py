@@ -143,7 +143,7 @@ def test_a_request_stops_only_the_holds_of_its_own_thread_and_identity():
 
 
 @pytest.mark.parametrize("kind", ["lock", "semaphore", "lease", "term"])
-def test_blocks_that_another_thread_leaves_are_freed(zk, kind):
+def test_locks_released_by_another_thread_are_garbage_collected(zk, kind):
     take = {
         "lock": zk.lock,
         "semaphore": partial(zk.semaphore, limit=1),

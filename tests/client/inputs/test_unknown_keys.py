@@ -33,7 +33,7 @@ def nested(outer, inner, wrap):
 @pytest.mark.parametrize("place", PLACES)
 @pytest.mark.parametrize("inner", EXTRAS)
 @pytest.mark.parametrize("outer", EXTRAS)
-def test_nested_models_are_read_as_by_model_validate(outer, inner, place, is_lenient):
+def test_each_nested_model_applies_its_own_extra_setting_to_unknown_keys(outer, inner, place, is_lenient):
     wrap, put = PLACES[place]
     cls = nested(outer, inner, wrap)
     if is_lenient or outer == "ignore":

@@ -39,17 +39,17 @@ def test_aliases_and_merges_are_expanded():
         pytest.param("a: 1" + ":1" * 5000, "too long", id="long number"),
     ],
 )
-def test_a_doubtful_text_is_refused(text, said):
+def test_unsafe_or_ambiguous_yaml_is_rejected_with_the_reason(text, said):
     with pytest.raises(client.BadData, match=said):
         client.YAML.decode(text.encode(), dict)
 
 
-def test_an_unknown_key_that_is_no_text_is_named():
+def test_the_error_names_unknown_keys_that_are_not_strings():
     with pytest.raises(client.BadData, match="unknown keys: 5, on"):
         client.YAML.decode(b"rate: 1\non: 1\n5: 1", Limits)
 
 
-async def test_without_the_package_a_file_is_refused_with_advice(zk, monkeypatch):
+async def test_a_yaml_file_is_rejected_with_advice_if_pyyaml_is_missing(zk, monkeypatch):
     monkeypatch.setitem(sys.modules, "yaml", None)
     monkeypatch.setattr("coord.client._inputs.yaml_format.yaml", LazyModule("yaml"))
     await zk.put("/app/a.yaml", b"rate: 1")

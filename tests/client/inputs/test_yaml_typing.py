@@ -1,4 +1,4 @@
-"""A typed reader gets what people write in YAML without quotes."""
+"""Unquoted YAML values are read by the declared types of their fields, not by YAML's guess."""
 
 from dataclasses import dataclass, make_dataclass
 from datetime import date, datetime, time, timedelta
@@ -88,7 +88,7 @@ def test_settings_without_quotes_are_read_as_written(make, setting, name, depth)
 
 @each_maker
 @pytest.mark.parametrize(("kind", "text", "wanted"), EXAMPLES)
-def test_the_type_decides_what_a_spelling_means(make, kind, text, wanted):
+def test_the_declared_type_decides_how_an_unquoted_value_is_parsed(make, kind, text, wanted):
     assert client.YAML.decode(f"on: {text}".encode(), make("on", kind)).on == wanted
 
 
@@ -101,7 +101,7 @@ def test_a_refusal_names_the_line_and_advises_quotes(make, kind, text):
         client.YAML.decode(f"\nvalue: {text}".encode(), make("value", kind))
 
 
-def test_a_merged_value_is_read_by_the_type_of_each_place():
+def test_a_value_shared_by_a_yaml_merge_is_parsed_by_each_fields_own_type():
     @dataclass
     class Box(Generic[T]):
         on: T
@@ -110,7 +110,7 @@ def test_a_merged_value_is_read_by_the_type_of_each_place():
     assert found == (Box(8), Box("010"))
 
 
-def test_aliases_unions_and_validators_of_a_model_are_followed():
+def test_yaml_typing_follows_pydantic_aliases_unions_and_validators():
     named = pydantic.create_model("Named", kind=(Literal["name"], ...), value=(str, ...))
     sized = pydantic.create_model("Sized", kind=(Literal["size"], ...), value=(float, ...))
 
@@ -124,7 +124,7 @@ def test_aliases_unions_and_validators_of_a_model_are_followed():
 
 
 @each_maker
-async def test_a_reader_that_ignores_unknown_keys_gets_the_field_on(zk, make):
+async def test_a_field_named_on_is_not_dropped_as_a_boolean_key_by_ignore_unknown(zk, make):
     await zk.put("/app", b"on: true\nnew: 1")
     async with zk.config(
         "/app", make("on", bool), codec=client.YAML, ignore_unknown=True
@@ -145,7 +145,7 @@ async def test_a_reader_that_ignores_unknown_keys_gets_the_field_on(zk, make):
         (lambda number: number * 2, "2.50", 5),
     ],
 )
-def test_a_hook_gets_the_spelling_only_if_it_works_on_texts(hook, text, wanted):
+def test_a_custom_hook_gets_the_original_text_only_if_it_treats_values_as_strings(hook, text, wanted):
     class Own:
         def __init__(self, value):
             self.value = value

@@ -334,7 +334,7 @@ class ClosingServer(MirroredServer):
 
 @pytest.mark.parametrize("few", [0, 32], ids=["counted", "listed"])
 @pytest.mark.parametrize("seed", range(20))
-def test_no_state_hides_that_its_transaction_created_an_unreadable_znode(seed, few, monkeypatch):
+def test_a_snapshot_reports_the_unreadable_znodes_created_by_its_transactions(seed, few, monkeypatch):
     monkeypatch.setattr("coord.client._mirror.mirror.FEW_FOLDERS", few)
     world = ClosingServer(seed)
     for path in ("/r", "/r/a", "/r/b", "/r/c", "/r/name"):

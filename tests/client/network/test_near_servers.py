@@ -87,7 +87,7 @@ async def test_in_one_site_a_client_opens_only_one_connection(autojump_clock):
 
 
 @either_string
-async def test_near_servers_without_a_leader_do_not_trap_a_client(autojump_clock, names):
+async def test_a_client_uses_a_far_server_while_the_near_ones_have_no_leader(autojump_clock, names):
     network = Network(a=1, b=1, far=80)
     network.without_leader = {"a", "b"}
     servers = network.client(*names)
@@ -130,7 +130,7 @@ async def test_a_client_finds_a_near_server_that_was_down(autojump_clock, names,
         assert not network.open
 
 
-async def test_a_server_that_starts_late_gets_its_share(autojump_clock):
+async def test_clients_rebalance_onto_a_server_that_starts_late(autojump_clock):
     network = Network(a=1, b=1, late=REFUSING)
     clients = [network.client() for _ in range(300)]
     first = {each: await network.reach(each) for each in clients}
@@ -139,7 +139,7 @@ async def test_a_server_that_starts_late_gets_its_share(autojump_clock):
     assert used == pytest.approx({"a": 100, "b": 100, "late": 100}, rel=0.3)
 
 
-async def test_one_late_packet_does_not_keep_a_client_far_away(autojump_clock):
+async def test_a_near_server_is_chosen_despite_one_slow_measurement(autojump_clock):
     for _ in range(CLIENTS):
         network = Network(near=42, far=40)
         servers = network.client()
@@ -158,14 +158,14 @@ async def test_srv_priorities_go_before_distance(autojump_clock):
     assert "spare" not in network.dialed
 
 
-async def test_an_address_family_without_a_server_is_not_asked_for_ever(autojump_clock):
+async def test_an_unserved_ipv6_address_is_not_probed_again_if_ipv4_works(autojump_clock):
     network = Network(**{"::1": REFUSING, "127.0.0.1": 1})
     for _ in range(CLIENTS):
         await network.reach(servers := network.client("all"))
         assert not servers.is_displaced
 
 
-async def test_a_cancelled_race_leaves_no_connection_open(autojump_clock):
+async def test_cancelling_the_parallel_dial_leaves_no_connection_open(autojump_clock):
     network = Network(a=20, silent=SILENT)
     for limit_ms in range(CLIENTS):
         with trio.move_on_after(limit_ms / 1000):
@@ -173,7 +173,7 @@ async def test_a_cancelled_race_leaves_no_connection_open(autojump_clock):
         assert not network.open
 
 
-async def test_a_race_that_waits_for_the_dns_names_its_servers(autojump_clock):
+async def test_a_timeout_during_dns_lookup_names_the_servers(autojump_clock):
     async def resolve(_host, _port):
         await trio.sleep_forever()
 

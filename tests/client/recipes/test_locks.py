@@ -81,7 +81,7 @@ async def test_a_try_reads_first_and_writes_nothing_if_the_lock_is_held(
     fake, zk, other, hold, attempt
 ):
     async with hold(other):
-        await until_quiet()  # the holder introduces itself
+        await until_quiet()  # let the holder's INTRODUCE write finish before noting the zxid
         zxid = fake.tree.zxid
         assert await is_taken(attempt(zk))
         assert fake.tree.zxid == zxid
@@ -244,7 +244,7 @@ async def test_a_waiter_that_has_lost_an_alias_does_not_enter_beside_a_kazoo_hol
 async def test_a_lock_is_refused_once_sequence_numbers_have_overflowed(
     fake, zk, layout, numbers, has_order
 ):
-    """New contenders then get equal or negative numbers, so the last may look like the first."""
+    """After the sequence counter overflows, the last contender may look like the first."""
     await zk.ensure_path("/x")
     for owner, number in enumerate(numbers):
         name = LOCKS[layout].paths("", "write", f"{owner:032x}", owner)[0][1:]

@@ -53,7 +53,7 @@ async def waiters(zk, count):
 
 
 @pytest.mark.parametrize("seconds", [1, 7.5, 120])
-async def test_it_outlasts_its_client_and_ends_when_its_time_is_over(servers, other, seconds):
+async def test_a_reservation_outlives_its_client_and_expires_after_its_ttl(servers, other, seconds):
     async with servers.connect() as zk:
         began = trio.current_time()
         ticket = await zk.reserve("/a/b/x", seconds)
@@ -63,7 +63,7 @@ async def test_it_outlasts_its_client_and_ends_when_its_time_is_over(servers, ot
     assert await other.get_children("/a/b/x") == []
 
 
-async def test_ten_changes_of_leader_make_it_neither_early_nor_much_later(servers, zk):
+async def test_a_reservation_expires_on_time_despite_ten_leader_changes(servers, zk):
     began = trio.current_time()
     await zk.reserve("/x", 60)
     for _ in range(10):
@@ -73,7 +73,7 @@ async def test_ten_changes_of_leader_make_it_neither_early_nor_much_later(server
     assert 60 <= trio.current_time() - began < 63
 
 
-async def test_a_restart_of_all_replicas_keeps_the_time_that_has_elapsed(servers, zk):
+async def test_a_reservation_keeps_its_remaining_ttl_across_a_restart_of_all_replicas(servers, zk):
     await zk.reserve("/x", 60)
     await trio.sleep(40)
     for each in servers.replicas:
@@ -85,7 +85,7 @@ async def test_a_restart_of_all_replicas_keeps_the_time_that_has_elapsed(servers
     assert 18 < await seconds_until_free(zk) < 23
 
 
-async def test_the_log_rests_without_reservations(zk):
+async def test_no_log_entries_are_written_after_the_last_reservation_expires(zk):
     await zk.reserve("/x", 1)
     await trio.sleep(3)
     before = (await zk.set("/", b"")).mzxid
@@ -114,7 +114,7 @@ async def test_locks_leaders_and_reservations_share_one_queue(zk, other, nursery
 
 
 @pytest.mark.parametrize("timeout", [0, 3])
-async def test_a_call_that_times_out_leaves_nothing(zk, other, timeout):
+async def test_a_reserve_that_times_out_leaves_no_znode(zk, other, timeout):
     async with zk.lock("/x"):
         before = await zk.get_children("/x")
         with pytest.raises(TimeoutError, match="/x"):
@@ -122,20 +122,20 @@ async def test_a_call_that_times_out_leaves_nothing(zk, other, timeout):
         assert await other.get_children("/x") == before
 
 
-async def test_a_try_succeeds_beside_children_that_are_no_contenders(zk):
+async def test_reserve_without_waiting_ignores_children_that_are_not_contenders(zk):
     await zk.ensure_path("/x/block-0000000007")
     await zk.reserve("/x", 20, timeout=0)
     assert await seconds_until_free(zk) > 19
 
 
-async def test_a_waiter_that_vanishes_blocks_for_seconds(servers, zk, other, nursery):
+async def test_a_partitioned_waiter_blocks_the_queue_only_for_a_few_seconds(servers, zk, other, nursery):
     async with zk.lock("/x"):
         nursery.start_soon(other.reserve, "/x", 86400)
         await waiters(zk, 1)
         servers.partition(other)
     assert await seconds_until_free(zk) < 5 + LATE
     servers.heal()
-    await trio.sleep(15)  # it joins again
+    await trio.sleep(15)  # the reconnected waiter joins the queue again
     assert (await zk.describe_lock("/x")).holders[0].seconds_left > 86000
 
 
@@ -150,7 +150,7 @@ async def test_a_lost_reply_makes_no_second_reservation_and_no_false_loss(server
     assert await zk.get_children("/x") == []
 
 
-async def test_a_block_renews_through_an_expired_session_and_releases(servers, zk, other):
+async def test_a_reservation_is_renewed_and_released_despite_session_expiry(servers, zk, other):
     ticket = pickle.loads(pickle.dumps(await zk.reserve("/x", 6)))
     async with other.reservation("/x", ticket.id) as held:
         await servers.expire(other)
@@ -163,7 +163,7 @@ async def test_a_block_renews_through_an_expired_session_and_releases(servers, z
         await guarded_write(zk, ticket.guard())
 
 
-async def test_a_ticket_that_has_ended_is_not_revived(zk):
+async def test_entering_an_expired_ticket_raises_lock_lost(zk):
     ticket = await zk.reserve("/x", 1)
     await trio.sleep(1 + LATE)
     with pytest.raises(client.LockLost, match="its time ran out"):
@@ -172,7 +172,7 @@ async def test_a_ticket_that_has_ended_is_not_revived(zk):
     assert not (await zk.describe_lock("/x")).holders
 
 
-async def test_only_one_block_is_inside_a_ticket(zk, other):
+async def test_a_ticket_cannot_be_entered_while_another_block_uses_it(zk, other):
     ticket = await zk.reserve("/x", 600)
     async with zk.reservation("/x", ticket.id) as held:
         for second, timeout in ((zk, 0), (other, 0), (other, 70)):
@@ -183,7 +183,7 @@ async def test_only_one_block_is_inside_a_ticket(zk, other):
 
 
 @pytest.mark.parametrize("seconds", [4, 600], ids=["the next holder", "the next block"])
-async def test_a_block_that_is_cut_off_gives_up_before(servers, zk, other, nursery, seconds):
+async def test_a_partitioned_holder_loses_its_reservation_before_the_next_one_enters(servers, zk, other, nursery, seconds):
     ticket = await zk.reserve("/x", seconds)
 
     async def work(task_status):
@@ -193,7 +193,8 @@ async def test_a_block_that_is_cut_off_gives_up_before(servers, zk, other, nurse
                 await trio.sleep_forever()
 
     first = await nursery.start(work)
-    guard = pickle.loads(pickle.dumps(first.guard()))  # only the servers can refuse this one
+    # A copy has no local state, so only the servers can reject it.
+    guard = pickle.loads(pickle.dumps(first.guard()))
     servers.partition(zk)
     block = other.lock("/x") if seconds == 4 else other.reservation("/x", ticket.id, timeout=35)
     async with block as second:
@@ -201,11 +202,11 @@ async def test_a_block_that_is_cut_off_gives_up_before(servers, zk, other, nurse
         with pytest.raises(client.NoNode):
             await guarded_write(other, guard)
         servers.heal()
-        await trio.sleep(20)  # the first one's release arrives, and must not count
+        await trio.sleep(20)  # the old holder's late release must not end the new hold
         await guarded_write(other, second.guard())
 
 
-async def test_a_block_that_gave_up_leaves_the_ticket_to_the_retry(servers, zk, other):
+async def test_a_retry_can_enter_the_ticket_after_a_partitioned_holder_gave_up(servers, zk, other):
     ticket = await zk.reserve("/x", 9000)
     with pytest.raises(client.LockLost):
         async with zk.reservation("/x", ticket.id):
@@ -241,7 +242,7 @@ async def test_an_exception_releases_unless_the_block_keeps_the_reservation(zk):
 
 
 @pytest.mark.parametrize("flavour", ["threads", "asyncio"])
-async def test_each_flavour_can_keep_the_reservation(zk, beside_threads, flavour):
+async def test_keep_preserves_a_reservation_for_a_retry_with_threads_and_asyncio(zk, beside_threads, flavour):
     async with way(flavour) as taken:
         await fail_and_retry(through(taken, zk))
 
@@ -270,11 +271,11 @@ async def test_keeping_reports_no_loss_if_the_retry_enters_after_a_lost_reply(se
         nursery.start_soon(retry, servers.drop_next_reply(zk, OpCode.CHANGE_RESERVATION))
 
 
-async def test_a_body_that_outlives_its_loss_keeps_others_out_if_it_can(servers, zk, other):
+async def test_renewals_continue_after_a_reported_loss_while_the_body_still_runs(servers, zk, other):
     ticket = await zk.reserve("/x", 60)
     with pytest.raises(client.LockLost):
         async with zk.reservation("/x", ticket.id, takeover=6) as held:
-            with trio.CancelScope(shield=True):  # as a thread, or a process of another user
+            with trio.CancelScope(shield=True):  # like a thread, this body cannot be cancelled
                 servers.partition(zk)
                 await trio.sleep(7)
                 servers.heal()
@@ -284,7 +285,7 @@ async def test_a_body_that_outlives_its_loss_keeps_others_out_if_it_can(servers,
 
 
 @pytest.mark.parametrize("which", range(5))
-async def test_deleting_any_of_its_znodes_ends_it_and_tells_the_block(zk, other, which):
+async def test_deleting_any_znode_of_a_reservation_ends_it_and_raises_lock_lost(zk, other, which):
     await zk.ensure_path("/x")
     ticket, began = await zk.reserve("/x", 600), trio.current_time()
     with pytest.raises(client.LockLost):
@@ -296,7 +297,7 @@ async def test_deleting_any_of_its_znodes_ends_it_and_tells_the_block(zk, other,
     assert await other.get_children("/x") == []
 
 
-async def test_others_see_the_data_and_the_time_left_but_not_the_id(zk, other):
+async def test_describe_lock_shows_a_reservations_data_and_ttl_but_not_its_secret_id(zk, other):
     ticket = await zk.reserve("/x", 60, b"web-1")
     await trio.sleep(20)
     [holder] = (await other.describe_lock("/x")).holders
@@ -306,7 +307,7 @@ async def test_others_see_the_data_and_the_time_left_but_not_the_id(zk, other):
 
 
 @pytest.mark.parametrize("rival", ["semaphore", "lease"])
-async def test_the_path_of_another_recipe_is_refused(zk, other, rival):
+async def test_reserve_rejects_a_path_in_use_as_a_semaphore_or_lease(zk, other, rival):
     async with getattr(zk, rival)("/x", 30):
         before = await zk.get_children("/x")
         with pytest.raises(ValueError, match=f"in use as a {rival}"):
@@ -340,7 +341,7 @@ async def test_arguments_beyond_a_limit_are_refused(zk, arguments, message):
         await zk.reserve(*arguments)
 
 
-async def test_asking_again_at_another_client_keeps_the_place(zk, other):
+async def test_a_waiter_keeps_its_queue_position_when_it_retries_through_another_client(zk, other):
     async with zk.lock("/x"):
         assert not await zk._reservations.take("/x", "first", 60, b"", wait=1)
         [first] = await waiters(zk, 1)
@@ -355,7 +356,7 @@ async def test_asking_again_at_another_client_keeps_the_place(zk, other):
 
 
 @pytest.mark.parametrize("mishap", ["none", "a lost reply", "another is first"])
-async def test_a_call_that_is_cancelled_at_any_checkpoint_leaves_nothing(servers, zk, mishap):
+async def test_a_reserve_cancelled_at_any_checkpoint_leaves_no_reservation(servers, zk, mishap):
     tickets = []
 
     @asynccontextmanager
@@ -377,7 +378,7 @@ async def test_a_call_that_is_cancelled_at_any_checkpoint_leaves_nothing(servers
 
 
 @pytest.mark.parametrize("flavour", ["threads", "asyncio"])
-async def test_a_call_that_is_interrupted_leaves_nothing(zk, beside_threads, flavour):
+async def test_an_interrupted_reserve_leaves_no_reservation(zk, beside_threads, flavour):
     async with way(flavour) as taken:
         for number in itertools.count(1):
             with suppress(taken.interruption), interrupting(taken, number):
@@ -388,7 +389,7 @@ async def test_a_call_that_is_interrupted_leaves_nothing(zk, beside_threads, fla
 
 
 @pytest.mark.parametrize("timeout", [0, None])
-async def test_a_block_that_is_cancelled_before_its_body_leaves_the_ticket_to_the_next(zk, timeout):
+async def test_a_ticket_stays_usable_if_its_block_is_cancelled_before_the_body(zk, timeout):
     bodies = []
 
     @asynccontextmanager
@@ -409,7 +410,7 @@ async def test_a_block_that_is_cancelled_before_its_body_leaves_the_ticket_to_th
 
 
 @pytest.mark.parametrize("flavour", ["threads", "asyncio"])
-async def test_so_does_one_that_is_interrupted_while_its_hold_is_handed_over(
+async def test_a_ticket_stays_usable_if_its_block_is_interrupted_while_entering(
     zk, beside_threads, flavour
 ):
     @asynccontextmanager
@@ -427,7 +428,7 @@ async def test_so_does_one_that_is_interrupted_while_its_hold_is_handed_over(
         assert held.token == ticket.token
 
 
-async def test_a_late_answer_does_not_count_as_the_end_of_a_ticket(servers, nursery):
+async def test_entering_a_ticket_succeeds_even_if_the_reply_takes_longer_than_takeover(servers, nursery):
     async def resume():
         await trio.sleep(1.1)
         servers.resume(replica)
@@ -441,14 +442,14 @@ async def test_a_late_answer_does_not_count_as_the_end_of_a_ticket(servers, nurs
             held.check()
 
 
-async def test_a_wrong_argument_is_refused_without_a_server(servers, zk):
+async def test_reserve_rejects_invalid_arguments_even_while_disconnected(servers, zk):
     servers.partition(zk)
     for arguments in ((0,), (5, bytes(20_000))):
         with pytest.raises(ValueError, match="of a reservation"):
             await zk.reserve("/x", *arguments, timeout=5)
 
 
-async def test_a_ticket_passes_between_chroots(servers, other):
+async def test_a_ticket_works_in_a_client_with_a_different_chroot(servers, other):
     await other.create("/app")
     async with servers.connect(chroot="/app") as zk:
         ticket = await zk.reserve("/a/x", 600)
@@ -461,7 +462,7 @@ async def test_a_ticket_passes_between_chroots(servers, other):
 
 @pytest.mark.parametrize("layout", ["coord", "kazoo", "curator"])
 @pytest.mark.parametrize("recipe", ["lock", "read_lock", "write_lock", "lead"])
-async def test_it_and_each_kind_of_lock_wait_for_each_other(zk, other, recipe, layout):
+async def test_a_reservation_and_each_kind_of_lock_exclude_each_other(zk, other, recipe, layout):
     began = trio.current_time()
     await zk.reserve("/x", 2)
     async with getattr(other, recipe)("/x", layout=layout):
@@ -493,7 +494,7 @@ async def test_a_leader_can_resign_to_a_waiter_behind_a_reservation(zk, other, n
 
 
 @pytest.mark.parametrize("refusal", ["NoAuth", "NoChildrenForEphemerals", "QuotaExceeded"])
-async def test_a_refusal_names_the_path_and_leaves_nothing(zk, caplog, refusal):
+async def test_a_rejected_reserve_names_the_path_and_leaves_no_znode(zk, caplog, refusal):
     acl = PRIVATE if refusal == "NoAuth" else client.OPEN_ACL
     await zk.create("/x", acl=acl, ephemeral=refusal == "NoChildrenForEphemerals")
     await zk.put("/zookeeper/quota/x/zookeeper_limits", b"countHardLimit=4")
@@ -505,7 +506,7 @@ async def test_a_refusal_names_the_path_and_leaves_nothing(zk, caplog, refusal):
     assert (await zk.get_all_children_number("/"), caplog.messages) == (znodes, [])
 
 
-async def test_a_worker_needs_the_id_but_no_permission_on_the_znodes(servers, other):
+async def test_entering_a_ticket_needs_its_id_but_no_acl_permission(servers, other):
     await other.create("/x")
     async with servers.connect(default_acl=PRIVATE) as zk:
         ticket = await zk.reserve("/x", 6)
@@ -516,7 +517,7 @@ async def test_a_worker_needs_the_id_but_no_permission_on_the_znodes(servers, ot
     assert await other.get_children("/x") == []
 
 
-async def test_a_block_outlasts_throttled_requests(servers, zk):
+async def test_a_reservation_stays_held_when_renewals_are_throttled(servers, zk):
     ticket = await zk.reserve("/x", 6)
     async with zk.reservation("/x", ticket.id) as held:
         for _ in range(4):
@@ -530,7 +531,7 @@ def at_least(seconds):
     return Holding(hosts="", path="/x", command=("true",), what="lock", at_least=seconds, **options)
 
 
-async def test_at_least_keeps_nothing_taken_for_a_job_that_never_starts(zk):
+async def test_lock_at_least_frees_the_lock_if_cancelled_before_the_job_starts(zk):
     number = 1
     while await cancelled_at(number, at_least(300)._hold(zk, 0, trio.CancelScope())):
         assert await seconds_until_free(zk) < 0.1
@@ -538,7 +539,7 @@ async def test_at_least_keeps_nothing_taken_for_a_job_that_never_starts(zk):
     assert number > 5
 
 
-async def test_nor_if_the_hold_is_lost_before_the_start(servers, zk, other):
+async def test_lock_at_least_frees_the_lock_if_it_is_lost_before_the_job_starts(servers, zk, other):
     with pytest.raises(client.LockLost):
         async with at_least(300)._hold(zk, 0, trio.CancelScope()):
             servers.partition(zk)
@@ -547,7 +548,7 @@ async def test_nor_if_the_hold_is_lost_before_the_start(servers, zk, other):
     assert await seconds_until_free(other) < 20
 
 
-async def test_at_least_counts_from_a_late_start_although_the_host_vanishes(servers, zk, other):
+async def test_lock_at_least_counts_from_the_jobs_start_even_if_the_host_is_cut_off(servers, zk, other):
     with pytest.raises(client.LockLost):
         async with at_least(60)._hold(zk, 0, trio.CancelScope()) as held:
             await trio.sleep(3)
@@ -560,7 +561,7 @@ async def test_at_least_counts_from_a_late_start_although_the_host_vanishes(serv
     assert 60 <= trio.current_time() - began < 60 + LATE
 
 
-async def test_at_least_does_not_say_that_it_waits_for_its_own_reservation(zk, nursery, capsys):
+async def test_lock_at_least_prints_no_waiting_message_once_it_holds_the_lock(zk, nursery, capsys):
     holding, waiting = at_least(300), trio.CancelScope()
     nursery.start_soon(holding._tell_of_wait, zk, waiting)
     async with holding._hold(zk, None, waiting):

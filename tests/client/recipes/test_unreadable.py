@@ -16,7 +16,7 @@ PRIVATE = [Acl(Permission.ALL, Id("digest", "ann:x"))]
 @pytest.mark.parametrize(
     "recipe", ["lock", "read_lock", "write_lock", "lead", "lease", "semaphore"]
 )
-async def test_a_waiter_behind_an_unreadable_contender(fake, zk, other, recipe):
+async def test_waiting_behind_an_unreadable_contender_raises_no_auth(fake, zk, other, recipe):
     parent = "/x/door" if recipe == "semaphore" else "/x"
     await other.ensure_path(parent)
     ahead = await other.create(f"{parent}/a__lock__", b"", PRIVATE, ephemeral=True, sequence=True)
@@ -27,14 +27,14 @@ async def test_a_waiter_behind_an_unreadable_contender(fake, zk, other, recipe):
 
 
 @at_real_servers
-async def test_a_waiter_at_an_unreadable_barrier(fake, zk):
+async def test_waiting_at_an_unreadable_barrier_raises_no_auth(fake, zk):
     await zk.create("/x", b"", PRIVATE)
     with pytest.raises(NoAuth):
         await zk.barrier("/x").wait(timeout=20)
 
 
 @at_real_servers
-async def test_a_member_whose_name_an_unreadable_znode_has(fake, zk, other):
+async def test_joining_a_group_raises_no_auth_if_an_unreadable_znode_has_the_name(fake, zk, other):
     await other.ensure_path("/x")
     await other.create("/x/a", b"", PRIVATE, ephemeral=True)
     with pytest.raises(NoAuth):

@@ -12,7 +12,7 @@ from tests.client.waiting import until_quiet
 from tests.support.servers import ZooKeeperEnsemble
 
 
-async def test_only_the_first_lock_of_a_session_introduces_it(fake, zk):
+async def test_a_session_sends_its_host_and_pid_only_with_its_first_lock(fake, zk):
     await zk.create("/x")
     assert fake.requests[OpCode.INTRODUCE] == 0
     for _ in range(3):
@@ -21,7 +21,7 @@ async def test_only_the_first_lock_of_a_session_introduces_it(fake, zk):
     assert fake.requests[OpCode.INTRODUCE] == 1
 
 
-async def test_an_introduction_without_a_reply_is_repeated_with_the_next_lock(fake, zk):
+async def test_host_and_pid_are_sent_again_with_the_next_lock_after_a_lost_reply(fake, zk):
     fake.drop_reply(OpCode.INTRODUCE)
     for _ in range(3):
         async with zk.lock("/x"):
@@ -30,7 +30,7 @@ async def test_an_introduction_without_a_reply_is_repeated_with_the_next_lock(fa
 
 
 @at_real_servers
-async def test_coord_knows_the_process_of_a_holder_and_zookeeper_is_not_told(
+async def test_a_holders_host_and_pid_are_sent_to_coord_but_not_to_zookeeper(
     fake, zk, other, real_server
 ):
     detached = zk.session.detached
@@ -44,6 +44,6 @@ async def test_coord_knows_the_process_of_a_holder_and_zookeeper_is_not_told(
     assert not detached.is_set()
 
 
-async def test_pending_lists_none_of_its_requests(zk):
+async def test_pending_omits_the_internal_requests_that_send_host_and_pid(zk):
     async with zk.lock("/x"):
         assert zk.pending() == []

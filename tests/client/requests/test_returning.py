@@ -1,4 +1,4 @@
-"""A displaced client returns to a better server, and its program does not notice."""
+"""After a failover a client returns to a better server, and its program does not notice."""
 
 from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -56,7 +56,7 @@ class OneName(NearServers):
         super().__init__((("all", 1),), open_stream, Distances(resolve, connect))
 
     async def _takes_writes(self, _route):
-        return True  # the kit has no four-letter words, so only the trial session tells
+        return True  # the test kit lacks `isro`, so only the trial session checks the server
 
 
 def use_one_name(monkeypatch, round_trips_ms):
@@ -105,14 +105,14 @@ async def until_moving(zk):
 
 
 @pytest.mark.parametrize("release_on_crash", [False, True])
-async def test_a_client_moves_with_its_session_and_reports_nothing(kit, release_on_crash):
+async def test_moving_to_a_nearer_server_keeps_the_session_and_reports_no_state_change(kit, release_on_crash):
     states = States()
     async with displaced(kit, instruments=[states], release_on_crash=release_on_crash) as zk:
         began = trio.current_time()
         await zk.create("/me", ephemeral=True)
         await until_moving(zk)
         assert zk.state is State.CONNECTED
-        kit.pause(2)  # for longer than the grace after a crash
+        kit.pause(2)  # for longer than `release_on_crash` waits before it ends a session
         await trio.sleep(0.5)
         kit.resume(2)
         assert await zk.exists("/me")
@@ -159,7 +159,7 @@ async def write(zk, _number):
     ("work", "tasks"),
     [(lock, 1), (lock, 4), (same_lock, 3), (nested_locks, 1), (lease, 1), (write, 4)],
 )
-async def test_a_program_that_is_always_busy_moves(kit, work, tasks):
+async def test_a_constantly_busy_client_still_moves_to_the_nearer_server(kit, work, tasks):
     async def repeat(number):
         while not has_moved(zk):
             await work(zk, number)
@@ -198,7 +198,7 @@ TIES = {
 
 
 @pytest.mark.parametrize("tie", TIES.values(), ids=TIES)
-async def test_a_client_stays_as_long_as_it_has_a_tie(kit, tie):
+async def test_a_client_does_not_switch_servers_while_a_lock_or_watch_pins_it(kit, tie):
     async with kit.connect() as other, other.lock("/lock0"), displaced(kit) as zk:
         async with tie(zk):
             await trio.sleep(MINUTE)
@@ -207,7 +207,7 @@ async def test_a_client_stays_as_long_as_it_has_a_tie(kit, tie):
         assert has_moved(zk)
 
 
-async def test_the_gateways_watch_of_a_tree_is_no_tie(kit):
+async def test_the_gateways_tree_watch_does_not_prevent_a_switch_of_servers(kit):
     async with displaced(kit) as zk, events_with_gaps(zk, "/") as events:
         await anext(events)
         with trio.fail_after(MINUTE):
@@ -215,7 +215,7 @@ async def test_the_gateways_watch_of_a_tree_is_no_tie(kit):
         assert has_moved(zk)
 
 
-async def test_an_exported_session_stays_in_both_clients(kit):
+async def test_a_client_that_exported_or_resumed_a_session_does_not_switch_servers(kit):
     async with displaced(kit) as zk:
         exported = zk.export_session()
         await trio.sleep(MINUTE)
@@ -225,7 +225,7 @@ async def test_an_exported_session_stays_in_both_clients(kit):
         assert not has_moved(zk)
 
 
-async def test_a_local_session_stays(kit):
+async def test_a_client_with_a_local_session_does_not_switch_servers(kit):
     assert returning.LOCAL_IDS == LOCAL_IDS
     admission = kit._running(1).clients.admission
     admission.local.__init__(admission._origin, "upgrade")
@@ -253,7 +253,7 @@ async def test_a_login_that_the_better_server_refuses_does_not_end_the_client(ki
 
 
 @pytest.mark.parametrize("path", ["/app/a.json", "/app"])
-async def test_watches_miss_no_change_and_are_not_stale(kit, path):
+async def test_watches_miss_no_change_and_are_not_stale_during_a_switch_of_servers(kit, path):
     async with kit.connect(3) as other, displaced(kit) as zk:
         await zk.create("/app")
         await zk.create("/app/a.json", b'{"n": 0}')
@@ -273,14 +273,14 @@ async def test_watches_miss_no_change_and_are_not_stale(kit, path):
             assert (await anext(early)).changes[0].data == b'{"n": 1}'
 
 
-async def test_a_watch_that_does_not_read_again_becomes_stale(kit):
+async def test_a_watch_that_is_not_read_after_a_switch_of_servers_becomes_stale(kit):
     async with displaced(kit) as zk, zk.watch("/") as states:
         await anext(states)
         await trio.sleep(MINUTE)
         assert states.stale_since is not None
 
 
-async def test_changes_that_begin_during_a_move_have_the_next_write(kit):
+async def test_a_change_stream_opened_during_a_switch_of_servers_gets_the_next_write(kit):
     async with displaced(kit) as zk:
         await until_moving(zk)
         async with zk.changes("/new") as changes:
@@ -289,7 +289,7 @@ async def test_changes_that_begin_during_a_move_have_the_next_write(kit):
                 assert (await anext(changes)).changes[0].path == "/new"
 
 
-async def test_a_close_during_a_move_ends_the_session(kit):
+async def test_closing_the_client_during_a_switch_of_servers_ends_the_session(kit):
     async with kit.connect() as other:
         async with displaced(kit) as zk:
             await zk.create("/me", ephemeral=True)
@@ -330,7 +330,7 @@ async def test_a_move_that_fails_at_the_last_moment_only_delays_calls(kit, fault
         assert states.names == ["CONNECTED"]
 
 
-async def test_a_client_that_loses_all_servers_during_a_move_says_so(kit):
+async def test_a_client_that_loses_all_servers_during_a_move_reports_away(kit):
     async with displaced(kit) as zk, zk.cache("/") as cache:
         await until_moving(zk)
         kit.partition(zk)
@@ -343,7 +343,7 @@ async def test_a_client_that_loses_all_servers_during_a_move_says_so(kit):
 
 
 @pytest.mark.parametrize("timeout", [4, 10])
-async def test_a_failed_move_goes_back_to_the_old_address_of_a_name(kit, monkeypatch, timeout):
+async def test_a_failed_move_returns_to_the_previous_ip_address_of_the_same_host_name(kit, monkeypatch, timeout):
     near, far = sorted(set(kit.replicas) - {await kit.elected()})
     use_one_name(monkeypatch, {near: 1, far: 80})
     states = States()

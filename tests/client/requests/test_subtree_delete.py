@@ -10,7 +10,7 @@ FILES = {f"/a/{name}/{number}": b"1" for name in "bc" for number in range(5)}
 
 
 @pytest.mark.usefixtures("autojump_clock")
-async def test_all_znodes_go_at_one_zxid(servers):
+async def test_a_recursive_delete_removes_all_znodes_in_one_transaction(servers):
     async with servers.connect() as zk:
         await zk.put_many(FILES)
         async with zk.changes("/a") as changes:
@@ -19,7 +19,7 @@ async def test_all_znodes_go_at_one_zxid(servers):
 
 
 @pytest.mark.parametrize("lose", ["drop_request", "drop_reply"])
-async def test_the_transaction_is_retried_after_a_change_or_a_loss(fake, zk, lose):
+async def test_the_delete_is_retried_after_a_concurrent_change_or_a_lost_message(fake, zk, lose):
     await zk.put_many(FILES)
     fake.before(OpCode.MULTI, lambda: fake.tree.put("/a/b/late", b""))
     fake.before(OpCode.MULTI, lambda: fake.tree.delete("/a/c/1"))
@@ -29,7 +29,7 @@ async def test_the_transaction_is_retried_after_a_change_or_a_loss(fake, zk, los
 
 
 @pytest.mark.parametrize("opcode", [OpCode.GET_CHILDREN2, OpCode.MULTI])
-async def test_another_client_may_be_faster(fake, zk, opcode):
+async def test_the_delete_succeeds_if_another_client_deletes_the_subtree_first(fake, zk, opcode):
     await zk.create("/a/b", makepath=True)
     fake.before(opcode, lambda: [fake.tree.delete(each) for each in ("/a/b", "/a")])
     assert await subtree_delete.delete_at_once(zk._requests, "/a", -1)
@@ -52,7 +52,7 @@ async def test_paths_that_exceed_a_request_are_deleted_znode_by_znode(fake, zk):
 
 @pytest.mark.usefixtures("autojump_clock")
 @pytest.mark.parametrize("left", [Permission.READ, Permission.DELETE])
-async def test_a_folder_that_may_not_be_emptied_or_listed_keeps_all(servers, left):
+async def test_nothing_is_deleted_if_an_acl_forbids_listing_or_emptying_one_folder(servers, left):
     async with servers.connect() as zk:
         await zk.put_many(FILES)
         await zk.set_acls("/a/b", [Acl(left, Id("world", "anyone"))])
@@ -62,7 +62,7 @@ async def test_a_folder_that_may_not_be_emptied_or_listed_keeps_all(servers, lef
 
 
 @pytest.mark.usefixtures("autojump_clock")
-async def test_a_leaf_need_not_be_readable(servers):
+async def test_a_recursive_delete_removes_an_unreadable_leaf(servers):
     async with servers.connect() as zk:
         await zk.put_many(FILES)
         await zk.set_acls("/a/b/1", [Acl(Permission.WRITE, Id("world", "anyone"))])

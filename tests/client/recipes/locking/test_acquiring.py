@@ -233,7 +233,8 @@ async def test_a_waiter_reads_the_znode_ahead_once_for_each_write(fake, zk, nurs
     nursery.start_soon(is_waited_for, zk.lock("/x"))
     await until_quiet()
     reads = fake.requests[OpCode.GET_DATA]
-    fake.before(OpCode.GET_DATA, partial(fake.mute.add, OpCode.GET_DATA))  # or a loop never ends
+    # Stop answering, so that a faulty busy loop cannot hang the test.
+    fake.before(OpCode.GET_DATA, partial(fake.mute.add, OpCode.GET_DATA))
     fake.tree.put(ahead, b"new")
     await until_quiet()
     assert fake.requests[OpCode.GET_DATA] == reads + 1

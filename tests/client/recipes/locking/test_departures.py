@@ -1,4 +1,4 @@
-"""Callers that give up never jam a free lock. Each client here plays a gateway."""
+"""Waiters abandoned by HTTP callers never block a free lock. Each client acts as a gateway."""
 
 import random
 
@@ -53,12 +53,12 @@ async def test_a_released_lock_is_taken_again_within_two_seconds(gateways, seed,
     assert await time_until_taken_again(gateways, seed, longest_wait) < 2
 
 
-async def test_the_lock_jams_if_departed_waiters_only_expire(gateways, monkeypatch):
+async def test_abandoned_waiters_block_a_free_lock_if_they_are_not_withdrawn(gateways, monkeypatch):
     monkeypatch.setattr(Reservations, "take_for_caller", Reservations.take)
     assert await time_until_taken_again(gateways, 0, 2) > 9
 
 
-async def test_a_session_gets_the_lock_behind_hundreds_of_departed_callers(gateways):
+async def test_a_lock_is_acquired_quickly_behind_hundreds_of_abandoned_waiters(gateways):
     async with gateways[0].lock("/x"), trio.open_nursery() as callers:
         for number in range(200):
             callers.start_soon(ask, gateways[number % 2], str(number), 0.1)
@@ -68,7 +68,7 @@ async def test_a_session_gets_the_lock_behind_hundreds_of_departed_callers(gatew
     assert not any(each._reservations._departures for each in gateways)
 
 
-async def test_a_hang_up_at_any_step_leaves_the_lock_free_for_a_caller_without_wait(gateways):
+async def test_a_caller_that_disconnects_at_any_step_does_not_block_a_later_try(gateways):
     zk = gateways[0]
     async with zk.lock("/x"):
         for steps in range(60):
@@ -82,7 +82,7 @@ async def test_a_hang_up_at_any_step_leaves_the_lock_free_for_a_caller_without_w
 
 
 @pytest.mark.parametrize("again_at", [0, 1])
-async def test_a_caller_that_asks_again_keeps_its_place_while_others_lose_theirs(
+async def test_a_caller_that_retries_keeps_its_queue_position_while_abandoned_waiters_go(
     gateways, again_at
 ):
     zk = gateways[0]
@@ -95,7 +95,7 @@ async def test_a_caller_that_asks_again_keeps_its_place_while_others_lose_theirs
     assert await zk._reservations.leave("/x", "back")
 
 
-async def test_servers_that_cannot_withdraw_let_the_waiter_expire(autojump_clock, monkeypatch):
+async def test_an_abandoned_waiter_expires_on_servers_too_old_to_withdraw_it(autojump_clock, monkeypatch):
     stay_at_level(monkeypatch, WITHDRAWAL_LEVEL - 1)
     async with testing.ensemble() as servers, servers.connect() as zk:
         async with zk.lock("/x"):

@@ -429,7 +429,7 @@ async def test_no_stray_is_deleted_once_the_numbers_have_no_order(zk):
     assert len(listing.queue) == 2
 
 
-# As others see it.
+# How `describe_lock`, `coord locks` and the console show failed Go clients.
 
 SEEN_CASES = pytest.mark.parametrize(
     ("shield", "markers", "holders", "failed"),
@@ -456,7 +456,7 @@ async def test_a_go_client_whose_lock_has_failed_is_not_listed_as_a_holder(
 
 
 @SEEN_CASES
-def test_the_console_agrees_on_the_go_clients_that_have_failed(shield, markers, holders, failed):
+def test_the_console_does_not_count_failed_go_clients_as_holders(shield, markers, holders, failed):
     stage = QueueStage()
     stage.create(f"/q/{SHIELD if shield else 'lock-0'}", shield or b"")
     for marker in markers:
@@ -466,7 +466,7 @@ def test_the_console_agrees_on_the_go_clients_that_have_failed(shield, markers, 
     assert (told["holders"], sum("failed" in each for each in shown)) == (holders, failed)
 
 
-async def test_a_reservation_that_waits_deletes_strays_and_its_shield_exposes_later_ones(
+async def test_znodes_of_failed_go_locks_do_not_block_reservations(
     autojump_clock,
 ):
     async with testing.ensemble() as servers, servers.connect() as zk, servers.connect() as go:

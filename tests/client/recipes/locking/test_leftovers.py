@@ -26,7 +26,7 @@ async def test_an_inherited_lock_stays_for_the_timeout_of_its_earlier_client(fak
         assert await resumed.get_ephemerals() == []
 
 
-async def test_a_resuming_client_waits_anew_after_a_lost_connection(fake):
+async def test_a_reconnect_restarts_the_delay_before_a_resumed_sessions_old_locks_are_deleted(fake):
     async with fake.connect(close_timeout=0.1) as killed:
         exported = attrs.evolve(killed.export_session(), timeout=30)
         with pytest.raises(ZeroDivisionError):
@@ -43,7 +43,7 @@ async def test_a_resuming_client_waits_anew_after_a_lost_connection(fake):
         assert await resumed.get_ephemerals() == []
 
 
-async def test_a_resuming_client_deletes_a_lock_that_was_under_way_and_none_of_its_own(fake):
+async def test_resuming_a_session_deletes_its_half_acquired_lock_but_keeps_new_locks(fake):
     async with fake.connect(close_timeout=0.1) as killed:
         exported = killed.export_session()
         await killed.create("/x")
@@ -58,7 +58,7 @@ async def test_a_resuming_client_deletes_a_lock_that_was_under_way_and_none_of_i
         assert fake.tree.names("/x") == []
 
 
-async def test_holds_that_a_sweeper_may_not_delete_are_logged_and_block_no_new_hold(fake, caplog):
+async def test_a_failed_cleanup_of_a_resumed_session_is_logged_and_blocks_no_new_lock(fake, caplog):
     async with fake.connect() as earlier:
         exported = earlier.export_session()
     fake.refuse_next(OpCode.GET_EPHEMERALS, client.NoAuth.code)

@@ -91,7 +91,7 @@ async def test_an_upgrade_waits_for_readers_and_is_not_given_up_between(fake, zk
         nursery.start_soon(write)
     assert [what for what, _ in came] == ["reader leaves", "upgraded", "reads again", "writer"]
     assert came[3][1] - came[2][1] >= 1
-    await until_quiet()  # a stand-in is deleted in the background
+    await until_quiet()  # the release's placeholder znode is deleted in the background
     assert fake.tree.names("/x") == []
 
 
@@ -100,7 +100,7 @@ async def test_an_upgrade_waits_for_readers_and_is_not_given_up_between(fake, zk
 async def test_an_upgrade_behind_a_waiting_writer_is_refused_as_a_deadlock(
     zk, other, layout, first
 ):
-    """Each would wait for the other. The writer gets the lock once the reader has left."""
+    """The upgrade and the writer would deadlock. The writer enters once the reader has left."""
     alone = trio.Event()
 
     async def want(who):
@@ -126,7 +126,7 @@ async def test_an_upgrade_behind_a_waiting_writer_is_refused_as_a_deadlock(
 async def test_an_upgrade_that_is_tried_would_block_beside_readers(fake, zk, other):
     async with zk.read_lock("/x") as reading:
         async with other.read_lock("/x"):
-            await until_quiet()  # the holders introduce themselves
+            await until_quiet()  # let the holders' INTRODUCE writes finish before noting the zxid
             zxid = fake.tree.zxid
             assert await is_taken(reading.upgrade(wait=False))
             assert fake.tree.zxid == zxid

@@ -34,7 +34,7 @@ async def described(zk):
     return [each.data for each in lock.holders], [each.data for each in lock.waiting]
 
 
-async def test_a_reservation_is_the_holder_from_its_grant_until_it_stops_blocking(zk):
+async def test_describe_lock_shows_a_reservation_as_holder_from_grant_until_it_frees_the_lock(zk):
     key = await first_and_waiting(zk, "/x", "a")
     await waiting_reservation(zk, "/x", "b")
     assert await described(zk) == ([], [b"a", b"b"])
@@ -45,7 +45,7 @@ async def test_a_reservation_is_the_holder_from_its_grant_until_it_stops_blockin
 
 
 @pytest.mark.parametrize("layout", ["coord", "kazoo", "curator"])
-async def test_an_observer_skips_a_refused_candidate_and_wakes_at_a_grant(zk, level, layout):
+async def test_an_election_observer_reports_a_reservation_as_leader_only_once_granted(zk, level, layout):
     refused = await first_and_waiting(zk, "/x", "refused")
     elected = await waiting_reservation(zk, "/x", "elected")
     leaders = zk.observe("/x", layout=layout)
@@ -69,7 +69,7 @@ async def test_a_waiter_that_leaves_after_its_znode_was_read_is_no_holder(zk):
     assert not await head_holds(zk._calls, path, stat)
 
 
-async def test_a_waiter_that_leaves_during_a_description_is_no_holder(zk):
+async def test_describe_lock_never_shows_a_concurrently_leaving_waiter_as_holder(zk):
     async def leave(key, after):
         await trio.sleep(after)
         await key.change(Act.LEAVE)
@@ -81,7 +81,7 @@ async def test_a_waiter_that_leaves_during_a_description_is_no_holder(zk):
             assert await described(zk) in (([], [b"a"]), ([], []))
 
 
-async def test_a_description_of_many_waiters_takes_no_more_round_trips(zk):
+async def test_describe_lock_needs_no_more_round_trips_for_100_waiters_than_for_one(zk):
     async def seconds():
         began = trio.current_time()
         await described(zk)
@@ -94,7 +94,7 @@ async def test_a_description_of_many_waiters_takes_no_more_round_trips(zk):
     assert await seconds() < 1.5 * for_one
 
 
-async def test_a_grant_rewrites_the_znode_from_level_13_and_guards_still_pass(zk, level):
+async def test_a_grant_bumps_the_znode_version_from_format_level_13_and_guards_still_pass(zk, level):
     key = await first_and_waiting(zk, "/x", "a")
     await key.change(Act.GRANT, HOUR_MS)
     await key.change(Act.GRANT, HOUR_MS)  # as after a lost reply

@@ -102,7 +102,7 @@ async def test_one_of_many_readers_waits_for_a_writer_at_a_path_that_was_made_ag
         assert await is_waited_for(zk.read_lock("/x"))
 
 
-async def test_a_reader_leaves_although_its_sweeper_has_left_and_its_listing_is_refused(fake, zk):
+async def test_a_read_lock_is_released_even_if_the_next_waiter_left_and_listing_fails(fake, zk):
     async with zk.read_lock("/x"):
         fake.tree.put(sweeper := f"/x/{SWEEPS:0<32}-{99:016x}-{9:010d}", b"", owner=99)
         await until_quiet()
