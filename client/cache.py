@@ -116,7 +116,8 @@ class Cache(Mapping[str, Znode]):
 
     async def _until(self, predicate: Callable[[Tree], object], *, wait: bool) -> Tree:
         while True:
-            seen, tree = self.published, self.snapshot()
+            seen = self.published
+            tree = self.snapshot()
             verdict = predicate(tree)
             if isawaitable(verdict):  # a predicate of a blocking or asyncio program
                 verdict = await verdict

@@ -155,7 +155,8 @@ class Client(Operations):
         two clients would take the session from each other. `release_on_crash` no longer applies to
         this session, here or where it is resumed. Raises Away as `session` does.
         """
-        session, zxid = self.session, self._calls.loop.zxid
+        session = self.session
+        zxid = self._calls.loop.zxid
         session.is_exported = True
         self._calls.loop.lifelines.exported()
         return ExportedSession(session.id, session.password, session.timeout, zxid)
@@ -177,7 +178,8 @@ class Client(Operations):
 
         To hear of changes, give `connect` an instrument: see `Instrument.state`.
         """
-        loop, state = self._calls.loop, self.state
+        loop = self._calls.loop
+        state = self.state
         reasons = {State.AWAY: loop.servers.why, State.EXPIRED: loop.servers.why}
         reasons[State.CLOSED] = loop.why_aborted or "the block of connect() has ended"
         return ClientStanding(state, trio.current_time() - loop.since, reasons.get(state, ""))
@@ -778,7 +780,8 @@ class Client(Operations):
         """
         refuse_odd_data(data)
         refuse_no_number("seconds", seconds)
-        reserver, limit = self._reserver(path), seconds_to_wait(timeout)
+        reserver = self._reserver(path)
+        limit = seconds_to_wait(timeout)
         with time_limit(limit):
             return await reserver.reserve(seconds, bytes(data or b""), wait=limit > 0)
 

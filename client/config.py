@@ -504,7 +504,8 @@ def _seconds(value: float | str) -> float:
 
 
 def _auths(value: Iterable[AnyAuth]) -> tuple[Auth, ...]:
-    auths, found = [], []
+    auths = []
+    found = []
     for number, item in enumerate([value] if isinstance(value, str) and value else value):
         try:
             auths.append(_read_auth(item))

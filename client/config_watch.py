@@ -132,7 +132,9 @@ class Refusal(NamedTuple):
     quoted: Mapping[str, Znode] | None = None
 
 
-def _tell(reporter: ReleaseReporter, using: Release | None, refusal: Refusal | None) -> None:
+def _update_report(
+    reporter: ReleaseReporter, using: Release | None, refusal: Refusal | None
+) -> None:
     reporter.uses(using)
     if refusal is not None:
         reporter.refuses(*refusal)
@@ -142,7 +144,8 @@ class ReleaseSource:
     """Reads the states of a configuration (rule 2)."""
 
     def __init__(self, calls: Calls, full: str) -> None:
-        self._calls, self._full = calls, full
+        self._calls = calls
+        self._full = full
         self.watch: Watch | Releases = Watch(calls, full)
 
     async def next(self) -> tuple[dict[str, Znode], list[str]]:
@@ -174,9 +177,13 @@ class ConfigReader:
     def __init__(
         self, calls: Calls, full: str, cls: Any, codec: Codec, options: ConfigOptions
     ) -> None:
-        self._calls, self._cls, self._codec, self._options = calls, cls, codec, options
+        self._calls = calls
+        self._cls = cls
+        self._codec = codec
+        self._options = options
         self.path = calls.user_path(full)
-        file, name = options.cache_file, options.name
+        file = options.cache_file
+        name = options.name
         self._file = None if file is None else CacheFile(file, full)
         self._reporter = None if name is None else ReleaseReporter(calls, full, name)
         self.source = ReleaseSource(calls, full)
@@ -194,14 +201,15 @@ class ConfigReader:
         self._full = full
         self._refusal: Refusal | None = None
         """Why the latest configuration on the servers was rejected; None if it is valid."""
-        self._told: str | None = None
+        self._delivered_digest: str | None = None
         """The digest of the last release for which `on_change` has returned or raised."""
         self._raised: str | None = None
         """The problem to report if the last call of `on_change` raised an error."""
         self._below: tuple[bool, bool] | None = None
         """Whether the znode has children, and whether its own data shadow a file among them."""
         self._may_recall = self._file is not None
-        self._reading, self._recalling = trio.Lock(), trio.Lock()
+        self._reading = trio.Lock()
+        self._recalling = trio.Lock()
         self._scope = trio.CancelScope()
 
     def start(self) -> None:
@@ -224,8 +232,9 @@ class ConfigReader:
 
     def inherit(self, parent: "ConfigReader") -> None:
         """Begin with what the reader of the parent process knew at the fork."""
-        self.valid, self._file = parent.valid, parent._file
-        self._told = parent._told
+        self.valid = parent.valid
+        self._file = parent._file
+        self._delivered_digest = parent._delivered_digest
         self._raised = parent._raised
         self._may_recall = parent._may_recall
 
@@ -293,8 +302,10 @@ class ConfigReader:
                 error,
             )
             # Other errors come from the user's hooks and may quote secrets: report only their type.
-            told = repr(error) if isinstance(error, ZooKeeperError | Away) else type(error).__name__
-            self._refusal = Refusal(release_of({}), [told])
+            problem = (
+                repr(error) if isinstance(error, ZooKeeperError | Away) else type(error).__name__
+            )
+            self._refusal = Refusal(release_of({}), [problem])
             self.failure = error
             self._announce()
 
@@ -333,7 +344,8 @@ class ConfigReader:
     def _decode(self, files: Mapping[str, bytes | None]) -> Any:
         if "/" not in files:
             raise BadData([f"the configuration's znode {self.path} does not exist"])
-        codec, data = self._codec, files["/"] or b""
+        codec = self._codec
+        data = files["/"] or b""
         fields = FileFields(files, codec, self.path)
         make = partial(
             conversion.structured, codec, cls=self._cls, ignore_unknown=self._options.ignore_unknown
@@ -353,16 +365,19 @@ class ConfigReader:
         return make(plain)
 
     def _use(self, valid: ValidRelease) -> None:
-        self.valid, self.refused, self._may_recall = valid, None, False
+        self.valid = valid
+        self.refused = None
+        self._may_recall = False
         self._refusal = None
 
     def _report(self) -> None:
         """Update this reader's status report with the release in use, and any rejected release."""
         if self._reporter is None:
             return
-        using, refusal = None if self.valid is None else self.valid.release, self._refusal
+        using = None if self.valid is None else self.valid.release
+        refusal = self._refusal
         if using is not None and self._options.on_change is not None:
-            if using.digest != self._told:
+            if using.digest != self._delivered_digest:
                 if refusal is None:
                     # `on_change` has not finished with this release, which is reported afterwards.
                     return
@@ -377,7 +392,7 @@ class ConfigReader:
                 # No children: report a subtree, so that files published later show this reader as
                 # behind.
                 using = attrs.evolve(using, is_subtree=True)
-        _tell(self._reporter, using, refusal)
+        _update_report(self._reporter, using, refusal)
 
     async def _watch_below(self) -> None:
         """If the configuration is the znode's own data, watch for child files that are ignored."""
@@ -457,9 +472,10 @@ class ConfigReader:
 
     async def _call_back(self, on_change: Callable[[Any], object]) -> None:
         while True:
-            news, valid = self.news, self.valid
-            if valid is not None and valid.release.digest != self._told:
-                self._told = None
+            news = self.news
+            valid = self.valid
+            if valid is not None and valid.release.digest != self._delivered_digest:
+                self._delivered_digest = None
                 try:
                     if isawaitable(result := on_change(valid.value)):
                         await result
@@ -474,7 +490,7 @@ class ConfigReader:
                         " and the function will be called again at the next change",
                         self.path,
                     )
-                self._told = valid.release.digest
+                self._delivered_digest = valid.release.digest
                 self._report()
             await news.wait()
 
@@ -536,7 +552,7 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         if not (self._outlives_references or self._is_closed or self._calls.loop.is_forked):
             self.stop()
 
-    def _succeed(self, parent: "ConfigWatch[Settings]") -> bool:
+    def _take_over_from(self, parent: "ConfigWatch[Settings]") -> bool:
         """Take over the parent process's watch after a fork; return whether it keeps updating."""
         self._reader.inherit(parent._reader)
         if parent._is_closed:
@@ -558,7 +574,9 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         has ended the client, it raises ClientClosed.
         """
         reader = self._reader
-        valid, refused, failure = reader.valid, reader.refused, reader.failure
+        valid = reader.valid
+        refused = reader.refused
+        failure = reader.failure
         if self._calls.loop.is_forked:
             raise ForeignUse(FORKED)
         self._calls.loop.refuse_if_aborted()
@@ -618,7 +636,8 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
     @property
     def is_stale(self) -> bool:
         """Whether `current` may be old: it is from the cache file, or no changes arrive now."""
-        reader, watch = self._reader, self._reader.source.watch
+        reader = self._reader
+        watch = self._reader.source.watch
         if reader.valid is None or reader.valid.is_from_file or reader.stale_since is not None:
             return True
         if isinstance(watch, Releases) and self._calls.loop.state is State.CONNECTED:
@@ -631,7 +650,8 @@ class ConfigWatch(Iteration["Settings | BadConfig[Settings]"], Generic[Settings]
         return reader.source.watch.stale_since if since is None else since
 
     async def _next(self) -> Settings | BadConfig[Settings]:
-        reader, self._outlives_references = self._reader, False
+        reader = self._reader
+        self._outlives_references = False
         if self._needs_task:
             reader.start()
         if not reader.is_started:

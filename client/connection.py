@@ -354,7 +354,8 @@ async def attach(
         return _session(response, sent_at)
     if gives and response.session_id != session.id and await _owns_anything(connection):
         # The new id owns ephemeral znodes, so it is our session, renumbered by `coord migrate`.
-        session.id, session.password = response.session_id, response.password or b""
+        session.id = response.session_id
+        session.password = response.password or b""
     elif not gives or response.session_id != session.id:
         # A server may silently give a new session. The client must not take it for the old one.
         session.end("the server has expired the session")

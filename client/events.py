@@ -163,7 +163,8 @@ class FilledEvents(Iteration[Event | Resynced]):
 
     def _show(self, change: Change) -> Event:
         event = Event(change.kind, self._calls.user_path(change.path), change.zxid)
-        path, zxid = event.path, event.zxid
+        path = event.path
+        zxid = event.zxid
         assert self._shown is not None, (
             "an event came before the first Resynced: report this bug in coord"
         )

@@ -78,7 +78,8 @@ def release_of(
     tree: Mapping[str, Znode], *, is_subtree: bool = True, unreadable: Sequence[str] = ()
 ) -> Release:
     """Return the release in a `tree`, or without `is_subtree` that in its root alone."""
-    files, zxid = {}, 0
+    files = {}
+    zxid = 0
     closed = tuple(f"{path}/" for path in unreadable)
     for path, (data, stat) in files_of(tree).items():
         if path == "/" or (is_subtree and not f"{path}/".startswith(closed)):

@@ -155,7 +155,8 @@ class Watchdog:
             hold._lose(session.ended)
             return
         session.holds.add(hold)
-        self._session, self._has_held = session, True
+        self._session = session
+        self._has_held = True
         if session.proofs.deadline(hold.prove) < self._due:  # each look visits all holds
             self._news.set()
 

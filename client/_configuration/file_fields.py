@@ -70,7 +70,8 @@ class FileFields:
 
     def plain_value(self, cls: Any) -> Any:
         """Return the root's data as one value without quotes; None if they are meant as JSON."""
-        data, shape = self._files["/"], self._shape(cls)
+        data = self._files["/"]
+        shape = self._shape(cls)
         if self._codec is not JSON or shape.is_nested or shape.needed in (Any, bytes):
             return None
         if not data or data.lstrip().startswith((b'"', b"{", b"[")):
@@ -78,7 +79,8 @@ class FileFields:
         return self._value("/", cls)
 
     def _folder(self, path: str, cls: Any) -> Any:
-        cls, outer = self._shape(cls).needed, self._is_in_model
+        cls = self._shape(cls).needed
+        outer = self._is_in_model
         self._is_in_model = outer or is_model(cls)
         try:
             names = self._names.get(path, [])
@@ -93,15 +95,18 @@ class FileFields:
 
     def _keyed(self, path: str, names: list[str], cls: Any) -> dict[str, Any]:
         raw: dict[str, Any] = {}
-        fields, item = self._shape(cls).fields, (*get_args(cls), Any, Any)[1]
+        fields = self._shape(cls).fields
+        item = (*get_args(cls), Any, Any)[1]
         for name in names:
-            child, key = child_of(path, name), _key_of(name, fields)
+            child = child_of(path, name)
+            key = _key_of(name, fields)
             if fields is None or key in fields:
                 value = self._value(child, item if fields is None else fields[key])
             elif not self._has_data(child):  # skip an unknown folder without data, such as a lock's
                 continue
             elif is_model(cls) and cls.model_config.get("extra") == "allow":
-                key, value = _key_of(name, None), self._extra(child, cls)
+                key = _key_of(name, None)
+                value = self._extra(child, cls)
             else:
                 value = self._unknown(child)
             if child in self._yaml_files and key not in (fields or ()):
@@ -156,7 +161,8 @@ class FileFields:
         return bool(self._files[path]) or any(map(self._has_data, below))
 
     def _value(self, path: str, cls: Any) -> Any:
-        data, (_, needed, _, is_nested) = self._files[path], self._shape(cls)
+        data = self._files[path]
+        _, needed, _, is_nested = self._shape(cls)
         if data is None:
             raise NoAuth(self._root + path)
         suffix = path.rpartition(".")[2].lower()
@@ -171,7 +177,9 @@ class FileFields:
             if suffix in YAML_SUFFIXES:
                 return self._maybe_yaml(path, data, self._shape(cls))
             if suffix in FORMATS or is_nested:
-                return conversion.parsed(FORMATS.get(suffix) or self._usual(needed), data, cls)
+                return conversion.parsed(
+                    FORMATS.get(suffix) or self._default_codec(needed), data, cls
+                )
             return self._scalar(decoded(data), needed)
         except (BadData, UnknownEncoding) as error:
             is_secret = self._is_in_model and needed is sys.modules["pydantic"].SecretBytes
@@ -180,7 +188,7 @@ class FileFields:
             self._problems.append(f"{path[1:]}: {error}")
             return None
 
-    def _usual(self, cls: Any) -> Codec:
+    def _default_codec(self, cls: Any) -> Codec:
         # A TOML document cannot be a list.
         return JSON if self._codec is TOML and is_many(cls) else self._codec
 
@@ -189,14 +197,14 @@ class FileFields:
             plain = self._scalar(decoded(data), shape.needed)
             if isinstance(plain, list | dict) and shape.needed is not Any:
                 return self._as_written(plain, data, shape.given)
-            if not isinstance(plain, str) or self._takes(plain, shape.needed):
+            if not isinstance(plain, str) or self._accepts_text(plain, shape.needed):
                 return plain
             if (value := self._yaml(data, shape.given)) == plain.strip() or not data:
                 return plain
         else:
             if self._codec is not YAML:
                 with suppress(BadData):
-                    usual = conversion.parsed(self._usual(shape.needed), data, shape.given)
+                    usual = conversion.parsed(self._default_codec(shape.needed), data, shape.given)
                     return self._as_written(usual, data, shape.given)
             value = self._yaml(data, shape.given)
         self._yaml_files.add(path)
@@ -216,7 +224,7 @@ class FileFields:
                 return self._yaml(data, cls)
         return value
 
-    def _takes(self, text: str, cls: Any) -> bool:
+    def _accepts_text(self, text: str, cls: Any) -> bool:
         try:
             if self._is_in_model:
                 sys.modules["pydantic"].TypeAdapter(cls).validate_python(text)

@@ -69,7 +69,8 @@ def line_awaited(coroutine: object) -> str | None:
 
 
 def _line_in(stack: Iterable[traceback.FrameSummary]) -> str | None:
-    installed, own = [], []
+    installed = []
+    own = []
     for each in stack:
         if each.filename.startswith((_CLIENT, _COMMANDS, *_LOOPS)):
             continue
@@ -177,7 +178,8 @@ class Lookout(trio.abc.Instrument):
         self._over.set()
 
     def _watch_loop(self) -> None:
-        looked, turns = monotonic(), -1
+        looked = monotonic()
+        turns = -1
         while not self._over.wait(PATIENCE_SECONDS):
             before, looked = looked, monotonic()
             has_run = looked - before < 2 * PATIENCE_SECONDS  # else the whole process was paused

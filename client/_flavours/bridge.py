@@ -85,7 +85,8 @@ def refuse_green(module: str) -> None:
 
     Trio cannot run there, and a greenlet that waited for a client would block all others.
     """
-    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+    gevent = sys.modules.get("gevent.monkey")
+    eventlet = sys.modules.get("eventlet.patcher")
     if gevent is not None and gevent.is_module_patched(module.replace("thread", "threading")):
         name = "gevent"
     elif eventlet is not None and eventlet.is_monkey_patched(module):
@@ -105,8 +106,10 @@ class TrioThread:
 
     def __init__(self, mailbox: Mailbox, nursery: trio.Nursery) -> None:
         """Call this in that thread."""
-        self._mailbox, self._nursery = mailbox, nursery
-        self._ident, self._process = get_ident(), getpid()
+        self._mailbox = mailbox
+        self._nursery = nursery
+        self._ident = get_ident()
+        self._process = getpid()
         self.unfinished: set[Errand] = set()
         self.has_failed = False
 
@@ -239,7 +242,8 @@ def _begin_once() -> TrioThread:
 
 def _forget() -> None:
     global _thread, _beginning
-    _thread, _beginning = None, threading.RLock()
+    _thread = None
+    _beginning = threading.RLock()
 
 
 FORGETTERS.append(_forget)
@@ -281,7 +285,9 @@ class Body:
 
     def begin(self, value: Any) -> None:
         """Record that the body begins in the calling thread with this value."""
-        self.runs_in, self.holds = get_ident(), holds_in(value)
+        holds = holds_in(value)  # first, so that Ctrl-C cannot separate the next two lines
+        self.runs_in = get_ident()
+        self.holds = holds
         for each in self.holds:
             PROCESS.runs_in[each] = threading.current_thread()
 
@@ -313,7 +319,9 @@ class Body:
 
     def let_go(self) -> None:
         """Drop the references to the caller's side, so that no garbage collector is needed."""
-        self._on_over, self._line, self._is_gone = nothing, nothing, None
+        self._on_over = nothing
+        self._line = nothing
+        self._is_gone = None
 
     def must_end(self) -> None:
         """Tell a body that still runs that it has to end, and cancel its calls."""
@@ -376,7 +384,8 @@ class Visit:
     """A callback of the program, sent from the Trio thread to the waiting caller to run there."""
 
     def __init__(self, run: Callable[[], Any], body: Body) -> None:
-        self.run, self.body = run, body
+        self.run = run
+        self.body = body
 
     def refuse(self) -> None:
         """Skip the callback, because the caller has given up."""
@@ -394,7 +403,10 @@ class Errand:
         asker: Asker,
         within: Sequence[Body] = (),
     ) -> None:
-        self.thread, self._function, self._tell, self._asker = thread, function, tell, asker
+        self.thread = thread
+        self._function = function
+        self._tell = tell
+        self._asker = asker
         self._within = within
         """The bodies that the caller is in. If one has to end, the errand is cancelled."""
         self.context = copy_context()
@@ -478,10 +490,12 @@ class Errand:
     def _end(self, outcome: Outcome[Any]) -> None:
         self.detach()
         self.thread.unfinished.discard(self)
-        self.outcome, self.body = outcome, None
+        self.outcome = outcome
+        self.body = None
         # Without references back to its block, all is freed at once and not by the collector.
         tell, self._tell = self._tell, nothing
-        self._function, self._scope = trio.lowlevel.checkpoint, None
+        self._function = trio.lowlevel.checkpoint
+        self._scope = None
         tell(outcome)
 
 
@@ -501,7 +515,8 @@ class ReadErrand(Errand):
     ) -> None:
         """`post` sends the request if it can, and returns whether it did."""
         super().__init__(thread, function, tell, asker, within)
-        self._answer, self._post = answer, post
+        self._answer = answer
+        self._post = post
         self._is_posted = False
 
     def _send(self) -> None:

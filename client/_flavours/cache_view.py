@@ -43,7 +43,8 @@ class CacheView(threading.local):
 
     def __init__(self, cache: Cache, ask: Callable[[Callable[[], Any]], Any]) -> None:
         """`ask` runs a function in the clients' thread."""
-        self._cache, self._ask = cache, ask
+        self._cache = cache
+        self._ask = ask
         self._of_turn: tuple[Tree, int] | None = None
         self._loop: Any = None
         self._listed: tuple[Tree, int] | None = None
@@ -55,7 +56,9 @@ class CacheView(threading.local):
     def read(self, loop: Any, member: "partial[Any]") -> Any:
         """Answer a call of a member of the cache. loop: the caller's event loop, or None."""
         self._cache._calls.loop.refuse_if_aborted()  # noqa: SLF001
-        name, arguments, options = member.func.__name__, member.args[1:], member.keywords
+        name = member.func.__name__
+        arguments = member.args[1:]
+        options = member.keywords
         path = arguments[0] if arguments else options.get("path", options.get("key", "/"))
         tree, published = self._for_thread(name, path) if loop is None else self._for_turn(loop)
         if name in STATES:
@@ -74,7 +77,8 @@ class CacheView(threading.local):
     def _for_turn(self, loop: Any) -> tuple[Tree, int]:
         if self._of_turn is None or self._loop is not loop:
             loop.call_soon(self._end_turn)  # first, so that it precedes all news of later states
-            self._of_turn, self._loop = self._latest(), loop
+            self._of_turn = self._latest()
+            self._loop = loop
         return self._of_turn
 
     def _end_turn(self) -> None:
@@ -83,7 +87,8 @@ class CacheView(threading.local):
     def _for_thread(self, name: str, path: object) -> tuple[Tree, int]:
         age = monotonic() - self._listed_at
         if self._waits != WAITS.count or age > PROMISED_SECONDS:
-            self._listed, self._waits = None, WAITS.count
+            self._listed = None
+            self._waits = WAITS.count
         question = name in LISTINGS, path
         if self._listed is not None:
             is_new = question not in self._asked
@@ -95,5 +100,7 @@ class CacheView(threading.local):
                 return self._listed
         latest = self._latest()
         if name in LISTINGS:
-            self._listed, self._asked, self._listed_at = latest, {question}, monotonic()
+            self._listed = latest
+            self._asked = {question}
+            self._listed_at = monotonic()
         return latest

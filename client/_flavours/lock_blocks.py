@@ -51,7 +51,8 @@ class _Life(Errand):
 
     def go_on(self, function: Callable[[], Awaitable[Any]]) -> None:
         """Run the rest of the errand as a task."""
-        self.block, self._function = None, function
+        self.block = None
+        self._function = function
         self.thread.spawn(self._run, self.context)
 
     def end(self, outcome: Value[None] | Error) -> None:
@@ -108,11 +109,14 @@ class LockBlock(Block):
 
     def _on_entered(self) -> None:
         assert self._run is not None
-        held, body = self._run.result, self._body
+        held = self._run.result
+        body = self._body
         if held is None or held._must_end or body.has_ended or body.has_vanished:
             self.hand_over()
             return
-        self._held, held._on_cancel, body.then = held, self._on_cancel, self._leave
+        self._held = held
+        held._on_cancel = self._on_cancel
+        body.then = self._leave
         if body.can_vanish:  # only a task notices that the loop was closed
             at = trio.current_time() + bridge.LOOK_SECONDS
             held._source.janitor.timers.add(at, self.hand_over)

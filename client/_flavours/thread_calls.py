@@ -69,7 +69,8 @@ class ThreadBody:
     """A body that runs in the calling thread while a Trio task waits for its end."""
 
     def __init__(self, thread: TrioThread, flavour: Flavour) -> None:
-        self.thread, self._flavour = thread, flavour
+        self.thread = thread
+        self._flavour = flavour
         self.loss: Exception | None = None
         self._value: Any = None
         self._told: list[Callable[[], object]] = []
@@ -340,7 +341,8 @@ def _wait(
             outcome.run()
     except Empty:
         give_up()
-        outcome, is_late = end(), True
+        outcome = end()
+        is_late = True
     except BaseException:
         give_up()
         refuse(end())

@@ -38,7 +38,7 @@ from coord.client._inputs.field_types import (
 Validate = Callable[[Any, Any, dict[str, Any]], Any]
 """Builds a model from the data, its class and the options for pydantic."""
 
-_UNKNOWN = ("extra_forbidden", "unexpected_keyword_argument")
+_UNKNOWN_KEY_ERRORS = ("extra_forbidden", "unexpected_keyword_argument")
 
 
 def validated(validate: Validate, raw: Any, cls: Any, *, is_lenient: bool) -> Any:
@@ -48,72 +48,80 @@ def validated(validate: Validate, raw: Any, cls: Any, *, is_lenient: bool) -> An
     """
     if "extra" not in signature(cls.model_validate_json).parameters:  # pydantic before 2.12
         return validate(raw, cls, {})
-    settings = _settings_within(cls)
-    if is_lenient or _setting(cls) == "ignore":
+    settings = _nested_extra_settings(cls)
+    if is_lenient or _extra_setting(cls) == "ignore":
         if "allow" not in settings:
             return validate(raw, cls, {"extra": "ignore"})
         if "forbid" in settings:
-            raw = _without_forbidden(validate, raw, cls)
-            if _unknown_keys(validate, raw, cls, {}):  # some remain if a validator has moved them
+            raw = _drop_forbidden_keys(validate, raw, cls)
+            if _unknown_key_errors(
+                validate, raw, cls, {}
+            ):  # some remain if a validator has moved them
                 return validate(raw, cls, {"extra": "allow"})
         return validate(raw, cls, {})
     if settings <= {None, "forbid"}:
         return validate(raw, cls, {"extra": "forbid"})
-    return _by_own_settings(validate, raw, cls)
+    return _validate_with_mixed_settings(validate, raw, cls)
 
 
-def _by_own_settings(validate: Validate, raw: Any, cls: Any) -> Any:
+def _validate_with_mixed_settings(validate: Validate, raw: Any, cls: Any) -> Any:
     """Build a model whose nested models differ in `extra`; reject keys that they do not allow."""
     model = validate(deepcopy(raw), cls, {})
-    if _setting(cls) in (None, "forbid"):
+    if _extra_setting(cls) in (None, "forbid"):
         try:
-            exact = validate(deepcopy(raw), cls, {"extra": "forbid"})
+            strict_model = validate(deepcopy(raw), cls, {"extra": "forbid"})
         except sys.modules["pydantic"].ValidationError as error:
-            faults = [each for each in error.errors() if each["type"] in _UNKNOWN]
+            key_errors = [each for each in error.errors() if each["type"] in _UNKNOWN_KEY_ERRORS]
         except (AttributeError, TypeError):
             # A user's validator read `model_extra`, which "forbid" sets to None.
-            faults = list(_extras(validate(deepcopy(raw), cls, {"extra": "allow"}), ()))
+            key_errors = list(
+                _errors_for_extras(validate(deepcopy(raw), cls, {"extra": "allow"}), ())
+            )
         else:
             # Prefer the strict result if it chose another union member: ours may have dropped keys.
-            return model if _classes_in(model) == _classes_in(exact) else exact
-        faults = [each for each in faults if not _is_kept(model, each["loc"])]
-        if faults := [each for each in faults if _is_unwanted(model, each["loc"])]:
-            raise sys.modules["pydantic"].ValidationError.from_exception_data(cls.__name__, faults)
+            return model if _nested_types(model) == _nested_types(strict_model) else strict_model
+        key_errors = [each for each in key_errors if not _is_kept_by_typed_dict(model, each["loc"])]
+        if key_errors := [each for each in key_errors if _is_forbidden_key(model, each["loc"])]:
+            raise sys.modules["pydantic"].ValidationError.from_exception_data(
+                cls.__name__, key_errors
+            )
     return model
 
 
-def _classes_in(value: Any) -> Any:
+def _nested_types(value: Any) -> Any:
     """Return the nested types of an object, to compare which members of unions were chosen."""
     if is_model(type(value)):
         fields = {name: each for name, each in value if name in value.model_fields_set}
-        return type(value), _classes_in(fields)
+        return type(value), _nested_types(fields)
     if isinstance(value, Mapping):
-        return _classes_in(list(value.values()))
-    return list(map(_classes_in, value)) if isinstance(value, list | tuple) else type(value)
+        return _nested_types(list(value.values()))
+    return list(map(_nested_types, value)) if isinstance(value, list | tuple) else type(value)
 
 
-def _setting(cls: Any) -> Any:
+def _extra_setting(cls: Any) -> Any:
     cls = get_origin(cls) or cls
     config = cls.model_config if is_model(cls) else getattr(cls, "__pydantic_config__", {})
     return config.get("extra")
 
 
 @lru_cache(maxsize=256)
-def _settings_within(cls: Any) -> set[str | None]:
-    return {_setting(each) for each in types_within(cls)}
+def _nested_extra_settings(cls: Any) -> set[str | None]:
+    return {_extra_setting(each) for each in types_within(cls)}
 
 
-def _unknown_keys(validate: Validate, raw: Any, cls: Any, options: dict[str, Any]) -> list[Any]:
+def _unknown_key_errors(
+    validate: Validate, raw: Any, cls: Any, options: dict[str, Any]
+) -> list[Any]:
     try:
         validate(deepcopy(raw), cls, options)  # a validator may change its input
     except sys.modules["pydantic"].ValidationError as error:
-        return [each for each in error.errors() if each["type"] in _UNKNOWN]
+        return [each for each in error.errors() if each["type"] in _UNKNOWN_KEY_ERRORS]
     return []
 
 
-def _extras(value: Any, location: tuple[Any, ...]) -> Iterator[Any]:
+def _errors_for_extras(value: Any, location: tuple[Any, ...]) -> Iterator[Any]:
     """Yield an "extra_forbidden" error for each undeclared key of the models nested in `value`."""
-    value = _content(value)
+    value = _unwrap_root_model(value)
     parts: Any = ()
     if is_model(type(value)):
         parts = value
@@ -124,57 +132,63 @@ def _extras(value: Any, location: tuple[Any, ...]) -> Iterator[Any]:
     elif isinstance(value, list | tuple):
         parts = enumerate(value)
     for step, part in parts:
-        yield from _extras(part, (*location, step))
+        yield from _errors_for_extras(part, (*location, step))
 
 
-def _without_forbidden(validate: Validate, raw: Any, cls: Any) -> Any:
-    if not (faults := _unknown_keys(validate, raw, cls, {})):
+def _drop_forbidden_keys(validate: Validate, raw: Any, cls: Any) -> Any:
+    """Return the data without the unknown keys that models with `extra="forbid"` would reject."""
+    if not (key_errors := _unknown_key_errors(validate, raw, cls, {})):
         return raw
     model = validate(deepcopy(raw), cls, {"extra": "allow"})
     raw = deepcopy(raw)
-    for fault in faults:
-        *parents, key = fault["loc"]
-        table = _along(raw, parents)[-1]
-        if isinstance(table, dict) and _is_unwanted(model, fault["loc"]):
-            for each in [each for each in table if str(each) == str(key)]:
-                del table[each]
+    for key_error in key_errors:
+        *parents, key = key_error["loc"]
+        mapping = _objects_along(raw, parents)[-1]
+        if isinstance(mapping, dict) and _is_forbidden_key(model, key_error["loc"]):
+            for each in [each for each in mapping if str(each) == str(key)]:
+                del mapping[each]
     return raw
 
 
-def _is_kept(model: Any, location: Sequence[Any]) -> bool:
+def _is_kept_by_typed_dict(model: Any, location: Sequence[Any]) -> bool:
     """Whether the key at `location` survived in a TypedDict, which thus allows extra keys."""
-    owner = _along(model, location[:-1])[-1]
+    owner = _objects_along(model, location[:-1])[-1]
     return isinstance(owner, dict) and location[-1] in owner
 
 
-def _is_unwanted(model: Any, location: Sequence[Any]) -> bool:
+def _is_forbidden_key(model: Any, location: Sequence[Any]) -> bool:
     """Whether the key at `location` is undeclared, in a class that does not allow extra keys."""
     *parents, key = location
-    owners = [type(each) for each in _along(model, parents)]
+    owners = [type(each) for each in _objects_along(model, parents)]
     if has_fields(owners[-1]) and key in declared_fields(owners[-1]):
         return False  # the error came from a union member that was not chosen
     # A dataclass or TypedDict without its own `extra` inherits that of the enclosing model.
-    deciding = [each for each in owners if is_model(each) or _setting(each)]
-    return not deciding or _setting(deciding[-1]) in (None, "forbid")
+    configured = [each for each in owners if is_model(each) or _extra_setting(each)]
+    return not configured or _extra_setting(configured[-1]) in (None, "forbid")
 
 
-def _along(value: Any, location: Sequence[Any]) -> list[Any]:
+def _objects_along(value: Any, location: Sequence[Any]) -> list[Any]:
     """Return `value` and each nested object down to `location`.
 
     pydantic also puts the names of union members into a location. Those steps are skipped.
     """
-    found = [_content(value)]
+    found = [_unwrap_root_model(value)]
     for step in location:
         with suppress(LookupError):
-            found.append(_content(_part(found[-1], step)))
+            found.append(_unwrap_root_model(_child_at(found[-1], step)))
     return found
 
 
-def _content(value: Any) -> Any:
-    return _content(value.root) if getattr(value, "__pydantic_root_model__", False) else value
+def _unwrap_root_model(value: Any) -> Any:
+    return (
+        _unwrap_root_model(value.root)
+        if getattr(value, "__pydantic_root_model__", False)
+        else value
+    )
 
 
-def _part(value: Any, step: Any) -> Any:
+def _child_at(value: Any, step: Any) -> Any:
+    """Return the item or field that one step of a location names, or raise LookupError."""
     if isinstance(value, Mapping):
         if step in value:
             return value[step]

@@ -30,7 +30,7 @@ class NoYaml(ValueError):  # noqa: N818  (says what is missing)
     """PyYAML is not installed."""
 
 
-def _demand_package() -> None:
+def _require_pyyaml() -> None:
     try:
         yaml.SafeLoader  # noqa: B018  (imports it)
     except ImportError:
@@ -41,7 +41,7 @@ def _demand_package() -> None:
 
 def from_yaml(data: bytes, cls: Any = Any, convert: Convert | None = None) -> Any:
     """Parse one YAML document for a reader of `cls`; raise ValueError if it is invalid."""
-    _demand_package()
+    _require_pyyaml()
     try:
         loader: Any = yaml.SafeLoader(decoded(data))
         if not loader.check_node():
@@ -52,7 +52,7 @@ def from_yaml(data: bytes, cls: Any = Any, convert: Convert | None = None) -> An
                 "this is a multi-document YAML file, but a reader takes a single document: remove"
                 f" the second document in {_line(loader.peek_event())}, or give it its own file"
             )
-        _Inspection().size_of(node)
+        _NodeChecker().size_of(node)
         node = retagged(node, [cls], convert)
         _refuse_duplicates(loader, node)
         return loader.construct_document(node)
@@ -65,11 +65,11 @@ def from_yaml(data: bytes, cls: Any = Any, convert: Convert | None = None) -> An
 
 def to_yaml(raw: Any) -> bytes:
     """Serialize to YAML; raise ValueError for a value that JSON cannot represent."""
-    _demand_package()
+    _require_pyyaml()
     return yaml.safe_dump(json.loads(to_json(raw)), sort_keys=False).encode()
 
 
-class _Inspection:
+class _NodeChecker:
     """Checks the nodes of a document before the loader expands its aliases and merges."""
 
     def __init__(self) -> None:

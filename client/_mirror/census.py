@@ -38,7 +38,8 @@ class Census:
         """Forget a deleted znode; return whether it was counted."""
         self.folders.pop(path, None)
         self.hidden.discard(path)
-        names, name = self.folders.get(parent_of(path), set()), path.rpartition("/")[2]
+        names = self.folders.get(parent_of(path), set())
+        name = path.rpartition("/")[2]
         was_counted = name in names
         names.discard(name)
         return was_counted

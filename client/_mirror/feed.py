@@ -282,12 +282,14 @@ class Feed(EventListener):
             total = jute.decode(GetAllChildrenNumberReply, reply.body)[0].total
             self.mirror.counted(read, reply.zxid, total)
             return
-        data, names = None, None
+        data = None
+        names = None
         if read.need == Need.DATA:
             data, stat = read_znode(reply.body)
         elif read.need == Need.STAT:
             stat = read_stat(reply.body)
         else:
             listed = jute.decode(GetChildren2Reply, reply.body)[0]
-            names, stat = listed.children, stat_of(listed.stat)
+            names = listed.children
+            stat = stat_of(listed.stat)
         self.mirror.found(read, reply.zxid, stat, data, names)

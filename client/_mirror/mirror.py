@@ -202,7 +202,8 @@ class Mirror:
 
     def glance(self) -> tuple[Tree, int] | None:
         """Return the published state and its number in any thread; None while it changes."""
-        generation, published = self._generation, self.published
+        generation = self._generation
+        published = self.published
         tree = self._handed[object()] = Tree(self.nodes, self.zxid)
         return (tree, published) if generation == self._generation and generation % 2 == 0 else None
 
@@ -394,7 +395,9 @@ class Mirror:
             self._cut = Cut(zxid, self._news, self._is_whole, self.heard, omissible, set())
             self._open = set(self._needs)
             self._hot &= self._named
-        self._news, self._is_whole, self._omissible = {}, False, set()
+        self._news = {}
+        self._is_whole = False
+        self._omissible = set()
         self._is_visiting = self._is_listing_all = False
         self._visited.clear()
         self._named.clear()
@@ -448,7 +451,8 @@ class Mirror:
 
     def _find_omissible(self, kind: EventType, path: str, zxid: int) -> None:
         if zxid != self._transaction:
-            self._transaction, self._created = zxid, [] if zxid > 0 else None
+            self._transaction = zxid
+            self._created = [] if zxid > 0 else None
         if kind != EventType.NODE_CREATED:
             self._omissible.difference_update(self._created or ())
             self._created = None
@@ -532,7 +536,8 @@ class Mirror:
         if cut.omitted:
             self._postpone(cut)
         self._generation += 1  # before reading `_handed`, so that a concurrent `glance` fails
-        news, old = cut.news, self.nodes.znodes
+        news = cut.news
+        old = self.nodes.znodes
         if cut.is_whole:
             news.update((path, None) for path in old.keys() - news.keys())
         differs = {path: znode for path, znode in news.items() if old.get(path) != znode}
@@ -544,8 +549,10 @@ class Mirror:
                 self.nodes.remove(path)
             else:
                 self.nodes.put(path, znode)
-        self.zxid, self.included = cut.zxid, cut.heard
-        self.is_visited, self.starved = True, 0
+        self.zxid = cut.zxid
+        self.included = cut.heard
+        self.is_visited = True
+        self.starved = 0
         if differs or not self.published:
             self.published += 1
         self._generation += 1

@@ -122,7 +122,7 @@ class Distances:
             if each != current and (each == measured[0] or self._cost(each) < nearer)
         ]
 
-    def in_doubt(self, current: Route) -> list[Route]:
+    def needing_measurement(self, current: Route) -> list[Route]:
         """Return the routes that have too few measurements, and might be better than `current`."""
         priority, seconds = self._cost(current)
         rivals = self._drawn()
@@ -210,7 +210,7 @@ class Distances:
             await self._resolve_all(SURVEY_SECONDS)
         with trio.move_on_after(SURVEY_SECONDS):
             async with trio.open_nursery() as nursery:
-                for route in self.in_doubt(current):
+                for route in self.needing_measurement(current):
                     if route.place is not None:
                         spawn(nursery, measure, route)
 

@@ -50,14 +50,14 @@ class NearServers(ServerList):
         """The route of the latest connection to each server."""
         self._failed_routes: list[Route] = []
         """The routes that have failed since the last stable connection, oldest failure first."""
-        self._tell_distances()
+        self._update_distances()
 
     def follow(self, members: list[HostPort]) -> None:
         """Also try and rank the ensemble's members."""
         super().follow(members)
-        self._tell_distances()
+        self._update_distances()
 
-    def _tell_distances(self) -> None:
+    def _update_distances(self) -> None:
         service = self._service
         self._distances.consider({each: service.priority(each) if service else 0 for each in self})
 
@@ -133,7 +133,9 @@ class NearServers(ServerList):
     def is_displaced(self) -> bool:
         """Whether a better server than the current one is known, or may yet be measured."""
         current = self.current
-        return bool(self._distances.better_than(current) or self._distances.in_doubt(current))
+        return bool(
+            self._distances.better_than(current) or self._distances.needing_measurement(current)
+        )
 
     async def better(self) -> Route | None:
         """Return a preferred or nearer server that accepts writes now; None if there is none."""

@@ -246,7 +246,8 @@ class Pipeline:
         self._now: Callable[[], float] = trio.lowlevel.current_clock().current_time
         self.heard_at = self._now()
         """When the server was last heard, by Trio's clock."""
-        self._on_event, self._on_room = on_event, on_room
+        self._on_event = on_event
+        self._on_room = on_room
         self._wire = ClientConnection(REPLY_BYTES_MAX)
         self._xid = 0
         self._last_ordered_zxid = zxid
@@ -321,7 +322,8 @@ class Pipeline:
 
     def post_together(self, requests: Sequence[Pending]) -> None:
         """Send a few requests with one write. One that cannot be encoded gets that error."""
-        is_idle, frames = len(self._pending) < UNBATCHED_MAX, []
+        is_idle = len(self._pending) < UNBATCHED_MAX
+        frames = []
         for each in requests:
             try:
                 frames.append(Pipeline._enqueue(self, each))
@@ -412,8 +414,10 @@ class Pipeline:
         if not data:
             raise ConnectionBroken("the server closed the connection, so the client reconnects")
         self.heard_at = self._now()
-        items, functions = self._wire.receive(data), self._afterwards
-        self._is_amid_reply, self._is_taking = not items, True
+        items = self._wire.receive(data)
+        functions = self._afterwards
+        self._is_amid_reply = not items
+        self._is_taking = True
         try:
             for item in items:
                 Pipeline._take(self, item)
@@ -437,7 +441,8 @@ class Pipeline:
             assert isinstance(item, Notification)
             self._on_event(item)
             return
-        xid, error = item.xid, item.error
+        xid = item.xid
+        error = item.error
         queue = self._pending
         if xid < 0:
             queue = self._pings if xid == Xid.PING else self._auths

@@ -28,7 +28,8 @@ from coord.client.session import Session
 from coord.host.tcp import ends_of
 from coord.wire.crash import CrashVerdict
 
-_CLOSE_IN_ORDER, _RESET_AT_CLOSE = struct.pack("ii", 0, 0), struct.pack("ii", 1, 0)
+_CLOSE_IN_ORDER = struct.pack("ii", 0, 0)
+_RESET_AT_CLOSE = struct.pack("ii", 1, 0)
 """The values of SO_LINGER: off, and on with a time of 0."""
 _TCP = (socket.AF_INET, socket.AF_INET6)
 

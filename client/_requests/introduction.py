@@ -33,24 +33,28 @@ class Introduction:
 
     def __init__(self, loop: SessionLoop) -> None:
         self._loop = loop
-        self._told: Session | None = None
+        self._introduced: Session | None = None
         self._asked: trio.Event | None = None
         """Identifies the last connection whose abilities were read, by its `detached` event."""
 
     def offer(self, session: Session) -> None:
         """Start to send the host and pid, unless this session or connection has done so already."""
-        if session is self._told or session.detached is self._asked:
+        if session is self._introduced or session.detached is self._asked:
             return
         connection = self._loop.live
         if connection is not None and connection.session is session and connection.room >= ROOM_MIN:
             self._asked = session.detached
-            connection.post(Pending(OpCode.GET_DATA, ASK_ABILITIES, partial(self._tell, session)))
+            connection.post(
+                Pending(OpCode.GET_DATA, ASK_ABILITIES, partial(self._on_abilities, session))
+            )
 
-    def _tell(self, session: Session, abilities: Reply) -> None:
+    def _on_abilities(self, session: Session, abilities: Reply) -> None:
         connection = self._loop.live  # the one that has answered, unless the client is closing
         if connection and not abilities.error and WHEREABOUTS in abilities_in(abilities):
-            connection.post(Pending(OpCode.INTRODUCE, this_process(), partial(self._note, session)))
+            connection.post(
+                Pending(OpCode.INTRODUCE, this_process(), partial(self._on_introduced, session))
+            )
 
-    def _note(self, session: Session, reply: Reply) -> None:
+    def _on_introduced(self, session: Session, reply: Reply) -> None:
         if not reply.error:
-            self._told = session
+            self._introduced = session

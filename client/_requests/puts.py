@@ -75,7 +75,8 @@ class Puts:
             left = await self._put_at_once(znodes)
 
         async def put_alone(path: str) -> None:
-            data, lost = znodes[path], left[path]
+            data = znodes[path]
+            lost = left[path]
             try:
                 await put(self._calls, path, data, self._acls, idempotent=True, lost=lost)
             except (ZooKeeperError, ValueError) as error:

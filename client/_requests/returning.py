@@ -66,16 +66,16 @@ class Returning:
     async def run(self) -> None:
         """Look for a better server from time to time, until cancelled."""
         while True:
-            earlier_ties = self._ties()
+            earlier_pins = self._pins()
             doublings = min(max(self._failures - 1, 0), DOUBLINGS_MAX)
             await trio.sleep(random.uniform(*WAIT_SECONDS) * 2**doublings)
             connection = self._loop.live
             if not self._servers.is_displaced:
                 self._failures = 0
-            elif connection and self._may_leave(connection) and not earlier_ties & self._ties():
+            elif connection and self._may_leave(connection) and not earlier_pins & self._pins():
                 await self._attempt(connection)
 
-    def _ties(self) -> set[object]:
+    def _pins(self) -> set[object]:
         loop = self._loop
         holds = loop.session.holds if loop.session else ()
         return {*holds, *loop.leases, *loop.queued, *loop.watches.irreplaceable()}
@@ -109,7 +109,7 @@ class Returning:
     async def _prepare(self, connection: SessionConnection, route: Route) -> trio.abc.Stream | None:
         """Pause and drain the connection; return a stream to the new server, or None to stay."""
         for _ in range(PAUSES_MAX):
-            await self._pause_between_ties(connection)
+            await self._pause_when_unpinned(connection)
             if not (connection.is_paused and self._may_leave(connection)):
                 break
             with trio.fail_after(PAUSE_SECONDS):
@@ -123,13 +123,13 @@ class Returning:
             self._loop.unpause(connection)
         return None
 
-    async def _pause_between_ties(self, connection: SessionConnection) -> None:
+    async def _pause_when_unpinned(self, connection: SessionConnection) -> None:
         """Pause requests as soon as no lock or watch pins the client, or give up after a limit."""
         holds_back = False
         ended = trio.Event()
 
         def try_to_pause() -> bool:
-            connection.is_paused = connection.is_paused or not self._ties()
+            connection.is_paused = connection.is_paused or not self._pins()
             return connection.is_paused
 
         async def before_hold() -> None:
@@ -144,10 +144,10 @@ class Returning:
         self._loop.before_hold = before_hold
         try:
             await poll(GAP_SECONDS - HOLD_BACK_SECONDS)
-            earlier_ties = self._ties()
+            earlier_pins = self._pins()
             await poll(HOLD_BACK_SECONDS)
             # Delay new locks only if the current ones are short-lived.
-            if not earlier_ties & self._ties():
+            if not earlier_pins & self._pins():
                 holds_back = True
                 await poll(HOLD_BACK_SECONDS)
         finally:
@@ -161,7 +161,7 @@ class Returning:
         return self._is_free(connection)
 
     def _is_free(self, connection: SessionConnection) -> bool:
-        return self._may_leave(connection) and not self._ties()
+        return self._may_leave(connection) and not self._pins()
 
 
 async def _is_coord(connection: SessionConnection) -> bool:

@@ -29,7 +29,9 @@ class Waiting:
     """A task that waits for a connection with room."""
 
     def __init__(self, since: float, requests: Sequence[Pending], session: Session | None) -> None:
-        self.since, self.requests, self.session = since, requests, session
+        self.since = since
+        self.requests = requests
+        self.session = session
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

@@ -24,8 +24,8 @@ from typing import Any
 import attrs
 import trio
 
+from coord.client._diagnosis.error_context import ErrorContext
 from coord.client._diagnosis.logs import LibraryLog
-from coord.client._diagnosis.viewpoint import Viewpoint
 from coord.client._network.pipeline import ConnectionBroken, Decode, NotSent, Pending
 from coord.client._network.release_on_crash import Lifelines
 from coord.client._network.server_choice import ServerList, Unreachable
@@ -129,7 +129,9 @@ class SessionLoop(Sender[SessionConnection]):
         """Sent on every connection; `add_auth` appends to it."""
         shows = config.tls is not None and config.tls.certificate is not None
         shows = shows and all(each.scheme != ANONYMOUS for each in config.auth)
-        self.user_path = Viewpoint(config.hosts.user_path, self._identities, has_certificate=shows)
+        self.user_path = ErrorContext(
+            config.hosts.user_path, self._identities, has_certificate=shows
+        )
         self.watchdog = Watchdog(clock)
         self._zxid = 0 if given is None else given.zxid
         self._told_state = State.AWAY
@@ -176,7 +178,8 @@ class SessionLoop(Sender[SessionConnection]):
         if self._refusal is not None:
             return State.CLOSED
         was_moving = self.is_moving  # a move may begin or end while another thread is in here
-        connection, session = self._live, self.session
+        connection = self._live
+        session = self.session
         if connection is not None:
             return State.CONNECTED if connection.session is session else State.READ_ONLY
         if was_moving or self.is_moving:
@@ -588,7 +591,8 @@ class SessionLoop(Sender[SessionConnection]):
 
     def halt(self, reason: str) -> None:
         """Mark all locks and leases as lost, and fail all calls. Nothing is sent to the servers."""
-        self.is_ending, self._refusal = True, ClientClosed(reason)
+        self._refusal = ClientClosed(reason)
+        self.is_ending = True
         for lease in self.leases.copy():
             lease._lose(reason)
         if self.session is not None:
@@ -653,14 +657,14 @@ class SessionLoop(Sender[SessionConnection]):
         assert session is not None
         connection = None
         try:
-            connection = await self._greet(move.stream)
+            connection = await self._handshake(move.stream)
             move.on_arrival()
         except (ConnectionBroken, *FAILURES) as error:
             move.failure = str(error) or "the server did not answer in time"
             with suppress(ConnectionBroken, *FAILURES):
                 with self._attempt():
                     stream = await move.go_back()
-                connection = await self._greet(stream)
+                connection = await self._handshake(stream)
         if connection is not None and connection.session is not None:
             self._replace(connection, connection.session)
             for pending in move.deferred:
@@ -731,7 +735,7 @@ class SessionLoop(Sender[SessionConnection]):
         try:
             with self._attempt():
                 stream = await self.servers.reach()
-            return await self._greet(stream)
+            return await self._handshake(stream)
         except (ConnectionBroken, *FAILURES) as error:
             if stream is not None:
                 self.servers.refuses(error)
@@ -741,7 +745,7 @@ class SessionLoop(Sender[SessionConnection]):
                 await self.servers.pause()
         return None
 
-    async def _greet(self, stream: trio.abc.Stream) -> SessionConnection | None:
+    async def _handshake(self, stream: trio.abc.Stream) -> SessionConnection | None:
         """Ask a server for the session, and log in. Return None if the session has expired."""
         connection = self._new_connection(stream)
         try:
@@ -809,7 +813,8 @@ class SessionLoop(Sender[SessionConnection]):
                 posted = connection.post_auth(identity.scheme, identity.credential)
                 posted.then = partial(self._check_credential, connection, identity)
         connection.on_abilities = self.user_path.learn
-        self._connection, self._was_connected = connection, True
+        self._connection = connection
+        self._was_connected = True
         for path in sorted(self._discarded):
             self.discard(path)
         if not self.is_moving:

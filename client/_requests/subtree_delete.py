@@ -22,7 +22,8 @@ class _Listing:
     """The paths of a subtree, as far as this client may list them."""
 
     def __init__(self, calls: Calls, root: str) -> None:
-        self._calls, self._root = calls, root
+        self._calls = calls
+        self._root = root
         self._children: dict[str, list[str]] = {}
         self.unlistable: set[str] = set()
         """The znodes whose listing raised NoAuth. Deleting them still works if they are leaves."""
@@ -33,7 +34,8 @@ class _Listing:
         busy: the folders to list once more at the end, because others keep changing them.
         """
         self._children.clear()
-        level, size = [self._root], 0
+        level = [self._root]
+        size = 0
         while level:
             size += sum(_DELETE_BYTES + len(path.encode()) for path in level)
             if size > FRAME_BYTES_MAX:
@@ -62,7 +64,8 @@ async def delete_at_once(calls: Calls, root: str, version: int) -> bool:
 
     Raises NoAuth and BadVersion, and has then deleted nothing.
     """
-    listing, busy = _Listing(calls, root), set[str]()
+    listing = _Listing(calls, root)
+    busy = set[str]()
     for _ in range(TRIES):
         if (paths := await listing.read(busy)) is None:
             return False

@@ -18,10 +18,12 @@ RESTORED: Final = 1 << 39
 
 async def is_unchanged(calls: Calls, top: str, since: int, *, recursive: bool) -> bool:
     """Return True only if no write after `since` and before this call has touched the znodes."""
-    level, newest = [top], 0
+    level = [top]
+    newest = 0
     try:
         while level and newest <= since:
-            found, level = await results_of(calls.children, level), []
+            found = await results_of(calls.children, level)
+            level = []
             for path, (names, stat) in found.items():
                 newest = max(newest, stat.mzxid, stat.pzxid if recursive else 0)
                 level += [child_of(path, name) for name in names if recursive]

@@ -62,8 +62,10 @@ class ThreadPoller:
     def __init__(self, runner: Any) -> None:
         """Raises an error, and leaves Trio as it is, if Trio or the system lacks something."""
         trios = runner.io_manager
-        self._get_events, self._notify_closing = trios.get_events, trios.notify_closing
-        self._runnable, self._next_deadline = runner.runq, runner.deadlines.next_deadline
+        self._get_events = trios.get_events
+        self._notify_closing = trios.notify_closing
+        self._runnable = runner.runq
+        self._next_deadline = runner.deadlines.next_deadline
         self._now: Callable[[], float] = runner.clock.current_time
         self._trios: int = trios._epoll.fileno()  # noqa: SLF001
         self._write: Callable[[int, int], None] = _os.eventfd_write
@@ -110,7 +112,9 @@ class ThreadPoller:
         self.is_in_use = True
         until = self._now() + seconds
         while True:
-            was_put_off, is_rung, has_events = self._is_put_off, False, False
+            was_put_off = self._is_put_off
+            is_rung = False
+            has_events = False
             for descriptor, _events in self._epoll.poll(0.0 if was_put_off else seconds):
                 if descriptor == self._bell:
                     is_rung = True

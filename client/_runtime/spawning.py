@@ -22,9 +22,11 @@ _supervisors: dict[trio.Nursery, Callable[[BaseException], object]] = {}
 
 
 @contextmanager
-def supervised(nursery: trio.Nursery, tell: Callable[[BaseException], object]) -> Iterator[None]:
-    """Call `tell` when a task that `spawn` started fails, before the nursery is cancelled."""
-    _supervisors[nursery] = tell
+def supervised(
+    nursery: trio.Nursery, on_error: Callable[[BaseException], object]
+) -> Iterator[None]:
+    """Call `on_error` when a task that `spawn` started fails, before the nursery is cancelled."""
+    _supervisors[nursery] = on_error
     try:
         yield
     finally:
@@ -65,9 +67,9 @@ async def _reported(
         raise
     except BaseException as error:
         # GeneratorExit is normal while the interpreter shuts down. At other times, report it too.
-        tell = None if sys.is_finalizing() else _supervisors.get(nursery)
-        if tell is not None and (cause := without(error, trio.Cancelled)) is not None:
-            tell(cause)
+        on_error = None if sys.is_finalizing() else _supervisors.get(nursery)
+        if on_error is not None and (cause := without(error, trio.Cancelled)) is not None:
+            on_error(cause)
         raise
 
 

@@ -123,7 +123,8 @@ class Term(Held):
     async def _write(
         self, path: str, data: bytes, take: Callable[[Reply], None] | None = None
     ) -> None:
-        call, request = self._calls.loop.call, SetDataRequest(path, data, -1)
+        call = self._calls.loop.call
+        request = SetDataRequest(path, data, -1)
         try:
             await until_answered(partial(call, OpCode.SET_DATA, request, self.session, take))
         except NoNode:

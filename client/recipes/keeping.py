@@ -94,7 +94,8 @@ class Kept:
             znode.is_in_doubt = True
             write = partial(put, self._calls, znode.path, znode.data, self._calls.default_acl)
             stat = await once_permitted(partial(write, idempotent=True, ttl=self.seconds))
-            znode.mzxid, znode.is_in_doubt = stat.mzxid, False
+            znode.mzxid = stat.mzxid
+            znode.is_in_doubt = False
 
 
 @scope

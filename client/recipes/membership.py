@@ -288,7 +288,8 @@ class Member:
                 else:
                     self.token = stat.czxid
                     return True
-                self.token, self._written = stat.czxid, wanted
+                self.token = stat.czxid
+                self._written = wanted
             except (NodeExists, BadVersion, SessionExpired, ReplyLost):
                 continue  # read it again
             except NoNode:

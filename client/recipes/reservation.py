@@ -80,7 +80,8 @@ class ReservedPlace(Place):
 
     def __init__(self, session: Session, key: ReservationKey, block: int = 0) -> None:
         Place.__init__(self, session, key.path, "", is_owned=False)
-        self.key, self.block = key, block
+        self.key = key
+        self.block = block
 
     def finish(self) -> None:
         """Mark the release as finished or abandoned, and stop watching the reservation's znode."""
@@ -107,7 +108,8 @@ class Reserver(Acquirer):
 
     async def reserve(self, seconds: float, data: bytes, *, wait: bool) -> Ticket:
         """Reserve the lock and return its ticket. A failed or cancelled call leaves no znode."""
-        path, take = self.calls.user_path(self.parent), self.reservations.take
+        path = self.calls.user_path(self.parent)
+        take = self.reservations.take
         ms_of(seconds)
         refuse_long_data(data)
         while True:  # join again if our waiter has expired, or `resign_to` has removed it
@@ -157,7 +159,8 @@ class Reserver(Acquirer):
             yield held
 
     async def _enter(self, place: ReservedPlace, takeover_ms: int, *, wait: bool) -> "Reservation":
-        key, path = place.key, self.calls.user_path(self.parent)
+        key = place.key
+        path = self.calls.user_path(self.parent)
         while await key.change(Act.RENEW, 0, place.block, takeover_ms) == Stage.REFUSED:
             if not wait:
                 raise occupied(key)
@@ -173,7 +176,8 @@ class Reserver(Acquirer):
             # A closing client could not interrupt the body when the lock is lost.
             raise self.calls.loop.closed()
         await trio.lowlevel.checkpoint_if_cancelled()
-        place.path, place.token = got.znode, got.token
+        place.path = got.znode
+        place.token = got.token
         return Reservation(
             path,
             got.token,
@@ -196,7 +200,8 @@ class Reservation(RenewedHold):
     print(held.lost)
     """
 
-    _kind, _renews_when_lost = "reservation", True
+    _kind = "reservation"
+    _renews_when_lost = True
 
     seconds: float
     """How long the reservation lasts after each renewal."""
@@ -209,7 +214,8 @@ class Reservation(RenewedHold):
 
         await held.client.set("/state", b"running")
         """
-        loop, watches = self._calls.loop, self._calls.watches
+        loop = self._calls.loop
+        watches = self._calls.watches
         return Operations(
             PinnedCalls(loop, watches, session=None, guard=self._guard(), lost=self._error)
         )
@@ -266,7 +272,8 @@ class Reservation(RenewedHold):
             self._lose("the reservation had already ended at the release")
 
     async def _write(self) -> bool:
-        place, block_ms = self._place, self._lasts * 1000
+        place = self._place
+        block_ms = self._lasts * 1000
         time_ms = max(self.seconds, place.stays_until - self._calls.loop.clock()) * 1000
         stage = await place.key.change(Act.RENEW, round(time_ms), place.block, round(block_ms))
         if stage != Stage.HELD or place.key.reply.version != self._version:

@@ -30,7 +30,7 @@ from coord.client.errors import MultiFailed, ReplyLost, WouldBlock
 from coord.client.recipes._locking import rivals
 from coord.client.recipes._locking.holding import Acquirer
 from coord.client.recipes._locking.joining import Displaced, create, join, parent_create
-from coord.client.recipes._locking.layouts import BARE_KAZOO, SemaphoreLayout
+from coord.client.recipes._locking.layouts import SemaphoreLayout
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.lock_queue import LockQueue
 from coord.client.recipes._locking.order import Listing
@@ -40,6 +40,7 @@ from coord.client.session import Session
 from coord.client.znodes import Stat, Znode, read_stat, read_znode, stat_ending
 from coord.frozen import record
 from coord.wire.errors import BadVersion, NoNode, SessionExpired
+from coord.wire.locks.names import BARE_KAZOO
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import (
     CreateRequest,
@@ -157,7 +158,8 @@ class Semaphore(Acquirer):
         self, session: Session, watched: WatchSet | None = None, *, is_synced: bool = False
     ) -> _Count:
         """Read the root and then the permits. Only a watch needs their names."""
-        watches, watch = self.calls.watches, False
+        watches = self.calls.watches
+        watch = False
         permits = Pending(OpCode.EXISTS, ExistsRequest(self.permits, watch=False))
         if watched is not None:
             watched.expect(self.root, WatcherType.DATA)
@@ -193,7 +195,8 @@ class Semaphore(Acquirer):
         return self.limit if data or not self.layout.stores_limit else None
 
     def _warn_if_other(self, stored: int) -> None:
-        case, warned = (self.root, self.limit, stored), self.queues.odd_limits
+        case = (self.root, self.limit, stored)
+        warned = self.queues.odd_limits
         if self.limit in (None, stored) or case in warned or len(warned) >= WARNINGS_MAX:
             return
         warned.add(case)
@@ -219,7 +222,9 @@ class Semaphore(Acquirer):
 
         count: taken in the door. It spares the listing if it accounts for all children of the root.
         """
-        calls, layout, session = self.calls, self.layout, own.session
+        calls = self.calls
+        layout = self.layout
+        session = own.session
         if count is not None and not count.is_kazoo_waiting and self.permits != self.root:
             ours = 1 + (count.permits is not None) + (count.taken if layout.twin else 0)
             if count.root is None or count.root.stat.num_children <= ours:
@@ -240,7 +245,8 @@ class Semaphore(Acquirer):
     async def _other_library(
         self, listing: Listing, session: Session, count: _Count | None
     ) -> str | None:
-        names, own = listing.others, self.layout.library
+        names = listing.others
+        own = self.layout.library
         if own == "coord" and (
             (count and count.is_kazoo_waiting) or any(map(BARE_KAZOO.fullmatch, names))
         ):
@@ -253,7 +259,9 @@ class Semaphore(Acquirer):
 
     async def _take(self, place: Place, entry: Place, count: _Count) -> None:
         """Create the permit and leave the door; raise Displaced if door or limit changed."""
-        calls, layout, acl = self.calls, self.layout, self.calls.default_acl
+        calls = self.calls
+        layout = self.layout
+        acl = self.calls.default_acl
         name = layout.name(place.marker, place.session.id)
         flag = CreateFlag.EPHEMERAL_SEQUENTIAL if layout.sequential else CreateFlag.EPHEMERAL
         wanted = [(f"{self.permits}/{name}", flag)]

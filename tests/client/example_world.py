@@ -168,7 +168,8 @@ def names_in(code: str) -> frozenset[str]:
 
 async def run_example(servers: testing.Ensemble, number: int, name: str, code: str) -> bool:
     """Run a docstring's example; return whether it finished before the time limit."""
-    chroot, missing = f"/example-{number}", MISSING.get(name, "")
+    chroot = f"/example-{number}"
+    missing = MISSING.get(name, "")
     async with names_for(code, servers, chroot, missing) as found:
         with trio.move_on_after(SECONDS) as limit, expected_refusal(name):
             outcome = eval(compiled(code, name), completed(found, code))

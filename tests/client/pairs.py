@@ -31,7 +31,8 @@ def is_kept_out(hold):
 
 def take_turns_with_reservations(zk, path, hold):
     """Queue `hold(body)` of another library between two reservations; each must wait its turn."""
-    entered, may_leave = threading.Event(), threading.Event()
+    entered = threading.Event()
+    may_leave = threading.Event()
 
     def queued(*call, **options):
         before = len(zk.get_children(path))

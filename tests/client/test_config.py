@@ -154,7 +154,8 @@ def test_a_password_keeps_its_last_blank(around):
 
 
 def test_the_chroot_is_cut_only_from_paths_below_it():
-    own, paths = ClientConfig("a/zoo").hosts.user_path, ["/zoo", "/zoo/a", "/zookeeper/config", ""]
+    own = ClientConfig("a/zoo").hosts.user_path
+    paths = ["/zoo", "/zoo/a", "/zookeeper/config", ""]
     assert [own(path) for path in paths] == ["/", "/a", "/zookeeper/config", ""]
 
 
@@ -241,7 +242,8 @@ def test_an_invalid_duration_is_refused(given):
 # The connection string.
 
 
-A, B = ("a", 1), ("b", 2)
+A = ("a", 1)
+B = ("b", 2)
 
 
 @pytest.mark.parametrize(

@@ -337,7 +337,9 @@ async def test_a_release_is_accepted_once_on_change_has_returned(zk, other):
 
 
 @pytest.mark.parametrize(("cls", "file"), [(Limits, "burst.txt"), (dict, "rate"), (dict, "new")])
-async def test_a_reader_reports_files_that_are_ignored_because_their_parent_has_data(zk, other, cls, file):
+async def test_a_reader_reports_files_that_are_ignored_because_their_parent_has_data(
+    zk, other, cls, file
+):
     await other.put("/app", b'{"rate": 1}')
     async with zk.config("/app", cls, name="web"):
         outcome, before = await standing(other)
@@ -398,7 +400,9 @@ async def test_one_changed_file_among_a_thousand_folders_costs_few_requests(fake
 @at_real_servers
 @pytest.mark.parametrize("count", [3, 2 * FEW_FOLDERS])
 @pytest.mark.parametrize("gone", [None, "/app/0/old", "/app/0/old/below", "/app/1/burst"])
-async def test_a_new_unreadable_file_is_detected_even_if_a_delete_keeps_the_count_equal(fake, zk, count, gone):
+async def test_a_new_unreadable_file_is_detected_even_if_a_delete_keeps_the_count_equal(
+    fake, zk, count, gone
+):
     async with fake.connect(auth=ANN) as ann:
         await put_folders(ann, count)
         await ann.create("/app/0/old", acl=MINE)

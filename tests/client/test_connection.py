@@ -161,7 +161,8 @@ async def test_a_session_that_a_migration_has_renumbered_takes_its_new_id_and_pa
 
 
 async def test_an_event_that_comes_with_the_handshake_is_not_lost(autojump_clock):
-    (ours, theirs), events = memory_stream_pair(), []
+    ours, theirs = memory_stream_pair()
+    events = []
     connection = SessionConnection(ours, 3, 10, trio.current_time, events.append, lambda: None)
     await theirs.send_all(greeting() + encode_notification(1, b"/a", 7))
     await theirs.send_eof()
@@ -273,7 +274,8 @@ async def test_a_large_request_gets_time_to_travel_before_its_server_counts_as_s
 
 
 async def test_a_login_refuses_a_server_that_does_not_know_the_password():
-    tokens, sent = [b'realm="%s",nonce="abc"' % REALM, b"rspauth=guessed"], []
+    tokens = [b'realm="%s",nonce="abc"' % REALM, b"rspauth=guessed"]
+    sent = []
 
     class GuessingServer:
         async def ask_first(self, opcode, request):

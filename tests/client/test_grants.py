@@ -8,9 +8,9 @@ import trio
 
 from coord.cli.ensemble.reconfiguration import ReconfigClient
 from coord.cli.ensemble.user_requests import UsersClient
+from coord.cli.locks.report import LockReport
 from coord.cli.server_errors import refusal_text
 from coord.cli.shell.output import Output
-from coord.cli.znodes.lock_report import LockReport
 from coord.client import Acl, AuthFailed, Id, LockLost, NoAuth, Permission, testing
 from coord.state.passwords import SALT_BYTES, proof_of, salted
 from coord.wire.errors import SessionClosedRequireSaslAuth
@@ -117,7 +117,9 @@ LOCKS = ("lock", "zk's lock", "lead", "semaphore", "lease", "reserve")
 
 
 @pytest.mark.parametrize("work", WORK)
-async def test_no_auth_names_the_missing_right_but_suggests_no_grant_command(servers, root, work, caplog):
+async def test_no_auth_names_the_missing_right_but_suggests_no_grant_command(
+    servers, root, work, caplog
+):
     async with servers.connect(chroot="/teams", auth=SHOP) as zk:
         with pytest.raises(NoAuth) as refused:
             await WORK[work](zk, "/pay/it's")
@@ -133,7 +135,9 @@ async def test_no_auth_names_the_missing_right_but_suggests_no_grant_command(ser
 
 @pytest.mark.parametrize("work", LOCKS)
 @pytest.mark.parametrize("auth", [[], SHOP])
-async def test_a_lock_rejected_by_an_acl_logs_no_warning_about_a_leftover_znode(servers, work, auth, caplog):
+async def test_a_lock_rejected_by_an_acl_logs_no_warning_about_a_leftover_znode(
+    servers, work, auth, caplog
+):
     async with servers.connect(auth=auth) as zk:
         await zk.create("/a", acl=[Acl(Permission.ADMIN, Id("world", "anyone"))])
         with pytest.raises(NoAuth) as refused:
@@ -183,7 +187,8 @@ async def test_replies_after_a_no_auth_keep_their_order(servers, root):
     async with servers.connect(auth=SHOP) as zk:
         servers.drop_next_reply(zk, OpCode.EXISTS)
         async with zk.batch() as batch:
-            refused, written = batch.get("/teams/pay"), batch.set("/teams/shop", b"1")
+            refused = batch.get("/teams/pay")
+            written = batch.set("/teams/shop", b"1")
             read = batch.get("/teams/shop")
     with pytest.raises(NoAuth, match="shop may not read /teams/pay"):
         refused.result()
@@ -248,7 +253,9 @@ async def drop_password(root):
 
 @pytest.mark.parametrize("take", [revoke, remove, drop_password])
 @pytest.mark.parametrize("follow", FOLLOW)
-async def test_watches_and_locks_end_with_an_error_when_their_access_is_revoked(servers, root, nursery, follow, take):
+async def test_watches_and_locks_end_with_an_error_when_their_access_is_revoked(
+    servers, root, nursery, follow, take
+):
     async def later():
         await trio.sleep(3)
         servers.requests.clear()

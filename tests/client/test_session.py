@@ -195,7 +195,8 @@ async def test_a_new_hold_is_lost_at_its_own_deadline(autojump_clock, nursery):
     """Also when that comes before anything that was looked for."""
     session = Session(1, b"", Proofs(timeout=10.0, heard=0.0, ordered=0.0))
     watchdog = Watchdog(trio.current_time)
-    first, second = Rest("ping"), Rest("sync")
+    first = Rest("ping")
+    second = Rest("sync")
     nursery.start_soon(watchdog.run)
     await trio.sleep(0.5)
     watchdog.hold(first, session)
@@ -227,7 +228,8 @@ async def test_a_hold_is_lost_at_once_if_its_session_has_just_ended():
     class ListedLosses(list):
         _lose = list.append
 
-    session, hold = another_session(), ListedLosses()
+    session = another_session()
+    hold = ListedLosses()
     session.end("expired")
     Watchdog(trio.current_time).hold(hold, session)
     assert (hold, session.holds) == (["expired"], set())

@@ -35,7 +35,7 @@ from coord.wire.reservations import OWNERS, GetReservationRequest, Stage
 
 FREE_SECONDS: Final = 0.3
 RETURN_SECONDS: Final = 0.5
-LOOK_SECONDS: Final = 0.1
+POLL_SECONDS: Final = 0.1
 """The pause between two listings of a lock that is free, or that changes hands quickly."""
 FORGET_SECONDS: Final = 5.0
 """While one holder keeps the lock, the queue is listed this often to drop expired waiters."""
@@ -85,16 +85,16 @@ class Departures:
 
     async def run(self) -> None:
         """Watch the queue until no abandoned waiter is left, and the lock is held or unused."""
-        await trio.sleep(LOOK_SECONDS)  # a caller that asks again at once costs no listing
+        await trio.sleep(POLL_SECONDS)  # a caller that asks again at once costs no listing
         with suppress(ZooKeeperError, ClientClosed):  # without access, the waiters just expire
             while self._departed or self._is_jammed():
                 with suppress(NoNode, SessionExpired):
-                    await self._look()
+                    await self._scan_queue()
 
     def _is_jammed(self) -> bool:
         return trio.current_time() >= self._free_since + FREE_SECONDS
 
-    async def _look(self) -> None:
+    async def _scan_queue(self) -> None:
         """List the queue, withdraw the waiters that are due, and wait for a change."""
         self._pause = trio.CancelScope()
         # Waiters added during the request may be missing from its reply.
@@ -109,13 +109,13 @@ class Departures:
         try:
             if await self._is_holder(head):
                 self._free_since = math.inf
-                await trio.sleep(LOOK_SECONDS)
+                await trio.sleep(POLL_SECONDS)
                 seconds = FORGET_SECONDS
             else:
                 self._free_since = min(self._free_since, trio.current_time())
                 if self._is_jammed():
                     await self._withdraw_due(queue)
-                seconds = LOOK_SECONDS
+                seconds = POLL_SECONDS
             with self._pause, trio.move_on_after(seconds):
                 await head.wait()
         finally:

@@ -96,7 +96,8 @@ class Acquirer:
 
         is_kept: the connection has asked for proofs all along, as it does for a holder.
         """
-        loop, how = self.calls.loop, self.prove
+        loop = self.calls.loop
+        how = self.prove
         if is_kept:
             is_recent = loop.is_proved(session, how)
         else:
@@ -117,7 +118,8 @@ class Acquirer:
 class BaseHold(Curated):
     """A hold of any kind, from the start of its block to its release."""
 
-    _former, _slips = "lose", OF_A_HOLD
+    _former = "lose"
+    _slips = OF_A_HOLD
 
     path: str
     """The path, as the caller gave it."""

@@ -64,7 +64,8 @@ async def create(
         if failed.place < len(requests):
             raise failed.error from None
         raise
-    place.path, place.twins = made.path, tuple([each.path for each in others[: len(twins)]])
+    place.path = made.path
+    place.twins = tuple([each.path for each in others[: len(twins)]])
     # In a multi, ZooKeeper before 3.8.3 returns no Stat (ZOOKEEPER-4026). A write's reply has the
     # write's own zxid.
     place.token = made.stat.czxid if isinstance(made, Create2Reply) else write.reply.zxid
@@ -94,4 +95,5 @@ async def recover(calls: Calls, place: Place, error: type[Exception], *, contain
     ):
         if stat.ephemeral_owner != place.session.id:
             raise Displaced from None
-        place.path, place.token = path, stat.czxid
+        place.path = path
+        place.token = stat.czxid

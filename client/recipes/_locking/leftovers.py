@@ -24,7 +24,6 @@ from coord.client._requests.steps import Flag, Run, Steps, Timers
 from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed, ReplyLost
 from coord.client.recipes._locking.contender_requests import is_applied
-from coord.client.recipes._locking.layouts import is_of_a_hold
 from coord.client.recipes._locking.local_waiters import Position
 from coord.client.recipes._locking.presence import Presence
 from coord.client.recipes._writes import multi
@@ -41,6 +40,7 @@ from coord.wire.errors import (
     Unimplemented,
     ZooKeeperError,
 )
+from coord.wire.locks.names import is_of_a_hold
 from coord.wire.numbers import OpCode
 from coord.wire.requests import GetEphemeralsRequest
 
@@ -199,7 +199,8 @@ class Janitor:
         if place.is_done or place in self._leaving:
             return place.is_done
         self._leaving[place] = None
-        sender, is_first = self._sender, True
+        sender = self._sender
+        is_first = True
         try:
             if self._is_stuck or sender.is_forked:
                 return False
@@ -207,7 +208,8 @@ class Janitor:
             # Other clients wait for this delete, so it does not queue for room.
             connection = sender.connection_of(place.session)
             if connection is not None and (delete := place.usual_delete()) is not None:
-                is_first, ended = False, Flag(is_shielded=True)
+                is_first = False
+                ended = Flag(is_shielded=True)
                 connection.post(delete)
                 delete.when_settled(wake := ended.set)
                 self.timers.add(until, wake)

@@ -105,8 +105,10 @@ class Position:
     """One task's position in a line, until `leave` or the end of a `with` block."""
 
     def __init__(self, lines: dict[str, _Line], path: str, asker: Asker, *, is_alone: bool) -> None:
-        self._lines, self._path = lines, path
-        self.asker, self.is_alone = asker, is_alone
+        self._lines = lines
+        self._path = path
+        self.asker = asker
+        self.is_alone = is_alone
         self.is_through = False
         """Whether its wait in the line is over."""
         self.has_joined = False

@@ -71,7 +71,8 @@ class PinnedCalls(Calls):
         checks = self.guard.checks
         guarded = MultiRequest((*checks, *operations))
         reply: MultiReply = await self._pin(super().write, OpCode.MULTI, guarded, None)
-        verdicts, results = reply.results[: len(checks)], reply.results[len(checks) :]
+        verdicts = reply.results[: len(checks)]
+        results = reply.results[len(checks) :]
         if any(_has_failed(each) for each in verdicts):
             raise self.lost(
                 "the holder's znode is gone, so nothing was written: acquire the lock again to"

@@ -22,12 +22,12 @@ from coord.client._network.pipeline import Pending
 from coord.client._requests.watch_registry import WatchRegistry
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import read_children
-from coord.client.recipes._locking.layouts import SWEEPS, is_doubtful, number_of
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.session import Session
 from coord.wire.connection import Reply
 from coord.wire.errors import NoNode
+from coord.wire.locks.names import SWEEPS, is_doubtful, number_of
 from coord.wire.numbers import EventType, OpCode, WatcherType
 from coord.wire.requests import GetChildren2Request
 
@@ -45,7 +45,8 @@ class QueueKnowledge:
         self, watches: WatchRegistry, session: Session, parent: str, *, sweeps: bool
     ) -> None:
         self._watches = watches
-        self.session, self.parent = session, parent
+        self.session = session
+        self.parent = parent
         self.sweeps = sweeps
         self.places: dict[Place, None] = {}
         self.staying: dict[Place, None] = {}
@@ -178,7 +179,8 @@ class QueueKnowledge:
             self._reply = None
             names, czxid, pzxid = ([], 0, 0) if reply.error else read_children(reply.body)
             if czxid != self._czxid:
-                self._czxid, self._next_number = czxid, None
+                self._czxid = czxid
+                self._next_number = None
             listing = self._latest = Listing(names)
             if not reply.error:
                 listing.zxid = pzxid

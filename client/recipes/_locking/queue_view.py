@@ -24,7 +24,6 @@ from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed
 from coord.client.recipes._locking import go_strays
 from coord.client.recipes._locking.contender_requests import Creates, deletes, is_applied
-from coord.client.recipes._locking.layouts import Contender, Kind, contender_named, is_doubtful
 from coord.client.recipes._locking.leftovers import Janitor, Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_knowledge import QueueKnowledge
@@ -32,6 +31,8 @@ from coord.client.recipes._writes import multi
 from coord.client.session import Session
 from coord.client.znodes import read_stat
 from coord.wire.errors import ZooKeeperError
+from coord.wire.locks.names import Contender, Kind, contender_named, is_doubtful
+from coord.wire.locks.strays import SHIELD
 from coord.wire.numbers import CreateFlag, OpCode, WatcherType
 from coord.wire.requests import DeleteRequest, ExistsRequest
 
@@ -56,7 +57,7 @@ KNOWN_SECONDS: Final = 1.0
 class QueuePlace(Place):
     """A contender of this client."""
 
-    _has_looked = False
+    _has_checked_strays = False
     """Whether the release has checked for znodes left by failed Go clients, or need not check."""
     _has_tried = False
     """Whether `usual_delete` has begun the release."""
@@ -104,14 +105,16 @@ class QueuePlace(Place):
         """Delete the contender's znodes and any stray Go znodes; raise NoNode if ours are gone."""
         view = self.view
         if not (self._has_tried or self in view.staying) and len(view.places) > FEW:
-            self._has_looked = True  # one of many that give up as they join: not a listing each
+            self._has_checked_strays = (
+                True  # one of many that give up as they join: not a listing each
+            )
         view.begin_leaving(self)
         self.path = self.path or await self.find(calls)
         if not self.path:
             return
         sweeper, may_sweep = self._plan_leaving()
         if sweeper or may_sweep:
-            self._has_looked = True
+            self._has_checked_strays = True
             if await self._leave_strays(calls, sweeper, may_sweep=may_sweep):
                 return
         await Place.take_away(self, calls)
@@ -126,7 +129,7 @@ class QueuePlace(Place):
         verify that it still exists. Also returns whether to prepare for doing it ourselves.
         """
         view = self.view
-        if not view.sweeps or view.staying or self._has_looked:
+        if not view.sweeps or view.staying or self._has_checked_strays:
             return None, False
         if self._has_asked_sweeper:  # the contender that should have cleaned up has left
             return None, True
@@ -135,8 +138,8 @@ class QueuePlace(Place):
             is_reader = self.kind == "read"
             self._has_asked_sweeper = not is_reader
             return sweeper, is_reader
-        self._has_looked = not view.may_have_strays
-        return None, not self._has_looked
+        self._has_checked_strays = not view.may_have_strays
+        return None, not self._has_checked_strays
 
     async def _leave_strays(self, calls: Calls, sweeper: str | None, *, may_sweep: bool) -> bool:
         """Delete stray Go znodes, or leave that to `sweeper`. Return whether ours are gone."""
@@ -146,7 +149,8 @@ class QueuePlace(Place):
             await calls.exchange_all(before, self.session)
             if is_applied(before.pop()):
                 return True
-        twins, number = self.twins, self.contender.number
+        twins = self.twins
+        number = self.contender.number
         stand_in = f"{self.parent}/{self.marker}-{0:016x}-leaving-{number:010d}"
         create = multi.create(calls, stand_in, b"", CreateFlag.EPHEMERAL)
         swap = multi.pending(multi.delete(self.path), create)
@@ -185,7 +189,9 @@ class QueueView(QueueKnowledge):
 
     def __init__(self, queues: "Queues", session: Session, parent: str, *, sweeps: bool) -> None:
         QueueKnowledge.__init__(self, queues.sender.watches, session, parent, sweeps=sweeps)
-        self._queues, self._calls, self.janitor = queues, queues.calls, queues.janitor
+        self._queues = queues
+        self._calls = queues.calls
+        self.janitor = queues.janitor
         self._sender = queues.sender
         self.queued = queues.sender.queued
 
@@ -245,7 +251,8 @@ class QueueView(QueueKnowledge):
                 if listing is self._cleaned or await self._clean(listing):
                     self._cleaned = listing
                     return listing
-                again, answers = True, self._answers
+                again = True
+                answers = self._answers
         finally:
             self._looking.release()
 
@@ -302,7 +309,7 @@ class QueueView(QueueKnowledge):
                 elif self._is_current and self._decoded() is self._cleaned:
                     await self._changes.wait()
                 listing = await self.listing(again=True)
-                if not 0 < len(listing.queue) <= FEW or go_strays.SHIELD in listing.names:
+                if not 0 < len(listing.queue) <= FEW or SHIELD in listing.names:
                     await trio.sleep(max(PAUSE_SECONDS, len(listing.queue) / PATROLLED_PER_SECOND))
 
 
@@ -326,7 +333,9 @@ class Queues:
     """One client's `QueueView` of each queue in which it has a contender."""
 
     def __init__(self, calls: Calls, nursery: trio.Nursery, janitor: Janitor) -> None:
-        self.calls, self.nursery, self.janitor = calls, nursery, janitor
+        self.calls = calls
+        self.nursery = nursery
+        self.janitor = janitor
         self.sender: AnySender = calls.loop
         self.creates = Creates(calls)
         self._introduction = Introduction(calls.loop)
@@ -363,10 +372,12 @@ class Queues:
 
     def may_be_missing(self, parent: str) -> bool:
         """Whether a join should bring the create of its parent along. Records the join."""
-        now, joined = self.sender.now(), self._joined
+        now = self.sender.now()
+        joined = self._joined
         if now > self._tidied_at + KNOWN_SECONDS:
             joined = {path: at for path, at in joined.items() if now - at < KNOWN_SECONDS}
-            self._joined, self._tidied_at = joined, now
+            self._joined = joined
+            self._tidied_at = now
         is_new = now - joined.get(parent, -math.inf) > KNOWN_SECONDS
         joined[parent] = now
         return is_new

@@ -14,7 +14,7 @@ from coord.client.recipes._locking.holding import BaseHold
 from coord.frozen import define
 from coord.wire.errors import NoNode, ZooKeeperError
 
-LOOK_SECONDS: Final = 1.0
+CLOCK_CHECK_SECONDS: Final = 1.0
 """The holder reads its clock this often, because the machine may have been suspended."""
 
 
@@ -89,13 +89,13 @@ class RenewedHold(BaseHold):
             left = self._seconds_proved()
             if left <= 0:
                 self._lose(f"no server confirmed the {self._kind}'s renewals in time")
-            await trio.sleep(min(left, LOOK_SECONDS))
+            await trio.sleep(min(left, CLOCK_CHECK_SECONDS))
 
     async def _renew_when_due(self) -> None:
         clock = self._calls.loop.clock
         due_in = self._sent_at + self._lasts / 3 - clock()
         if due_in > 0:
-            await self._rest(min(due_in, LOOK_SECONDS))
+            await self._rest(min(due_in, CLOCK_CHECK_SECONDS))
             return
         sent_at = clock()
         if await once_permitted(self._write):

@@ -25,13 +25,13 @@ from coord.client._runtime.spawning import spawn
 from coord.client.errors import ClientClosed, WouldBlock
 from coord.client.recipes._locking import go_strays, rivals
 from coord.client.recipes._locking.departures import Departed, Departures
-from coord.client.recipes._locking.layouts import Contender, contender_named
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._locking.queue_view import persistent_among
 from coord.client.transactions import Guard
 from coord.frozen import frozen
 from coord.wire.errors import NoNode, SessionExpired, Unimplemented
+from coord.wire.locks.names import Contender, contender_named
 from coord.wire.numbers import ABILITIES_PATH, OpCode, WatcherType
 from coord.wire.reservations import (
     ABILITY,
@@ -91,11 +91,14 @@ class ReservationKey:
     """Sends the requests about one reservation, and keeps the latest reply."""
 
     def __init__(self, calls: Calls, path: str, secret: str, token: int = 0) -> None:
-        self.calls, self.path, self.token = calls, path, token
+        self.calls = calls
+        self.path = path
+        self.token = token
         # Send a hash, to keep the secret out of the servers' log.
         self._key = seal_of(b"", secret.encode())
         self.owner = owner_of(seal_of(path.encode(), self._key))
-        self.reply, self.sent_at = ReservationReply(Stage.OVER), 0.0
+        self.reply = ReservationReply(Stage.OVER)
+        self.sent_at = 0.0
         self.attempts = 0
         """How often the latest write was sent."""
         self.asks = 0
@@ -142,7 +145,8 @@ class ReservationKey:
             if self.has_departed and opcode == OpCode.RESERVE:
                 return
             sent_at = self.calls.loop.clock()
-            self.reply, self.sent_at = await self.calls.write(opcode, request), sent_at
+            self.reply = await self.calls.write(opcode, request)
+            self.sent_at = sent_at
 
         self.attempts = 0
         await once_permitted(partial(until_answered, attempt))
@@ -165,7 +169,7 @@ class Reservations:
         self._calls = calls
         self._nursery = nursery
         self._departures: dict[str, Departures] = {}
-        self._are_known = False
+        self._are_supported = False
         """Whether the servers have said that they keep reservations."""
         self._lines: dict[str, dict[trio.Event, int]] = {}
         """This client's waiters by lock path. Each entry maps an event to the waiter's token. The
@@ -176,7 +180,7 @@ class Reservations:
         """Return a reservation's handle; raise Unimplemented if the servers lack the feature."""
         if len(path.encode()) > PATH_BYTES_MAX:
             raise ValueError(f"the path of a reservation may have {PATH_BYTES_MAX} bytes at most")
-        if not self._are_known:
+        if not self._are_supported:
             abilities = await self._calls.find(ABILITIES_PATH)
             if abilities is None or ABILITY not in abilities.data.decode().split():
                 refusal = Unimplemented()
@@ -185,7 +189,7 @@ class Reservations:
                     " later, or take a lock or a lease"
                 )
                 raise refusal
-            self._are_known = True
+            self._are_supported = True
         return ReservationKey(self._calls, path, secret, token)
 
     async def take(
@@ -326,7 +330,8 @@ class Reservations:
 
     @contextmanager
     def _in_line(self, key: ReservationKey) -> Iterator[trio.Event]:
-        line, first = self._lines.setdefault(key.path, {}), trio.Event()
+        line = self._lines.setdefault(key.path, {})
+        first = trio.Event()
         line[first] = key.token
         self._waiters += 1
         self._calls.loop.queued.add(first)
@@ -347,7 +352,8 @@ class Reservations:
         self, key: ReservationKey, first: trio.Event, time_ms: int, until: float
     ) -> None:
         """Return when the reservation is held or over, or at the time `until`."""
-        calls, renew_at = self._calls, trio.current_time() + key.reply.left_ms / 1000 * WAIT_SHARE
+        calls = self._calls
+        renew_at = trio.current_time() + key.reply.left_ms / 1000 * WAIT_SHARE
         watch: Waiter | None = None
         try:
             while key.reply.stage == Stage.WAITING:
@@ -379,7 +385,8 @@ class Reservations:
         while True:
             with suppress(SessionExpired):
                 place = Place(await self._calls.loop.attached(), key.path, "", key.paths[0])
-                listing, own = await self._listing(key.path), contender_named(place.name, "write")
+                listing = await self._listing(key.path)
+                own = contender_named(place.name, "write")
                 if place.name not in listing.names:
                     # A listing without our znode may be stale, and must not lead to a grant.
                     await key.change(Act.LEAVE)

@@ -119,7 +119,8 @@ NAMINGS = st.sampled_from(
 def test_a_pydantic_model_read_from_files_equals_model_validate_of_their_values(
     kind, naming, more, data
 ):
-    (annotation, values, written), (options, config, name) = kind, naming
+    annotation, values, written = kind
+    options, config, name = naming
     model = pydantic.create_model(
         "Model",
         __config__=pydantic.ConfigDict(**config, extra="allow" if more else None),
@@ -212,7 +213,9 @@ def test_a_model_gets_the_keys_of_yaml_as_they_were_written():
 @pytest.mark.parametrize(
     ("kind", "data"), [(list[str], b"[]"), (list[str], b""), (Annotated[list[str], "why"], b"[]")]
 )
-def test_the_yaml_codec_strips_the_suffix_from_dict_keys_even_for_empty_or_json_files(codec, kind, data, caplog):
+def test_the_yaml_codec_strips_the_suffix_from_dict_keys_even_for_empty_or_json_files(
+    codec, kind, data, caplog
+):
     files = {"north.yaml": b"- a", "south.yaml": data}
     assert read(dict[str, kind], files, codec) == {"north": ["a"], "south": []}
     assert not caplog.records

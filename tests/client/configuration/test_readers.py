@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from coord import client
-from coord.client._configuration.discretion import WITHHELD
 from coord.client._configuration.readers import ReaderReport, read_reports, reporting, watch_reports
+from coord.client._configuration.redaction import WITHHELD
 from coord.client.releases import Release, release_of
 from coord.wire.numbers import OpCode
 from tests.client.conftest import at_real_servers
@@ -104,7 +104,9 @@ async def told(fake, other, secret, problem):
         "refused @ $.alias",
     ],
 )
-async def test_a_report_withholds_an_error_that_may_concern_a_read_protected_znode(fake, other, problem):
+async def test_a_report_withholds_an_error_that_may_concern_a_read_protected_znode(
+    fake, other, problem
+):
     assert await told(fake, other, b'{"customer-7": "hunter2"}', problem) == WITHHELD
 
 

@@ -94,7 +94,8 @@ def test_read_locks_and_semaphores_are_shared_with_curator(zk, curator):
 
 def test_each_of_our_recipes_excludes_each_of_curators_on_one_path(zk, curator):
     recipes = ("mutex", "reader", "writer", "latch", "semaphore")  # LeaderSelector is a mutex
-    ours_entered, theirs_entered = set(), set()
+    ours_entered = set()
+    theirs_entered = set()
     for ours, theirs in product(OURS, recipes):
         path = f"/{ours}-then-{theirs}"
         with OURS[ours](zk, path):

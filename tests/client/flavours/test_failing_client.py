@@ -130,10 +130,13 @@ class Program:
     """A test program that holds every kind of lock, and waits in every kind of blocking call."""
 
     def __init__(self, flavour, hosts):
-        self.flavour, self.hosts = flavour, hosts
+        self.flavour = flavour
+        self.hosts = hosts
         self.exits_in = None
         """The name of the callback that is to call sys.exit() when it next runs."""
-        self.jobs, self.ready, self.ends = {}, set(), {}
+        self.jobs = {}
+        self.ready = set()
+        self.ends = {}
         self.zk = self.loop = self.config = self.error = None
 
     def called(self, name, result=None):
@@ -169,7 +172,8 @@ class Program:
     async def main(self):
         async with entered(self.flavour.connect(self.hosts, **self.options())) as zk:
             await done(zk.sync())
-            self.zk, self.loop = zk, getattr(zk, "_target", zk)._calls.loop
+            self.zk = zk
+            self.loop = getattr(zk, "_target", zk)._calls.loop
             program = self
 
             @attrs.frozen
@@ -393,7 +397,9 @@ def other(hosts, other_thread, monkeypatch):
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")  # of on_lost
 @pytest.mark.parametrize(("flavour", "fault"), TABLE)
-def test_a_crashed_client_notifies_every_holder_and_fails_every_waiting_call(flavour, fault, hosts, other, caplog):
+def test_a_crashed_client_notifies_every_holder_and_fails_every_waiting_call(
+    flavour, fault, hosts, other, caplog
+):
     program = Program(FLAVOURS[flavour], hosts)
     running = threading.Thread(target=program.run, daemon=True)
     running.start()
@@ -442,7 +448,8 @@ def test_caches_and_discovery_of_a_crashed_shared_client_raise_client_closed(hos
 
 
 def test_on_lost_is_called_even_if_a_log_handler_calls_sys_exit(hosts, other, monkeypatch):
-    exiting, told = logging.Handler(logging.ERROR), threading.Event()
+    exiting = logging.Handler(logging.ERROR)
+    told = threading.Event()
     exiting.emit = sys.exit
     monkeypatch.setattr(logging.root, "handlers", [exiting])
     with pytest.raises(client.LockLost), blocking.shared(hosts).lock("/lock") as held:
@@ -453,7 +460,8 @@ def test_on_lost_is_called_even_if_a_log_handler_calls_sys_exit(hosts, other, mo
 
 def test_a_login_rejected_at_reconnect_loses_locks_and_the_shared_client_recovers(hosts, other):
     zk = blocking.shared(hosts, session_timeout=SESSION_SECONDS)
-    loop, told = zk._target._calls.loop, threading.Event()
+    loop = zk._target._calls.loop
+    told = threading.Event()
     with pytest.raises(client.LockLost), zk.lock("/lock") as held:
         held.on_lost(told.set)
         loop._identities.append(Auth("nonsense", b""))
@@ -464,7 +472,9 @@ def test_a_login_rejected_at_reconnect_loses_locks_and_the_shared_client_recover
 
 
 @pytest.mark.parametrize("method", ["request", "reply", "lock_waited", "lock_held"])
-def test_sys_exit_in_an_instrument_propagates_to_the_caller_and_frees_the_lock(hosts, other, method):
+def test_sys_exit_in_an_instrument_propagates_to_the_caller_and_frees_the_lock(
+    hosts, other, method
+):
     exiting = type("Own", (client.Instrument,), {method: lambda *_: sys.exit(7)})
     with blocking.connect(hosts, instruments=[exiting()]) as zk:
         with pytest.raises(SystemExit), zk.lock("/lock"):

@@ -32,7 +32,9 @@ class Caller:
         mailbox = Mailbox(trio.lowlevel.current_trio_token().run_sync_soon)
         self.thread = ThisThread(mailbox, nursery)
         self.thread._ident = 0  # as if this were another thread
-        self.entered, self.ended, self.alarms = [], [], []
+        self.entered = []
+        self.ended = []
+        self.alarms = []
         self.body = Body(self.thread, partial(self.alarms.append, "end"), is_gone=is_gone)
         enter = partial(method.__func__, method.__self__, options.pop("path", "/x"), **options)
         tells = self.entered.append, self.ended.append
@@ -210,7 +212,8 @@ async def test_a_term_that_resigns_passes_on_after_its_body_and_without_an_error
 
 
 async def test_the_error_of_a_body_is_that_of_its_block(fake, zk, call):
-    caller, error = call(zk.lock), ZeroDivisionError()
+    caller = call(zk.lock)
+    error = ZeroDivisionError()
     await caller.held()
     assert await caller.leave(error) is error
     assert ephemerals(fake) == []
@@ -247,7 +250,9 @@ async def test_a_loss_that_the_release_finds_is_the_error_of_the_block(
     assert ephemerals(fake) == []
 
 
-async def test_a_release_deletes_all_its_znodes_even_if_the_next_waiter_has_just_left(fake, zk, other, call):
+async def test_a_release_deletes_all_its_znodes_even_if_the_next_waiter_has_just_left(
+    fake, zk, other, call
+):
     async with other.lock("/x"):
         caller = call(zk.lock)
         await until_quiet()
@@ -283,7 +288,8 @@ class At(trio.abc.Instrument):
     """Calls a function after the n-th step of the library's tasks."""
 
     def __init__(self, number, function):
-        self.left, self._function = number, function
+        self.left = number
+        self._function = function
 
     def after_task_step(self, task):
         if not task.name.startswith("tests."):

@@ -75,7 +75,8 @@ def test_threads_that_make_a_proxy_class_together_get_the_same():
                 both.wait(60)  # each has begun to make the class
             return text
 
-    flavour, both = Meeting(object, object), threading.Barrier(2)
+    flavour = Meeting(object, object)
+    both = threading.Barrier(2)
     with ThreadPoolExecutor(2) as pool:
         first, second = pool.map(flavour.remote_class, [client.Barrier] * 2)
     assert first is second is flavour.remote_class(client.Barrier)

@@ -145,7 +145,9 @@ async def test_a_field_named_on_is_not_dropped_as_a_boolean_key_by_ignore_unknow
         (lambda number: number * 2, "2.50", 5),
     ],
 )
-def test_a_custom_hook_gets_the_original_text_only_if_it_treats_values_as_strings(hook, text, wanted):
+def test_a_custom_hook_gets_the_original_text_only_if_it_treats_values_as_strings(
+    hook, text, wanted
+):
     class Own:
         def __init__(self, value):
             self.value = value

@@ -220,7 +220,8 @@ async def test_a_request_bypasses_the_writer_only_if_no_bytes_are_before_it(ends
 
 
 async def test_a_request_does_not_cut_into_a_frame_that_is_half_written(ends, nursery):
-    (connection, theirs), large = ends, bytes(4_000_000)
+    connection, theirs = ends
+    large = bytes(4_000_000)
     nursery.start_soon(connection._write)
     connection._send(large)
     await until_quiet()
@@ -285,7 +286,9 @@ async def test_requests_that_leave_without_the_writer_count_as_sent(ends, size):
 
 async def test_a_function_for_afterwards_runs_behind_all_replies_that_came_together(attached):
     connection, _theirs = attached
-    first, second, seen = write(b""), write(b""), []
+    first = write(b"")
+    second = write(b"")
+    seen = []
     first.when_settled(lambda: connection.afterwards(lambda: seen.append(second.is_settled)))
     connection.post_together([first, second])
     connection._hear(encode_reply(1, 7, 0) + encode_reply(2, 8, 0))

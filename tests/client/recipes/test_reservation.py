@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from coord import client
-from coord.cli.run.hold import Holding
+from coord.cli.locks.hold import Holding
 from coord.client import testing
 from coord.client._flavours.bridge import HOME
 from coord.wire.numbers import OpCode
@@ -128,7 +128,9 @@ async def test_reserve_without_waiting_ignores_children_that_are_not_contenders(
     assert await seconds_until_free(zk) > 19
 
 
-async def test_a_partitioned_waiter_blocks_the_queue_only_for_a_few_seconds(servers, zk, other, nursery):
+async def test_a_partitioned_waiter_blocks_the_queue_only_for_a_few_seconds(
+    servers, zk, other, nursery
+):
     async with zk.lock("/x"):
         nursery.start_soon(other.reserve, "/x", 86400)
         await waiters(zk, 1)
@@ -183,7 +185,9 @@ async def test_a_ticket_cannot_be_entered_while_another_block_uses_it(zk, other)
 
 
 @pytest.mark.parametrize("seconds", [4, 600], ids=["the next holder", "the next block"])
-async def test_a_partitioned_holder_loses_its_reservation_before_the_next_one_enters(servers, zk, other, nursery, seconds):
+async def test_a_partitioned_holder_loses_its_reservation_before_the_next_one_enters(
+    servers, zk, other, nursery, seconds
+):
     ticket = await zk.reserve("/x", seconds)
 
     async def work(task_status):
@@ -242,7 +246,9 @@ async def test_an_exception_releases_unless_the_block_keeps_the_reservation(zk):
 
 
 @pytest.mark.parametrize("flavour", ["threads", "asyncio"])
-async def test_keep_preserves_a_reservation_for_a_retry_with_threads_and_asyncio(zk, beside_threads, flavour):
+async def test_keep_preserves_a_reservation_for_a_retry_with_threads_and_asyncio(
+    zk, beside_threads, flavour
+):
     async with way(flavour) as taken:
         await fail_and_retry(through(taken, zk))
 
@@ -271,7 +277,9 @@ async def test_keeping_reports_no_loss_if_the_retry_enters_after_a_lost_reply(se
         nursery.start_soon(retry, servers.drop_next_reply(zk, OpCode.CHANGE_RESERVATION))
 
 
-async def test_renewals_continue_after_a_reported_loss_while_the_body_still_runs(servers, zk, other):
+async def test_renewals_continue_after_a_reported_loss_while_the_body_still_runs(
+    servers, zk, other
+):
     ticket = await zk.reserve("/x", 60)
     with pytest.raises(client.LockLost):
         async with zk.reservation("/x", ticket.id, takeover=6) as held:
@@ -280,14 +288,16 @@ async def test_renewals_continue_after_a_reported_loss_while_the_body_still_runs
                 await trio.sleep(7)
                 servers.heal()
                 await trio.sleep(120)
-                left, holders = held.seconds_left(), (await other.describe_lock("/x")).holders
+                left = held.seconds_left()
+                holders = (await other.describe_lock("/x")).holders
     assert (left, len(holders)) == (0, 1)
 
 
 @pytest.mark.parametrize("which", range(5))
 async def test_deleting_any_znode_of_a_reservation_ends_it_and_raises_lock_lost(zk, other, which):
     await zk.ensure_path("/x")
-    ticket, began = await zk.reserve("/x", 600), trio.current_time()
+    ticket = await zk.reserve("/x", 600)
+    began = trio.current_time()
     with pytest.raises(client.LockLost):
         async with zk.reservation("/x", ticket.id):
             await zk.delete(f"/x/{sorted(await zk.get_children('/x'))[which]}")
@@ -428,7 +438,9 @@ async def test_a_ticket_stays_usable_if_its_block_is_interrupted_while_entering(
         assert held.token == ticket.token
 
 
-async def test_entering_a_ticket_succeeds_even_if_the_reply_takes_longer_than_takeover(servers, nursery):
+async def test_entering_a_ticket_succeeds_even_if_the_reply_takes_longer_than_takeover(
+    servers, nursery
+):
     async def resume():
         await trio.sleep(1.1)
         servers.resume(replica)
@@ -548,7 +560,9 @@ async def test_lock_at_least_frees_the_lock_if_it_is_lost_before_the_job_starts(
     assert await seconds_until_free(other) < 20
 
 
-async def test_lock_at_least_counts_from_the_jobs_start_even_if_the_host_is_cut_off(servers, zk, other):
+async def test_lock_at_least_counts_from_the_jobs_start_even_if_the_host_is_cut_off(
+    servers, zk, other
+):
     with pytest.raises(client.LockLost):
         async with at_least(60)._hold(zk, 0, trio.CancelScope()) as held:
             await trio.sleep(3)
@@ -562,7 +576,8 @@ async def test_lock_at_least_counts_from_the_jobs_start_even_if_the_host_is_cut_
 
 
 async def test_lock_at_least_prints_no_waiting_message_once_it_holds_the_lock(zk, nursery, capsys):
-    holding, waiting = at_least(300), trio.CancelScope()
+    holding = at_least(300)
+    waiting = trio.CancelScope()
     nursery.start_soon(holding._tell_of_wait, zk, waiting)
     async with holding._hold(zk, None, waiting):
         await trio.sleep(5)

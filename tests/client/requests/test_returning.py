@@ -105,7 +105,9 @@ async def until_moving(zk):
 
 
 @pytest.mark.parametrize("release_on_crash", [False, True])
-async def test_moving_to_a_nearer_server_keeps_the_session_and_reports_no_state_change(kit, release_on_crash):
+async def test_moving_to_a_nearer_server_keeps_the_session_and_reports_no_state_change(
+    kit, release_on_crash
+):
     states = States()
     async with displaced(kit, instruments=[states], release_on_crash=release_on_crash) as zk:
         began = trio.current_time()
@@ -343,7 +345,9 @@ async def test_a_client_that_loses_all_servers_during_a_move_reports_away(kit):
 
 
 @pytest.mark.parametrize("timeout", [4, 10])
-async def test_a_failed_move_returns_to_the_previous_ip_address_of_the_same_host_name(kit, monkeypatch, timeout):
+async def test_a_failed_move_returns_to_the_previous_ip_address_of_the_same_host_name(
+    kit, monkeypatch, timeout
+):
     near, far = sorted(set(kit.replicas) - {await kit.elected()})
     use_one_name(monkeypatch, {near: 1, far: 80})
     states = States()

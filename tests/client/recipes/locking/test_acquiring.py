@@ -177,7 +177,9 @@ async def test_a_slow_network_is_no_reason_to_refuse_a_permit(autojump_clock):
 
 @pytest.mark.parametrize("seed", range(3))
 async def test_readers_and_writers_exclude_each_other_through_all_mishaps(autojump_clock, seed):
-    chance, inside, entries = random.Random(seed), [], []
+    chance = random.Random(seed)
+    inside = []
+    entries = []
 
     async def contend(zk):
         while True:

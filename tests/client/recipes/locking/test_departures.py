@@ -95,7 +95,9 @@ async def test_a_caller_that_retries_keeps_its_queue_position_while_abandoned_wa
     assert await zk._reservations.leave("/x", "back")
 
 
-async def test_an_abandoned_waiter_expires_on_servers_too_old_to_withdraw_it(autojump_clock, monkeypatch):
+async def test_an_abandoned_waiter_expires_on_servers_too_old_to_withdraw_it(
+    autojump_clock, monkeypatch
+):
     stay_at_level(monkeypatch, WITHDRAWAL_LEVEL - 1)
     async with testing.ensemble() as servers, servers.connect() as zk:
         async with zk.lock("/x"):

@@ -13,16 +13,18 @@ import attrs
 import pytest
 import trio
 
-from coord.cli.locks.holders import Survey
+from coord.cli.holders.survey import Survey
 from coord.client import testing
 from coord.client.recipes._locking import go_strays
-from coord.client.recipes._locking.go_strays import SHIELD, Sweep
-from coord.client.recipes._locking.layouts import ELECTIONS, LOCKS, SEEN, SHARED, may_be_go
+from coord.client.recipes._locking.go_strays import Sweep
+from coord.client.recipes._locking.layouts import ELECTIONS, LOCKS, SEEN, SHARED
 from coord.client.recipes._locking.leftovers import Place
 from coord.client.recipes._locking.order import Listing
 from coord.client.recipes._writes import multi
-from coord.console.contenders import contender
 from coord.wire.errors import NoAuth, NoNode
+from coord.wire.locks.names import may_be_go
+from coord.wire.locks.stored_names import contender
+from coord.wire.locks.strays import SHIELD
 from coord.wire.numbers import OpCode
 from tests.client.waiting import is_taken, is_waited_for, until_quiet
 from tests.console.queues import QueueStage
@@ -41,7 +43,9 @@ class GoLock:
     _tries = itertools.count()
 
     def __init__(self, zk, marker=SURELY_GO, parent="/x", stall=trio.lowlevel.checkpoint):
-        self.zk, self.parent, self.stall = zk, parent, stall
+        self.zk = zk
+        self.parent = parent
+        self.stall = stall
         self.path = f"{parent}/_c_{marker}{next(self._tries) % 65536:04x}-lock-"
 
     @staticmethod
@@ -415,13 +419,6 @@ def test_no_library_takes_the_guard_for_a_contender():
     assert SHIELD.rpartition("-")[2].rpartition("__")[2] == SHIELD, "Go's error shows all of it"
 
 
-def test_a_guard_remembers_only_the_latest_sessions_of_go():
-    shield = go_strays.GoShield(0)
-    for session in (*range(100), 70):
-        shield = shield.knowing(session)
-    assert shield.sessions == (68, 69, *range(71, 100), 70)
-
-
 async def test_no_stray_is_deleted_once_the_numbers_have_no_order(zk):
     listing = Listing(["a__lock__-2147483648", f"_c_{32 * '0'}-lock-0000000001"])
     sweep = go_strays.Sweep(zk._calls, Place(zk.session, "/x", "a"), listing.queue[0])
@@ -450,7 +447,8 @@ async def test_a_go_client_whose_lock_has_failed_is_not_listed_as_a_holder(
     await zk.put(f"/x/{SHIELD if shield else 'lock-0'}", shield or b"")
     for marker in markers:
         await GoLock(zk, marker).join()
-    described, [lock] = await zk.describe_lock("/x"), await Survey(zk).below("/x")
+    described = await zk.describe_lock("/x")
+    [lock] = await Survey(zk).below("/x")
     assert (len(lock.holders), len(lock.failed)) == (holders, failed)
     assert (len(described.holders), len(described.waiting)) == (holders, len(lock.waiting))
 

@@ -313,7 +313,8 @@ async def test_the_error_of_a_body_does_not_hide_the_loss(sleeper, suspensions, 
 
 @holds
 async def test_the_first_task_to_run_after_a_block_finds_the_hold_ended(zk, take):
-    ended, seen = trio.Event(), []
+    ended = trio.Event()
+    seen = []
 
     async def ask(held):
         await ended.wait()
@@ -336,7 +337,8 @@ async def test_no_body_begins_in_a_session_that_ended_while_the_reply_travelled(
             await trio.lowlevel.checkpoint()
         fake.expire(first.id)
 
-    first, sessions = zk.session, []
+    first = zk.session
+    sessions = []
     fake.before(OpCode.GET_CHILDREN2, end_session)
     async with zk.lock("/x", layout="kazoo") as held:
         sessions.append(held.session)
@@ -480,11 +482,15 @@ async def test_ctrl_c_at_any_call_of_the_library_leaves_no_lock_held(fake, zk):
             if not left and not trio.lowlevel.currently_ki_protected():
                 raise KeyboardInterrupt  # as Trio's signal handler does; else at a checkpoint
 
-    library, number, left = str(Path(client.__file__).parent), 0, 0
-    task, tracer = trio.lowlevel.current_task(), sys.gettrace()
+    library = str(Path(client.__file__).parent)
+    number = 0
+    left = 0
+    task = trio.lowlevel.current_task()
+    tracer = sys.gettrace()
     while left <= 0:
         left = number = number + 1
-        begun, block = set(), zk.lock("/x")
+        begun = set()
+        block = zk.lock("/x")
         block._reminder = None  # it may never be entered
         with suppress(KeyboardInterrupt):
             sys.settrace(interrupt)
@@ -499,7 +505,8 @@ async def test_ctrl_c_at_any_call_of_the_library_leaves_no_lock_held(fake, zk):
 
 @pytest.mark.parametrize("name", ["lock", "double_barrier"])
 async def test_no_body_begins_in_a_task_that_is_cancelled_as_the_last_reply_comes(zk, name):
-    number, has_begun = 0, False
+    number = 0
+    has_begun = False
     while not has_begun:
         number += 1
         with trio.CancelScope() as scope:

@@ -5,7 +5,7 @@ import trio
 
 from coord.client import testing
 from coord.client.recipes._locking.queue_head import head_holds
-from coord.wire.holders import GRANT_POLL_SECONDS
+from coord.wire.locks.holders import GRANT_POLL_SECONDS
 from coord.wire.reservations import Act
 from tests.support.reservations import (
     HOUR_MS,
@@ -45,7 +45,9 @@ async def test_describe_lock_shows_a_reservation_as_holder_from_grant_until_it_f
 
 
 @pytest.mark.parametrize("layout", ["coord", "kazoo", "curator"])
-async def test_an_election_observer_reports_a_reservation_as_leader_only_once_granted(zk, level, layout):
+async def test_an_election_observer_reports_a_reservation_as_leader_only_once_granted(
+    zk, level, layout
+):
     refused = await first_and_waiting(zk, "/x", "refused")
     elected = await waiting_reservation(zk, "/x", "elected")
     leaders = zk.observe("/x", layout=layout)
@@ -94,7 +96,9 @@ async def test_describe_lock_needs_no_more_round_trips_for_100_waiters_than_for_
     assert await seconds() < 1.5 * for_one
 
 
-async def test_a_grant_bumps_the_znode_version_from_format_level_13_and_guards_still_pass(zk, level):
+async def test_a_grant_bumps_the_znode_version_from_format_level_13_and_guards_still_pass(
+    zk, level
+):
     key = await first_and_waiting(zk, "/x", "a")
     await key.change(Act.GRANT, HOUR_MS)
     await key.change(Act.GRANT, HOUR_MS)  # as after a lost reply

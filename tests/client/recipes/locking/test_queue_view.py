@@ -8,7 +8,7 @@ import trio
 from coord import client
 from coord.client import LockLost
 from coord.client.recipes._locking import queue_view
-from coord.client.recipes._locking.layouts import SWEEPS
+from coord.wire.locks.names import SWEEPS
 from coord.wire.numbers import OpCode
 from tests.client.fake import FakeConnection
 from tests.client.waiting import is_taken, is_waited_for, until_quiet
@@ -55,7 +55,8 @@ async def test_one_of_many_readers_does_not_enter_by_a_listing_that_lacks_it(
     for _ in range(queue_view.FEW + 2):
         nursery.start_soon(read_for, 5, zk)
         await until_quiet()
-    before, delayed = set(fake.tree.names("/x")), []
+    before = set(fake.tree.names("/x"))
+    delayed = []
     async with trio.open_nursery() as both:
         with monkeypatch.context() as patch:
             patch.setattr(FakeConnection, "send", lambda _self, frame: delayed.append(frame))

@@ -98,7 +98,8 @@ async def test_a_lock_at_a_child_named_permits_is_no_semaphore(zk):
 
 @pytest.mark.parametrize("pair", ["lock semaphore", "lock lease", "lease semaphore"])
 async def test_of_two_recipes_that_arrive_together_at_most_one_enters(autojump_clock, pair):
-    inside, entries = set(), []
+    inside = set()
+    entries = []
 
     async def take(name, zk, path, delay):
         await trio.sleep(delay)

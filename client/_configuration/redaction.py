@@ -1,0 +1,106 @@
+"""Redacts the data of *restricted* znodes, which not everybody may read, from a reader's report.
+
+A program that rejects a configuration publishes its reasons in a report. Anybody who may read the
+configuration may read that report, and a reason may quote keys and values.
+
+1. A reason is *about* the file or field that it names, and about its ancestors and descendants. A
+   reason that names no file or field is about all znodes.
+2. A reason about a restricted znode is replaced by a fixed text. The reader logs the real reason.
+3. A validator may quote another field. So the remaining reasons omit every word that occurs in a
+   restricted znode.
+"""
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+
+from coord.client._requests.calls import Calls
+from coord.client._requests.parallel import results_of
+from coord.client.znodes import Znode
+from coord.wire.errors import NoAuth, NoNode
+from coord.wire.numbers import OpCode, Permission
+from coord.wire.records import Id
+from coord.wire.requests import GetAclRequest
+
+SUFFIX_LENGTH = 5
+"""A word counts as quoted from a znode if a suffix of this length occurs in the znode's data."""
+
+WITHHELD = "the reason may quote a znode that not everybody may read: see the reader's log"
+
+
+async def redacted(
+    calls: Calls, root: str, problems: Sequence[str], tree: Mapping[str, Znode]
+) -> list[str]:
+    """Return the validation errors without data from znodes that not everybody may read.
+
+    tree: the znodes that the errors may quote.
+    """
+
+    async def is_restricted(below: str) -> bool:
+        path = (root.rstrip("/") + below).rstrip("/") or "/"
+        with suppress(NoNode, NoAuth):
+            acl = (await calls.read(OpCode.GET_ACL, GetAclRequest(path))).acl
+            anyone = Id("world", "anyone")
+            return not any(each.id == anyone and each.perms & Permission.READ for each in acl)
+        return True
+
+    spellings = {path: _spellings(path) for path in tree}
+    subjects = [_subjects(each, spellings) for each in problems]
+    error_words = set(re.findall(r"\w+", " ".join(problems)))
+    quotes = {path: words for path in tree if (words := _quoted(error_words, tree[path]))}
+    restricted = await results_of(is_restricted, sorted(set(quotes).union(*subjects)))
+    secret: set[str] = set()
+    for path, quoted in quotes.items():
+        if restricted[path]:
+            secret.update(quoted)
+    reasons = [
+        WITHHELD if any(map(restricted.get, about)) else _without(secret, problem)
+        for problem, about in zip(problems, subjects, strict=True)
+    ]
+    return list(dict.fromkeys(reasons))
+
+
+def _normalized(text: str) -> str:
+    """Normalize a path or a field's key, so that `/db/max-rate` equals `.db['max_rate']`."""
+    return "".join(f"{word}/" for word in re.findall(r"[^\W_]+", text))
+
+
+def _spellings(path: str) -> tuple[str, str]:
+    return _normalized(path), _normalized(re.sub(r"\.[^./]*(?=/|$)", "", path))
+
+
+def _subjects(problem: str, spellings: Mapping[str, tuple[str, str]]) -> Collection[str]:
+    """Return the paths of the znodes that an error names, with their ancestors and descendants."""
+    places = []
+    if f"/{(file := problem.partition(': ')[0])}" in spellings:
+        places.append(file)
+    if " @ $" in problem:  # keep the key only up to its first list index, which names no file
+        places.append(re.split(r"[.\[]\d+\b", problem.rpartition(" @ $")[2])[0])
+    return {
+        path
+        for place in places or [""]
+        for path in _ancestors_and_descendants(_normalized(place), spellings)
+    }
+
+
+def _ancestors_and_descendants(place: str, spellings: Mapping[str, tuple[str, str]]) -> set[str]:
+    above = [path for path, both in spellings.items() if any(map(place.startswith, both))]
+    # A field's name may differ from its file's. So include all below the deepest matching znode.
+    matches = (each for path in above for each in spellings[path] if place.startswith(each))
+    last = max(matches, key=len, default="")
+    below = [path for path, both in spellings.items() if any(e.startswith(last) for e in both)]
+    return {*above, *below}
+
+
+def _quoted(error_words: set[str], znode: Znode) -> set[str]:
+    text = znode.data.decode(errors="replace")
+    # Match suffixes too: an error may truncate a word, or put an escape such as \n before it.
+    cut = {
+        word for word in error_words if len(word) >= SUFFIX_LENGTH and word[-SUFFIX_LENGTH:] in text
+    }
+    return cut | error_words.intersection(re.findall(r"\w+", text))
+
+
+def _without(secret: set[str], problem: str) -> str:
+    text, at, key = problem.partition(" @ $")
+    return re.sub(r"\w+", lambda word: "…" if word[0] in secret else word[0], text) + at + key
