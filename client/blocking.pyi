@@ -592,9 +592,9 @@ class Client(Operations):
             for zxid, changes in zk.changes("/app"):
                 print(zxid, [(change.path, change.data) for change in changes])
 
-        The changes come in order and without a gap, across reconnects and new sessions. A znode's
-        changes are left out unless this client may read it, both then and by its last ACL, and
-        may list the folders down to it. A new ACL is no change.
+        The changes come in order and without a gap, across reconnects and new sessions. A change is
+        left out unless this client may read the znode, both by its ACL at that time and by its
+        latest ACL, and may list its ancestors. Setting an ACL does not count as a change.
 
         since: begin after this zxid, such as that of a `ChangeSet` or a `Tree`. None: now.
         recursive: False leaves out the znodes below `path`.
@@ -884,9 +884,9 @@ class Client(Operations):
                 work(held.token)
 
         ticket: the `id` of a `Ticket`.
-        timeout: how long to wait while another block is inside the ticket, before TimedOut.
-        takeover: after so many seconds without a renewal the block gives up, and another may enter.
-            That one has the same token, but the guards of this one fail.
+        timeout: how long to wait while another block uses the same ticket, before TimedOut.
+        takeover: after this many seconds without a renewal, this block gives up and another may
+            enter. The new block has the same token, but this block's guarded writes fail.
 
         An exception releases the reservation too. To retry a task with the same ticket, as Celery
         does, call `held.keep()` inside the block before you raise. The retry must enter before the
@@ -1623,11 +1623,11 @@ class ReadHeld(Held):
         the block has ended."""
 
 class RenewedHold(BaseHold):
-    """A hold that the client renews three times in each period."""
+    """A lease or reservation that the client renews three times per TTL."""
 
 
 class Reservation(RenewedHold):
-    """A reservation, while a block works inside it.
+    """A held reservation, which the client renews while the block of `Client.reservation` runs.
 
     ticket = zk.reserve("/exports/7", 600)
     with zk.reservation("/exports/7", ticket.id) as held:

@@ -197,10 +197,7 @@ class Acquisition:
         is_one_of_many = self._kind == "read" and len(view.places) > FEW
         is_listed = False
         while not place.path:
-            if is_one_of_many:
-                behind = Pending(OpCode.EXISTS, ExistsRequest(parent, watch=False))
-            else:
-                behind = view.question(is_busy=queues.busy == parent)
+            behind = self._read_behind_create(place, is_one_of_many=is_one_of_many)
             write = queues.creates.of(paths, self._data)
             requests = [write, behind]
             if queues.may_be_missing(parent):
@@ -228,6 +225,12 @@ class Acquisition:
         if not (is_older or place.is_in(listing)):
             raise Displaced
         return listing
+
+    def _read_behind_create(self, place: QueuePlace, *, is_one_of_many: bool) -> Pending:
+        """Return a listing of the queue; for one of many readers, only a read of its Stat."""
+        if is_one_of_many:
+            return Pending(OpCode.EXISTS, ExistsRequest(self._parent, watch=False))
+        return place.view.question(is_busy=self._queues.busy == self._parent)
 
     def _wait_for_blockers(self, place: QueuePlace, listing: Listing) -> Steps[None]:
         """Return when the place holds the lock, and its session has a recent proof."""
