@@ -82,9 +82,11 @@ class NewEnsemble:
     digest_algorithms: Algorithms = ()
     """The hash algorithms for passwords; empty keeps the state's."""
     access: str = OPEN
-    """The stricter of this mode and the state's applies, so an outdated file opens nothing."""
+    """The access mode in the configuration file. The new ensemble uses the stricter of this mode
+    and the backup's, so an outdated file cannot weaken access control."""
     sites: Sites = attrs.field(factory=Sites)
-    """What this leaves out comes from the state, for the members that have not moved."""
+    """The site settings in the configuration file. Omitted settings come from the backup, but a
+    member keeps its old site only if its address is unchanged."""
 
 
 def restore(
@@ -211,8 +213,10 @@ class Rescue:
 
     def carry_out(self) -> Path:
         """Found a new ensemble with this state; return the folder that keeps the old one."""
-        storage, old = self._storage, self.survivor.configuration
-        folder, before = storage.folder, storage.log.tree
+        storage = self._storage
+        old = self.survivor.configuration
+        folder = storage.folder
+        before = storage.log.tree
         assert before is not None, "an opened data folder must have a tree"
         kept = folder.path / f"{KEPT}.{shown_number(old.ensemble)}"
         name = folder.new_tree()
@@ -259,7 +263,8 @@ def _is_last(configuration: Configuration, replica: int, lost: Disks) -> bool:
 
 def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
     """Make a tree the state of a new ensemble; return the settings that the tree had before."""
-    log, replica = storage.log, storage.folder.replica_id
+    log = storage.log
+    replica = storage.folder.replica_id
     with closing(TreeStore.open(storage.folder.tree_path(name))) as tree:
         bring_up_to_date(tree, log, log.last_index)
         old = Configuration.decode(tree.configuration)
@@ -293,7 +298,10 @@ def _found(storage: Storage, name: str, founding: NewEnsemble) -> Settings:
 
 
 def _with_sites(settings: Settings, old: Configuration, founding: NewEnsemble) -> Settings:
-    """Name the new ensemble's sites. A replica at another address may be in another site."""
+    """Return the settings with the sites of the restored ensemble.
+
+    A replica whose address has changed loses its old site, because it may have moved.
+    """
     places = {member.id: member.peer_address for member in old.members}
     unmoved = [each.id for each in founding.members if places.get(each.id) == each.peer_address]
     settings = founding.sites.applied_to(keeping_sites_of(settings, unmoved))

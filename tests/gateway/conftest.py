@@ -1,4 +1,4 @@
-"""Gateways in threads of this process, before an ensemble in memory."""
+"""Fixtures that run gateways in threads, connected to an in-memory ensemble."""
 
 import asyncio
 import logging
@@ -30,7 +30,8 @@ class Running(Caller):
             async with self.gateway.serving(listener) as self.server:
                 await asyncio.wrap_future(self._stop)
 
-        kit, self._stop = servers._target, Future()
+        kit = servers._target
+        self._stop = Future()
         self.logins = Logins(client.ClientConfig.of(config), connect, limits)
         self.gateway = Gateway(self.logins, limits, hosts, access_log=True)
         self._ended = self.enter_context(ThreadPoolExecutor(1)).submit(asyncio.run, serve())
@@ -42,7 +43,7 @@ class Running(Caller):
         self._ended.result(PATIENCE_S)
 
     def until_waiting(self, count):
-        """Wait until so many requests wait for a change."""
+        """Block until the gateway has exactly `count` long polls waiting for a change."""
         topics = self.gateway._topics._open
         wait_for(lambda: sum(len(t._waiting) for t in [*topics.values()]) == count, "the waiters")
 

@@ -1,6 +1,6 @@
-"""Judges the password of a request to the admin address, no faster than that of a client.
+"""Verifies passwords at the admin HTTP address, with the same throttling as at client ports.
 
-`coord.replica.clients.logins` has the rules, and remembers the wrong passwords of both.
+`coord.replica.clients.logins` computes the delays, and counts the wrong passwords from both.
 """
 
 import trio
@@ -21,28 +21,31 @@ class ConsoleLogins:
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self._turn = trio.Lock()
-        self._rests_until = 0.0
+        self._next_hash_at = 0.0
 
-    async def judge(self, request: AdminRequest) -> None:
-        """Wait as long as a login must, and judge it; raises NotShownError if it is refused."""
-        replica, credential = self._replica, credential_in(request.authorization)
+    async def verify(self, request: AdminRequest) -> None:
+        """Verify the request's password after any backoff. Raises NotShownError if rejected."""
+        replica = self._replica
+        credential = credential_in(request.authorization)
         if credential is None or not replica.machine.access.is_used:
             return
-        host, waited_ms = host_of(request.peer), 0
+        host = host_of(request.peer)
+        waited_ms = 0
         while True:
-            # A right password queues too. Else a quick answer would tell a guesser, who could then
-            # leave before its wrong guesses are judged.
+            # Correct passwords queue too. Otherwise an attacker would know that a slow response
+            # means a wrong guess, and could disconnect before the guess is counted.
             async with self._turn:
-                await trio.sleep_until(self._rests_until)
+                await trio.sleep_until(self._next_hash_at)
                 wait_ms = replica.clients.logins.wait_ms(credential, host, replica.machine)
                 if wait_ms <= waited_ms:
-                    self._judge_now(credential, host)
+                    self._verify_now(credential, host)
                     return
             await trio.sleep((wait_ms - waited_ms) / 1000)
             waited_ms = wait_ms
 
-    def _judge_now(self, credential: bytes, host: str) -> None:
-        machine, proof = self._replica.machine, proof_of(credential)
+    def _verify_now(self, credential: bytes, host: str) -> None:
+        machine = self._replica.machine
+        proof = proof_of(credential)
         is_slow = proof.name in machine.access.passwords and not machine.access.recognise(proof)
         try:
             self._replica.clients.logins.identities_of(credential, host, machine)
@@ -53,4 +56,4 @@ class ConsoleLogins:
                 " new one from `coord user passwd`",
             ) from None
         finally:
-            self._rests_until = trio.current_time() + is_slow * HASH_EVERY_MS / 1000
+            self._next_hash_at = trio.current_time() + is_slow * HASH_EVERY_MS / 1000

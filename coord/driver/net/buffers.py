@@ -45,7 +45,7 @@ class SendBuffer:
     __slots__ = ("_offset", "_parts", "_send", "unsent_bytes")
 
     def __init__(self, sock: socket.socket) -> None:
-        self._send = sock.send  # looked up once
+        self._send = sock.send  # saves an attribute lookup on each send
         self._parts: list[bytes] = []
         self._offset = 0
         """The bytes of the first part that are sent."""
@@ -89,7 +89,8 @@ class SendBuffer:
         parts = self._parts
         if self._offset:
             return parts[0]
-        taken, size = 1, len(parts[0])
+        taken = 1
+        size = len(parts[0])
         while taken < len(parts) and size < SEND_BYTES:
             size += len(parts[taken])
             taken += 1
@@ -129,7 +130,8 @@ class TlsSendBuffer(SendBuffer):
             self._encrypted_bytes = 0
             if not self._parts:
                 return True
-            data, offset = self._next_part(), self._offset
+            data = self._next_part()
+            offset = self._offset
             end = min(offset + SEND_BYTES, len(data))
             self._encrypt(data, offset, end)
             self._encrypted_bytes = end - offset

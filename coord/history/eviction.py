@@ -1,12 +1,12 @@
-"""Decides which transactions leave a full history: the oldest of the subtree that uses most.
+"""Chooses what to evict from a full history: the oldest transactions of the largest subtree.
 
 Rules
-
-1. Bytes are counted for each path down to `DEPTH`. If there are too many, the small ones count as
-   their parents'.
-2. Room is made in `STEPS` steps. Each goes down from the root to the child that uses most, as long
-   as that child uses more than the znode itself with its small children. That subtree gets a debt.
-3. A transaction leaves whole if it touches a subtree that is in debt.
+1. Usage is counted per path, down to `DEPTH` levels. If there are too many counters, small ones are
+   merged into their parents.
+2. The bytes to free are assigned in `STEPS` equal parts. For each part, descend from the root into
+   the largest child, as long as that child uses more than its parent's own changes and small
+   children together. The part is added to that subtree's *debt*: the bytes that it must free.
+3. A transaction that touches a subtree with a debt is evicted as a whole.
 """
 
 from typing import Final
@@ -19,11 +19,12 @@ PATH_BYTES_MAX: Final = 512
 STEPS: Final = 256
 COUNTS_MAX: Final = 20_000
 LOSSES_MAX: Final = 256
-"""Beyond that, losses are told for the parent."""
+"""Evictions are recorded for at most this many subtrees. Beyond that, records are merged into a
+common ancestor."""
 
 
 def subtree_of(path: bytes) -> bytes:
-    """Return the path or ancestor under which a znode is counted."""
+    """Return the path that a znode's usage is charged to: its own, or a shorter ancestor's."""
     end = 0
     for _ in range(DEPTH):
         found = path.find(ROOT, end + 1)
@@ -35,59 +36,69 @@ def subtree_of(path: bytes) -> bytes:
     return path[:end] or ROOT
 
 
-class Shares:
-    """Counts all lasting changes, and then sifts them, both oldest first."""
+class Eviction:
+    """Evicts changes in two passes over the history, each from oldest to newest.
+
+    Call `count` on every batch, then `make_room` once, then `evict` on every batch.
+    """
 
     def __init__(self) -> None:
         self.total = 0
         self._counts: dict[bytes, int] = {}
         self._debts: dict[bytes, int] = {}
         self._debtors: dict[bytes, list[bytes]] = {}
-        """A cache: subtree -> those at or above it that had a debt."""
+        """Caches, for each subtree, which of its ancestors (or itself) were chosen for eviction."""
 
     def count(self, changes: bytes) -> None:
-        """Add encoded changes to the counts."""
+        """Add the size of each encoded change to the usage of its subtree."""
         self.total += len(changes)
         for _zxid, path, start, end in spans_in(changes):
             subtree = subtree_of(path)
             self._counts[subtree] = self._counts.get(subtree, 0) + end - start
         while len(self._counts) > COUNTS_MAX:
-            small, counts = 4 * self.total // COUNTS_MAX, self._counts
+            small = 4 * self.total // COUNTS_MAX
+            counts = self._counts
             self._counts = {}
             for path, size in counts.items():
                 subtree = parent_of(path) if size < small and path != ROOT else path
                 self._counts[subtree] = self._counts.get(subtree, 0) + size
 
     def make_room(self, wanted: int) -> None:
-        """Distribute debts of so many bytes (rule 2)."""
+        """Decide how many of the `wanted` bytes each subtree must free, largest subtree first."""
         step = wanted // STEPS + 1
         used: dict[bytes, int] = {}
         for path, size in self._counts.items():
-            for each in _upwards(path):
+            for each in _path_and_ancestors(path):
                 used[each] = used.get(each, 0) + size
         large: dict[bytes, list[bytes]] = {}
         for path, size in used.items():
             if size >= step and path != ROOT:
                 large.setdefault(parent_of(path), []).append(path)
         for _ in range(STEPS if wanted > 0 and used else 0):
-            debtor = _heaviest(used, large)
+            debtor = _largest_subtree(used, large)
             self._debts[debtor] = self._debts.get(debtor, 0) + step
-            for each in _upwards(debtor):
+            for each in _path_and_ancestors(debtor):
                 used[each] -= step
 
-    def sift(self, changes: bytes, time_ms: int, losses: dict[str, tuple[int, int]]) -> bytes:
-        """Return the changes that stay. Note the others in `losses`, with the stretch's time."""
+    def evict(self, changes: bytes, time_ms: int, losses: dict[str, tuple[int, int]]) -> bytes:
+        """Return the encoded changes without the evicted transactions.
+
+        For each affected subtree, record the newest evicted zxid and `time_ms` in `losses`.
+        """
         if not self._debts:
             return changes
-        spans, first = spans_in(changes), 0
+        spans = spans_in(changes)
+        first = 0
         kept: list[bytes] = []
         lost: dict[bytes, int] = {}
         while first < len(spans):
-            zxid, end, leaves = spans[first][0], first, False
+            zxid = spans[first][0]
+            end = first
+            is_evicted = False
             while end < len(spans) and spans[end][0] == zxid:
-                leaves = leaves or bool(self._debtor_of(spans[end][1]))
+                is_evicted = is_evicted or bool(self._debtor_of(spans[end][1]))
                 end += 1
-            if leaves:
+            if is_evicted:
                 payers = [self._debtor_of(spans[at][1]) for at in range(first, end)]
                 for at in range(first, end):
                     payer = payers[at - first]
@@ -97,18 +108,20 @@ class Shares:
                 kept.append(changes[spans[first][2] : spans[end - 1][3]])
             first = end
         for subtree, zxid in lost.items():
-            _note(losses, subtree.decode(), (zxid, time_ms))
-        _fold(losses)
+            _record_loss(losses, subtree.decode(), (zxid, time_ms))
+        _merge_losses(losses)
         return b"".join(kept)
 
     def _debtor_of(self, path: bytes) -> bytes:
-        """Return the nearest subtree that is in debt; b"" if there is none."""
+        """Return the nearest enclosing subtree that must still free bytes; b"" if none must."""
         subtree = subtree_of(path)
         debtors = self._debtors.get(subtree)
         if debtors is None:
             if len(self._debtors) > COUNTS_MAX:
                 self._debtors.clear()
-            debtors = self._debtors[subtree] = [e for e in _upwards(subtree) if e in self._debts]
+            debtors = self._debtors[subtree] = [
+                e for e in _path_and_ancestors(subtree) if e in self._debts
+            ]
         for each in debtors:
             if each in self._debts:
                 return each
@@ -122,14 +135,14 @@ class Shares:
             del self._debts[debtor]
 
 
-def _upwards(path: bytes) -> list[bytes]:
+def _path_and_ancestors(path: bytes) -> list[bytes]:
     found = [path]
     while found[-1] != ROOT:
         found.append(parent_of(found[-1]))
     return found
 
 
-def _heaviest(used: dict[bytes, int], large: dict[bytes, list[bytes]]) -> bytes:
+def _largest_subtree(used: dict[bytes, int], large: dict[bytes, list[bytes]]) -> bytes:
     path = ROOT
     while path in large:
         sizes = [used[each] for each in large[path]]
@@ -139,25 +152,33 @@ def _heaviest(used: dict[bytes, int], large: dict[bytes, list[bytes]]) -> bytes:
     return path
 
 
-def _note(losses: dict[str, tuple[int, int]], subtree: str, loss: tuple[int, int]) -> None:
+def _record_loss(losses: dict[str, tuple[int, int]], subtree: str, loss: tuple[int, int]) -> None:
     known = losses.get(subtree)
     if known is None or known[0] < loss[0]:
         losses[subtree] = loss
 
 
-def _fold(losses: dict[str, tuple[int, int]]) -> None:
-    """Join the losses of the deepest subtree that has many, until there are few enough."""
+def _merge_losses(losses: dict[str, tuple[int, int]]) -> None:
+    """Merge eviction records into common ancestors until at most `LOSSES_MAX` remain.
+
+    Deep ancestors with many records are preferred.
+    """
     while len(losses) > LOSSES_MAX:
-        families: dict[str, list[str]] = {}
+        by_ancestor: dict[str, list[str]] = {}
         for path in losses:
-            for above in _upwards(path.encode())[1:]:
-                families.setdefault(above.decode(), []).append(path)
-        # The root comes last: its loss is a gap for everybody.
+            for ancestor in _path_and_ancestors(path.encode())[1:]:
+                by_ancestor.setdefault(ancestor.decode(), []).append(path)
+        # Merge into the root only as a last resort: every query would then report a gap.
         ranked = [
-            (top != "/" and len(its) > 1, min(len(its), LOSSES_MAX // 4), len(top), top)
-            for top, its in families.items()
+            (
+                top != "/" and len(descendants) > 1,
+                min(len(descendants), LOSSES_MAX // 4),
+                len(top),
+                top,
+            )
+            for top, descendants in by_ancestor.items()
         ]
         top = max(ranked)[3]
-        oldest = sorted([(losses[path][0], path) for path in families[top]])
+        oldest = sorted([(losses[path][0], path) for path in by_ancestor[top]])
         for _zxid, path in oldest[: LOSSES_MAX // 2] if top == "/" else oldest:
-            _note(losses, top, losses.pop(path))
+            _record_loss(losses, top, losses.pop(path))
