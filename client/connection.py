@@ -354,7 +354,8 @@ async def attach(
         return _session(response, sent_at)
     if gives and response.session_id != session.id and await _owns_anything(connection):
         # The new id owns ephemeral znodes, so it is our session, renumbered by `coord migrate`.
-        session.id, session.password = response.session_id, response.password or b""
+        session.id = response.session_id
+        session.password = response.password or b""
     elif not gives or response.session_id != session.id:
         # A server may silently give a new session. The client must not take it for the old one.
         session.end("the server has expired the session")
@@ -396,9 +397,9 @@ def _session(response: ConnectResponse, sent_at: float) -> Session:
 SASL: Final = "sasl"
 """The scheme of a SASL identity; its credential is "user:password"."""
 ANONYMOUS: Final = "anonymous"
-"""The scheme that sheds the identities of the client's address and certificate."""
+"""The auth scheme that drops the identities given by the client's IP address and certificate."""
 FIRST_SCHEMES: Final = (ANONYMOUS, SASL)
-"""The client sends nothing else until the server has accepted these."""
+"""The auth schemes that the server must accept before the client sends any other request."""
 
 
 async def log_in(connection: SessionConnection, scheme: str, credential: bytes) -> None:

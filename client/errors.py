@@ -49,7 +49,7 @@ from typing import Any, Final
 
 import trio
 
-from coord.client._diagnosis.viewpoint import Viewpoint, name_in
+from coord.client._diagnosis.error_context import ErrorContext, name_in
 from coord.client.session import Session
 from coord.client.znodes import parent_of
 from coord.wire.errors import (
@@ -347,7 +347,7 @@ def refusal(code: int, request: object, own: Callable[[str], str]) -> ZooKeeperE
     full = getattr(request, "path", None)
     if full is None:
         return error_for(code)
-    if code == NoAuth.code and isinstance(own, Viewpoint):
+    if code == NoAuth.code and isinstance(own, ErrorContext):
         return own.refusal(full, request)
     path = own(full)
     error = error_for(code, path)

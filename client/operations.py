@@ -138,7 +138,8 @@ class Operations(Curated):
         flag = create_flag(
             ephemeral=ephemeral, sequence=sequence, container=container, ttl=ttl is not None
         )
-        acls, ttl_ms = self._calls.acls_of(acl), None if ttl is None else ms_of_ttl(ttl)
+        acls = self._calls.acls_of(acl)
+        ttl_ms = None if ttl is None else ms_of_ttl(ttl)
         while True:
             try:
                 created, stat = await self._requests.create(

@@ -299,7 +299,8 @@ class Transaction(Collector[MultiOperation]):
             )
         if self._applied == len(self._items):
             return self.results
-        writes, self._is_committing = tuple(self._items), True
+        writes = tuple(self._items)
+        self._is_committing = True
         checks = [check for guard in self._guards for check in guard.checks]
         self._tried = len(writes)
         try:
@@ -332,7 +333,8 @@ class Transaction(Collector[MultiOperation]):
         return [self._result(r) for each, r in answered if not isinstance(each, Standing)]
 
     async def __aenter__(self) -> Self:
-        self._is_used, self._tried = True, None
+        self._is_used = True
+        self._tried = None
         return self
 
     async def __aexit__(self, exc_type: object, exc: object, traceback: object) -> None:
@@ -377,7 +379,8 @@ class Answer(Pending, Curated, Generic[Result]):
     def __copy__(self) -> "Answer[Result]":
         """Copy the slots of this class too: a compiled base class knows only its own."""
         twin: Answer[Result] = Answer(self.opcode, self.request, self._decode, self._own)
-        twin._outcome, twin._reason = self._outcome, self._reason
+        twin._outcome = self._outcome
+        twin._reason = self._reason
         return twin
 
     def seen(self, seconds: float, session: Session | None, *, is_sent: bool) -> PendingRequest:

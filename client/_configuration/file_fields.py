@@ -17,7 +17,7 @@ from coord.wire.errors import NoAuth
 
 FORMATS = {"json": JSON, "toml": TOML}
 YAML_SUFFIXES = ("yaml", "yml")
-"""These mean YAML only for a file that its field does not take otherwise, as a text or as JSON."""
+"""A file with such a suffix is parsed as YAML only if its field rejects it as text or as JSON."""
 
 _log = LibraryLog("readers")
 
@@ -48,9 +48,9 @@ class FileFields:
         self._shapes: dict[int, Shape] = {}
         self._yaml_files: set[str] = set()
         self._is_in_model = False
-        """Whether pydantic will judge the current file, and not the codec's converter."""
+        """Whether pydantic validates the current file, instead of the codec's converter."""
         self._is_in_extra = False
-        """Whether the current file is an extra of a model, and may have any type."""
+        """Whether the current file is an undeclared key of a model with `extra="allow"`."""
 
     def _shape(self, cls: Any) -> Shape:
         """Look at each type once, for a folder may have a thousand files of it."""
@@ -70,7 +70,8 @@ class FileFields:
 
     def plain_value(self, cls: Any) -> Any:
         """Return the root's data as one value without quotes; None if they are meant as JSON."""
-        data, shape = self._files["/"], self._shape(cls)
+        data = self._files["/"]
+        shape = self._shape(cls)
         if self._codec is not JSON or shape.is_nested or shape.needed in (Any, bytes):
             return None
         if not data or data.lstrip().startswith((b'"', b"{", b"[")):
@@ -78,7 +79,8 @@ class FileFields:
         return self._value("/", cls)
 
     def _folder(self, path: str, cls: Any) -> Any:
-        cls, outer = self._shape(cls).needed, self._is_in_model
+        cls = self._shape(cls).needed
+        outer = self._is_in_model
         self._is_in_model = outer or is_model(cls)
         try:
             names = self._names.get(path, [])
@@ -93,15 +95,18 @@ class FileFields:
 
     def _keyed(self, path: str, names: list[str], cls: Any) -> dict[str, Any]:
         raw: dict[str, Any] = {}
-        fields, item = self._shape(cls).fields, (*get_args(cls), Any, Any)[1]
+        fields = self._shape(cls).fields
+        item = (*get_args(cls), Any, Any)[1]
         for name in names:
-            child, key = child_of(path, name), _key_of(name, fields)
+            child = child_of(path, name)
+            key = _key_of(name, fields)
             if fields is None or key in fields:
                 value = self._value(child, item if fields is None else fields[key])
-            elif not self._has_data(child):  # it may be the folder of a lock
+            elif not self._has_data(child):  # skip an unknown folder without data, such as a lock's
                 continue
             elif is_model(cls) and cls.model_config.get("extra") == "allow":
-                key, value = _key_of(name, None), self._extra(child, cls)
+                key = _key_of(name, None)
+                value = self._extra(child, cls)
             else:
                 value = self._unknown(child)
             if child in self._yaml_files and key not in (fields or ()):
@@ -130,7 +135,8 @@ class FileFields:
             )
 
     def _extra(self, path: str, model: Any) -> Any:
-        with suppress(NameError):  # a name that only pydantic can resolve
+        # The annotation has a forward reference that only pydantic resolves.
+        with suppress(NameError):
             if "__pydantic_extra__" in getattr(model, "__annotations__", ()):
                 kind = get_type_hints(model)["__pydantic_extra__"]
                 return self._value(path, (*get_args(_required(kind)), Any, Any)[1])
@@ -141,7 +147,7 @@ class FileFields:
             self._is_in_extra = outer
 
     def _unknown(self, path: str) -> Any:
-        """The codec refuses or ignores an unknown key. But a model's validator may rename it."""
+        """Read a file that matches no field, but only if a model's validator may rename its key."""
         count = len(self._problems)
         try:
             return self._value(path, Any) if self._is_in_model else None
@@ -155,7 +161,8 @@ class FileFields:
         return bool(self._files[path]) or any(map(self._has_data, below))
 
     def _value(self, path: str, cls: Any) -> Any:
-        data, (_, needed, _, is_nested) = self._files[path], self._shape(cls)
+        data = self._files[path]
+        _, needed, _, is_nested = self._shape(cls)
         if data is None:
             raise NoAuth(self._root + path)
         suffix = path.rpartition(".")[2].lower()
@@ -170,7 +177,9 @@ class FileFields:
             if suffix in YAML_SUFFIXES:
                 return self._maybe_yaml(path, data, self._shape(cls))
             if suffix in FORMATS or is_nested:
-                return conversion.parsed(FORMATS.get(suffix) or self._usual(needed), data, cls)
+                return conversion.parsed(
+                    FORMATS.get(suffix) or self._default_codec(needed), data, cls
+                )
             return self._scalar(decoded(data), needed)
         except (BadData, UnknownEncoding) as error:
             is_secret = self._is_in_model and needed is sys.modules["pydantic"].SecretBytes
@@ -179,22 +188,23 @@ class FileFields:
             self._problems.append(f"{path[1:]}: {error}")
             return None
 
-    def _usual(self, cls: Any) -> Codec:
-        return JSON if self._codec is TOML and is_many(cls) else self._codec  # TOML has no such top
+    def _default_codec(self, cls: Any) -> Codec:
+        # A TOML document cannot be a list.
+        return JSON if self._codec is TOML and is_many(cls) else self._codec
 
     def _maybe_yaml(self, path: str, data: bytes, shape: Shape) -> Any:
         if not shape.is_nested:
             plain = self._scalar(decoded(data), shape.needed)
             if isinstance(plain, list | dict) and shape.needed is not Any:
                 return self._as_written(plain, data, shape.given)
-            if not isinstance(plain, str) or self._takes(plain, shape.needed):
+            if not isinstance(plain, str) or self._accepts_text(plain, shape.needed):
                 return plain
             if (value := self._yaml(data, shape.given)) == plain.strip() or not data:
                 return plain
         else:
             if self._codec is not YAML:
                 with suppress(BadData):
-                    usual = conversion.parsed(self._usual(shape.needed), data, shape.given)
+                    usual = conversion.parsed(self._default_codec(shape.needed), data, shape.given)
                     return self._as_written(usual, data, shape.given)
             value = self._yaml(data, shape.given)
         self._yaml_files.add(path)
@@ -205,13 +215,16 @@ class FileFields:
         return conversion.parsed(with_hooks, data, cls)
 
     def _as_written(self, value: Any, data: bytes, cls: Any) -> Any:
-        """Read a YAML file that is also JSON, such as `[3.10]`, by its type if both agree."""
+        """Parse a file that is both JSON and YAML as typed YAML, if both give the same value.
+
+        That keeps the spelling: `[3.10]` for a `list[str]` becomes ["3.10"].
+        """
         with suppress(BadData):
             if conversion.parsed(YAML, data) == value:
                 return self._yaml(data, cls)
         return value
 
-    def _takes(self, text: str, cls: Any) -> bool:
+    def _accepts_text(self, text: str, cls: Any) -> bool:
         try:
             if self._is_in_model:
                 sys.modules["pydantic"].TypeAdapter(cls).validate_python(text)
@@ -248,7 +261,7 @@ def _is_container(cls: Any) -> bool:
 
 
 def fields_among(names: list[str], cls: Any) -> list[str] | None:
-    """Return the names of znodes that would be fields of a class; None if it takes any name."""
+    """Return the znode names that match fields of `cls`; None if `cls` accepts any name."""
     needed = _required(cls)
     if (fields := _fields_of(needed)) is not None:
         return [name for name in names if _key_of(name, fields) in fields]
@@ -263,7 +276,7 @@ def _required(cls: Any) -> Any:
 
 
 def _keys_of_model(cls: Any) -> dict[str, Any]:
-    """Return the type for each key under which a model of pydantic takes a field."""
+    """Map each key that a pydantic model accepts, name or alias, to the type of its value."""
     config = cls.model_config
     keys: dict[str, Any] = {}
     for name, field in cls.model_fields.items():

@@ -69,7 +69,8 @@ class ThreadBody:
     """A body that runs in the calling thread while a Trio task waits for its end."""
 
     def __init__(self, thread: TrioThread, flavour: Flavour) -> None:
-        self.thread, self._flavour = thread, flavour
+        self.thread = thread
+        self._flavour = flavour
         self.loss: Exception | None = None
         self._value: Any = None
         self._told: list[Callable[[], object]] = []
@@ -129,7 +130,7 @@ class ThreadBody:
 
 
 def _abort_of(value: Any) -> Exception | None:
-    """Return ClientClosed if an error has ended the client that a block's value belongs to."""
+    """Return ClientClosed if a background error has aborted the client that owns `value`."""
     calls = getattr(value, "_calls", None)
     return calls.loop.closed() if isinstance(calls, Calls) and calls.loop.why_aborted else None
 
@@ -186,7 +187,8 @@ class ThreadBlock(ThreadBody):
         life = self._life = block.life
         if context is not None:
             life.context = context
-        elif _inside.get():  # else each block that another thread leaves keeps all earlier ones
+        elif _inside.get():
+            # Do not inherit the open blocks: if other threads exit them, the chain would leak.
             life.context.run(_inside.set, ())
         self.thread.check_caller()
         try:
@@ -339,7 +341,8 @@ def _wait(
             outcome.run()
     except Empty:
         give_up()
-        outcome, is_late = end(), True
+        outcome = end()
+        is_late = True
     except BaseException:
         give_up()
         refuse(end())

@@ -62,7 +62,7 @@ QUESTIONS: dict[Need, tuple[OpCode, Callable[[str, bool], object], WatcherType]]
     Need.COUNT: (
         OpCode.GET_ALL_CHILDREN_NUMBER,
         lambda path, _watch: GetAllChildrenNumberRequest(path),
-        WatcherType.ANY,  # never set: a mirror with one-time watches does not count
+        WatcherType.ANY,  # a placeholder: a count request never sets a watch
     ),
 }
 """For each thing that the mirror may need: the request, and the kind of watch that it can set."""
@@ -282,12 +282,14 @@ class Feed(EventListener):
             total = jute.decode(GetAllChildrenNumberReply, reply.body)[0].total
             self.mirror.counted(read, reply.zxid, total)
             return
-        data, names = None, None
+        data = None
+        names = None
         if read.need == Need.DATA:
             data, stat = read_znode(reply.body)
         elif read.need == Need.STAT:
             stat = read_stat(reply.body)
         else:
             listed = jute.decode(GetChildren2Reply, reply.body)[0]
-            names, stat = listed.children, stat_of(listed.stat)
+            names = listed.children
+            stat = stat_of(listed.stat)
         self.mirror.found(read, reply.zxid, stat, data, names)

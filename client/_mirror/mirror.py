@@ -47,7 +47,8 @@ PATIENCE = 2
 """The passes without a state after which a cut may omit new znodes (rule 6)."""
 
 FEW_FOLDERS = 32
-"""Up to so many folders are listed after each change. With more, the mirror counts first."""
+"""With at most this many folders, the mirror lists them all after a change to find unreadable
+znodes. With more, it first compares the server's count of znodes with its own."""
 
 _SEQUENTIAL = re.compile(r"0\d{9}$")
 
@@ -131,9 +132,10 @@ class Mirror:
         self.passes = 0
         """How many passes have ended."""
         self.relists = sight.relists
-        """A caller clears this once it has another way to learn of new unreadable znodes."""
+        """Whether to search for new unreadable znodes after each change. A caller turns this off
+        once it has another way to detect them."""
         self._sight = sight
-        self._generation = 0  # odd while the published state changes
+        self._generation = 0  # a seqlock: odd while the published state is being changed
         self._is_deep = is_deep
         self._has_data = has_data
         self._hidden = hidden
@@ -164,7 +166,8 @@ class Mirror:
         self._created: list[str] | None = None  # by that transaction; None: it did more than that
         self._is_relisted = False  # since the last reply
         self._census = Census() if self._sight.relists else None
-        self._is_listing_all = False  # in this pass, since the last count
+        # Whether this pass has requested all listings since the last count.
+        self._is_listing_all = False
         self.starved = 0
         """How many passes in a row have published nothing."""
 
@@ -199,7 +202,8 @@ class Mirror:
 
     def glance(self) -> tuple[Tree, int] | None:
         """Return the published state and its number in any thread; None while it changes."""
-        generation, published = self._generation, self.published
+        generation = self._generation
+        published = self.published
         tree = self._handed[object()] = Tree(self.nodes, self.zxid)
         return (tree, published) if generation == self._generation and generation % 2 == 0 else None
 
@@ -269,7 +273,7 @@ class Mirror:
         self._answered(read, zxid)
 
     def counted(self, read: ZnodeRead, zxid: int, total: int) -> None:
-        """Take the number of all znodes below the root, and list what it leaves in doubt."""
+        """Handle the server's count of znodes: list the folders that may have changed unnoticed."""
         census = self._census
         assert census is not None, "only a mirror with a census asks for a count"
         self._open.discard(read)
@@ -287,7 +291,7 @@ class Mirror:
             if census.take_listing(path, names):
                 self._list_all(census)
         elif not self._is_visiting and stat.num_children != len(census.folders.get(path, ())):
-            self._list_now([path])  # as for a file that has become a folder
+            self._list_now([path])  # it has children that we do not know, or has lost some
 
     def _list_all(self, census: Census) -> None:
         if not (self._is_listing_all or self._is_visiting or self.is_piecemeal):
@@ -295,7 +299,7 @@ class Mirror:
             self._list_now(census.folders)
 
     def _list_now(self, folders: Collection[str]) -> None:
-        """List folders in this pass, so that no state is published before."""
+        """Request listings of these folders, which must arrive before a state is published."""
         for folder in sorted(folders):
             read = ZnodeRead(Need.NAMES, folder)
             if read not in self._flying and self._known(folder) is not None:
@@ -391,7 +395,9 @@ class Mirror:
             self._cut = Cut(zxid, self._news, self._is_whole, self.heard, omissible, set())
             self._open = set(self._needs)
             self._hot &= self._named
-        self._news, self._is_whole, self._omissible = {}, False, set()
+        self._news = {}
+        self._is_whole = False
+        self._omissible = set()
         self._is_visiting = self._is_listing_all = False
         self._visited.clear()
         self._named.clear()
@@ -432,7 +438,7 @@ class Mirror:
             for folder in self._census.folders:
                 if self._known(folder) is not None:
                     self._ask(Need.NAMES, folder)
-        elif not self.is_piecemeal:  # a watch on a folder's children tells of unreadable ones too
+        elif not self.is_piecemeal:  # one-time child watches already fire for unreadable children
             self._ask(Need.COUNT, "/")
 
     def _count(self, kind: EventType, path: str) -> None:
@@ -445,7 +451,8 @@ class Mirror:
 
     def _find_omissible(self, kind: EventType, path: str, zxid: int) -> None:
         if zxid != self._transaction:
-            self._transaction, self._created = zxid, [] if zxid > 0 else None
+            self._transaction = zxid
+            self._created = [] if zxid > 0 else None
         if kind != EventType.NODE_CREATED:
             self._omissible.difference_update(self._created or ())
             self._created = None
@@ -528,8 +535,9 @@ class Mirror:
     def _publish(self, cut: Cut) -> None:
         if cut.omitted:
             self._postpone(cut)
-        self._generation += 1  # first: a `glance` after the look at `_handed` must fail
-        news, old = cut.news, self.nodes.znodes
+        self._generation += 1  # before reading `_handed`, so that a concurrent `glance` fails
+        news = cut.news
+        old = self.nodes.znodes
         if cut.is_whole:
             news.update((path, None) for path in old.keys() - news.keys())
         differs = {path: znode for path, znode in news.items() if old.get(path) != znode}
@@ -541,8 +549,10 @@ class Mirror:
                 self.nodes.remove(path)
             else:
                 self.nodes.put(path, znode)
-        self.zxid, self.included = cut.zxid, cut.heard
-        self.is_visited, self.starved = True, 0
+        self.zxid = cut.zxid
+        self.included = cut.heard
+        self.is_visited = True
+        self.starved = 0
         if differs or not self.published:
             self.published += 1
         self._generation += 1

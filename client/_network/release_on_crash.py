@@ -28,7 +28,8 @@ from coord.client.session import Session
 from coord.host.tcp import ends_of
 from coord.wire.crash import CrashVerdict
 
-_CLOSE_IN_ORDER, _RESET_AT_CLOSE = struct.pack("ii", 0, 0), struct.pack("ii", 1, 0)
+_CLOSE_IN_ORDER = struct.pack("ii", 0, 0)
+_RESET_AT_CLOSE = struct.pack("ii", 1, 0)
 """The values of SO_LINGER: off, and on with a time of 0."""
 _TCP = (socket.AF_INET, socket.AF_INET6)
 
@@ -140,7 +141,7 @@ class Lifelines:
             self._fall_back(self._why_none or _REFUSALS.get(verdict, _UNKNOWN))
 
     def cut(self) -> None:
-        """Cut the newest connection, if it has a lifeline (rule 2)."""
+        """Reset the newest connection, so that the server does not take its close for a crash."""
         if self._newest is not None:
             self._newest.cut()
 

@@ -94,7 +94,8 @@ async def _first_answer(name: str) -> dns.resolver.Answer:
     async def ask(first: int) -> None:
         resolver = copy.copy(system)
         resolver.nameservers = [*system.nameservers[first:], *system.nameservers[:first]]
-        resolver.timeout, resolver.lifetime = max(system.timeout, ANSWER_SECONDS), FIRST_S
+        resolver.timeout = max(system.timeout, ANSWER_SECONDS)
+        resolver.lifetime = FIRST_S
         try:
             outcomes.append(await resolver.resolve(name, "SRV", search=True, backend=backend))
         except (OSError, dns.exception.DNSException) as error:

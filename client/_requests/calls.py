@@ -14,7 +14,7 @@ from typing import Any, Final, Self, TypeVar
 import attrs
 import trio
 
-from coord.client._diagnosis.viewpoint import Viewpoint
+from coord.client._diagnosis.error_context import ErrorContext
 from coord.client._inputs.acls import OPEN_ACL as OPEN_ACL  # programs import it from here
 from coord.client._inputs.arguments import refuse_no_number, refuse_odd_flags
 from coord.client._network.pipeline import Decode, Pending
@@ -75,7 +75,7 @@ class Calls:
         return attrs.evolve(self, syncs=True)
 
     @property
-    def user_path(self) -> Viewpoint:
+    def user_path(self) -> ErrorContext:
         """Returns a server path without the chroot, for errors."""
         return self.loop.user_path
 
@@ -286,7 +286,8 @@ class Calls:
             except NoAuth:
                 is_there = True
             low, high = (middle + 1, high) if is_there else (low, middle)
-        at_once, flag = 1 + PIPELINE_LETTERS // len(path), CreateFlag.PERSISTENT
+        at_once = 1 + PIPELINE_LETTERS // len(path)
+        flag = CreateFlag.PERSISTENT
         for first in range(low, len(ends), at_once):
             creates = [CreateRequest(path[:end], b"", acl, flag) for end in ends[first:][:at_once]]
             sent = [Pending(OpCode.CREATE, each) for each in creates]

@@ -107,7 +107,8 @@ class Run(Generic[Result]):
 
         soon: calls a function once the news that have arrived together are all handled.
         """
-        self._soon, self._then = soon, then
+        self._soon = soon
+        self._then = then
         self._advance()
 
     def pause(self) -> None:
@@ -118,7 +119,8 @@ class Run(Generic[Result]):
         """Take the remaining steps in this task; return their result, or raise their error."""
         self._then = None
         while not self.has_ended:
-            step, value = self._step, None
+            step = self._step
+            value = None
             try:
                 if isinstance(step, (Pending, Flag)):
                     await park(step)
@@ -142,11 +144,17 @@ class Run(Generic[Result]):
             if self._error is None:
                 self._step = self._steps.send(value)
             else:
-                self._step, self._error = self._steps.throw(self._error), None
+                self._step = self._steps.throw(self._error)
+                self._error = None
         except StopIteration as end:
-            self._step, self._result, self._error, self.has_ended = None, end.value, None, True
+            self._step = None
+            self._result = end.value
+            self._error = None
+            self.has_ended = True
         except BaseException as error:  # noqa: BLE001  (`finish` raises it)
-            self._step, self._error, self.has_ended = None, error, True
+            self._step = None
+            self._error = error
+            self.has_ended = True
 
     def _advance(self) -> None:
         if (then := self._then) is None:
@@ -207,7 +215,8 @@ class Timers:
         while self._sleep is not None:
             with self._sleep:
                 await trio.sleep_forever()
-            now, heap = trio.current_time(), self._heap
+            now = trio.current_time()
+            heap = self._heap
             while heap and (heap[0][0] <= now or heap[0][1] not in self._functions):
                 if (function := self._functions.get(heappop(heap)[1])) is not None:
                     self.discard(function)

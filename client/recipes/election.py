@@ -123,7 +123,8 @@ class Term(Held):
     async def _write(
         self, path: str, data: bytes, take: Callable[[Reply], None] | None = None
     ) -> None:
-        call, request = self._calls.loop.call, SetDataRequest(path, data, -1)
+        call = self._calls.loop.call
+        request = SetDataRequest(path, data, -1)
         try:
             await until_answered(partial(call, OpCode.SET_DATA, request, self.session, take))
         except NoNode:
@@ -233,7 +234,8 @@ class Observation(ZnodeWatch[Leader]):
                 if await head_holds(self._calls, self._node, znode.stat):
                     leader = Leader(znode.data, znode.stat.czxid)
                     return leader, leader
-                if await self._calls.exists(self._node):  # otherwise the next one may lead
+                # If it was deleted, the next contender may be the leader.
+                if await self._calls.exists(self._node):
                     self._awaits_grant = True
                     return None, ()
             self._node = None

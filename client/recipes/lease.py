@@ -64,7 +64,7 @@ class LeaseTerm(Place):
     """The znodes of a term. They are persistent, so the client must delete them."""
 
     sent_at = 0.0
-    """When the write that began it was sent, by the client's clock."""
+    """When the write that acquired the lease was sent, by the client's clock."""
     ahead = 0.0
     """By how many seconds the servers' clock was ahead of the client's at the last renewal."""
 
@@ -264,7 +264,8 @@ class LeaseContender(Acquirer):
 
     async def _seconds_left(self, standing: Znode) -> float:
         """Return how long a term lasts without another renewal (rule 1)."""
-        clock, renewal = self.calls.loop.clock, standing.stat.mzxid
+        clock = self.calls.loop.clock
+        renewal = standing.stat.mzxid
         if renewal not in self._ends:
             is_new = bool(self._ends)  # renewed while we waited: do not rely on the servers' clock
             age = 0 if is_new else max(0, await self._now_ms() - standing.stat.mtime_ms) / 1000

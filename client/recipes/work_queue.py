@@ -103,7 +103,9 @@ class Claimed(SharedName):
     def __init__(self, session: Session, path: str, bucket: str, entry: str, znode: Znode) -> None:
         """entry, znode: the path of the entry, and what was read there."""
         super().__init__(session, path.rpartition("/")[0], new_marker(), path)
-        self.bucket, self.entry, self.data = bucket, entry, znode.data
+        self.bucket = bucket
+        self.entry = entry
+        self.data = znode.data
         self.attempt = znode.stat.version + 1
         """How often it was claimed, this claim included. This is the entry's version."""
 
@@ -210,7 +212,8 @@ class Claim(Held):
 
     async def _end(self) -> list[Any]:
         """Delete the entry. After a lost reply, assume success if entry and claim are both gone."""
-        claimed, session = self._place, self.session
+        claimed = self._place
+        session = self.session
         while True:
             try:
                 await multi.commit(self._calls, *claimed.deletes, session=session)
@@ -369,7 +372,8 @@ class Claims(Acquirer):
         return None
 
     async def _claim(self, session: Session, bucket: str, name: str) -> Claimed | None:
-        entry, taken = f"{self.root}/entries/{bucket}/{name}", f"{self.root}/taken"
+        entry = f"{self.root}/entries/{bucket}/{name}"
+        taken = f"{self.root}/taken"
         znode = await self.calls.find(entry, session=session)
         if znode is None:
             return None
@@ -417,7 +421,8 @@ class Claims(Acquirer):
 
     async def _bury(self, session: Session, bucket: str, name: str, znode: Znode) -> None:
         """Move an entry to `dead`, because the worker of its last attempt has not."""
-        taken, folder = f"{self.root}/taken/{name}", f"{self.root}/dead/{bucket}"
+        taken = f"{self.root}/taken/{name}"
+        folder = f"{self.root}/dead/{bucket}"
         await self.calls.ensure(folder)
         try:
             await multi.commit(

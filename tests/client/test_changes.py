@@ -13,7 +13,9 @@ from coord.state.permissions import digest_id
 from coord.wire.numbers import OpCode
 from tests.client.conftest import SESSION_SECONDS
 
-CREATED, SET, DELETED = EventType.NODE_CREATED, EventType.NODE_DATA_CHANGED, EventType.NODE_DELETED
+CREATED = EventType.NODE_CREATED
+SET = EventType.NODE_DATA_CHANGED
+DELETED = EventType.NODE_DELETED
 ANN = [("digest", "ann:secret")]
 ONLY_ANN = [Acl(Permission.ALL, Id("digest", digest_id(b"ann:secret")))]
 LARGE = bytes(1_000_000)
@@ -81,7 +83,8 @@ async def test_each_change_comes_with_its_data_and_a_transaction_as_one(zk):
 async def test_readers_of_a_root_and_of_its_subtree_go_beside_other_watches(servers, zk, chroot):
     await zk.create("/jail")
     async with servers.connect(chroot=chroot) as inner, inner.cache("/") as cache:
-        alone, below = inner.changes("/", recursive=False), inner.changes("/")
+        alone = inner.changes("/", recursive=False)
+        below = inner.changes("/")
         assert await is_quiet(alone)
         assert await is_quiet(below)
         await inner.create("/a", b"a")
@@ -218,7 +221,9 @@ async def test_a_reader_needs_the_right_to_read_then_and_now(servers, zk):
 
 
 @pytest.mark.parametrize("closed", ["/app/dir", "/app/dir/db"])
-async def test_what_was_closed_at_its_delete_stays_closed(servers, zk, closed):
+async def test_changes_of_a_read_protected_znode_stay_hidden_after_it_is_deleted(
+    servers, zk, closed
+):
     start = (await zk.put("/app/dir", b"")).mzxid
     await zk.create("/app/dir/db", b"secret")
     await zk.set_acls(closed, ONLY_ANN)
@@ -236,7 +241,7 @@ async def test_what_was_closed_at_its_delete_stays_closed(servers, zk, closed):
     assert await taken(zk.changes("/app", since=start)) == [[(CREATED, "/app/dir/db", b"secret")]]
 
 
-async def test_a_start_before_a_forgotten_value_is_too_old(zk):
+async def test_starting_before_a_value_erased_by_history_forget_raises_start_too_old(zk):
     start = (await zk.put("/other", b"0")).mzxid
     await zk.create("/db", b"secret")
     await zk.set("/other", b"1")
@@ -268,7 +273,9 @@ def test_threads_get_the_changes_from_coord_and_a_reason_from_zookeeper(request,
 
 
 @pytest.mark.parametrize("missed", [None, "set", "create", "delete", "both", "restore"])
-async def test_an_old_start_is_good_if_nothing_has_changed_since(servers, zk, missed, monkeypatch):
+async def test_a_start_older_than_the_log_is_accepted_only_if_the_subtree_is_unchanged(
+    servers, zk, missed, monkeypatch
+):
     await zk.put_many({"/a/b/c": b"", "/a/d": b""})
     since = (await zk.put("/elsewhere", b"")).mzxid
     if missed == "set":

@@ -33,9 +33,11 @@ async def test_missing_ancestors_are_made_in_every_flavour(zk, flavour, beside_t
 
 
 async def test_many_missing_levels_cost_few_round_trips(servers):
-    line, path = SlowLine(servers), ("/" + "a" * 99) * 250
+    line = SlowLine(servers)
+    path = ("/" + "a" * 99) * 250
     async with line.connect() as zk:
-        line.delay, began = 1.0, trio.current_time()
+        line.delay = 1.0
+        began = trio.current_time()
         await zk.ensure_path(path)
         assert trio.current_time() - began < 100  # one level at a time: 500
         assert await zk.exists(path)

@@ -195,7 +195,8 @@ async def test_a_new_hold_is_lost_at_its_own_deadline(autojump_clock, nursery):
     """Also when that comes before anything that was looked for."""
     session = Session(1, b"", Proofs(timeout=10.0, heard=0.0, ordered=0.0))
     watchdog = Watchdog(trio.current_time)
-    first, second = Rest("ping"), Rest("sync")
+    first = Rest("ping")
+    second = Rest("sync")
     nursery.start_soon(watchdog.run)
     await trio.sleep(0.5)
     watchdog.hold(first, session)
@@ -227,7 +228,8 @@ async def test_a_hold_is_lost_at_once_if_its_session_has_just_ended():
     class ListedLosses(list):
         _lose = list.append
 
-    session, hold = another_session(), ListedLosses()
+    session = another_session()
+    hold = ListedLosses()
     session.end("expired")
     Watchdog(trio.current_time).hold(hold, session)
     assert (hold, session.holds) == (["expired"], set())
@@ -251,7 +253,7 @@ def test_a_session_can_be_copied_and_pickled():
 @pytest.mark.parametrize(
     "home", ["client.deadline", "coord.client.session", "coord.client._proofs"]
 )
-def test_a_new_process_finds_the_proofs_where_the_pickles_of_releases_name_them(home):
+def test_proofs_pickled_by_older_versions_load_under_their_old_module_names(home):
     pickled = f"c{home}\nProofs\n(F10\nF2\nF1\ntR.".encode()
     program = f"import pickle; assert pickle.loads({pickled}).heard == 2"
     subprocess.run([sys.executable, "-c", program], check=True)

@@ -64,7 +64,7 @@ class Acquirer:
         raise NotImplementedError
 
     def acquiring(self, *, wait: bool) -> Steps[Place]:
-        """Return `acquire` as steps. By default they need a task."""
+        """Run `acquire` as a generator of steps. This default delegates to a Trio task."""
         place: Place = yield partial(self.acquire, wait=wait)
         return place
 
@@ -73,7 +73,7 @@ class Acquirer:
         return await Run(self.releasing(place)).finish()
 
     def releasing(self, place: Place) -> Steps[bool]:
-        """Delete the znode, then admit the client's next task: `release` as steps."""
+        """Delete the znode, then admit this client's next waiting task (generator of steps)."""
         try:
             return (yield from self.janitor.removing(place))
         finally:
@@ -96,7 +96,8 @@ class Acquirer:
 
         is_kept: the connection has asked for proofs all along, as it does for a holder.
         """
-        loop, how = self.calls.loop, self.prove
+        loop = self.calls.loop
+        how = self.prove
         if is_kept:
             is_recent = loop.is_proved(session, how)
         else:
@@ -108,7 +109,8 @@ class Acquirer:
         if session.ended is not None:
             raise SessionChanged(session.ended)
         if loop.is_ending:
-            raise loop.closed()  # no task would be left to cancel the body
+            # A closing client could not interrupt the body when the lock is lost.
+            raise loop.closed()
         await trio.lowlevel.checkpoint_if_cancelled()
 
 
@@ -116,7 +118,8 @@ class Acquirer:
 class BaseHold(Curated):
     """A hold of any kind, from the start of its block to its release."""
 
-    _former, _slips = "lose", OF_A_HOLD
+    _former = "lose"
+    _slips = OF_A_HOLD
 
     path: str
     """The path, as the caller gave it."""

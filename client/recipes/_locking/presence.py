@@ -45,7 +45,8 @@ class Presence:
         are_own: if not, getData sets the watches, and raises NoAuth for an unreadable znode. Some
             releases of ZooKeeper 3.8 answer `exists` there, and then withhold the event.
         """
-        self.is_blind, self._watches = False, watches
+        self.is_blind = False
+        self._watches = watches
         questions = []
         for path in paths:
             if path in self._watched or path in self.gone:
@@ -54,7 +55,8 @@ class Presence:
                 self._waiters[path] = watches.wait_for(path, WatcherType.DATA)
                 self._waiters[path].then = partial(self._on_event, path)
             self._watched.add(path)
-            watch, then = watches.arms(path, WatcherType.DATA), partial(self._on_reply, path, token)
+            watch = watches.arms(path, WatcherType.DATA)
+            then = partial(self._on_reply, path, token)
             if are_own:
                 questions.append(Pending(OpCode.EXISTS, ExistsRequest(path, watch), then))
             else:
@@ -68,7 +70,7 @@ class Presence:
             self.then("")
 
     def ask_again(self) -> None:
-        """Make `questions` return all its requests again: the latest may not have been sent."""
+        """Forget which znodes are watched, because the watch requests may not have been sent."""
         self._watched.clear()
         self.is_blind = True
 

@@ -94,7 +94,8 @@ def test_read_locks_and_semaphores_are_shared_with_curator(zk, curator):
 
 def test_each_of_our_recipes_excludes_each_of_curators_on_one_path(zk, curator):
     recipes = ("mutex", "reader", "writer", "latch", "semaphore")  # LeaderSelector is a mutex
-    ours_entered, theirs_entered = set(), set()
+    ours_entered = set()
+    theirs_entered = set()
     for ours, theirs in product(OURS, recipes):
         path = f"/{ours}-then-{theirs}"
         with OURS[ours](zk, path):
@@ -131,7 +132,7 @@ def test_a_waiter_of_another_recipe_of_curators_keeps_its_place_ahead(zk, curato
 
 @pytest.mark.parametrize("recipe", ["mutex", "reader", "writer", "latch", "selector"])
 @pytest.mark.coord_only
-def test_each_of_curators_recipes_waits_for_a_reservation_and_the_reverse(zk, curator, recipe):
+def test_curators_locks_and_reservations_exclude_each_other(zk, curator, recipe):
     def hold(body):
         assert curator(f"enter {recipe} /x") == "entered"
         body()

@@ -46,7 +46,8 @@ def test_a_read_that_meets_a_moved_session_runs_on_the_next_connection(servers, 
 
 
 def test_the_reply_to_a_cancelled_read_is_ignored(zk):
-    batch, told = zk._target.batch(), SimpleQueue()
+    batch = zk._target.batch()
+    told = SimpleQueue()
     batch.is_used = True
     how = {"answer": batch.exists("/none"), "post": zk._target._calls.loop.post_now}
     errand = ReadErrand(zk._thread, pytest.fail, told.put, ThreadAsker(None), **how)
@@ -64,7 +65,8 @@ def test_a_read_without_a_reply_ends_at_the_time_limit_and_says_what_it_was(serv
 
 
 def test_a_read_that_is_cancelled_after_its_reply_keeps_its_outcome(zk):
-    batch, told = zk._target.batch(), SimpleQueue()
+    batch = zk._target.batch()
+    told = SimpleQueue()
     batch.is_used = True
     how = {"answer": batch.exists("/none"), "post": zk._target._calls.loop.post_now}
     errand = ReadErrand(zk._thread, pytest.fail, told.put, ThreadAsker(None), **how)
@@ -93,7 +95,8 @@ def test_a_call_from_the_clients_thread_does_not_wait_for_itself(zk):
 
 @pytest.mark.parametrize("kind", [threads.THREADS._inside, asyncio_tasks.TaskBody])
 def test_a_callback_does_not_begin_with_a_hold_that_has_ended(zk, ended, kind):
-    inside, given = kind(zk._thread), []
+    inside = kind(zk._thread)
+    given = []
     if (running := inside.run(given.append, (ended,))) is not None:
         asyncio.run(running)
     assert (given, type(inside.body._end.error)) == ([], client.LockLost)
@@ -109,7 +112,8 @@ def test_any_lost_hold_among_the_values_of_a_block_keeps_its_body_from_beginning
 
 
 def test_a_call_ends_if_its_caller_gives_up_with_a_callback_in_hand(zk):
-    told, visit = SimpleQueue(), threads.THREADS._visitor(zk._thread, pytest.fail)
+    told = SimpleQueue()
+    visit = threads.THREADS._visitor(zk._thread, pytest.fail)
     errand = Errand(zk._thread, visit, told.put, ThreadAsker(None))
     errand.start()
     assert isinstance(told.get(timeout=60), Visit)  # an interrupt makes the caller drop it

@@ -20,7 +20,8 @@ def test_an_interrupt_after_any_call_into_c_keeps_no_other_thread_out(without_co
 
     thread = bridge.TrioThread.begin()
     for number in range(12):
-        left, heard = iter(range(number)), threading.Event()
+        left = iter(range(number))
+        heard = threading.Event()
         with suppress(KeyboardInterrupt):
             sys.setprofile(interrupt)
             thread.soon(int)
@@ -30,7 +31,8 @@ def test_an_interrupt_after_any_call_into_c_keeps_no_other_thread_out(without_co
 
 
 def test_calls_that_wait_together_share_one_wake_up_and_keep_their_order():
-    wake_ups, called = [], []
+    wake_ups = []
+    called = []
     mailbox = Mailbox(wake_ups.append)
     for number in range(6):
         mailbox.put(called.append, number)
@@ -47,7 +49,8 @@ def test_a_call_that_counts_on_an_interrupted_wake_up_still_runs():
             raise KeyboardInterrupt
         run()
 
-    tries, called = [], []
+    tries = []
+    called = []
     mailbox = Mailbox(wake)
     with pytest.raises(KeyboardInterrupt):
         mailbox.put(int)
@@ -60,7 +63,8 @@ async def test_bytes_that_came_before_a_call_are_read_before_it(nursery):
             await trio.lowlevel.wait_readable(ours)
             order.append(ours.recv(9))
 
-    order, bell = [], Bell()
+    order = []
+    bell = Bell()
     ours, theirs = socket.socketpair()
     with ours, theirs:
         nursery.start_soon(bell.answer)
@@ -74,7 +78,7 @@ async def test_bytes_that_came_before_a_call_are_read_before_it(nursery):
     assert order == [b"event", "call"] * 20
 
 
-def test_a_signal_handler_does_not_count_on_the_wake_up_that_it_interrupts():
+def test_a_put_that_interrupts_another_puts_wake_up_wakes_the_loop_itself():
     def wake(run):
         if not tries:
             tries.append(run)
@@ -83,13 +87,15 @@ def test_a_signal_handler_does_not_count_on_the_wake_up_that_it_interrupts():
             assert called == [0, 1]
         run()
 
-    tries, called = [], []
+    tries = []
+    called = []
     mailbox = Mailbox(wake)
     mailbox.put(called.append, 0)
 
 
-def test_the_calls_behind_one_that_raises_still_run():
-    wake_ups, called = [], []
+def test_queued_calls_still_run_after_an_earlier_call_raises():
+    wake_ups = []
+    called = []
     mailbox = Mailbox(wake_ups.append)
     mailbox.put(sys.exit)
     mailbox.put(called.append, "behind")

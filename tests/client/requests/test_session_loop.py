@@ -138,7 +138,9 @@ async def test_when_away_fail_fails_requests_at_once_but_not_watches(fake, instr
 async def test_a_batch_that_may_not_wait_waits_for_room_and_keeps_the_outcomes_that_it_has(fake):
     fake.drop_reply(OpCode.DELETE, lambda: fake.down.add(-1))
     async with fake.connect(when_away="fail", in_flight=1) as zk, zk.batch() as batch:
-        made, lost, unsent = batch.create("/a"), batch.delete("/a"), batch.create("/b")
+        made = batch.create("/a")
+        lost = batch.delete("/a")
+        unsent = batch.create("/b")
     assert (made.result(), lost.is_lost) == ("/a", True)
     with pytest.raises(client.Away):
         unsent.result()
@@ -353,7 +355,8 @@ async def test_requests_fail_when_the_first_connection_has_timed_out(fake):
 
 
 async def test_a_session_that_a_server_silently_replaces_has_ended(fake, zk):
-    session, fake.greet_with_new_session = zk.session, True
+    session = zk.session
+    fake.greet_with_new_session = True
     fake.cut()
     await zk.sync()
     assert session.ended == "the server has expired the session"

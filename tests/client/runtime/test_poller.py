@@ -41,7 +41,9 @@ async def test_a_whole_exchange_needs_no_turn_of_trio(poller, nursery, ours, the
         heard.append(ours.recv(1))
         mailbox.put(theirs.send, b"x") if len(heard) < 100 else done.set()
 
-    heard, done, mailbox = [], trio.Event(), Mailbox(poller.ring)
+    heard = []
+    done = trio.Event()
+    mailbox = Mailbox(poller.ring)
     nursery.start_soon(poller.serve, ours.fileno(), read)
     nursery.start_soon(done.wait)
     await wait_all_tasks_blocked()
