@@ -29,7 +29,7 @@ from benchmarks.load import LoadSession, close
 from benchmarks.machine import NotCompiled, slow_clock
 from benchmarks.workloads import EncodedRequests
 from coord import client, jute
-from coord.replica.clients.barring import RECORDED_MS
+from coord.replica.clients.revocation import RECORDED_MS
 from coord.state.passwords import SALT_BYTES, digest_id, proof_of, salted
 from coord.storage.write_ahead import AHEAD, FRAME_BYTES_MAX
 from coord.wire.numbers import OpCode, UserAction, Xid

@@ -20,7 +20,7 @@ def _restore_locale() -> None:
     try:
         with open("/proc/self/environ", "rb") as file:
             given = [each for each in file.read().split(b"\0") if each.startswith(b"LC_CTYPE=")]
-    except OSError:  # the locale C also turns on the UTF-8 mode; the caller's value is lost
+    except OSError:  # No /proc: infer the C locale from the UTF-8 mode that it turns on.
         if os.environ.get("PYTHONUTF8") or os.environ.get("LC_ALL") or not sys.flags.utf8_mode:
             return
         given = []

@@ -82,7 +82,8 @@ Vector = Annotated[tuple[T, ...] | None, Encoding.VECTOR]
 Items = Annotated[tuple[T, ...], Encoding.ITEMS]
 
 AddedLong = Annotated[int, Encoding.ADDED_LONG]
-"""It is always written, so one of the next types may follow it."""
+"""A long that older releases omit; it then reads as 0. This release always writes it, so a field of
+one of the trailing types below may follow it."""
 # Only the last field of a record may have one of these types.
 TrailingBool = Annotated[bool | None, Encoding.TRAILING_BOOL]
 TrailingLong = Annotated[int, Encoding.TRAILING_LONG]
@@ -214,7 +215,8 @@ class _Source:
 
     def take_run(self) -> tuple[struct.Struct, list[str]]:
         run = struct.Struct(">" + self.formats), self.run
-        self.formats, self.run = "", []
+        self.formats = ""
+        self.run = []
         return run
 
     def number(self, format_: str, value: str) -> str:
@@ -267,7 +269,8 @@ class _DecoderSource(_Source):
         return result
 
     def _sized(self, field: Field) -> str:
-        length, result = self.number("i", self.name()), self.name()
+        length = self.number("i", self.name())
+        result = self.name()
         self.flush()
         self.add(
             f"if {length} < {-1 if field.kind in _NULLABLE else 0}:",
@@ -366,11 +369,13 @@ class _EncoderSource(_Source):
 
     def joined(self) -> str:
         self.flush()
-        parts, self.parts = self.parts, []
+        parts = self.parts
+        self.parts = []
         return parts[0] if len(parts) == 1 else f"b''.join(({''.join(p + ', ' for p in parts)}))"
 
     def _sized(self, field: Field, value: str) -> None:
-        length, body = self.name(), self.name()
+        length = self.name()
+        body = self.name()
         self.add(f"{body} = {value}")
         if field.kind in _NULLABLE:
             self.add(f"if {body} is None:", f"    {length}, {body} = -1, b''", "else:")
@@ -387,8 +392,11 @@ class _EncoderSource(_Source):
 
     def _items(self, item: Field, body: str) -> None:
         outer = self.formats, self.run, self.parts
-        self.formats, self.run, self.parts = "", [], []
-        items, each = self.name(), self.name()
+        self.formats = ""
+        self.run = []
+        self.parts = []
+        items = self.name()
+        each = self.name()
         self.add(f"{items} = []", f"for {each} in {body}:")
         self.depth += 1
         self.value(item, each)

@@ -99,7 +99,8 @@ class Server:
     def __init__(self, config: Config, storage: Storage, service_manager: ServiceManager) -> None:
         """Raises for a damaged tree, or one from a newer release. The storage stays open then."""
         self.config = config
-        self.tell, self.warn = partial(_tell, config.id), partial(_warn, config.id)
+        self.tell = partial(_tell, config.id)
+        self.warn = partial(_warn, config.id)
         self.complain = Complaints(self.warn).say
         self._storage = storage
         self._began_empty = storage.is_new
@@ -108,8 +109,10 @@ class Server:
         self._tree_writer = Writer(self._poller, "tree writer")
         self._checkpointer = Checkpointer(storage, self._tree_writer, self.complain)
         # No methods of this class: every write calls them, and this module is not compiled.
-        self.now_ms, self.wall_ms = clock_ms, wall_clock_ms
-        self.send, self.applied = self._poller.flush_all, self._checkpointer.applied
+        self.now_ms = clock_ms
+        self.wall_ms = wall_clock_ms
+        self.send = self._poller.flush_all
+        self.applied = self._checkpointer.applied
         self.backups = LiveBackups(self._checkpointer)
         try:
             self.replica: Replica = Replica(
@@ -173,7 +176,8 @@ class Server:
         self, nursery: trio.Nursery, signals: AsyncIterator[int]
     ) -> Exception | None:
         """Listen and serve. A failure to listen is returned, or the nursery would wrap it."""
-        config, reporter = self.config, self._monitoring.reporter
+        config = self.config
+        reporter = self._monitoring.reporter
         try:
             listeners = Listeners(config, self._poller, self.replica, self.warn, nursery)
             console_chores = self._serve_http(nursery, listeners)
@@ -208,7 +212,8 @@ class Server:
 
     def _serve_http(self, nursery: trio.Nursery, listeners: Listeners) -> list[Chore]:
         """Open the admin and metrics addresses, if any; return the web console's periodic jobs."""
-        config, chores = self.config, []
+        config = self.config
+        chores = []
         try:
             if config.admin_address is not None:
                 from coord.driver.admin.console_site import AdminSite
@@ -275,7 +280,7 @@ class Server:
         self.loop.stop()
 
     def _hurry(self) -> None:
-        """Carry out what another task has asked of the replica, although its loop may sleep."""
+        """Send queued messages and wake the replica's loop, after another task has given it work."""
         self.send()
         self.loop.hurry()
 
@@ -391,9 +396,9 @@ async def _run_server(
     except* (StorageError, ForeignEnsembleError, OutdatedFolderError, NewerReleaseError) as group:
         stop = _explained(_first(group), config.data_dir)
     finally:
-        if stop and sys.exception():  # another error takes the place of the StopError
+        if stop and sys.exception():  # another exception is propagating, so log the reason
             _warn(config.id, stop)
-    if stop:  # not raised above: Python 3.11.2 would wrap it in a group there
+    if stop:  # inside `except*`, Python 3.11.2 would wrap the error in an ExceptionGroup
         raise StopError(stop)
     return fault
 

@@ -66,7 +66,8 @@ class FastPath:
 
     def receive(self, sender: int, message: WindowMessage) -> None:
         """Handle a message, if this replica has promised its epoch and has that leader's log."""
-        node, voting = self._node, self.voting
+        node = self._node
+        voting = self.voting
         if message.epoch != node.journal.promised or not voting.has_epoch:
             return
         is_leaders = checks.owns_epoch(sender, message.epoch)

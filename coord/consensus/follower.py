@@ -145,7 +145,8 @@ class FollowerRole(Role):
         self._needs_ack = True
 
     def _append(self, message: Propose) -> None:
-        log, before = self._log, message.before
+        log = self._log
+        before = message.before
         if self._journal.confirm_votes(before):
             self._acks_to_all = True  # F8
         if before.index > log.last.index:
@@ -311,7 +312,9 @@ class FollowerRole(Role):
         """Acknowledge the entries of this batch of input once they are durable (F3)."""
         if not self._needs_ack:
             return
-        tells_all, self._needs_ack, self._acks_to_all = self._acks_to_all, False, False
+        tells_all = self._acks_to_all
+        self._needs_ack = False
+        self._acks_to_all = False
         if self.leader is None:
             return
         disk_id = self._node.disk[1]

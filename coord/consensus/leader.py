@@ -73,7 +73,8 @@ class LeaderRole(Role):
         self._node = node
         self._journal = node.journal
         self._log = node.journal.log
-        self.epoch, self.leader = node.journal.promised, node.settings.id
+        self.epoch = node.journal.promised
+        self.leader = node.settings.id
         self.is_resigning = self._is_established = False
         self._is_quorate = True
         self._begin_history(lead)
@@ -90,9 +91,11 @@ class LeaderRole(Role):
         self._uncommitted_bytes_max: int = node.settings.limits.uncommitted
         self._last_beat = 0  # the number of the last heartbeat
         self._last_beat_ms = self._beat_ms = self._idle_ms = node.now_ms
-        """When the last heartbeat and the last periodic one left; until when `pace` slows them."""
+        """The send times of the last heartbeat of any kind and of the last periodic one, and the
+        time until which `pace` slows heartbeats down."""
         self._barriers: deque[tuple[int, int, int, int]] = deque()
-        """The unconfirmed reads: the heartbeat that each needs, token, index and arrival time."""
+        """Reads that await a quorum's confirmation: (required heartbeat, token, index, arrival
+        time)."""
         self._announced = self._announced_until = 0
         """The highest index announced as stored (L6), and the argument of `announce_stored`."""
         self._renewal: PreVotePoll | None = None
@@ -110,7 +113,8 @@ class LeaderRole(Role):
 
     def _begin_history(self, lead: Lead) -> None:
         """Adopt the best history and append the first entry of this epoch (L1)."""
-        node, journal = self._node, self._journal
+        node = self._node
+        journal = self._journal
         disk_ids = {peer: promise.disk_id for peer, promise in lead.promises.items()}
         disk_ids[node.settings.id] = node.settings.disk_id
         is_founding = node.membership.is_founding
@@ -476,7 +480,8 @@ class LeaderRole(Role):
 
         Only voters that have stored all committed entries count: a promise needs a working disk.
         """
-        node, committed = self._node, self._journal.commit_index
+        node = self._node
+        committed = self._journal.commit_index
         if self._log.durable_index >= committed:
             self._disk_ms = node.now_ms
         is_late = node.now_ms - self._disk_ms > node.settings.election_ms
@@ -529,7 +534,8 @@ class LeaderRole(Role):
 
     def _hand_over(self) -> None:
         """Ask the most caught-up voter to stand: once it has the whole log, or after a timeout."""
-        now_ms, settings = self._node.now_ms, self._node.settings
+        now_ms = self._node.now_ms
+        settings = self._node.settings
         since_ms = now_ms - settings.election_ms
         heirs = [
             disk

@@ -134,7 +134,7 @@ class Node:
 
     @property
     def is_resigning(self) -> bool:
-        """Whether this replica leads, and is handing over."""
+        """Whether this replica is the leader and is transferring leadership to another."""
         return self._role.is_resigning
 
     @property
@@ -293,7 +293,8 @@ class Node:
 
         A joining replica first replays configurations that omit it, so it must have caught up.
         """
-        configuration, own_id = self._configurations.newest, self._state.settings.id
+        configuration = self._configurations.newest
+        own_id = self._state.settings.id
         is_known = self._configurations.may_change and not self._role.is_behind
         if configuration is None or not is_known:
             return False
@@ -433,7 +434,7 @@ class Node:
 
     @property
     def reads_due_ms(self) -> int | None:
-        """When waiting reads need `tick` and `take_effects` even without input; else None."""
+        """When to call `tick` and `take_effects` for pending reads; None if no read needs it."""
         return self._role.reads_due_ms if isinstance(self._role, LeaderRole) else None
 
     def resign(self, heir: int = 0) -> None:
@@ -502,7 +503,8 @@ class Node:
         if self._fast is not None:
             self._fast.flush()
         self._role.flush()
-        journal, state = self._journal, self._state
+        journal = self._journal
+        state = self._state
         effects = state.effects
         if (persist := journal.collect()) is not None:
             effects.persist = (persist,)
@@ -599,7 +601,8 @@ class Node:
 
     def allow_windows(self) -> None:
         """Let a leader with fast quorums open windows. Call it only if all members support them."""
-        role, fast = self._role, self._state.membership.system.replicates_fast
+        role = self._role
+        fast = self._state.membership.system.replicates_fast
         if fast is not None and isinstance(role, LeaderRole):
             self._fast_path().lead(role)
 

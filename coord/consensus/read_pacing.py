@@ -17,5 +17,8 @@ GAPS_PER_WAIT: Final = 16
 
 
 def next_confirmation_ms(oldest_ms: int, newest_ms: int) -> int:
-    """Return when to ask again, given when the oldest and the newest open confirmation began."""
+    """Return when to request the next read confirmation.
+
+    The arguments are the start times of the oldest and the newest confirmation in flight.
+    """
     return newest_ms + max(GAP_MS_MIN, (newest_ms - oldest_ms) // GAPS_PER_WAIT)

@@ -120,7 +120,8 @@ class NodeState:
         self.seen_epoch = 0
         self.abstains = False
         self.stopping: frozenset[int] = frozenset()
-        """The replicas that are about to stop, possibly this one. They vote, but do not stand."""
+        """The replicas that are shutting down, possibly including this one. They still vote, but do
+        not run for leader."""
         self.counting: set[int] = set()
         """The peers that, as followers, commit without waiting for a Commit (F7 in `follower`)."""
         self.has_met_ensemble = False

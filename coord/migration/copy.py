@@ -57,7 +57,8 @@ class Copy:
     def __init__(self, source: Client, target: Client, advance: Callable[[int, int], None]) -> None:
         """`advance` takes the progress of a large transfer."""
         # Raw requests: the client's methods hide null data, and cannot write Stats.
-        self._source, self._target = source._requests, target._requests  # noqa: SLF001
+        self._source = source._requests
+        self._target = target._requests  # noqa: SLF001
         self._feed = Feed(self._source, "/", EVERYTHING)
         self._changed: set[str] = set()
         self._feed.mirror.changed = self._changed
@@ -126,7 +127,8 @@ class Copy:
         a container from another parent. So a deletion is reported only for a persistent znode that
         has never had a child.
         """
-        zxid, stats = self.zxid, ((path, znode.stat) for path, znode in self.znodes.items())
+        zxid = self.zxid
+        stats = ((path, znode.stat) for path, znode in self.znodes.items())
         leaves = {path for path, stat in stats if not (stat.ephemeral_owner or stat.cversion)}
         while True:
             changed = {path: self.znodes.get(path) for path in self._changed}
@@ -197,7 +199,8 @@ class Copy:
 
     async def disown(self) -> None:
         """Undo `adopt`: the owners stay with the source."""
-        adopted, self._adopted = self._adopted, []
+        adopted = self._adopted
+        self._adopted = []
         await self._delete(adopted)
         for path in adopted:
             self._kept.pop(path, None)
@@ -217,10 +220,12 @@ class Copy:
     async def carry_over(self) -> None:
         """Write the mirror's changes to the target. Cancellation waits until that is done."""
         self._is_busy = True
-        zxid, paths = self._feed.mirror.zxid, sorted(self._changed)
+        zxid = self._feed.mirror.zxid
+        paths = sorted(self._changed)
         self._changed.clear()  # replies add new changes while this method waits
         self.last_changed = paths or self.last_changed
-        there, gone = {}, []
+        there = {}
+        gone = []
         for path in paths:
             self._unsent.pop(path, None)
             znode = self.znodes.get(path)
@@ -236,7 +241,8 @@ class Copy:
             await self._place_parents([*born, *gone])
         self._changed |= self._missed
         self._missed.clear()
-        self.zxid, self._is_busy = zxid, False
+        self.zxid = zxid
+        self._is_busy = False
 
     async def _delete(self, paths: Iterable[str]) -> None:
         requests = [Pending(OpCode.DELETE, DeleteRequest(path, -1)) for path in paths]
@@ -260,7 +266,8 @@ class Copy:
             if pending.error:
                 self._missed.add(path)
             else:
-                stat, told = there[path].stat, jute.decode(GetAclReply, pending.reply.body)[0]
+                stat = there[path].stat
+                told = jute.decode(GetAclReply, pending.reply.body)[0]
                 self._kept[path] = KeptAcl(stat.czxid, stat.aversion, told.acl or ())
 
     def _is_kept(self, path: str, stat: Stat) -> bool:

@@ -28,7 +28,8 @@ async def probed_algorithms(source: ClientConfig) -> Algorithms | None:
     Raises ValueError for an algorithm that coord lacks.
     """
     user = f"coord-migrate-{token_hex(8)}"
-    credential, path = f"{user}:{token_hex(16)}".encode(), f"/zookeeper/{user}"
+    credential = f"{user}:{token_hex(16)}".encode()
+    path = f"/zookeeper/{user}"
     try:
         with trio.fail_after(PROBED_S):
             async with connect(source) as zk:  # a separate session: a refused password would end it

@@ -85,7 +85,8 @@ class Switch:
 
     async def carry_out(self) -> float:
         """Switch, and return the seconds for which the relay was shut. Raises NotYet."""
-        copy, relay = self._copy, self._relay
+        copy = self._copy
+        relay = self._relay
         relay.take_changed_acls()
         await copy.scan_all()
         if hidden := copy.hidden():
@@ -96,7 +97,8 @@ class Switch:
         if copy.fault:
             raise NotYet(copy.fault)
         await copy.come_close()
-        began, self._is_late = trio.current_time(), False
+        began = trio.current_time()
+        self._is_late = False
         await relay.shut()
         try:
             await race(self._take_over, self._open_in_time)
@@ -159,7 +161,8 @@ class Switch:
 
     async def _open_in_time(self) -> None:
         """Reopen the relay to the old ensemble before the sessions there expire."""
-        known, owners = self._relay.sessions, self._copy.owners()
+        known = self._relay.sessions
+        owners = self._copy.owners()
         timeouts_s = [known[owner].timeout_ms / 1000 for owner in owners if owner in known]
         await trio.sleep(min([SHUT_S_MAX, *(timeout_s / 2 for timeout_s in timeouts_s)]))
         self._is_late = True
@@ -194,7 +197,8 @@ class Switch:
         )
 
     async def _move_sessions(self) -> None:
-        owners, known = self._copy.owners(), self._relay.sessions
+        owners = self._copy.owners()
+        known = self._relay.sessions
         for owner, path in owners.items():
             if is_reserved(path, owner):
                 raise NotYet(

@@ -45,9 +45,10 @@ def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     """Add identities to the caller. After AuthFailed, the replica closes the connection."""
     request = decoded(AuthRequest, frame)
     if request.scheme == ANONYMOUS:
-        _shed(view, caller)
+        _drop_connection_identities(view, caller)
         return b""
-    algorithms, access = view.settings.digest_algorithms, view.access_table
+    algorithms = view.settings.digest_algorithms
+    access = view.access_table
     is_password = request.scheme == "digest"
     before = () if is_password else caller.identities
     shown = authenticate(
@@ -74,8 +75,8 @@ def auth(view: ReadView, caller: Caller, _needs: int, frame: bytes) -> bytes:
     return b""
 
 
-def _shed(view: ReadView, caller: Caller) -> None:
-    """Drop the identities of the address and the certificate, before anything rests on them."""
+def _drop_connection_identities(view: ReadView, caller: Caller) -> None:
+    """Drop the caller's IP and certificate identities. This must precede any login or watch."""
     has_logged_in = any(each.scheme in ("digest", SASL) for each in caller.identities)
     if has_logged_in or view.watches.kinds_of(caller.watcher):
         raise AuthFailed(
@@ -95,8 +96,8 @@ def knows_name(view: ReadView, name: str) -> bool:
     return name in view.access_table.passwords or name in supers
 
 
-def prove_again(access: AccessTable, caller: Caller) -> bool:
-    """Judge a caller's unproven passwords by the present users; tell whether one is proven now."""
+def verify_again(access: AccessTable, caller: Caller) -> bool:
+    """Verify a caller's unmatched passwords again; return True if any now matches a user."""
     before = caller.identities
     for proof in caller.unproven:
         if (proven := access.prove(proof)) is not None:

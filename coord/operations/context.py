@@ -53,7 +53,7 @@ class Audience:
         """An ended session that needed several entries has lost its last ephemeral znode."""
 
     def session_attached(self, session_id: int, attachment: int) -> None:
-        """A session began, was resumed, or was barred. Its older connections must close."""
+        """Close a session's older connections, because it was created, resumed or barred."""
 
     def write_applied(
         self, replica: int, start: int, n: int, zxid: int, error: int, body: bytes
@@ -89,13 +89,14 @@ class Caller:
     """Queues an event for the client: event type, path, zxid (-1 for a missed event)."""
     login: Login | None = None
     unproven: tuple[Proof, ...] = ()
-    """Its passwords that match no user. A user may still be given one of them."""
+    """The passwords that the client has sent and that match no user. They are kept because an
+    operator may add such a user later."""
     wrong_name: str = ""
-    """The known name for which its last login had a wrong password."""
+    """The user name of the client's last login, if that user exists and the password was wrong."""
     rights: Rights | None = None
     """A cache for `grant_checks.rights_of`."""
     count_hidden: Callable[[], int] | None = None
-    """Returns how many creates and deletes ACLs have hidden from its watches."""
+    """Returns how many create and delete events the client did not get because of ACLs."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -150,10 +151,15 @@ class ReadView:
         watches: WatchTable,
         access: ReplicaAccess,
     ) -> None:
-        self.tree, self.store, self.sessions = context.tree, context.tree.store, context.sessions
-        self.settings, self.recent = context.settings, context.recent
-        self.access_table, self.refusals = context.access, context.refusals
-        self.watches, self.access = watches, access
+        self.tree = context.tree
+        self.store = context.tree.store
+        self.sessions = context.sessions
+        self.settings = context.settings
+        self.recent = context.recent
+        self.access_table = context.access
+        self.refusals = context.refusals
+        self.watches = watches
+        self.access = access
         self.forget_marks = context.forget_marks
 
 
@@ -161,7 +167,11 @@ class Change:
     """The arguments of `Context.report`. Compiled, a tuple would box the numbers."""
 
     def __init__(self, event: int, path: bytes, acl: bytes, before: bytes, after: bytes) -> None:
-        self.event, self.path, self.acl, self.before, self.after = event, path, acl, before, after
+        self.event = event
+        self.path = path
+        self.acl = acl
+        self.before = before
+        self.after = after
 
 
 class Context:
@@ -199,10 +209,13 @@ class Context:
         """0 for internal operations."""
         self.identities = b""
         self.opcode = 0
-        """0 for a configuration."""
+        """The op code of the write being applied; 0 while a configuration entry is applied."""
 
     def changed(self, event: int, path: bytes, acl: bytes, before: bytes, after: bytes) -> None:
-        """Report a change, or hold it back during a multi. A record is b"" if there is none."""
+        """Report a znode's change, or buffer it until the current multi commits.
+
+        `before` and `after` are the znode's records, or b"" where the znode does not exist.
+        """
         held = self.held
         if held is None:
             self.report(event, path, acl, before, after)
@@ -210,14 +223,14 @@ class Context:
             held.append(Change(event, path, acl, before, after))
 
     def commit(self, held: list[Change]) -> None:
-        """Keep the changes since the tree's `begin`, and report them."""
+        """Commit the tree's open transaction, and report the buffered changes."""
         self.tree.write_deferred()
         self.tree.commit()
         for each in held:
             self.report(each.event, each.path, each.acl, each.before, each.after)
 
     def report(self, event: int, path: bytes, acl: bytes, before: bytes, after: bytes) -> None:
-        """Keep a change among the recent ones and in the history, and tell the audience."""
+        """Record a change in the recent changes and the history, and trigger its watches."""
         zxid = self.tree.zxid
         if event != _CHILDREN_CHANGED:
             if event == _DELETED and acl != OPEN_ACL:

@@ -40,7 +40,7 @@ def sync(_view: ReadView, _caller: Caller, _needs: int, frame: bytes) -> bytes:
 
 
 def top(_view: ReadView, _caller: Caller, _needs: int, frame: bytes) -> bytes:
-    """Only check the request. The replica answers it: see `coord.replica.load_survey`."""
+    """Validate a `coord top` request. `coord.replica.load_survey` builds the actual reply."""
     decoded(TopRequest, frame)
     return b""
 
@@ -137,7 +137,8 @@ def configuration_text(configuration: Configuration, version: int, settings: Set
     Curator parses it with ZooKeeper's classes at each connection: see
     `QuorumServer.initializeWithAddressString` in server/quorum/QuorumPeer.java.
     """
-    text, ports = "", settings.election_port_of
+    text = ""
+    ports = settings.election_port_of
     for member in configuration.members:
         if settings.format_level >= ELECTION_PORTS_LEVEL:
             line = server_line(member, ports.get(member.id, 0))

@@ -61,7 +61,8 @@ def write_touches(remains: Remains, opcode: int, fields: Fields) -> bool:
         return is_near or _share_a_quota(remains, fields[0])
     if opcode not in _CREATES and opcode != OpCode.PLACE:
         return False
-    path, parent = fields[0], _parent(fields[0])
+    path = fields[0]
+    parent = _parent(fields[0])
     if remains.include(path) or remains.include(parent) or _share_a_quota(remains, path):
         return True
     # The name of a sequential znode is not known yet, and may be taken.
@@ -92,7 +93,8 @@ def read_touches(remains: Remains, opcode: int, frame: bytes) -> bool:
 
 def watches_touch(remains: Remains, watches: Iterable[tuple[bytes, int]]) -> bool:
     """Tell whether deleting the remains may trigger a watch: (path, bits of `WatchKind`)."""
-    parents, count = remains.parents(), 0
+    parents = remains.parents()
+    count = 0
     for path, kinds in watches:
         if parents is None or kinds & _RECURSIVE or path in parents or _parent(path) in parents:
             count += LOOKED_UP

@@ -1,4 +1,4 @@
-"""FORGET sets a mark, by which every replica removes the past values of a znode or a subtree."""
+"""The FORGET operation, which makes every replica erase the past values of a znode or subtree."""
 
 from typing import Final
 
@@ -14,15 +14,18 @@ from coord.wire.requests import ForgetReply
 
 PATH_BYTES_MAX: Final = 4096
 KEPT_MS: Final = 86_400_000
-"""Only a super user may push out a younger mark: a history that has missed it loses all values."""
+"""When the table of forget marks is full, only a super user may evict a mark younger than this. A
+replica that has not yet applied an evicted mark must erase all older values from its history."""
 
 
 def forget(context: Context, needs: int, fields: Fields) -> bytes:
-    """Set a mark. The ACL of the znode, or of its nearest ancestor that exists, must permit it."""
+    """Store a forget mark, if the ACL of the znode or its nearest existing ancestor permits it."""
     path, is_recursive = fields
     if len(path) > PATH_BYTES_MAX or not is_path(path):
         raise BadArguments
-    tree, marks, nearest = context.tree, context.forget_marks, path
+    tree = context.tree
+    marks = context.forget_marks
+    nearest = path
     while (record := tree.node(nearest)) is None:
         nearest = parent_of(nearest)
     context.require(needs, znode.acl_of(record))

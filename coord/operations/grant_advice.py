@@ -19,12 +19,12 @@ from coord.state.passwords import proven_in
 from coord.state.paths import ROOT
 
 ADVISED_MAX: Final = 10_000
-"""So many advised grants are remembered. Further refusals get no command."""
+"""The most suggested grants to remember. Beyond that, log lines suggest no new grant command."""
 _CHECK: Final = "Check the client's path, and compare it with `coord user list`"
 
 
 class _Subtrees:
-    """Subtrees with their grantees. A lookup does not slow down with their number."""
+    """An index of subtrees and their grantees. Lookup time does not grow with its size."""
 
     def __init__(self) -> None:
         self._at: dict[bytes, set[str]] = {}
@@ -45,7 +45,10 @@ class _Subtrees:
 
 
 class GrantAdvice:
-    """One replica's advice. It remembers its commands, since an operator may run them all later."""
+    """Suggests `coord user grant` commands for one replica's log.
+
+    It remembers its suggestions, because they must be safe even if an operator runs all of them.
+    """
 
     def __init__(self) -> None:
         self._version = -1
@@ -102,14 +105,17 @@ class GrantAdvice:
 
 
 def has_failed_login(rights: Rights) -> bool:
-    """Tell whether a client's password was removed, or none of its passwords is a user's."""
+    """Return whether a client's password was removed, or none of its passwords matches a user."""
     users = [proven_in(each)[0] for each in rights.identities]
     has_tried = any(each.scheme == "digest" for each in rights.identities)
     return rights.is_stale or (has_tried and not any(users))
 
 
 def _without_siblings(path: bytes) -> bytes:
-    """Replace each sibling that recipes put beside a znode by that znode: one grant covers both."""
+    """Strip `.coord-readers` and `-__lock__` from each name in a path.
+
+    Recipes create such siblings next to a znode, and a grant on the znode covers them too.
+    """
     names = path.split(ROOT)
     return ROOT.join(
         [name.removesuffix(REPORTS).removesuffix(b"-__lock__") or name for name in names]

@@ -1,10 +1,13 @@
 """Checks each request against the grants, before its operation runs and checks the ACL.
 
+A *report* is an ephemeral znode in `PATH.coord-readers`, in which a client publishes its status as
+a reader of the configuration at PATH.
+
 Each row of `table` names a `Grant`. `Rights.allow` decides; this module finds the request's path,
 and adds the rules by which a team needs nothing but its grant:
 
-1. A create of a znode on the way to a grant fails with NodeExists, which `ensure_path` expects.
-2. The reports of a configuration on the way to a grant do not exist. `coord config` asks for them.
+1. A create of a znode above a granted path fails with NodeExists, which `ensure_path` expects.
+2. The reports of a configuration above a granted path do not exist. `coord config` asks for them.
 3. A client that may read a configuration may report: it may create the empty folder of the reports,
    and create, change and delete its own ephemeral znodes there. Not among the quotas: a report
    could define one.
@@ -35,16 +38,16 @@ from coord.wire.requests import BELL
 
 
 class Grant(IntEnum):
-    """What a request needs while access is closed."""
+    """The kind of grant that an operation requires while the access mode is `closed`."""
 
     NONE = 0
-    """It concerns only the client's own session, or a replica has proposed it."""
+    """No grant is required: the request affects only the client's session, or is internal."""
     EXIST = TO_EXIST
     READ = TO_READ
     WRITE = TO_WRITE
-    """These three are rights on the path with which the request begins."""
+    """EXIST, READ and WRITE require that right on the path in the request's first field."""
     EACH_PART = 5
-    """The operation checks each of its paths."""
+    """The request has several paths, and the operation itself checks the grant for each."""
     ENSEMBLE = 6
     """The operation checks the right to write /zookeeper/config."""
     SUPER = 7
@@ -57,23 +60,25 @@ _CREATES: Final = frozenset(
 _SEQUENTIAL: Final = frozenset(int(each) for each in CreateFlag if "SEQUENTIAL" in each.name)
 _EPHEMERAL: Final = (CreateFlag.EPHEMERAL, CreateFlag.EPHEMERAL_SEQUENTIAL)
 _ANY_NUMBER: Final = b"\0"
-"""Stands for the number of a sequential znode. No grant has it in its path."""
+"""A placeholder for the number of a sequential znode. It never matches a granted path."""
 _LENGTH_BYTES: Final = 4
 _SEQUENCE_DIGITS: Final = 10
 _OF_A_RECIPE: Final = re.compile(
     rb"/((term|op|op-once)-[0-9a-f]{32}|lease_holder|dead/\d{10}(/[^/]+)?)\Z"
 )
-"""The persistent znodes that recipes name without a sequential create: the term of a lease, the
-mark of a write, the holder of kazoo's lease, and the dead entries of a queue."""
+"""Matches the persistent, non-sequential znodes that recipes create internally: a lease's term, a
+write's retry marker, kazoo's lease holder, and a queue's dead letters."""
 _REPORT_NAME_BYTES_MAX: Final = 255
-"""Longer names could make the folder's listing too long for the owner's client."""
+"""The longest name of a reader's report. Longer names could make the folder's listing exceed the
+reply size that the configuration's owner can receive."""
 _BELL: Final = BELL.encode()
 
 
 def check_write(context: Context, grant: int, opcode: int, fields: Fields) -> None:
-    """Raise NoAuth, or NodeExists by rule 1, unless the writer has the grant.
+    """Raise NoAuth unless the client's grants allow a write.
 
-    It adapts the fields of a create that only rule 3 allows.
+    Creating an existing ancestor of a granted path raises NodeExists instead (rule 1). When a
+    client with only a read grant creates a report (rule 3), this function modifies `fields`.
     """
     access = context.access
     rights = access.rights_in(context.identities)
@@ -100,7 +105,10 @@ def check_write(context: Context, grant: int, opcode: int, fields: Fields) -> No
 
 
 def is_ungranted(tree: DataTree, rights: Rights, grant: int, opcode: int, fields: Fields) -> bool:
-    """Foresee whether closed access refuses a write with NoAuth. A reader's report may pass."""
+    """Predict whether a write will fail with NoAuth while the access mode is `closed`.
+
+    A reader's write to a report is assumed to pass, although `check_write` may still reject it.
+    """
     if not TO_EXIST <= grant <= TO_WRITE:
         return grant == Grant.SUPER and not rights.is_super
     path: bytes = fields[0]
@@ -109,7 +117,7 @@ def is_ungranted(tree: DataTree, rights: Rights, grant: int, opcode: int, fields
     if rights.allow(named, grant):
         return False
     if is_create and rights.allow(named, TO_EXIST) and tree.node(named or ROOT):
-        return False  # rule 1
+        return False  # it fails with NodeExists instead, as `ensure_path` expects
     is_report = _is_report_folder(named) or right_to_own(named) == TO_READ
     return not (is_report and rights.allow(named, TO_READ))
 
@@ -120,7 +128,7 @@ def _created_path(fields: Fields) -> bytes:
 
 
 def _is_reporting(context: Context, path: bytes, opcode: int, fields: Fields) -> bool:
-    """Tell whether a write needs only the right to read (rule 3)."""
+    """Return whether a write only maintains a reader's report, so a read grant suffices."""
     is_plain_create = opcode in (OpCode.CREATE, OpCode.CREATE2)
     if _is_report_folder(path):
         is_create = is_plain_create or opcode == OpCode.CREATE_CONTAINER
@@ -134,9 +142,10 @@ def _is_reporting(context: Context, path: bytes, opcode: int, fields: Fields) ->
 
 
 def _require_place_for_report(context: Context, path: bytes) -> None:
-    """Raise NoAuth if a reader may not create this report or folder (rule 4).
+    """Raise NoAuth if a reader's report has too long a name, or its folder has no configuration.
 
-    The log advises no grant: a reader that starts before its configuration exists needs none.
+    This is not logged as a missing grant: the reader may just have started before its configuration
+    was created.
     """
     if context.settings.format_level < BOUNDED_REPORTS_LEVEL:
         return
@@ -149,7 +158,7 @@ def _require_place_for_report(context: Context, path: bytes) -> None:
 
 
 def _can_be_configuration(tree: DataTree, path: bytes) -> bool:
-    """Tell whether a znode exists, and is not ephemeral, sequential or the library's own."""
+    """Return whether a znode exists and is neither ephemeral, sequential nor part of a recipe."""
     record = tree.node(path)
     if record is None or znode.owner_of(record):
         return False
@@ -158,7 +167,7 @@ def _can_be_configuration(tree: DataTree, path: bytes) -> bool:
     number = path[-_SEQUENCE_DIGITS:]
     if not number.isdigit():
         return True
-    # No record says that its znode is sequential, but the parent knows which numbers it has given.
+    # Znodes have no "sequential" flag, so compare the number with the parent's sequence counter.
     parent_path = parent_of(path)
     parent = tree.parent(parent_path)
     assert parent is not None, parent_path
@@ -166,7 +175,7 @@ def _can_be_configuration(tree: DataTree, path: bytes) -> bool:
 
 
 def _adapt_readers_create(context: Context, rights: Rights, path: bytes, fields: Fields) -> None:
-    """Give a folder the open ACL (rule 3), and append the account that pays (rule 4)."""
+    """Give a new report folder the open ACL, and charge the new znode to the reader's account."""
     if _is_report_folder(path):
         fields[2] = znode.OPEN_ACL
     if context.settings.format_level >= BOUNDED_REPORTS_LEVEL:
@@ -179,7 +188,7 @@ def _is_report_folder(path: bytes) -> bool:
 
 
 def right_to_own(path: bytes) -> int:
-    """Return the right that an ephemeral znode needs."""
+    """Return the right required to own an ephemeral znode: read for a report, otherwise write."""
     return TO_READ if _is_report_folder(path[: last_slash(path)]) else TO_WRITE
 
 
@@ -191,7 +200,10 @@ def right_to_watch(path: bytes, kinds: int) -> tuple[bytes, int]:
 
 
 def check_read(view: ReadView, caller: Caller, grant: int, frame: bytes) -> None:
-    """Raise NoAuth, or NoNode by rule 2, unless the reader has the grant."""
+    """Raise NoAuth unless the client's grants allow a read.
+
+    An `exists` on the report folder of a granted path's ancestor raises NoNode instead (rule 2).
+    """
     access = view.access_table
     rights = rights_of(access, caller)
     if rights.is_stale:
@@ -202,7 +214,11 @@ def check_read(view: ReadView, caller: Caller, grant: int, frame: bytes) -> None
     if rights.allow(path, grant):
         return
     is_plain_exists = grant == TO_EXIST and frame[BODY_AT + _LENGTH_BYTES + len(path) :] == b"\0"
-    if is_plain_exists and path.endswith(REPORTS) and rights.is_on_the_way(path[: -len(REPORTS)]):
+    if (
+        is_plain_exists
+        and path.endswith(REPORTS)
+        and rights.is_ancestor_of_grant(path[: -len(REPORTS)])
+    ):
         if access.is_closed:
             raise NoNode
         return
@@ -222,7 +238,7 @@ def require_grant(view: ReadView, caller: Caller, path: bytes, right: int) -> No
 
 
 def rights_of(access: AccessTable, caller: Caller) -> Rights:
-    """Return what a connection may do now."""
+    """Return a connection's rights, cached until its logins or the access table change."""
     rights = caller.rights
     identities = caller.identities
     if rights is None or rights.version != access.version or rights.identities is not identities:

@@ -1,4 +1,4 @@
-"""Counts the sessions of each password, so that an operator sees whom its removal would end.
+"""Counts the sessions that use each password, to show an operator what its removal affects.
 
 The replicated sessions record their logins, so every replica counts those of the whole ensemble,
 connected or not. Local sessions record nothing, and are not counted.
@@ -15,14 +15,15 @@ from coord.state.sessions import SessionTable
 from coord.wire.requests import LoginUse, LoginUses
 
 ADDRESSES_MAX: Final = 5
-"""For one login. Each is of another host, so that a busy host cannot hide a forgotten one."""
+"""The most client addresses listed per login. Each host is listed once, so that a host with many
+sessions cannot crowd out the others."""
 
 _Login = tuple[str, int]
 """A grantee and the number of its password; 0 for a grantee without passwords."""
 
 
 class LoginCounts:
-    """A count in progress, for the users and other grantees that existed when it began."""
+    """Counts sessions incrementally, for the users and grantees that existed at the start."""
 
     def __init__(self, access: AccessTable, sessions: SessionTable) -> None:
         self._sessions = sessions
@@ -46,7 +47,7 @@ class LoginCounts:
                     addresses.setdefault(session.address.rpartition(":")[0], session.address)
 
     def uses(self) -> LoginUses:
-        """Return the result."""
+        """Return the session count and some client addresses for each login."""
         return LoginUses(tuple(map(self._use_of, self._logins)))
 
     def _use_of(self, login: _Login) -> LoginUse:

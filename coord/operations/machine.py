@@ -87,12 +87,13 @@ _LEVELS: Final = {
     int(OpCode.RESERVE): RESERVATIONS_LEVEL,
     int(OpCode.CHANGE_RESERVATION): RESERVATIONS_LEVEL,
 }
-"""coord's own writes, and the format level from which all members can apply each."""
+"""Maps each write that coord adds to ZooKeeper's protocol to the format level that it requires."""
 _CLOSE_SESSION: Final = int(OpCode.CLOSE_SESSION)
 _MULTI: Final = int(OpCode.MULTI)
 _SWEEP: Final = int(Internal.SWEEP)
 _TARGET: Final = PairLayout(DeleteRequest)
-"""Reads the path of a delete, a setACL or a write to a reservation: a number follows in each."""
+"""Parses the path of a delete, setACL or reservation request. Each starts with a path and an
+int."""
 # Aliases: compiled code finds a Final of its own module without a lookup.
 _DEFERRABLE: Final = DEFERRABLE
 _ANSWERS: Final = ANSWERS
@@ -129,7 +130,8 @@ class StateMachine:
         self.recent = recent = RecentChanges(tree.zxid, access.changes_bytes_max)
         self._context = Context(tree, self._sessions, settings, budget, recent, access.replica)
         self._view = ReadView(self._context, self.watches, access)
-        self.access, self.refusals = self._context.access, self._context.refusals
+        self.access = self._context.access
+        self.refusals = self._context.refusals
         self.forget_marks = self._context.forget_marks
         self._context.history = access.history
         if access.history is not None:
@@ -172,7 +174,8 @@ class StateMachine:
         genesis.put_configuration(tree, text)
         tree.save()
         if audience is not None:
-            self._context.audience, self._context.opcode = audience, 0
+            self._context.audience = audience
+            self._context.opcode = 0
             changed = int(EventType.NODE_DATA_CHANGED)
             record = tree.node(genesis.CONFIG_PATH) or b""
             self._context.changed(changed, genesis.CONFIG_PATH, READ_ACL, old, record)
@@ -182,7 +185,8 @@ class StateMachine:
 
         `goes_on`: the payload is a later piece of a split entry, and shares its limit on work.
         """
-        tree, context = self._tree, self._context
+        tree = self._tree
+        context = self._context
         if not goes_on:
             context.deleted = context.counted = 0
         time_ms = batch.time_of(payload)
@@ -208,11 +212,17 @@ class StateMachine:
         return due if bundle.first <= due < bundle.first + bundle.size else None
 
     def _apply_bundle(self, payload: bytes, bundle: batch.Bundle, first: int) -> None:
-        tree, context = self._tree, self._context
-        attachments, audience = self._sessions.attachments, context.audience
-        replica, start, n = bundle.replica, bundle.start, bundle.first
-        end, context.origin = bundle.at, replica
-        known, is_deferrable = -1, False  # caches the lookup: op codes mostly repeat
+        tree = self._tree
+        context = self._context
+        attachments = self._sessions.attachments
+        audience = context.audience
+        replica = bundle.replica
+        start = bundle.start
+        n = bundle.first
+        end = bundle.at
+        context.origin = replica
+        known = -1
+        is_deferrable = False  # caches the lookup: op codes mostly repeat
         while end < bundle.end:
             session, attachment, identities, opcode, at, end = batch.operation_at(payload, end)
             if n < first:
@@ -223,8 +233,10 @@ class StateMachine:
             context.identities = identities
             if opcode != known:
                 apply, needs, layout = _APPLIES[opcode]
-                known, is_deferrable = opcode, opcode in _DEFERRABLE
-                context.opcode, grant = opcode, _GRANTS[opcode]
+                known = opcode
+                is_deferrable = opcode in _DEFERRABLE
+                context.opcode = opcode
+                grant = _GRANTS[opcode]
                 is_of_a_client = opcode not in _NEED_NO_SESSION
             if not is_deferrable and (tree.deferred or tree.usage):
                 tree.write_deferred()
@@ -236,16 +248,21 @@ class StateMachine:
                     check_write(context, grant, opcode, fields)
                 if self.partly_deleted:
                     self._finish_touched(opcode, fields)
-                body, error = apply(context, needs, fields), 0
+                body = apply(context, needs, fields)
+                error = 0
             except ZooKeeperError as failure:
-                body, error = b"", failure.code
+                body = b""
+                error = failure.code
             audience.write_applied(replica, start, n, tree.zxid, error, body)
             n += 1
         self._origins[replica] = start, n - 1
         tree.put_row(Table.ORIGINS, replica.to_bytes(1, "big"), _ORIGIN.pack(start, n - 1))
 
     def _finish_touched(self, opcode: int, fields: Fields) -> None:
-        """The history tells these deletes as the ended session's, not as the writer's."""
+        """Delete ended sessions' leftover ephemeral znodes that this write would touch.
+
+        The op code is switched so that the history does not attribute the deletes to the writer.
+        """
         self._context.opcode = _SWEEP
         finish_touched(self._context, opcode, fields)
         self._context.opcode = opcode
@@ -284,13 +301,13 @@ class StateMachine:
                     )
 
     def lacks_grant(self, caller: Caller, opcode: int, frame: bytes) -> bool:
-        """Tell whether closed access would refuse a checked write by the present grants."""
+        """Predict from the current grants whether closed access will reject a validated write."""
         rights = rights_of(self.access, caller)
         if rights.is_super:
             return False
         grant: int = _GRANTS[opcode]
         if grant == TO_WRITE and rights.is_known_writable(first_path(frame, BODY_AT)):
-            return False  # the usual case, which needs no other field
+            return False  # fast path: no need to parse the rest of the request
         fields = _LAYOUTS[opcode].fields(frame, BODY_AT)
         if opcode != _MULTI:
             return is_ungranted(self._tree, rights, grant, opcode, fields)
@@ -315,7 +332,7 @@ class StateMachine:
         return foresee(self._view, frame, written)
 
     def size_of_target(self, frame: bytes) -> int:
-        """Return the size of the record that a write names, by `_TARGET`; 0 if there is none."""
+        """Return the stored size of the znode that a write targets; 0 if it does not exist."""
         record = self._tree.node(_TARGET.pair(frame, BODY_AT)[0])
         return 0 if record is None else len(record)
 

@@ -51,7 +51,8 @@ _Parts = Iterator[tuple[int, Fields]]
 
 def multi_read(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes | Slices:
     """Answer with the results of all parts."""
-    store, parts = view.store, MULTI_READ_LAYOUT.parts(frame, BODY_AT)
+    store = view.store
+    parts = MULTI_READ_LAYOUT.parts(frame, BODY_AT)
     results: list[bytes] = []
     size = work = 0
     for part in parts:
@@ -76,7 +77,10 @@ def multi_read(view: ReadView, caller: Caller, needs: int, frame: bytes) -> byte
 def _result_or_head(
     view: ReadView, caller: Caller, needs: int, part: tuple[int, Fields], tree: Store | TreeMoment
 ) -> tuple[bytes | None, bytes]:
-    """Return a part's record, and its result except for the names that follow their count."""
+    """Return the znode record and the encoded result for one operation of a multiRead.
+
+    For getChildren, the result ends after the number of children: the caller appends the names.
+    """
     path: bytes = part[1][0] or ROOT
     record = None
     try:
@@ -100,7 +104,8 @@ def _sliced(view: ReadView, caller: Caller, needs: int, parts: _Parts, begun: by
     """Answer the remaining parts; `begun` holds the results of the earlier ones."""
     moment = view.store.moment()
     pieces = _pieces(view, moment, caller, needs, parts)
-    reply, size = [begun], len(begun)
+    reply = [begun]
+    size = len(begun)
     try:
         yield size
         while taken := _next_pieces(pieces):

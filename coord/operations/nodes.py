@@ -60,7 +60,8 @@ DEFERRABLE: Final = frozenset(
 """The operations that can run while the tree defers the update of a parent."""
 
 _ACCOUNT_AT: Final = 4
-"""`grant_checks` appends this field to the create of a client that may only report."""
+"""The index of an extra field of a create: the account that is charged for the znode.
+`grant_checks` appends it when a client with only a read grant creates a report."""
 
 _CREATED: Final = int(EventType.NODE_CREATED)
 _DELETED: Final = int(EventType.NODE_DELETED)
@@ -72,7 +73,7 @@ _PERSISTENT: Final = int(NodeKind.PERSISTENT)
 _EPHEMERAL: Final = int(NodeKind.EPHEMERAL)
 _CONTAINER_KIND: Final = int(NodeKind.CONTAINER)
 _TTL_KIND: Final = int(NodeKind.TTL)
-_RESERVED: Final[int] = OWNERS.start >> 56  # the first byte of their owners
+_RESERVED: Final[int] = OWNERS.start >> 56  # the top byte of a reservation's ephemeralOwner
 
 # Aliases: compiled code finds a Final of its own module without a lookup.
 _QUOTA_PATH: Final = QUOTA_PATH
@@ -153,7 +154,7 @@ def _create(
         head = new_head(kind, ttl_ms, OPEN_ACL) if ttl_ms else _OPEN_HEADS[kind]
     owner = context.session_id if kind == _EPHEMERAL else 0
     account: int = fields[_ACCOUNT_AT] if len(fields) > _ACCOUNT_AT and not ttl_ms else 0
-    if account:  # a reader's folder is a container, so that it ends with its last report
+    if account:  # a report folder becomes a container, so it is deleted once it is empty
         head = znode.charged_head(_EPHEMERAL if owner else _CONTAINER_KIND, account, acl)
     new = head, acl, data, owner, account
     return _place(context, needs, path, cut, new, is_sequential=is_sequential)
@@ -265,7 +266,8 @@ def delete(context: Context, needs: int, fields: Fields) -> bytes:
 def remove(context: Context, path: bytes) -> None:
     """Delete a childless znode that has expired, without any check."""
     parent_path = parent_of(path)
-    record, parent = context.tree.child(path), context.tree.parent(parent_path)
+    record = context.tree.child(path)
+    parent = context.tree.parent(parent_path)
     assert record is not None, path
     assert parent is not None, parent_path
     _remove(context, path, record, (parent_path, parent))
@@ -354,7 +356,10 @@ def check(context: Context, needs: int, fields: Fields) -> bytes:
 
 
 def _check_written(context: Context, needs: int, named: bytes, version: int) -> bytes:
-    """Check a path with AS_WRITTEN. Older levels refuse it, because no znode can have it."""
+    """Run a check of the form `PATH//mzxid=N`, which also requires the znode's mzxid to be N.
+
+    Older format levels reject it as an invalid path.
+    """
     path, mark, mzxid = named.partition(AS_WRITTEN.encode())
     if not (path and mark) or context.settings.format_level < CHECKED_MZXID_LEVEL:
         raise _missing(named)

@@ -61,7 +61,8 @@ def place(context: Context, _needs: int, fields: Fields) -> bytes:
 
 
 def _created(context: Context, path: bytes, head: bytes, owner: int) -> bytes:
-    tree, parent_path = context.tree, parent_of(path)
+    tree = context.tree
+    parent_path = parent_of(path)
     parent = tree.node(parent_path)
     if parent is None:
         raise NoNode
@@ -71,7 +72,8 @@ def _created(context: Context, path: bytes, head: bytes, owner: int) -> bytes:
         raise SessionExpired
     created = tree.create(path, (parent_path, parent), head, bytes(4), owner)
     tree.write_deferred()
-    history, context.history = context.history, None  # it gets only the finished znode
+    history = context.history
+    context.history = None  # the history records only the finished znode
     context.changed(int(EventType.NODE_CREATED), path, head[HEAD.size :], b"", created)
     context.history = history
     return created

@@ -130,15 +130,18 @@ def _abilities(view: ReadView, caller: Caller) -> bytes:
 
 
 def _permissions_version(view: ReadView, caller: Caller) -> str:
-    """Count what changes a connection's view of the tree without an event."""
+    """Return a version that changes when permissions may have changed what a client can read.
+
+    Such changes trigger no watch, so clients compare this version to detect them.
+    """
     hidden = 0 if caller.count_hidden is None else caller.count_hidden()
-    # A connection's password is proven a moment after the change of the user, so it counts too.
+    # Unmatched passwords count too: they are verified again only shortly after a user changes.
     counts = [view.tree.acl_changes, view.access_table.version, len(caller.unproven), hidden]
     return PERMISSIONS_VERSION + ".".join(map(str, counts))
 
 
 def whereabouts(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
-    """Answer with where the owner of an ephemeral znode runs."""
+    """Reply with the address, host name and pid of the client that owns an ephemeral znode."""
     record = readable(view, caller, needs, _PATH.fields(frame, BODY_AT)[0])
     known = view.sessions.whereabouts(znode.owner_of(record)) or Whereabouts()
     return jute.encode(WhereaboutsReply(known.address, known.host, known.pid))
@@ -183,7 +186,8 @@ def _children(
 ) -> bytes | Slices:
     path, watch = _PATH_AND_WATCH.pair(frame, BODY_AT)
     record = readable(view, caller, needs, path)
-    count, stat = znode.children_of(record), record[-STAT_SIZE:] if with_stat else b""
+    count = znode.children_of(record)
+    stat = record[-STAT_SIZE:] if with_stat else b""
     names = _names_at_once(view.store, path or ROOT, count) if count <= SLICE_NAMES else None
     if names is None:
         return _sliced_children(view, caller, path, watch, stat)
@@ -256,7 +260,9 @@ def _sliced(listing: Listing, end: bytes, prefix: bytes | None = None) -> Slices
 
     With a prefix, the listing holds rows of EPHEMERALS, and only matching paths are kept.
     """
-    parts, count, size = [b""], 0, 0
+    parts = [b""]
+    count = 0
+    size = 0
     try:
         while rows := next_slice(listing):
             names = rows if prefix is None else _paths_in(rows, prefix)

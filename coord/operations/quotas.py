@@ -66,7 +66,7 @@ def count_all(context: Context) -> None:
 
 
 def can_define_quota(path: bytes, data: bytes) -> bool:
-    """Tell whether a znode can be one of a quota's two, or an ancestor of them."""
+    """Return whether a znode can be a quota's limits or stats znode, or an ancestor of those."""
     is_related = path.startswith(QUOTA_PATH + b"/") or path in (b"/zookeeper", QUOTA_PATH)
     return is_related and len(data) <= TEXT_BYTES_MAX
 
@@ -145,7 +145,8 @@ def _limited(tree: DataTree) -> list[bytes]:
 
 def _count_anew(context: Context, limited: bytes) -> None:
     """Count the znodes at and below a path, or leave that to the leader (rule 5)."""
-    tree, key = context.tree, path_key(limited)
+    tree = context.tree
+    key = path_key(limited)
     record = tree.store.get(limited)
     below = 0 if record is None else tree.descendants(limited, record)
     used = _count_below(context, limited, below or 0)
@@ -164,7 +165,8 @@ def _count_below(context: Context, limited: bytes, below: int) -> tuple[int, int
     `below` is a lower bound for the descendants. Stores list children in different orders, so
     neither the result nor the remaining budget may depend on the order.
     """
-    store, most = context.tree.store, context.budget.counted
+    store = context.tree.store
+    most = context.budget.counted
     is_bounded = context.settings.format_level >= BOUNDED_ENTRIES_LEVEL
     visited = nodes = size = 0
     with closing(descend(store, limited)) as found:
@@ -188,7 +190,8 @@ def counting(context: Context) -> Counting:
     while found := next(tree.store.rows(Table.UNCOUNTED, b"", least), None):
         key, row = found
         least = key + b"\0"
-        began, limited = row[4 : 4 + _ZXID_BYTES], row[4 + _ZXID_BYTES :]
+        began = row[4 : 4 + _ZXID_BYTES]
+        limited = row[4 + _ZXID_BYTES :]
         counter = QUOTA_PATH + limited + USED
         total = known = _used(context, counter) or (0, 0)
         with closing(tally(tree.store, limited, for_quota=True)) as slices:
@@ -203,7 +206,8 @@ def counting(context: Context) -> Counting:
 def counted(context: Context, _needs: int, fields: Fields) -> bytes:
     """Add the leader's count to a quota, unless the quota was recreated since."""
     limited, began_zxid, nodes, size = fields
-    tree, key = context.tree, path_key(limited)
+    tree = context.tree
+    key = path_key(limited)
     if tree.row(Table.UNCOUNTED, key) == began_zxid.to_bytes(_ZXID_BYTES) + limited:
         tree.delete_row(Table.UNCOUNTED, key)
         _add(context, QUOTA_PATH + limited + USED, nodes, size)

@@ -7,12 +7,12 @@ Rules
 2. A reply ends after a few milliseconds of work, even within a transaction. The client joins the
    parts.
 3. The caller must be allowed to read a znode at the time of its change, now, and at its delete.
-   The last two hold also for each folder from the requested path down to it.
+   The last two also apply to each ancestor, from the requested path down to it.
 4. A reply that reaches the present sets a *bell*: a watch on the path with `BELL` before it. A bell
    rings once, at the next change, whatever the ACL of that change. So a reader that has lost its
    right to read asks again, and gets NoAuth.
-5. A reader that comes to a forgotten value hears that its place is too old. So it misses nothing in
-   silence.
+5. A reader that reaches a value erased by `coord history forget` is told that its place is too old,
+   so it never misses a change unknowingly.
 """
 
 from typing import Final
@@ -37,19 +37,26 @@ BLOCK_WORK: Final = 8
 
 
 class _Forgotten(Exception):  # noqa: N818 - says what is wrong
-    """A value is forgotten. The argument is the zxid of the mark."""
+    """The reader has reached an erased value. The argument is the zxid of the forget mark."""
 
 
-class _Sight:
-    """Decides rule 3 for one reply, but for the ACL at the time of the change."""
+class _ReadCheck:
+    """Checks that a caller may read a changed znode and its ancestors up to the requested path.
+
+    It uses the current ACLs and the final ACLs of deleted znodes. `_collect` checks the ACL that
+    applied at the time of the change.
+    """
 
     def __init__(self, view: ReadView, caller: Caller, top: bytes) -> None:
-        self._view, self._who, self._top = view, caller.identities, top
+        self._view = view
+        self._who = caller.identities
+        self._top = top
         self._readable_now: dict[bytes, bool] = {}
         self.work = 0
 
-    def reaches(self, path: bytes, zxid: int) -> bool:
-        view, who = self._view, self._who
+    def permits(self, path: bytes, zxid: int) -> bool:
+        view = self._view
+        who = self._who
         while True:
             if path not in self._readable_now:
                 now = view.store.get(path)
@@ -67,12 +74,14 @@ class _Sight:
 def changes(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
     """Answer with the next changes. There are none if the place is too old, or not reached yet."""
     request = decoded(ChangesRequest, frame)
-    path, after = request.path.encode(), (request.zxid, request.number)
+    path = request.path.encode()
+    after = (request.zxid, request.number)
     if not is_path(path):
         raise BadArguments
     if (record := view.tree.node(path)) is not None:
         require(needs, znode.acl_of(record), caller)
-    lost_zxid, present = view.recent.lost_zxid, (view.tree.zxid, ALL_OF_ZXID)
+    lost_zxid = view.recent.lost_zxid
+    present = (view.tree.zxid, ALL_OF_ZXID)
     if not (lost_zxid, ALL_OF_ZXID) <= after <= present:
         return jute.encode(
             ChangesReply(lost_zxid, *min(after, present), is_bell_set=False, changes=())
@@ -94,24 +103,26 @@ def _collect(
     view: ReadView, caller: Caller, request: ChangesRequest
 ) -> tuple[list[ChangeTold], Place | None]:
     """Return the changes of one reply, and where it ends; None: at the present."""
-    top, after = request.path.encode(), (request.zxid, request.number)
+    top = request.path.encode()
+    after = (request.zxid, request.number)
     below = (child_of(top, b""),) if request.is_recursive else ()
     told: list[ChangeTold] = []
-    sight, size = _Sight(view, caller, top), 0
+    check = _ReadCheck(view, caller, top)
+    size = 0
     marks = [each for each in view.forget_marks.all if each.zxid >= request.zxid]
     reached = after
     for block, end in view.recent.blocks_after(after):
-        if sight.work >= SLICE_PATHS or size >= REPLY_BYTES:
+        if check.work >= SLICE_PATHS or size >= REPLY_BYTES:
             return told, reached
         reached = end
-        sight.work += BLOCK_WORK
+        check.work += BLOCK_WORK
         for zxid, event, path, content in changes_in(block, after, top):
-            sight.work += 1 + len(marks)
+            check.work += 1 + len(marks)
             if path != top and not path.startswith(below):
                 continue
             is_gone = event == EventType.NODE_DELETED
             acl = content if is_gone else znode.acl_of(content)
-            if sight.reaches(path, zxid) and may_read(acl, caller.identities):
+            if check.permits(path, zxid) and may_read(acl, caller.identities):
                 for mark in () if is_gone else reversed(marks):
                     if mark.covers(zxid, path, content):
                         raise _Forgotten(mark.zxid)

@@ -121,7 +121,8 @@ def _with_line(
     draft: Configuration, line: str, now: Configuration, disks: Mapping[int, int]
 ) -> Configuration:
     key, _, value = line.partition("=")
-    key, value = key.strip(), value.strip()
+    key = key.strip()
+    value = value.strip()
     if key == "quorums":
         return attrs.evolve(draft, quorums=value)
     if key in _LEADER_SETTINGS or _SITE_KEY.fullmatch(key):
@@ -269,9 +270,10 @@ def _without_sites_of_removed(draft: Configuration) -> Configuration:
 
 
 def _check_sites(now: Configuration, changed: Configuration) -> None:
-    """Refuse probable typos.
+    """Reject likely typos: a preferred site without voters, or names that differ only in case.
 
-    A site that is preferred already may lose its voters, or a lost site could not be removed.
+    Only newly preferred sites need a voter. Otherwise an operator could not remove the replicas of
+    a preferred site that was lost.
     """
     before = jute.decode_all(Settings, now.settings)
     after = jute.decode_all(Settings, changed.settings)
@@ -294,7 +296,7 @@ def _require_super_user(now: Configuration, changed: Configuration) -> None:
 
 
 def reported_settings(configuration: Configuration, request: AlterRequest) -> bytes:
-    """Return the last field of an `AlterReply`."""
+    """Encode the digest algorithms, and the sites if requested, for the end of an `AlterReply`."""
     settings = jute.decode_all(Settings, configuration.settings)
     lines = [",".join(settings.digest_algorithms).encode()]
     if ASKS_FOR_SITES in request.asks.split() and settings.format_level >= SITES_LEVEL:
@@ -406,7 +408,8 @@ def _addresses(text: str) -> tuple[str, MemberRole, str, int]:
             'the addresses of a member must be written as "host:port:port:role;client port", not'
             f" as {text[:80]!r}"
         )
-    host, client = parts[1], client.partition(";")[0]
+    host = parts[1]
+    client = client.partition(";")[0]
     try:
         peer = str(Address.parse(f"{host}:{parts[2]}"))
         if client:

@@ -8,7 +8,8 @@ Clients, and the systems that they talked to, may have seen later changes than t
    connect, and fencing tokens never fall.
 3. The record of each replica's last applied write, which filters duplicates, is cleared. No replica
    resends a write of the old ensemble.
-4. Reservations block their queues for their time, but neither renew nor guard.
+4. Each held reservation keeps its lock taken for its full TTL. Its holder cannot renew it, and
+   writes that are conditional on it fail.
 """
 
 from typing import Final
@@ -34,7 +35,8 @@ ZXIDS_APART: Final = 1 << 40
 def refound(store: Store, configuration: Configuration, time_ms: int) -> int:
     """Convert the state for the new configuration; return the last zxid."""
     tree = DataTree(store)
-    sessions, settings = SessionTable(tree), jute.decode_all(Settings, configuration.settings)
+    sessions = SessionTable(tree)
+    settings = jute.decode_all(Settings, configuration.settings)
     context = Context(tree, sessions, settings, UNBOUNDED, RecentChanges(tree.zxid, 0))
     tree.zxid = (tree.zxid // ZXIDS_APART + 1) * ZXIDS_APART
     tree.time_ms = time_ms

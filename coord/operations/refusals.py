@@ -1,4 +1,4 @@
-"""Counts what one replica's clients are refused for want of a grant or the right password."""
+"""Counts and logs the requests that a replica rejects for a missing grant or a wrong password."""
 
 from typing import Final
 
@@ -8,29 +8,31 @@ from coord.state.permissions import HOST_SCHEMES, user_name
 from coord.wire.records import Id
 
 KINDS_MAX: Final = 1000
-"""Combinations of user, subtree and right that are told apart. Further ones count in the totals."""
+"""The most (user, subtree, right) combinations counted separately. Others count only in totals."""
 SHOWN_MAX: Final = 200
 
 
 class Refusals:
-    """The counts since the state machine was made, and the lines that wait for the log."""
+    """In-memory counters of access violations, and the log lines not yet written for them."""
 
     def __init__(self, replica: int) -> None:
         self.replica = replica
-        """Every replica judges a write, and only its origin counts it."""
+        """This replica's id. All replicas check a write, but only its proposer counts a
+        violation."""
         self.refused = self.warned = self.unproven_logins = 0
-        """Requests without their grant while access was closed, and while it was `warn`; logins
-        by `digest` that match no user."""
+        """The numbers of requests rejected for a missing grant, of requests served without a grant
+        in `warn` mode, and of `digest` logins that matched no user."""
         self.warned_of: dict[tuple[str, str, str], int] = {}
-        """`warned` by grantee, subtree, and "read" or "write"."""
+        """The `warned` count, broken down by (grantee, subtree, "read" or "write")."""
         self.lines: dict[str, str] = {}
-        """Each under a key that repetitions share."""
+        """Pending log lines. Repeats of a violation share a key, so they produce one line."""
         self._advice = GrantAdvice()
 
     def lacks_grant(self, access: AccessTable, rights: Rights, path: bytes, right: int) -> None:
         """Count a request, a watch or an ephemeral znode that no grant allows."""
         who = rights.grantees[0] if rights.grantees else EVERYBODY
-        subtree, verb = _shown(access.subtree_of(path)), "write" if right == TO_WRITE else "read"
+        subtree = _shown(access.subtree_of(path))
+        verb = "write" if right == TO_WRITE else "read"
         kind = who, subtree, verb
         if access.is_closed:
             self.refused += 1
@@ -56,7 +58,7 @@ class Refusals:
         )
 
     def wrong_password(self, name: str, identities: tuple[Id, ...], *, is_refused: bool) -> None:
-        """Log a login of a known name with another password."""
+        """Queue a log line about a wrong password for an existing user."""
         outcome = "is refused" if is_refused else "gets none of that user's grants"
         if len(self.lines) < KINDS_MAX:
             self.lines[f"password {name} {host_in(identities)}"] = (
@@ -88,5 +90,5 @@ def _shown(path: bytes) -> str:
 
 
 def _without_backticks(text: str) -> str:
-    """Keep a client's text from looking like a command that the log advises."""
+    """Escape backticks, so that a client's text cannot pose as a suggested command in the log."""
     return text.replace("`", r"\x60")

@@ -1,19 +1,21 @@
-"""Reservations: contenders in the queue of a lock that last a time instead of a session.
+"""Reservations: lock contenders that expire after a TTL instead of with a session.
 
 Rules
 
 1. A reservation's znodes are ephemeral, with an owner that is no session. One write creates them
    all, and one deletes them all. In between they stay: a waiter that has seen the deletion of its
-   blocker enters without another look.
-2. It never ends early. Each ELAPSE advances the clock by no more than the time since the one before
-   it was measured, and starts only the times of writes that were applied before it was measured.
+   blocker takes the lock without listing the queue again.
+2. A reservation never expires early. The leader advances a replicated clock with ELAPSE writes,
+   each by at most the real time since the previous measurement. An ELAPSE starts only the TTLs of
+   writes that were applied before its own measurement.
 3. A renewal never shortens a reservation, because an older one may arrive late. It never creates a
    reservation, and never revives one that is over.
 4. A key has one reservation at a path, so every request may be repeated.
 5. The servers grant a reservation only in an empty queue. Otherwise its client, which knows the
-   contenders of all libraries, waits for its turn, and renews a short time until then.
-6. While a *block* is inside and its time runs, no other may enter, and only it may release. Each
-   block that enters raises the version of the first znode, so the guards of earlier blocks fail.
+   contenders of all libraries, waits for its turn, and renews a short TTL until then.
+6. A *block* is a client's `with` block. While one uses the reservation and has not timed out, no
+   other block may enter or release it. Each block that enters raises the version of the first
+   znode, so the conditional writes of earlier blocks fail.
 7. A waiter counts how often it has asked. A WITHDRAW names that count, so it fails if the waiter
    has been granted, or has asked again through any client.
 """
@@ -48,7 +50,7 @@ from coord.wire.reservations import (
 STARTED_AT_ONCE: Final = 500
 ENDED_AT_ONCE: Final = 100
 BYTES_AT_ONCE: Final = 4 << 20
-"""These bound the work of one ELAPSE, and are part of the format level's rules."""
+"""These three limits bound the work of one ELAPSE. Changing them requires a new format level."""
 
 _OVER: Final = jute.encode(ReservationReply(Stage.OVER))
 _REFUSED: Final = jute.encode(ReservationReply(Stage.REFUSED))
@@ -58,12 +60,14 @@ _GET: Final = RequestLayout(GetReservationRequest)
 
 
 def reserve(context: Context, needs: int, fields: Fields) -> bytes:
-    """Create a reservation, or renew the one that the key has."""
+    """Create a reservation, or renew it if one exists for this path and key."""
     path, data, acl, key, time_ms, wait_ms = fields
     is_too_long = len(path) > PATH_BYTES_MAX or len(data) - 4 > DATA_BYTES_MAX
-    if is_too_long or path == ROOT or not (is_path(path) and _are_times(time_ms, wait_ms)):
+    if is_too_long or path == ROOT or not (is_path(path) and _are_valid_ttls(time_ms, wait_ms)):
         raise BadArguments
-    tree, table, seal = context.tree, ReservationTable(context.tree), seal_of(path, key)
+    tree = context.tree
+    table = ReservationTable(context.tree)
+    seal = seal_of(path, key)
     row = table.get(owner_of(seal))
     if row is None:
         parent = tree.node(path)
@@ -98,7 +102,7 @@ def _is_act(context: Context, act: int) -> bool:
     return act in _ACTS
 
 
-def _are_times(one_ms: int, other_ms: int) -> bool:
+def _are_valid_ttls(one_ms: int, other_ms: int) -> bool:
     return 0 <= one_ms <= TIME_MS_MAX and 0 <= other_ms <= TIME_MS_MAX
 
 
@@ -106,7 +110,8 @@ def _create(context: Context, needs: int, row: ReservationRow, data: bytes, acl:
     """Create all znodes of a reservation and their missing parent, or nothing."""
     tree = context.tree
     held: list[Change] = []
-    undo_log, context.held = tree.begin(), held
+    undo_log = tree.begin()
+    context.held = held
     try:
         if tree.node(row.path) is None:
             nodes.create_container(context, needs, [row.path, _NO_DATA, acl, CreateFlag.CONTAINER])
@@ -120,17 +125,19 @@ def _create(context: Context, needs: int, row: ReservationRow, data: bytes, acl:
 
 
 def change(context: Context, _needs: int, fields: Fields) -> bytes:
-    """Do an `Act`. The key stands in for a permission, as a session does for its znodes."""
+    """Grant, renew or end a reservation. The secret key authorizes this, so no ACL is checked."""
     path, key, token, act, time_ms, block, block_ms = fields
-    if not _is_act(context, act) or not _are_times(time_ms, block_ms):
+    if not _is_act(context, act) or not _are_valid_ttls(time_ms, block_ms):
         raise BadArguments
-    tree, table, seal = context.tree, ReservationTable(context.tree), seal_of(path, key)
+    tree = context.tree
+    table = ReservationTable(context.tree)
+    seal = seal_of(path, key)
     row = table.get(owner_of(seal))
-    if row is None or (row.seal, row.path) != (seal, path) or not _lives(row, token):
+    if row is None or (row.seal, row.path) != (seal, path) or not _is_active(row, token):
         return _OVER
     if act == Act.WITHDRAW:
         return _release(context, table, row, 0) if _may_withdraw(row, block) else _REFUSED
-    if (block or act == Act.RELEASE) and _keeps_out(table, row, block):
+    if (block or act == Act.RELEASE) and _is_used_by_other_block(table, row, block):
         return _REFUSED
     is_held = row.stage == Stage.HELD
     if act == Act.LEAVE and block:
@@ -151,18 +158,18 @@ def change(context: Context, _needs: int, fields: Fields) -> bytes:
     return _reply(tree, row)
 
 
-def _lives(row: ReservationRow, token: int) -> bool:
-    """Rule 3."""
+def _is_active(row: ReservationRow, token: int) -> bool:
+    """Return whether the reservation has not ended and has this token. Token 0 matches any."""
     return row.stage != Stage.OVER and token in (0, row.token)
 
 
 def _may_withdraw(row: ReservationRow, asks: int) -> bool:
-    """Rule 7."""
+    """Return whether the reservation still waits, and was requested exactly `asks` times."""
     return row.stage == Stage.WAITING and row.asks == asks
 
 
-def _keeps_out(table: ReservationTable, row: ReservationRow, block: int) -> bool:
-    """Rule 6."""
+def _is_used_by_other_block(table: ReservationTable, row: ReservationRow, block: int) -> bool:
+    """Return whether another `with` block is using the reservation and has not timed out."""
     if row.block in (0, block):
         return False
     return row.pending_zxid != 0 or table.now_ms() < row.started_ms + row.block_ms
@@ -173,17 +180,22 @@ def _enter(context: Context, row: ReservationRow, block: int, block_ms: int) -> 
         return
     if block != row.block:
         _touch(context, row)
-    row.block, row.block_ms = block, block_ms
+    row.block = block
+    row.block_ms = block_ms
 
 
 def _announce_grant(context: Context, row: ReservationRow) -> None:
-    """Wake observers. Only the guards of blocks check the version, and no block has entered yet."""
+    """Trigger the data watches of a reservation that has just acquired its lock.
+
+    Raising the znode's version is harmless here: only `with` blocks check it, and none has entered
+    yet.
+    """
     if context.settings.format_level >= GRANT_EVENTS_LEVEL:
         _touch(context, row)
 
 
 def _touch(context: Context, row: ReservationRow) -> None:
-    """Raise the version of the first znode, and fire its data watches."""
+    """Increment the version of the reservation's first znode, and trigger its data watches."""
     path = row.paths[0]
     old = context.tree.node(path)
     assert old is not None, "rule 1"
@@ -212,27 +224,35 @@ def _remove(context: Context, table: ReservationTable, row: ReservationRow) -> i
 
 
 def _records(tree: DataTree, row: ReservationRow) -> dict[bytes, bytes]:
-    """Return its znodes by path. A client may have deleted some, and used their names again."""
-    owner, found = owner_of(row.seal), [(path, tree.node(path)) for path in row.paths]
+    """Return the znodes that a reservation still owns.
+
+    Clients may have deleted or replaced some.
+    """
+    owner = owner_of(row.seal)
+    found = [(path, tree.node(path)) for path in row.paths]
     return {path: record for path, record in found if record and znode.owner_of(record) == owner}
 
 
 def elapse(context: Context, _needs: int, fields: Fields) -> bytes:
-    """Advance the clock, start pending times, and end the reservations that are due (rule 2)."""
+    """Advance the replicated clock, start pending TTLs, and delete expired reservations."""
     seen_zxid, elapsed_ms = fields
     table = ReservationTable(context.tree)
     clock = table.clock()
     if clock is None:
         return b""
-    if seen_zxid >= clock.zxid:  # else another ELAPSE has counted that time: go on with its work
-        clock.zxid, clock.replica, clock.seen_zxid = context.tree.zxid, context.origin, seen_zxid
+    if seen_zxid >= clock.zxid:  # otherwise an earlier ELAPSE has already counted this interval
+        clock.zxid = context.tree.zxid
+        clock.replica = context.origin
+        clock.seen_zxid = seen_zxid
         clock.now_ms += elapsed_ms
-    seen_zxid, now_ms = clock.seen_zxid, clock.now_ms
+    seen_zxid = clock.seen_zxid
+    now_ms = clock.now_ms
     starting = table.timers(PENDING, clock.least_pending, seen_zxid, STARTED_AT_ONCE)
     for zxid, row in starting:
         table.start(row, now_ms)
         clock.least_pending = zxid
-    ending, size = table.timers(DUE, clock.least_due, now_ms, ENDED_AT_ONCE), 0
+    ending = table.timers(DUE, clock.least_due, now_ms, ENDED_AT_ONCE)
+    size = 0
     clock.is_behind = len(starting) == STARTED_AT_ONCE or len(ending) == ENDED_AT_ONCE
     for due_ms, row in ending:
         if size >= BYTES_AT_ONCE:
@@ -241,13 +261,14 @@ def elapse(context: Context, _needs: int, fields: Fields) -> bytes:
         size += _remove(context, table, row)
         clock.least_due = due_ms
     if not clock.is_behind:
-        clock.least_pending, clock.least_due = seen_zxid, now_ms
+        clock.least_pending = seen_zxid
+        clock.least_due = now_ms
     table.put_clock(clock)
     return b""
 
 
 def get(view: ReadView, caller: Caller, needs: int, frame: bytes) -> bytes:
-    """Answer with a reservation. The ACL of the lock must permit it."""
+    """Reply with the state of a reservation, if the caller may read the lock's znode."""
     path, owner = _GET.fields(frame, BODY_AT)
     readable(view, caller, needs, path)
     row = ReservationTable(view.tree).get(owner)
@@ -263,18 +284,22 @@ def _reply(tree: DataTree, row: ReservationRow) -> bytes:
 
 
 def carry_over(context: Context) -> None:
-    """Let all reservations block a new ensemble's queues, but neither renew nor guard.
+    """Invalidate all reservations after a restore or rescue, but keep their locks taken.
 
-    The old ensemble may have renewed one, so its whole time begins again. It may also have passed
-    the lock on, so the znodes get other names. No waiter watches them: all sessions have ended.
+    The old ensemble may have renewed a reservation, so its full TTL starts again. It may also have
+    given the lock to another client, so the znodes are renamed, which makes the holder's
+    conditional writes fail. Renaming wakes no waiter, because all sessions have ended.
     """
-    tree, table = context.tree, ReservationTable(context.tree)
+    tree = context.tree
+    table = ReservationTable(context.tree)
     for _number, row in [*table.timers(PENDING), *table.timers(DUE)]:
-        records, before = _records(tree, row), row.paths
+        records = _records(tree, row)
+        before = row.paths
         time_ms = row.time_ms if row.stage == Stage.HELD else 0
         _remove(context, table, row)
         tree.zxid += 1
-        row.token, row.stage = tree.zxid, Stage.OVER
+        row.token = tree.zxid
+        row.stage = Stage.OVER
         for old, path in zip(before, row.paths, strict=True):
             if (record := records.get(old)) and not tree.node(path):
                 head = new_head(NodeKind.EPHEMERAL, 0, znode.acl_of(record))

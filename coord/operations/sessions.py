@@ -54,11 +54,12 @@ from coord.wire.errors import SessionExpired
 from coord.wire.records import Id
 
 ADDRESS: Final = "address"
-"""The scheme of the identity in which an ATTACH or UPGRADE names its connection's host:port."""
+"""A pseudo identity scheme, which carries the client's host:port in an ATTACH or UPGRADE write."""
 HOST_BYTES_MAX: Final = 255
 _SHED: Final = Id(ANONYMOUS, "")
 _SHED_SUPER: Final = Id(ANONYMOUS, "super")
-"""Recorded logins: the session has shed its certificate; it has become a super user after that."""
+"""Markers among a session's recorded logins. The first says that the session has dropped its
+certificate's identity. The second says that it has also logged in as a super user afterwards."""
 
 
 class Internal(IntEnum):
@@ -129,7 +130,7 @@ class SweepRequest:
 
 @frozen
 class SessionRequest:
-    """Record the operation's identities as a session's logins, or bar a session."""
+    """The body of the internal writes LOG_IN and BAR: the session that they apply to."""
 
     session_id: Long
 
@@ -146,7 +147,11 @@ class CountedRequest:
 
 @frozen
 class ElapseRequest:
-    """Advance the clock of reservations by the time since the last ELAPSE up to `seen_zxid`."""
+    """Advances the replicated clock by which reservations expire.
+
+    The leader had applied the log up to `seen_zxid` when it measured `elapsed_ms`, the time since
+    the previous ELAPSE.
+    """
 
     seen_zxid: Long
     elapsed_ms: Long
@@ -155,9 +160,11 @@ class ElapseRequest:
 def attach(context: Context, _needs: int, fields: Fields) -> bytes:
     """Begin or resume a session. Its older connections can no longer write."""
     session_id, shown, timeout_ms = fields
-    sessions, key = context.sessions, context.settings.password_key
+    sessions = context.sessions
+    key = context.settings.password_key
     if session_id == 0:
-        session_id, attachment = sessions.open(timeout_ms), 1
+        session_id = sessions.open(timeout_ms)
+        attachment = 1
     else:
         # Check first: a wrong password must not cut the session's current connection.
         if not _is_password(key, session_id, shown):
@@ -174,14 +181,14 @@ def attach(context: Context, _needs: int, fields: Fields) -> bytes:
 
 def _record_address(context: Context, session_id: int) -> None:
     if context.settings.format_level >= ACCESS_LEVEL:
-        # Not `identities_of`: each connection has another port, which would empty its cache.
+        # Bypass the cache of `identities_of`: every port differs, and would evict useful entries.
         for each in jute.decode_all(IdList, context.identities).ids or ():
             if each.scheme == ADDRESS:
                 context.sessions.record(session_id, address=each.id)
 
 
 def introduce(context: Context, _needs: int, fields: Fields) -> bytes:
-    """Record the host and the process that a client names. A local session records nothing."""
+    """Store the host name and pid that a client reports, unless its session is local."""
     if context.session_id in context.sessions.attachments:
         host = fields[0][:HOST_BYTES_MAX].decode(errors="replace")
         context.sessions.record(context.session_id, host=host, pid=fields[1])
@@ -189,7 +196,7 @@ def introduce(context: Context, _needs: int, fields: Fields) -> bytes:
 
 
 def verified_among(identities: tuple[Id, ...]) -> tuple[Id, ...]:
-    """Return the identities that can have rights, as a session records them."""
+    """Return the verified identities, in the form that is stored as a session's logins."""
     verified = tuple(each for each in identities if each == SUPER or grantee_of(each))
     if any(each.scheme == ANONYMOUS for each in identities):
         return (*verified, _SHED_SUPER if SUPER in verified else _SHED)
@@ -197,7 +204,7 @@ def verified_among(identities: tuple[Id, ...]) -> tuple[Id, ...]:
 
 
 def in_force(logins: tuple[Id, ...]) -> tuple[Id, ...]:
-    """Return the recorded logins that count: a certificate is recorded before it can be shed."""
+    """Return a session's recorded logins, without a certificate that it has dropped since."""
     if not any(each.scheme == ANONYMOUS for each in logins):
         return logins
     kept = tuple(each for each in logins if each.scheme != "x509" and each != SUPER)
@@ -205,8 +212,9 @@ def in_force(logins: tuple[Id, ...]) -> tuple[Id, ...]:
 
 
 def log_in(context: Context, _needs: int, fields: Fields) -> bytes:
-    """Add to a session's logins."""
-    session_id, sessions = fields[0], context.sessions
+    """Add the write's identities to a session's recorded logins."""
+    session_id = fields[0]
+    sessions = context.sessions
     if sessions.is_living(session_id):
         logins = reduce(with_login, identities_of(context.identities), sessions.logins(session_id))
         sessions.record(session_id, logins=logins[-IDENTITIES_MAX:])
@@ -221,7 +229,7 @@ def _bar_if_stale(context: Context, session_id: int) -> None:
 
 
 def bar(context: Context, _needs: int, fields: Fields) -> bytes:
-    """Bar a session that has lost a right. Its ephemeral znodes stay until it expires."""
+    """Block a session's writes and reconnects. Its ephemeral znodes stay until it expires."""
     session = context.sessions.get(fields[0])
     if session is not None and session.attachment != BARRED:
         _bar(context, fields[0], session.timeout_ms)
@@ -307,7 +315,8 @@ def finish_touched(context: Context, opcode: int, fields: Fields) -> None:
 
 def _sweep(context: Context, session_id: int) -> None:
     """Delete as many ephemeral znodes as the rules allow."""
-    budget, level = context.budget, context.settings.format_level
+    budget = context.budget
+    level = context.settings.format_level
     is_large = session_id in context.sessions.large.sessions
     room = budget.entry if is_large else budget.session
     if context.deleted >= budget.entry:
@@ -329,7 +338,8 @@ def _next_paths(context: Context, session_id: int, room: int) -> tuple[list[byte
     for key, row in context.sessions.ephemerals_left(session_id):
         if context.deleted >= most:
             return paths, last
-        path, last = path_in(row), key
+        path = path_in(row)
+        last = key
         record = context.tree.store.get(path)
         assert record is not None, path
         paths.append(path)

@@ -30,8 +30,11 @@ from coord.operations.sessions import Internal
 from coord.wire.numbers import CreateFlag, OpCode, Permission
 from coord.wire.opcodes import EXCHANGES
 
-READ, WRITE, ADMIN = Permission.READ, Permission.WRITE, Permission.ADMIN
-CREATE, DELETE = Permission.CREATE, Permission.DELETE
+READ = Permission.READ
+WRITE = Permission.WRITE
+ADMIN = Permission.ADMIN
+CREATE = Permission.CREATE
+DELETE = Permission.DELETE
 NOTHING: Final = Permission(0)
 """For an operation that checks no permission, or not that of a single znode."""
 
@@ -162,7 +165,7 @@ def takes_room(opcode: int, frame: bytes) -> bool:
 
 
 def sets_quota(opcode: int, frame: bytes) -> bool:
-    """Tell whether a checked write needs disk space only for the znodes of quotas."""
+    """Return whether all parts of a write that need disk space only create or set quota znodes."""
     fields = LAYOUTS[opcode].fields(frame, BODY_AT)
     parts = fields if opcode == OpCode.MULTI else [(opcode, fields)]
     return all(

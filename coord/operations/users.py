@@ -1,4 +1,4 @@
-"""The super user changes and lists users and grants.
+"""The operations with which a super user changes and lists users and grants.
 
 A change is a write, so every replica makes it at the same place in the log. Its reply carries the
 reason for a refusal. A change that is sent again after a lost reply does no harm.
@@ -34,20 +34,20 @@ from coord.wire.requests import ChangeUserReply, GranteeTold, UsersReply
 
 USERS_MAX: Final = 2_000
 GRANTS_MAX: Final = 20_000
-"""Every replica keeps them in memory, and reads them at its start."""
+"""Users and grants are limited because every replica loads all of them into memory."""
 PASSWORDS_MAX: Final = 4
-"""Of one user. A wrong guess costs a slow hash for each."""
+"""The most passwords per user. A failed login may cost one slow hash for each of them."""
 PATHS_MAX: Final = 1000
-"""In one change, counting the ancestors, which it may have to create."""
+"""The most paths in one request. Ancestors count too, because a grant creates missing ones."""
 NAME_BYTES_MAX: Final = 128
 IDENTITY_BYTES_MAX: Final = 512
 SLICE_SESSIONS: Final = 500
-"""A listing of users counts so many sessions before the replica serves other clients."""
+"""While listing users, the replica yields to other clients after counting this many sessions."""
 _NO_DATA: Final = bytes(4)
 
 
 class _RefusedError(Exception):
-    """Says why a change is not made."""
+    """A change of users or grants is rejected. The message is sent to the client."""
 
 
 @frozen
@@ -91,7 +91,8 @@ def _rights_in(reads: bytes, writes: bytes) -> dict[bytes, int]:
 
 
 def _add(context: Context, change: _Change) -> None:
-    access, name = context.access, change.name
+    access = context.access
+    name = change.name
     if [each.hashed for each in access.passwords.get(name, ())] == [change.hashed]:
         return
     _require_new_name(context, name)
@@ -142,7 +143,7 @@ def _add_password(context: Context, change: _Change) -> None:
     passwords = _passwords(context.access, change.name)
     if same := [each for each in passwords if each.hashed == change.hashed]:
         others = [each for each in passwords if each not in same]
-        context.access.put_user(change.name, (*others, *same))  # its sessions keep their number
+        context.access.put_user(change.name, (*others, *same))  # now the newest; logins stay valid
         return
     if len(passwords) >= PASSWORDS_MAX:
         raise _RefusedError(
@@ -157,7 +158,8 @@ def _drop_old_passwords(context: Context, change: _Change) -> None:
 
 
 def _remove(context: Context, change: _Change) -> None:
-    access, name = context.access, change.name
+    access = context.access
+    name = change.name
     if name in access.grants:
         for path in list(access.grants[name].paths):
             access.put_grant(name, path, 0)
@@ -183,7 +185,8 @@ def _grant(context: Context, change: _Change) -> None:
 
 
 def _put_grants(context: Context, change: _Change) -> None:
-    access, name = context.access, change.name
+    access = context.access
+    name = change.name
     new = [path for path in change.rights if not access.granted(name, path)]
     if access.grant_count + len(new) > GRANTS_MAX:
         raise _RefusedError(
@@ -198,7 +201,7 @@ def _put_grants(context: Context, change: _Change) -> None:
 
 
 def _ensure(context: Context, paths: list[bytes]) -> None:
-    """Make persistent znodes: a grantee could not create an ancestor again that has expired."""
+    """Create these znodes, or make them persistent: a grantee could not recreate an ancestor."""
     tree = context.tree
     for path in paths:
         record = tree.node(path)
@@ -219,8 +222,9 @@ def _ensure(context: Context, paths: list[bytes]) -> None:
 
 
 def _revoke(context: Context, change: _Change) -> None:
-    """Remove grants. The right to write includes that to read, and goes with it."""
-    access, name = context.access, change.name
+    """Remove grants. Revoking the right to read also revokes the right to write."""
+    access = context.access
+    name = change.name
     left = {}
     for path, rights in change.rights.items():
         before = access.granted(name, path)
@@ -246,7 +250,7 @@ _ACTIONS: Final[dict[int, Callable[[Context, _Change], None]]] = {
 
 
 def list_users(view: ReadView, caller: Caller, _needs: int, _frame: bytes) -> bytes | Slices:
-    """Answer with all users and grants, and the sessions of each password; without the hashes."""
+    """Reply with all users, their grants and the session count of each password, but no hashes."""
     if SUPER not in caller.identities:
         raise NoAuth
     users = jute.encode(UsersReply(view.access_table.mode, grantees_in(view.access_table)))

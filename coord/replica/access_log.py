@@ -67,7 +67,7 @@ def _changes_in(asked: AuditedRequest) -> Iterator[str]:
 
 
 def _change_of_user(frame: bytes) -> str:
-    # Read the request as the state machine did, so that each change that it made can be logged.
+    # Use the state machine's parser, so that every request that it accepted can be logged.
     action, name, _hashed, reads, writes = LAYOUTS[OpCode.CHANGE_USER].fields(frame, BODY_AT)
     rights = " and ".join(
         f"the right to {verb} " + paths.decode(errors="replace").replace("\n", ", ")

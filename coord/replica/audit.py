@@ -57,7 +57,7 @@ REFUSED: Final = "Refused"
 
 @frozen
 class AuditedRequest:
-    """A request, and its author at that time: a client may change its logins before the reply."""
+    """A request, with the client's identities on arrival. They may change before the reply."""
 
     frame: bytes
     session_id: int
@@ -99,7 +99,7 @@ def is_refusal(reply: object) -> bool:
 
 
 def access_settings(request: object) -> dict[str, str]:
-    """Say what a change of the ensemble does to the access mode and the super password."""
+    """Return the audit fields for a reconfig that sets the access mode or the super password."""
     if isinstance(request, AlterRequest):
         request = request.wanted
     wanted = wanted_settings(request) if isinstance(request, ReconfigRequest) else {}

@@ -21,8 +21,8 @@ Rules:
    refuse writes.
 6. Writes that were accepted before the shortage still reach the disk. So a replica accepts writes
    only for the *room* above the reserve: its own, and that of a replication quorum, which the
-   leader tells. Every member accepts writes at the same time, so each gets an equal share. A write
-   waits while the pending writes take the share, and a long one that exceeds it is refused.
+   leader announces. Every member accepts writes at the same time, so each gets an equal share. A
+   write waits while the pending writes take the share, and a long one that exceeds it is refused.
 """
 
 from collections import deque
@@ -43,9 +43,11 @@ MIB: Final = 1 << 20
 COPIES: Final = 3
 """A write may be on the data folder's volume three times: in log, checkpoint journal and tree."""
 UNKNOWN: Final = 1 << 60
-"""The room of a disk that was not measured, or that an older release does not report."""
+"""Means "unlimited free space": the disk was not measured, or its replica is too old to report
+it."""
 COUNTED_BYTES: Final = 32 << 10
-"""A longer entry lessens the room at once. Shorter ones add little until the next measurement."""
+"""A log entry above this size is subtracted from the free space as soon as it is applied. Smaller
+entries are left to the next measurement of the disk."""
 COUNTED_MAX: Final = 1000
 TOO_LONG: Final = (
     "a disk is nearly full, and has no room for a write of that length; shorter writes and deletes"
@@ -82,12 +84,14 @@ class Space:
 
     @property
     def spare_bytes(self) -> int:
-        """What further writes may take.
+        """The disk space that further writes may use.
 
-        A long value may fit into no gap of the file. So only half of the free pages count, and
-        the volume must last even if none is used. The memtable may go through the journal.
+        Only half of the database's free pages count, because a large value may not fit into them.
+        The volume must also not fill up if no free page is reused. The memtable counts twice,
+        because a checkpoint may write it to the journal first.
         """
-        free_bytes, reserve = self.free_bytes - 2 * self.unflushed_bytes, self.reserve_bytes
+        free_bytes = self.free_bytes - 2 * self.unflushed_bytes
+        reserve = self.reserve_bytes
         above_reserve = free_bytes + self.reusable_bytes // 2 - reserve
         return min(above_reserve, free_bytes - reserve // UNDER_WAY_SHARE)
 
@@ -105,7 +109,7 @@ class Volume:
         self.under_way_bytes_max = RESERVE_BYTES // UNDER_WAY_SHARE
         """Pending writes may take this much of the reserve."""
         self.room_bytes = UNKNOWN
-        """The bytes of writes that it can take (rule 6)."""
+        """How many more bytes of writes this volume can store before it reaches its reserve."""
 
     def measured(self, space: Space) -> None:
         """Take a new measurement."""
@@ -135,7 +139,8 @@ class Volume:
             free += f", less {space.unflushed_bytes // MIB} MiB for the next flush"
         if not self.is_short:
             return f"{self.disk} has room again: {free}"
-        reserve, room = space.reserve_bytes, space.free_bytes + space.reusable_bytes
+        reserve = space.reserve_bytes
+        room = space.free_bytes + space.reusable_bytes
         kept = f"the last {reserve // MIB} MiB are reserved for deletes"
         if room - space.unflushed_bytes >= reserve + reserve // 4:
             kept = f"{reserve // 2 // MIB} MiB must be free on the volume itself"
@@ -166,7 +171,7 @@ class DiskReserve:
         self.is_refused = False
         """Whether writes that take room are refused; a field, because every write checks it."""
         self.members = 1
-        """How many replicas share the room."""
+        """The number of replicas. Each may accept writes for an equal share of the free space."""
         self._quorum_room_bytes = UNKNOWN
         self._counted: deque[tuple[int, int]] = deque(maxlen=COUNTED_MAX)
         """The index and the size of the newest long entries."""
@@ -189,7 +194,7 @@ class DiskReserve:
         self.is_refused = self.is_short or self.is_ensemble_short
 
     def applied(self, index: int, size: int) -> None:
-        """Count an entry of more than COUNTED_BYTES, which no measurement or report shows yet."""
+        """Subtract a large applied entry from the free space, ahead of the next measurement."""
         self._counted.append((index, size))
         self.data.room_bytes -= size
         self.log.room_bytes -= size
@@ -197,11 +202,11 @@ class DiskReserve:
 
     @property
     def room_bytes(self) -> int:
-        """The room of this replica's disks, for a report."""
+        """How many more bytes of writes this replica can store. At least 1, as 0 means unknown."""
         return max(1, min(self.data.room_bytes, self.log.room_bytes))
 
     def left_of(self, room_bytes: int, index: int) -> int:
-        """Return what is left of the room that a replica has reported after an entry."""
+        """Return the free space that a replica reported at `index`, minus later large entries."""
         room_bytes = room_bytes or UNKNOWN
         for later, size in reversed(self._counted):
             if later <= index:
@@ -214,10 +219,10 @@ class DiskReserve:
         return min(self.room_bytes, self._quorum_room_bytes) // self.members
 
     def must_wait(self, size: int, pending_bytes: int) -> bool:
-        """Whether a write must wait until fewer writes are pending (rule 6).
+        """Whether a write must wait because the pending writes may use up the disk space.
 
-        The log's file grows by what is pending at once, and never shrinks. So a small volume limits
-        that even while it has room.
+        The log file grows to hold all pending writes and never shrinks. So a small volume limits
+        the pending bytes even while it has free space.
         """
         limit = self.under_way_bytes_max
         if pending_bytes <= limit // self.members:
@@ -225,11 +230,14 @@ class DiskReserve:
         return pending_bytes > min(self._share_bytes - size, 3 * limit)
 
     def is_too_long(self, size: int, pending_bytes: int) -> bool:
-        """Whether a write exceeds the share. The reserve covers one of the default length."""
+        """Whether a write exceeds this replica's share of the free disk space.
+
+        Writes of up to 1 MiB are exempt, because the reserve covers them.
+        """
         return size > MIB and pending_bytes + size > self._share_bytes
 
     def told(self, *, is_ensemble_short: bool, room_bytes: int = 0) -> None:
-        """Note what the leader says of the room of a replication quorum (rules 2 and 6)."""
+        """Record the leader's announcement of the free disk space of a replication quorum."""
         self._quorum_room_bytes = room_bytes or UNKNOWN
         if is_ensemble_short != self.is_ensemble_short:
             sentence = SHORT_ENSEMBLE if is_ensemble_short else ROOMY_ENSEMBLE

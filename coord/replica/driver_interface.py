@@ -34,7 +34,7 @@ class ClientLimits:
     outstanding_max: int = 0
     """Pending writes of all clients."""
     write_shares: bool = True
-    """Whether bulk writers share a short queue (rule 7 of `back_pressure`)."""
+    """Whether clients that pipeline many writes are limited to equal shares of the write queue."""
     request_bytes_max: int = FRAME_BYTES_MAX
     """A client that sends a longer request is cut off."""
     connects_max: int = 0
@@ -79,13 +79,13 @@ class ReplicaSettings:
     audit: Audit | None = None
     """Takes the audit log's entries; None: there is no audit log."""
     access_log: Callable[[str], None] | None = None
-    """Takes the lines that say who has changed access."""
+    """Called with a log line for each change of users, grants, access mode or super password."""
     history: UnwrittenChanges | None = None
-    """Takes the changes for the replica's own history; None: it keeps none."""
+    """The buffer that collects changes for this replica's history; None if history is off."""
     budget: Budget = BUDGET
     """How many znodes one entry may touch. All replicas must agree; a simulation lowers it."""
     placement_second_ms: int = 1000
-    """A second in the waits of automatic hand-overs; a simulation shortens it."""
+    """The length of a second in the timers of automatic leader transfer. Simulations shorten it."""
 
 
 @frozen(kw_only=True)

@@ -44,13 +44,14 @@ class Survey:
     """The replicas' reports, and the reason for each one that is missing."""
 
     until_ms: int
-    """When it stops waiting for reports; after its end, when it is forgotten."""
+    """The deadline for reports. Once the survey has finished, the time at which its result
+    expires."""
     reports: dict[int, LoadReport] = attrs.field(factory=dict)
     missing: dict[int, str] = attrs.field(factory=dict)
 
 
 class LoadSurveys:
-    """One replica's own surveys, and its part in those of the others."""
+    """Collects load reports from all replicas, and answers the peers' requests for such reports."""
 
     def __init__(
         self, node: Node, links: Links, clients: Clients, tell: Callable[[int, Any], None]
@@ -73,14 +74,14 @@ class LoadSurveys:
         self._wake()
 
     def requested(self, peer: int, _message: LoadRequest) -> None:
-        """Begin to sample, unless another replica has asked already."""
+        """Handle a request for a load report: start sampling, or share the sample in progress."""
         if not self._askers:
             self._clients.sample_into(LoadSample(self._clients.now_ms))
         self._askers.add(peer)
         self._wake()
 
     def reported(self, peer: int, report: LoadReport) -> None:
-        """Take a replica's report."""
+        """Add a replica's load report to the survey in progress."""
         if self._under_way is not None and peer in self._under_way.missing:
             del self._under_way.missing[peer]
             self._under_way.reports[peer] = report
@@ -90,7 +91,7 @@ class LoadSurveys:
         self._clients.survey_due_ms = 0
 
     def go_on(self, now_ms: int) -> None:
-        """Do what is due. The replica calls it while `Clients.is_surveyed`."""
+        """Start, advance and expire surveys. The replica calls this while `is_surveyed` is set."""
         if self._is_wanted:
             self._begin(now_ms)
         if self._askers:
@@ -152,11 +153,11 @@ class LoadSurveys:
         return self._clients.machine.access.is_closed and not rights.is_super
 
     def tables(self, rights: Rights) -> dict[str, Any]:
-        """Add up what a caller may see of the latest survey."""
+        """Sum the latest survey's reports into tables, using only rows that the caller may see."""
         survey = self.latest or Survey(0)
         reports = survey.reports.values()
         access = self._clients.machine.access
-        # Where a subtree begins depends on the grants of others, which a team must not learn.
+        # Hide subtrees outside the caller's grants: their names would reveal other users' grants.
         subtrees = (
             row
             for report in reports

@@ -89,7 +89,7 @@ class Report:
     idle_ms: jute.AddedLong = 0
     """How long an idle sender can go without a heartbeat; 0: it is not idle."""
     room_bytes: jute.TrailingLong = 0
-    """The bytes of writes that its disks can take after entry `index`; 0: unknown."""
+    """How many more bytes of writes the sender can store after entry `index`; 0 if unknown."""
 
 
 @record
@@ -105,7 +105,8 @@ class Echo:
     time_ms: jute.AddedLong = 0
     """The leader's time of day, for the entries that the receiver makes on the fast path."""
     room_bytes: jute.TrailingLong = 0
-    """The bytes of writes that the disks of some replication quorum can take; 0: unknown."""
+    """How many more bytes of writes all members of some replication quorum can store; 0 if
+    unknown."""
 
 
 @record
@@ -218,28 +219,32 @@ class UsualRoundTrip:
     one: jute.Int
     other: jute.Int
     places: jute.Name
-    """Their addresses and sites at that time."""
+    """Both voters' addresses and sites. The measurement is discarded when these change."""
     ms: jute.Long
 
 
 @record
 class PlacementRecord:
-    """What leaders pass on about hand-overs: see `placement_memory`. Since format level 13."""
+    """The leader-transfer state that each leader passes to the next.
+
+    See `placement_memory`. Since format level 13.
+    """
 
     TAG = 150
     epoch: jute.Long
-    """The epoch of the leader that wrote the record; 0: none has."""
+    """The epoch of the leader that wrote this record; 0 if no leader has written it yet."""
     version: jute.Long
     back_off_s: jute.Int
-    """The wait that the last failure caused; 0: there was none lately."""
+    """The back-off after the last failed leader transfer; 0 if none has failed recently."""
     wait_ms: jute.Long
-    """How much of that wait was left when the record was sent."""
+    """How much of the back-off was left when the record was sent."""
     successor: jute.Int
     """The replica that the leader is handing over to, or 0."""
     is_manual: jute.Bool
-    """An operator chose that successor."""
+    """Whether an operator chose the successor, with `coord leader move`."""
     is_on_trial: jute.Bool
-    """The leader came by an automatic hand-over, and the end of its reign would be a failure."""
+    """Whether the leader took over recently in an automatic transfer. If it loses leadership
+    unexpectedly now, that transfer counts as failed."""
     usual: jute.Items[UsualRoundTrip]
 
 
@@ -250,12 +255,12 @@ class TakeOverRequest:
     TAG = 151
     sent_ms: jute.Long
     voters: jute.Items[jute.Int]
-    """The voters that may be counted on."""
+    """The voters that the leader considers responsive and caught up. The receiver pings them."""
 
 
 @record
 class TakeOverReply:
-    """Confirms a TakeOverRequest: both quorums have just answered the sender."""
+    """Accepts a TakeOverRequest: the sender can reach an election and a replication quorum."""
 
     TAG = 152
     sent_ms: jute.Long
@@ -301,7 +306,7 @@ class ProbeReply:
     busy_ms: jute.Long
     """How long the sender's own work may have delayed the probe and this reply."""
     is_loaded: jute.Bool
-    """Whether either of them may have waited behind other frames."""
+    """Whether the probe or this reply may have been queued behind other traffic on the link."""
     measured: jute.Items[RoundTrip]
 
 
@@ -341,7 +346,7 @@ class LoadReport:
     hosts: jute.Items[LoadRow]
     subtrees: jute.Items[LoadRow]
     sessions: jute.Items[LoadRow]
-    """Named by their decimal ids."""
+    """The busiest sessions. The name of each row is a session id in decimal."""
 
 
 _OF_ANY_VERSION: Final = (Hello, LinkRefusal)

@@ -151,7 +151,8 @@ class Replica:
         self.surveys = LoadSurveys(self.node, self.links, self.clients, self._tell)
         self.clients.answer_top = self.surveys.answer
         self._receivers = self._receivers_by_type()
-        self._send, self._note_applied = self._driver.send, self._driver.applied  # saves look-ups
+        self._send = self._driver.send
+        self._note_applied = self._driver.applied  # saves look-ups
         self.now_ms = self._reported_ms = 0
         self._ticked_ms = NEVER
         self._calm_due_ms = 0
@@ -233,7 +234,7 @@ class Replica:
 
     @property
     def reads_due_ms(self) -> int | None:
-        """When a round must start the next confirmation of reads; None if no read awaits one."""
+        """When to start the next quorum confirmation for pending reads; None if none is needed."""
         heartbeat_ms = self.node.reads_due_ms
         if not (self._leader and self._barriers.is_wanted):
             return heartbeat_ms
@@ -279,11 +280,13 @@ class Replica:
         self._advance()
         if self.clients.is_surveyed and now_ms >= self.clients.survey_due_ms:
             self.surveys.go_on(now_ms)
-        self._has_applied, self._has_started = False, True
+        self._has_applied = False
+        self._has_started = True
         self.idleness.end_round(now_ms, has_requests=self.clients.have_work)
         if self.clients.commands.waiting:
             self.clients.answer_commands(self._driver.answer_command)
-        persists, self._persists = self._persists, ()
+        persists = self._persists
+        self._persists = ()
         return persists
 
     def _tick(self) -> None:
@@ -299,9 +302,9 @@ class Replica:
         self.origin.compare(*self.machine.origin(self.id))
         self.clients.tick()
         if self.machine.access.is_used:
-            self.clients.barring.tick(self.machine, now_ms, leads=self._leader == self.id)
+            self.clients.revocation.tick(self.machine, now_ms, leads=self._leader == self.id)
         self.sessions.tick(self.machine, now_ms)
-        # Wake slightly late: then the heartbeat comes first, and the report leaves with its reply.
+        # Wake slightly after the heartbeat is due, so the session report is sent with its reply.
         report_ms = self._reported_ms + self.settings.node.heartbeat_ms + self.tick_every_ms // 2
         self._calm_due_ms = now_ms if self.sessions.timekeeper.has_backlog else report_ms
         self.transfers.tick(now_ms, is_filling=self.disk_reserve.is_filling)
@@ -326,11 +329,12 @@ class Replica:
         self.changes.tick(now_ms, level)
         self._answer_asked()
         if now_ms >= self.placement.due_ms:
-            self.placement.look(now_ms)
+            self.placement.evaluate(now_ms)
 
     def _advance(self) -> None:
         """Send writes and requests to the leader, and carry out the node's effects, until done."""
-        node, changes = self.node, self.clients.pending_changes
+        node = self.node
+        changes = self.clients.pending_changes
         while True:
             leader, epoch = (node.leader or 0, node.epoch) if node.established else (0, 0)
             if leader != self._leader or epoch != self._leader_epoch:
@@ -374,7 +378,7 @@ class Replica:
         return self.id in self.node.stopping
 
     def announce_stop(self) -> None:
-        """Stand for no more elections, and tell the peers. The replica still votes and serves."""
+        """Tell the peers of the shutdown, and stop running for leader. Keep voting and serving."""
         self.node.note_stopping(self.id)
         self.placement.note_stop()
         for link in list(self.links.ready.values()):
@@ -459,7 +463,8 @@ class Replica:
 
     def _apply_some(self) -> None:
         """Apply what this round has time for (rule 5). The first round applies all."""
-        unapplied, fan_out = self._unapplied, self.clients.back_pressure.fan_out
+        unapplied = self._unapplied
+        fan_out = self.clients.back_pressure.fan_out
         while unapplied and not fan_out.is_behind:
             if self._has_applied and (
                 self._driver.now_ms() - self.now_ms >= self.settings.limits.busy_ms
@@ -475,9 +480,11 @@ class Replica:
         assert entry.index == self.applied.index + 1, (
             "a bug in coord: log entries must be applied in order, each once"
         )
-        machine, origin = self.machine, self.origin
+        machine = self.machine
+        origin = self.origin
         if entry.kind == _OPERATIONS:
-            first, zxid = origin.first_pending, machine.zxid
+            first = origin.first_pending
+            zxid = machine.zxid
             machine.apply(entry.payload, self.replies)
             self.writes.answered(machine.zxid - zxid, origin.first_pending - first, self.now_ms)
         elif entry.kind == _CONFIGURATION:
@@ -503,7 +510,7 @@ class Replica:
         store = self._driver.install()
         self.machine = _machine_of(store, self.machine.watches, self.settings, self._driver)
         self.clients.machine = self.machine
-        self.clients.barring.begin_again()
+        self.clients.revocation.restart()
         self.origin.forget(*self.machine.origin(self.id))
         self.applied = LogPosition(snapshot.index, snapshot.epoch, snapshot.chain)
         self.configuration = snapshot.configuration.encode()
@@ -522,13 +529,14 @@ class Replica:
 
     def _led_by(self, leader: int, epoch: int) -> None:
         """End what belonged to the last leader, and begin with the new one; 0: there is none."""
-        self._leader, self._leader_epoch = leader, epoch
+        self._leader = leader
+        self._leader_epoch = epoch
         self.measurements.led_by(leader, self.now_ms)
         self.writes.led_by(leader)
         self._long_steps.stop()
         self.changes.forget()
         self.placement.led_by(leader)
-        self.clients.barring.led_by_another()
+        self.clients.revocation.leader_changed()
         self.clients.lose_changes()
         self.sessions.led_by(leader, self.machine, self.now_ms)
         if leader:

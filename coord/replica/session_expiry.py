@@ -74,7 +74,8 @@ class SessionExpiry:
 
     def attached(self, session: int, timeout_ms: int, now_ms: int, index: int = 0) -> None:
         """Restart the timeout of a session that entry `index` attached; 0: an earlier epoch did."""
-        known, look_ms = self._sessions.get(session), now_ms + timeout_ms
+        known = self._sessions.get(session)
+        look_ms = now_ms + timeout_ms
         if known is not None and known.look_ms <= look_ms:
             look_ms = known.look_ms
         else:
@@ -82,7 +83,7 @@ class SessionExpiry:
         self._sessions[session] = _Watched(timeout_ms, 0, -1, now_ms, index, look_ms)
 
     def barred(self, session: int, timeout_ms: int, now_ms: int, index: int) -> None:
-        """Restart the timeout of a session that entry `index` has barred (rule 6)."""
+        """Restart the timeout of a session whose access was revoked by log entry `index`."""
         known = self._sessions.get(session)
         self.attached(session, timeout_ms, now_ms, index if known is None else known.attached_index)
 
@@ -118,7 +119,9 @@ class SessionExpiry:
         for session in sessions:
             watched = self._sessions.get(session)
             if watched is not None and not watched.home and index >= watched.attached_index:
-                watched.home, watched.touched_ms, watched.heard_ms = home, sent_ms, now_ms
+                watched.home = home
+                watched.touched_ms = sent_ms
+                watched.heard_ms = now_ms
 
     def _home_was_away(self, home: int, back_ms: int, away_ms: int) -> None:
         """Apply rule 5; `back_ms` is of the home's clock."""
@@ -194,7 +197,8 @@ class WriteAges:
     """
 
     def __init__(self, zxid: int, wall_ms: int, now_ms: int) -> None:
-        self._zxids, self._seen_ms = [zxid], [now_ms]
+        self._zxids = [zxid]
+        self._seen_ms = [now_ms]
         self._began_wall_ms = wall_ms
         self._ahead_ms = wall_ms - now_ms
 
@@ -209,7 +213,8 @@ class WriteAges:
 
     def _forget_some(self, now_ms: int) -> None:
         """Thin out the notes: older ones can be further apart for the same relative precision."""
-        seen_ms, kept = self._seen_ms, [0]
+        seen_ms = self._seen_ms
+        kept = [0]
         for place in range(1, len(seen_ms) - 1):
             gap_ms = seen_ms[place + 1] - seen_ms[kept[-1]]
             if gap_ms * PRECISION > now_ms - seen_ms[place]:

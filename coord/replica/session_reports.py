@@ -122,13 +122,14 @@ class SessionTracker:
 
     def tick(self, machine: StateMachine, now_ms: int) -> None:
         """Note the ages of recent writes; a leader also reaps znodes and expires sessions."""
-        leadership, has_lease = self._leadership, self._lease.holds(now_ms)
+        leadership = self._leadership
+        has_lease = self._lease.holds(now_ms)
         self._disk_reserve.members = 1 + len(self._node.membership.others)
         if self._reaper.is_due(now_ms, has_lease=has_lease):
             wall_ms = self.leaders_time_ms(now_ms)
             self._reaper.tick(machine, wall_ms, now_ms, leads=leadership is not None)
-        if now_ms >= self.timekeeper.look_ms:
-            self.timekeeper.look(machine, now_ms, leads=leadership is not None)
+        if now_ms >= self.timekeeper.next_poll_ms:
+            self.timekeeper.poll(machine, now_ms, leads=leadership is not None)
         if leadership is None:
             self._activity.ended.clear()
             return
@@ -237,7 +238,8 @@ class SessionTracker:
 
     def _compare(self, leadership: Leadership, peer: int, report: Report, now_ms: int) -> None:
         """Compare a peer's digest with the leader's; raises StateDiffersError if outvoted."""
-        divergence, own = leadership.divergence, self._digests.get(report.index)
+        divergence = leadership.divergence
+        own = self._digests.get(report.index)
         if not report.index:
             divergence.forget(peer)
         elif own is not None:
@@ -273,9 +275,9 @@ class SessionTracker:
         return is_any_short and not checks.has_room(self._node.membership, with_room)
 
     def _quorum_room_bytes(self, leadership: Leadership, since_ms: int) -> int:
-        """Return the most room that each voter of some replication quorum has; 0: unknown.
+        """Return the free disk space that all voters of the best replication quorum have.
 
-        A voter that has fallen silent stores nothing, so its room does not count.
+        Voters without a recent report are ignored, because they store no writes. 0 means unknown.
         """
         rooms = [
             (self._disk_reserve.left_of(report.room_bytes, report.index), peer)

@@ -4,7 +4,7 @@ Rules
 
 1. A *grantee* is a user, an `x509:` or `sasl:` identity, or `anyone`. A grant lets it read, or
    read and write, a path with all below it, and the two siblings that recipes put beside a path.
-2. A grantee may ask whether the znodes *on the way* to its grants exist. Everybody may ask that of
+2. A grantee may ask whether the ancestors of its granted paths exist. Everybody may ask that of
    the root, and may read /zookeeper/config.
 3. A grant on the root does not let anybody write below /zookeeper, where the quotas are.
 4. A *proven* login names its user and the number of its password: see `coord.state.passwords`.
@@ -30,28 +30,31 @@ from coord.wire.records import Id
 # The rights on a path. Each includes those before it.
 NO_RIGHT: Final = 0
 TO_EXIST: Final = 1
-"""To ask whether the znode exists."""
+"""The right to ask whether a znode exists."""
 TO_READ: Final = 2
 TO_WRITE: Final = 4
 
 EVERYBODY: Final = "anyone"
 CERTIFIED: Final = ("x509", SASL)
-"""The schemes whose identities a replica has verified without the users' passwords."""
+"""The auth schemes that TLS or SASL verifies. Their identities can have grants without a user."""
 REPORTS: Final = b".coord-readers"
 _SIBLINGS: Final = (REPORTS, b"-__lock__")
-"""The reports of a configuration's readers, and the lock of kazoo's semaphore."""
+"""A grant on PATH also covers PATH plus these suffixes: the folder in which a configuration's
+readers report their status, and the lock of kazoo's semaphore."""
 PATH_BYTES_MAX: Final = 512
-"""For the path of a grant. It bounds the work of `Rights.allow`, however long a request's path."""
+"""The longest path of a grant. This bounds the work of `Rights.allow` for any request."""
 _COVERED_BYTES_MAX: Final = PATH_BYTES_MAX + len(REPORTS)
-_OWN: Final = b"/zookeeper"
+_SYSTEM_PATH: Final = b"/zookeeper"
 _PUBLIC: Final = {
     ROOT: TO_EXIST,
-    _OWN: TO_EXIST,
+    _SYSTEM_PATH: TO_EXIST,
     CONFIG_PATH: TO_READ,
     ABILITIES_PATH.encode(): TO_READ,
 }
 _CACHED: Final = 4096
-_USER, _GRANT, _USED = b"u", b"g", b"!"
+_USER = b"u"
+_GRANT = b"g"
+_USED = b"!"
 
 
 class Grants:
@@ -60,12 +63,14 @@ class Grants:
     def __init__(self) -> None:
         self.paths: dict[bytes, int] = {}
         """Path -> TO_READ, TO_WRITE, or their sum if both were granted."""
-        self.on_the_way: dict[bytes, int] = {}
-        """Path -> how many of the grants lie below it."""
+        self.ancestors: dict[bytes, int] = {}
+        """Maps each ancestor of a granted path to the number of grants below it."""
 
     def covering(self, path: bytes, right: int) -> int:
-        """Return the length of a prefix of `path` on which the right is granted; 0: none is."""
-        paths, size, end = self.paths, len(path), 0
+        """Return the length of the first prefix of `path` that has this right granted, or 0."""
+        paths = self.paths
+        size = len(path)
+        end = 0
         while end < size:
             end = path.find(ROOT, end + 1, _COVERED_BYTES_MAX + 1)
             if end < 0:
@@ -84,7 +89,7 @@ class Grants:
 
 
 class Rights:
-    """What some identities may do, until the next change of users, grants or access."""
+    """The rights of one client's identities, valid until users, grants or the access mode change."""
 
     def __init__(self, access: "AccessTable", identities: tuple[Id, ...]) -> None:
         self.identities = identities
@@ -95,17 +100,17 @@ class Rights:
         found = [access.grants.get(name) for name in (*self.grantees, EVERYBODY)]
         self._grants = [each for each in found if each is not None]
         self._on_root = max([0, *(each.paths.get(ROOT, NO_RIGHT) for each in self._grants)])
-        # The subtrees of the last requests that were allowed: the next is usually there too.
+        # Cache the subtrees of the last allowed read and write: the next is usually there too.
         self._read_below = self._written_below = b""
 
     def allow(self, path: bytes, right: int) -> bool:
-        """Tell whether the grants give a right on a path, which may be anything a client sends."""
+        """Return whether the grants give a right on a path. The path may be malformed."""
         below = self._written_below if right == TO_WRITE else self._read_below
         if below and path.startswith(below):
             return True
         if self.is_stale or self.is_super:
             return not self.is_stale
-        if self._on_root >= right and (right != TO_WRITE or not _is_own(path)):
+        if self._on_root >= right and (right != TO_WRITE or not _is_system_path(path)):
             return True
         for grants in self._grants:
             if end := grants.covering(path, right):
@@ -114,7 +119,7 @@ class Rights:
                 else:
                     self._read_below = path[:end] + ROOT
                 return True
-        if right == TO_EXIST and self.is_on_the_way(path):
+        if right == TO_EXIST and self.is_ancestor_of_grant(path):
             return True
         return _PUBLIC.get(path or ROOT, NO_RIGHT) >= right
 
@@ -123,32 +128,35 @@ class Rights:
         below = self._written_below
         return len(below) > 0 and path.startswith(below)
 
-    def is_on_the_way(self, path: bytes) -> bool:
-        """Tell whether a path lies above one of the grants (rule 2)."""
-        return any(path in grants.on_the_way for grants in self._grants)
+    def is_ancestor_of_grant(self, path: bytes) -> bool:
+        """Return whether a path is an ancestor of one of the granted paths."""
+        return any(path in grants.ancestors for grants in self._grants)
 
 
 class AccessTable:
-    """The table ACCESS, with a copy in memory because every request is checked against it."""
+    """The stored users and grants, cached in memory because every request is checked."""
 
     def __init__(self, tree: DataTree, mode: str) -> None:
         self._tree = tree
         self.mode = OPEN
         """One of `ACCESS_MODES`, as in the replicated settings."""
-        self.is_open, self.is_closed = True, False
+        self.is_open = True
+        self.is_closed = False
         self.is_used = False
-        """False while access is open and there never was a user or a grant: nothing is checked."""
+        """Whether requests need checks. False if access is open and no user or grant ever
+        existed."""
         self.version = 0
-        """Rises with each change in this process."""
+        """Counts the changes of users, grants and access mode. It is local to this process."""
         self.narrowed = 0
         """The version of the last change that may have taken a right away."""
         self.passwords: dict[str, tuple[Password, ...]] = {}
-        """By user; the newest is last."""
+        """Each user's passwords, oldest first."""
         self.grants: dict[str, Grants] = {}
         self.grant_count = 0
-        self._on_the_way: dict[bytes, int] = {}
-        self._proven: dict[bytes, bytes] = {}
-        """Salted hash -> the proof that has matched it. Later logins need no slow hash."""
+        self._grant_ancestors: dict[bytes, int] = {}
+        self._verified: dict[bytes, bytes] = {}
+        """Caches the secret that matched each salted hash, so that later logins skip the slow
+        hash."""
         self._rights: dict[bytes, Rights] = {}
         self._has_rows = False
         for key, value in tree.store.rows(Table.ACCESS):
@@ -161,14 +169,14 @@ class AccessTable:
                 self._index(grant.grantee, grant.path, grant.rights)
         self.set_mode(mode)
 
-    # Questions.
+    # Queries.
 
     def rights_of(self, identities: tuple[Id, ...]) -> Rights:
         """Return what some identities may do."""
         return Rights(self, identities)
 
     def rights_in(self, encoded: bytes) -> Rights:
-        """Return what the identities of an operation may do."""
+        """Return the rights of a write's encoded identities, from a cache if possible."""
         rights = self._rights.get(encoded)
         if rights is None:
             if len(self._rights) >= _CACHED:
@@ -177,46 +185,48 @@ class AccessTable:
         return rights
 
     def serves(self, rights: Rights, path: bytes, right: int) -> bool:
-        """Tell whether access is open to a request, or the grants allow it. Nothing is counted."""
+        """Return whether the access mode and the grants allow a request, without logging it."""
         return rights.allow(path, right) if self.is_closed else not rights.is_stale
 
     def is_stale(self, who: Id) -> bool:
-        """Tell whether an identity was proven by a password that is removed."""
+        """Return whether an identity logged in with a password that has since been removed."""
         name, number = proven_in(who)
         return bool(number) and all(each.number != number for each in self.passwords.get(name, ()))
 
     def recognise(self, proof: Proof) -> Id | None:
-        """Return the identity that a proof has had before, without a slow hash."""
+        """Return the user's identity if this password is in the cache of verified ones."""
         for each in self.passwords.get(proof.name, ()):
-            if hmac.compare_digest(self._proven.get(each.hashed, b""), proof.secret):
+            if hmac.compare_digest(self._verified.get(each.hashed, b""), proof.secret):
                 return proven_id(proof.name, each.number)
         return None
 
     def prove(self, proof: Proof) -> Id | None:
-        """Return a user's identity if the password is one of its own; it may take slow hashes."""
+        """Verify a password, and return the user's identity or None. This may run slow hashes."""
         if (known := self.recognise(proof)) is not None:
             return known
         for each in self.passwords.get(proof.name, ()):
-            if each.hashed not in self._proven and hmac.compare_digest(
+            if each.hashed not in self._verified and hmac.compare_digest(
                 salted(proof, each.hashed[:SALT_BYTES]), each.hashed
             ):
-                self._proven[each.hashed] = proof.secret
+                self._verified[each.hashed] = proof.secret
                 return proven_id(proof.name, each.number)
         return None
 
     def subtree_of(self, path: bytes) -> bytes:
-        """Return the first part of a path that is on the way to nobody's grant."""
+        """Return the shortest prefix of a path that is not an ancestor of any granted path."""
         end = path.find(ROOT, 1)
-        while end > 0 and path[:end] in self._on_the_way:
+        while end > 0 and path[:end] in self._grant_ancestors:
             end = path.find(ROOT, end + 1)
         return (path[:end] if end > 0 else path)[:PATH_BYTES_MAX] or ROOT
 
-    # Changes.
+    # Updates.
 
     def set_mode(self, mode: str) -> None:
-        """Follow the replicated setting."""
+        """Apply the access mode from the replicated settings."""
         is_changed = mode != self.mode
-        self.mode, self.is_open, self.is_closed = mode, mode == OPEN, mode == CLOSED
+        self.mode = mode
+        self.is_open = mode == OPEN
+        self.is_closed = mode == CLOSED
         self.is_used = self._has_rows or not self.is_open
         if is_changed:
             self._changed(narrows=True)
@@ -225,7 +235,7 @@ class AccessTable:
         """Set the passwords of a user; without any, remove the user."""
         dropped = [each for each in self.passwords.pop(name, ()) if each not in passwords]
         for each in dropped:
-            self._proven.pop(each.hashed, None)
+            self._verified.pop(each.hashed, None)
         if passwords:
             self.passwords[name] = passwords
         row = jute.encode(UserRow(name, passwords)) if passwords else b""
@@ -256,13 +266,13 @@ class AccessTable:
             del self.grants[grantee]
         self.grant_count += more
         for above in ancestors_of(path):
-            for counts in (grants.on_the_way, self._on_the_way):
+            for counts in (grants.ancestors, self._grant_ancestors):
                 if count := counts.pop(above, 0) + more:
                     counts[above] = count
 
     def _write(self, key: bytes, row: bytes) -> None:
         if not self._has_rows:
-            # This row stays when the last user is removed, whose stale logins must still fail.
+            # This marker outlives the last user, so that removed users' logins are still rejected.
             self._tree.put_row(Table.ACCESS, _USED, b"")
             self._has_rows = self.is_used = True
         if row:
@@ -292,5 +302,8 @@ def ancestors_of(path: bytes) -> Iterator[bytes]:
         end = path.find(ROOT, end + 1)
 
 
-def _is_own(path: bytes) -> bool:
-    return path.startswith(_OWN) and path[len(_OWN) : len(_OWN) + 1] in (b"", ROOT)
+def _is_system_path(path: bytes) -> bool:
+    return path.startswith(_SYSTEM_PATH) and path[len(_SYSTEM_PATH) : len(_SYSTEM_PATH) + 1] in (
+        b"",
+        ROOT,
+    )

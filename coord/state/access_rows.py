@@ -13,9 +13,9 @@ class Password:
     """One of a user's passwords."""
 
     number: Long
-    """The zxid of the write that has set it."""
+    """Identifies the password: the zxid of the write that added it."""
     hashed: Bytes
-    """As `coord.state.passwords.salted` returns it."""
+    """The salt and the hash, from `coord.state.passwords.salted`."""
 
 
 @frozen
@@ -37,12 +37,16 @@ class GrantRow:
 
 @frozen
 class Whereabouts:
-    """The end of a row in SESSIONS, from format level 11 on. What is not known is empty, or 0."""
+    """Where a session's client runs, and how it has logged in.
+
+    Unknown fields are empty or 0. From format level 11 on, this is stored at the end of the
+    session's row.
+    """
 
     address: Name = ""
     """The host:port from which the session has connected last."""
     host: Name = ""
     pid: Long = 0
-    """These two are the client's own words."""
+    """The client reports `host` and `pid` itself, and nothing verifies them."""
     logins: Items[Id] = ()
-    """The verified identities that the session has shown since the first user or grant."""
+    """The session's verified identities. They are recorded only once access control is in use."""

@@ -2,10 +2,12 @@
 
 Rules
 
-1. A mark covers the changes up to its zxid, of a path or a subtree. Of those it covers the ones
-   whose ACL of that time gave its author ADMIN, and all of the znode that had the path then.
-2. There are at most `MARKS_MAX`. The oldest makes room, and becomes the *floor*: a mark on
-   everything. A history applies each mark once, so the floor hits only one that has missed a mark.
+1. A mark covers the changes up to its zxid, of a path or a subtree. A value is erased if its ACL at
+   that time gave the mark's author ADMIN, or if it belongs to the znode that was at the path when
+   the mark was set.
+2. There are at most `MARKS_MAX`. Beyond that, the oldest mark is evicted, and the next becomes the
+   *floor*: a mark on the whole tree. Each replica applies a mark to its history only once, so the
+   floor affects only a replica that has missed a mark.
 """
 
 from typing import Final
@@ -28,24 +30,24 @@ MARKS_MAX: Final = 256
 
 @frozen
 class ForgetMark:
-    """One order to forget."""
+    """A replicated instruction to erase the past values of a path or subtree, up to `zxid`."""
 
     zxid: Long
     time_ms: Long
     path: Bytes
     is_recursive: Bool
     czxid: Long
-    """Of the znode at the path when the mark was set; -1 if there was none."""
+    """The czxid of the znode that was at `path` when the mark was set; -1 if there was none."""
     identities: Bytes
 
     def names(self, path: bytes) -> bool:
-        """Tell whether a path is the mark's, or in its subtree."""
+        """Whether a path equals the mark's path, or lies below it if the mark is recursive."""
         return path == self.path or (
             self.is_recursive and path.startswith(child_of(self.path, b""))
         )
 
     def covers(self, zxid: int, path: bytes, record: bytes) -> bool:
-        """Tell whether a record in the change with this zxid must lose its data (rule 1)."""
+        """Return whether this mark erases the data of a znode record in the change at `zxid`."""
         if zxid > self.zxid or not self.names(path):
             return False
         if path == self.path and znode.czxid_of(record) == self.czxid:
@@ -54,21 +56,22 @@ class ForgetMark:
 
 
 class ForgetMarks:
-    """The table FORGOTTEN, with a copy in memory."""
+    """The stored marks of `coord history forget`, cached in memory."""
 
     def __init__(self, tree: DataTree) -> None:
         self._tree = tree
         rows = tree.store.rows(Table.FORGOTTEN)
         self.all = [jute.decode_all(ForgetMark, value[4:]) for _key, value in rows]
-        """Oldest first."""
+        """All forget marks, oldest first."""
 
     def add(self, mark: ForgetMark) -> None:
-        """Store the newest mark."""
+        """Store a mark. If the table is full, merge the two oldest into one for the whole tree."""
         self.all.append(mark)
         self._put(mark)
         if len(self.all) > MARKS_MAX:
             self._tree.delete_row(Table.FORGOTTEN, number_key(self.all.pop(0).zxid))
-            oldest, everybody = self.all[0], encode_identities((SUPER,))
+            oldest = self.all[0]
+            everybody = encode_identities((SUPER,))
             self.all[0] = attrs.evolve(oldest, path=ROOT, is_recursive=True, identities=everybody)
             self._put(self.all[0])
 

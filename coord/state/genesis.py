@@ -76,18 +76,18 @@ LONG_WRITES_LEVEL: Final = 10
 """A write may be longer than 4 MiB: older followers may depose their leader while it arrives."""
 
 ACCESS_LEVEL: Final = 11
-"""There are users and grants, and sessions record their whereabouts and logins."""
+"""Adds users and grants. Sessions record their client's address, host, pid and logins."""
 FORGET_LEVEL: Final = 11
-"""Past values can be forgotten: see `coord.state.forget_marks`."""
+"""Adds `coord history forget`, which erases past values: see `coord.state.forget_marks`."""
 
 RESERVATIONS_LEVEL: Final = 12
-"""There are reservations: see `coord.operations.reservations`."""
+"""Adds reservations, which hold locks for a TTL: see `coord.operations.reservations`."""
 CHECKED_MZXID_LEVEL: Final = 12
 """A check may demand an mzxid: see `coord.wire.numbers.AS_WRITTEN`."""
 
 BOUNDED_REPORTS_LEVEL: Final = 13
-"""A grant to read allows reports only beside lasting znodes, and they count for no quota: see
-`coord.operations.grant_checks`."""
+"""A client with only a read grant may create status reports only next to a znode that can be a
+configuration, and no quota counts them: see `coord.operations.grant_checks`."""
 STOPPING_LEVEL: Final = 13
 """Replicas understand a peer's announcement that it is stopping."""
 LOAD_REPORTS_LEVEL: Final = 13
@@ -96,15 +96,16 @@ WITHDRAWAL_LEVEL: Final = 13
 """A waiting reservation counts its requests, and can be withdrawn: see
 `coord.operations.reservations`."""
 GRANT_EVENTS_LEVEL: Final = 13
-"""The grant of a waiting reservation rewrites its first znode, which fires its data watches."""
+"""When a waiting reservation acquires its lock, the data watches on its first znode fire."""
 SITES_LEVEL: Final = 13
-"""The settings name sites, replicas measure their round trips, and leaders hand over unasked."""
+"""Adds sites to the settings, round-trip probes between replicas, and automatic leader transfer."""
 
 OPEN: Final = "open"
 WARN: Final = "warn"
 CLOSED: Final = "closed"
 ACCESS_MODES: Final = (OPEN, WARN, CLOSED)
-"""A request without a grant is served; is served, logged and counted; or is refused."""
+"""What happens to a request without a grant: `open` serves it, `warn` serves it but logs and counts
+it, and `closed` rejects it."""
 
 _DIGEST: Final = "digest"
 _ACCESS: Final = "access"
@@ -152,7 +153,7 @@ class Settings:
 
     @property
     def access(self) -> str:
-        """One of `ACCESS_MODES`."""
+        """The access mode: "open", "warn" or "closed"."""
         return self._added.get(_ACCESS, OPEN)
 
     @property
@@ -176,7 +177,10 @@ class Settings:
         return self._added.get(_LEADER_BY_LINKS) != "false"
 
     def with_site(self, replica: int, site: str) -> "Settings":
-        """Return the settings with a replica's site; "": none. This needs `SITES_LEVEL`."""
+        """Return a copy with a replica's site set, or removed if empty.
+
+        This needs `SITES_LEVEL`.
+        """
         return self._with(f"{_SITE}{replica}", site)
 
     def with_leader_sites(self, sites: Sequence[str]) -> "Settings":
@@ -184,7 +188,7 @@ class Settings:
         return self._with(_LEADER_SITES, ",".join(sites))
 
     def with_leader_by_links(self, *, is_on: bool) -> "Settings":
-        """Return the settings with that rule on or off. This needs `SITES_LEVEL`."""
+        """Return a copy with leader transfer for slow links on or off. This needs `SITES_LEVEL`."""
         return self._with(_LEADER_BY_LINKS, "" if is_on else "false")
 
     def with_access(self, mode: str) -> "Settings":
@@ -249,7 +253,8 @@ def put_configuration(tree: DataTree, text: bytes) -> None:
     old = tree.store.get(CONFIG_PATH)
     assert old is not None, "a bug in coord: a founded tree must have its settings stored"
     stat = attrs.evolve(stat_of(old), mzxid=tree.zxid, mtime=tree.time_ms, data_length=len(text))
-    head, data = new_head(NodeKind.PERSISTENT, 0, acl_of(old)), len(text).to_bytes(4) + text
+    head = new_head(NodeKind.PERSISTENT, 0, acl_of(old))
+    data = len(text).to_bytes(4) + text
     new = sealed(CONFIG_PATH, head + data + jute.encode(stat))
     tree.replace(CONFIG_PATH, old, new)
     tree.data_bytes += len(text) - data_length_of(old)

@@ -43,7 +43,8 @@ _NOT_IN_JAVA: Final = ("RIPEMD160", "SM3")
 SALT_BYTES: Final = 16
 SALTED_BYTES: Final = SALT_BYTES + 32
 ROUNDS: Final = 1000
-"""Of PBKDF2: 0.5 ms, in the replica's loop. Passwords that coord makes are too long to guess."""
+"""PBKDF2 iterations. They are few because hashing blocks the replica's loop, for about 0.5 ms. The
+passwords that coord generates are too long to guess anyway."""
 PROVEN: Final = ":#"
 _is_base64: Final = re.compile(r"[A-Za-z0-9+/]+={0,2}").fullmatch
 
@@ -115,14 +116,14 @@ def lockout(sizes: Iterable[int], algorithms: Algorithms) -> str:
 
 
 class Proof(NamedTuple):
-    """What a replica keeps in memory of "user:password"."""
+    """A login's user name and the SHA-256 of "user:password", kept instead of the password."""
 
     name: str
     secret: bytes
 
 
 def proof_of(credential: bytes) -> Proof:
-    """Return the proof of "user:password". A final newline, as from a file, does not count."""
+    """Hash "user:password" into a `Proof`. A trailing newline, as from a file, is ignored."""
     name = credential[:1000].partition(b":")[0].decode(errors="replace")
     return Proof(name, hashlib.sha256(credential.rstrip(b"\r\n")).digest())
 
@@ -138,6 +139,6 @@ def proven_id(name: str, number: int) -> Id:
 
 
 def proven_in(who: Id) -> tuple[str, int]:
-    """Return the user and the password's number in a client's identity; ("", 0) if not proven."""
+    """Return the user name and password number of a verified login; otherwise ("", 0)."""
     name, mark, number = (who.id or "").partition(PROVEN)
     return (name, int(number)) if mark and who.scheme == "digest" else ("", 0)

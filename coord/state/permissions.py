@@ -36,8 +36,9 @@ SUPER: Final = Id("super", "")
 SASL_SUPER: Final = Id(SASL, "super")
 """Matches every ACL entry of the scheme `sasl`."""
 ANONYMOUS: Final = "anonymous"
-"""A login with this scheme *sheds* the identities of the connection's address and certificate, as a
-gateway must. It leaves one identity, which names the host for the logs and gives no right."""
+"""A login with this scheme drops (*sheds*) the connection's IP and certificate identities. A
+gateway sends it so that its callers do not inherit its rights. The one remaining identity names the
+host for the logs, and gives no rights."""
 HOST_SCHEMES: Final = ("ip", ANONYMOUS)
 
 SCHEME_SHOWN_MAX: Final = 60
@@ -107,7 +108,7 @@ def _matches(who: Id, granted: Id) -> bool:
         return False
     if who.scheme == "ip" and who.id and granted.id:
         return _is_within(who.id, granted.id)
-    if name := proven_in(who)[0]:  # a user is a name, whatever hash the ACL has
+    if name := proven_in(who)[0]:  # a verified user matches by name; the hash is ignored
         return name == user_name(granted)
     return who.id == granted.id or who == SASL_SUPER
 
@@ -229,7 +230,8 @@ def _network(text: str) -> tuple[_Address, int] | None:
 
 
 def _is_within(host: str, text: str) -> bool:
-    address, network = _address(host), _network(text)
+    address = _address(host)
+    network = _network(text)
     if address is None or network is None or address.version != network[0].version:
         return False
     ignored = address.max_prefixlen - network[1]
@@ -296,7 +298,7 @@ def with_login(identities: tuple[Id, ...], new: Id) -> tuple[Id, ...]:
 
 
 def claimed_users(identities: tuple[Id, ...], acl: bytes = OPEN_ACL) -> tuple[str, ...]:
-    """Return the logins, as `digest:name`, that nothing proves.
+    """Return the logins, as `digest:name`, whose password is unverified.
 
     A `digest` login succeeds with any name and password. Only a hash that was stored before proves
     the name: in the ACL of the znode, or as that of a user or the super user.

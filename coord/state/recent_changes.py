@@ -51,22 +51,24 @@ class RecentChanges:
         self._zxid = zxid
         self._number = 0
         self._last_acls: dict[bytes, list[tuple[int, int, bytes]]] = {}
-        """Path -> zxid of the delete, czxid and ACL of each znode (rule 4), oldest first."""
+        """For each path, the deleted znodes as (zxid of the delete, czxid, final ACL), oldest
+        first."""
         self._deletes: deque[tuple[int, bytes]] = deque()
-        """Their zxids and paths, oldest first."""
+        """The zxid and path of each entry in `_last_acls`, oldest first, for eviction."""
 
     def note_last_acl(self, path: bytes, czxid: int, zxid: int, acl: bytes) -> None:
-        """Keep the ACL of a znode whose delete is the next change."""
+        """Remember a znode's final ACL. Call this just before adding its delete."""
         self._last_acls.setdefault(path, []).append((zxid, czxid, acl))
         self._deletes.append((zxid, path))
         self._open_bytes += 3 * CHANGE_BYTES
 
     def last_acls(self, path: bytes, zxid: int) -> list[bytes]:
-        """Return the last ACL of each deleted znode that had this path at a zxid (rule 4)."""
+        """Return the final ACL of each znode that was at `path` at `zxid` and is now deleted."""
         deleted = self._last_acls.get(path)
         if deleted is None:
             return []
-        found, at = [], bisect_left(deleted, (zxid, -1, b""))
+        found = []
+        at = bisect_left(deleted, (zxid, -1, b""))
         while at < len(deleted) and deleted[at][1] <= zxid:
             found.append(deleted[at][2])
             at += 1
@@ -76,7 +78,8 @@ class RecentChanges:
         """Keep a change. `content` is the znode's new record; after a delete, its last ACL."""
         self._number = self._number + 1 if zxid == self._zxid else 0
         self._zxid = zxid
-        heads, texts = self._heads, self._texts
+        heads = self._heads
+        texts = self._texts
         write_i64_be(heads, zxid)
         write_i32_be(heads, self._number)
         write_i32_be(heads, event)
@@ -95,7 +98,8 @@ class RecentChanges:
         self._sizes.append(self._open_bytes)
         self._kept_bytes += self._open_bytes
         self._heads.truncate(0)
-        self._texts, self._open_bytes = [], 0
+        self._texts = []
+        self._open_bytes = 0
         while self._kept_bytes > self._bytes_max:
             self._blocks.pop(0)
             self._kept_bytes -= self._sizes.pop(0)

@@ -36,7 +36,7 @@ HEAD: Final = Struct(">BqqI")
 HEAD_AT: Final = 4
 KIND_AT: Final = HEAD_AT
 TTL_AT: Final = 5
-"""A negative number here is no time to live, but names an account: see `account_of`."""
+"""The offset of the TTL field. A negative value there is an account id: see `account_of`."""
 CREATES_AT: Final = 13
 """How many children were ever created below this znode: the next sequence number."""
 ACL_LENGTH_AT: Final = 21
@@ -125,7 +125,7 @@ def new_head(kind: int, ttl_ms: int, acl: bytes) -> bytes:
 
 
 def charged_head(kind: int, account: int, acl: bytes) -> bytes:
-    """Like `new_head`, for a znode without a time to live that an account pays for."""
+    """Like `new_head`, but store in the TTL field the account that is charged for the znode."""
     return new_head(kind, -account, acl)
 
 
@@ -173,7 +173,8 @@ def with_data(
 
 def with_text(record: bytes, path: bytes, text: bytes) -> bytes:
     """Return the record with other data. Only the length changes in the Stat."""
-    length, stat = len(text).to_bytes(4, "big"), record[-STAT_SIZE:]
+    length = len(text).to_bytes(4, "big")
+    stat = record[-STAT_SIZE:]
     head = record[HEAD_AT : ACL_AT + read_i32_be(record, ACL_LENGTH_AT)]
     return sealed(path, b"".join([head, length, text, stat[:DATA_LENGTH], length, stat[CHILDREN:]]))
 
@@ -223,7 +224,7 @@ def checksum_of(record: bytes) -> int:
 
 
 def is_open_acl_at(data: bytes, at: i64) -> bool:
-    """Tell whether OPEN_ACL begins here. Compiled, a slice or `startswith` costs far more."""
+    """Return whether OPEN_ACL starts at offset `at`. Under mypyc this beats `startswith` by far."""
     return (
         at + len(OPEN_ACL) <= len(data)
         and read_i64_be(data, at) == _OPEN_0
@@ -235,7 +236,7 @@ def is_open_acl_at(data: bytes, at: i64) -> bool:
 
 def acl_of(record: bytes) -> bytes:
     """Return the ACL as vector<ACL>."""
-    if is_open_acl_at(record, ACL_AT):  # its count of entries says that nothing follows
+    if is_open_acl_at(record, ACL_AT):  # a prefix match suffices: it includes the entry count
         return OPEN_ACL
     return record[ACL_AT : ACL_AT + read_i32_be(record, ACL_LENGTH_AT)]
 
@@ -303,7 +304,7 @@ def ttl_of(record: bytes) -> int:
 
 
 def account_of(record: bytes) -> int:
-    """Return the account that pays for a reader's znode (`report_accounts`); 0 for other znodes."""
+    """Return the account charged for a reader's report (`report_accounts`); 0 for other znodes."""
     stored: int = read_i64_be(record, TTL_AT)
     return -stored if stored < 0 else 0
 

@@ -1,4 +1,4 @@
-"""Limits the space that the reports of one grantee take, apart from all quotas.
+"""Limits the space that each user's status reports take, separately from quotas.
 
 A client that may only read a configuration can still create reports beside it. If a quota counted
 them, that client could make the owner's writes fail. So the record of each such znode names an
@@ -16,7 +16,7 @@ from coord.wire.errors import QuotaExceeded
 
 ZNODES_MAX: Final = 10_000
 BYTES_MAX: Final = 16 << 20
-"""For the paths, ACLs and data of an account's znodes together."""
+"""The limit on the total size of the paths, ACLs and data of one account's znodes."""
 
 _USAGE: Final = Struct(">qq")
 

@@ -1,9 +1,9 @@
-"""The rows of reservations, and the replicated clock by which they end.
+"""Stores reservations, and the replicated clock by which they expire.
 
-The clock advances only with the leader's ELAPSE writes, so it does not tell when another write took
-place. A new time is therefore *pending*, and *starts* with the first ELAPSE that the leader
-measured after that write. The table TIMERS lists each reservation once: by the zxid of its last
-change while a time is pending, and else by the clock's reading at which it is due.
+The clock advances only with the leader's ELAPSE writes, so it does not tell when another write
+happened. A new TTL is therefore *pending*, and *starts* with the first ELAPSE that the leader
+measured after that write. The table TIMERS indexes each reservation once: by the zxid of its last
+change while its TTL is pending, and otherwise by its expiry time.
 """
 
 from typing import Final
@@ -25,24 +25,25 @@ _CLOCK_KEY: Final = b"elapsed"
 
 @define
 class ElapsedTime:
-    """The clock. It exists from the first reservation on."""
+    """The replicated clock by which reservations expire. The first reservation creates it."""
 
     zxid: Long
-    """Of the last ELAPSE that counted."""
+    """The zxid of the last ELAPSE write that advanced the clock."""
     now_ms: Long = 0
     replica: Int = 0
     seen_zxid: Long = 0
-    """By these two, a leader knows that the last ELAPSE was its own."""
+    """`replica` and `seen_zxid` identify the last ELAPSE, so that a leader can recognise its
+    own."""
     least_pending: Long = 0
     least_due: Long = 0
-    """No row of TIMERS lies below these, so a scan need not step over the deleted ones."""
+    """Lower bounds for the keys in TIMERS. Scans start here, to skip deleted rows."""
     is_behind: Bool = False
-    """Whether the last ELAPSE has left work for the next."""
+    """Whether the last ELAPSE hit its work limit, and may have left TTLs to start or expire."""
 
 
 @define
 class ReservationRow:
-    """One row of RESERVATIONS."""
+    """The stored state of one reservation: a lock holder or waiter with a TTL."""
 
     path: Bytes
     seal: Bytes
@@ -52,13 +53,14 @@ class ReservationRow:
     time_ms: Int
     due_ms: Long = 0
     started_ms: Long = 0
-    """When the latest time started."""
+    """The replicated clock's time when the latest TTL started."""
     pending_ms: Int = 0
     pending_zxid: Long = 0
-    """0 unless a time is pending."""
+    """The zxid of the write whose TTL (`pending_ms`) has not started yet; 0 if there is none."""
     block: Long = 0
     block_ms: Int = 0
-    """No block enters a waiter, so a waiter stores `asks` here, and all rows have one format."""
+    """For a holder, how long its current `with` block excludes others. A waiter has no block, and
+    reuses this field for its request count (`asks`), so that all rows have the same format."""
 
     @property
     def asks(self) -> int:
@@ -71,24 +73,24 @@ class ReservationRow:
 
     @property
     def paths(self) -> list[bytes]:
-        """Its znodes."""
+        """The paths of the reservation's znodes."""
         names = names_of(owner_of(self.seal), self.token, self.number)
         return [b"%b/%b" % (self.path, name.encode()) for name in names]
 
 
 class ReservationTable:
-    """Reads and writes those rows. It keeps nothing in memory."""
+    """Reads and writes reservations and their timers in the store, without caching."""
 
     def __init__(self, tree: DataTree) -> None:
         self._tree = tree
 
     def clock(self) -> ElapsedTime | None:
-        """Return the clock."""
+        """Return the replicated clock, or None if there has never been a reservation."""
         stored = self._tree.row(Table.META, _CLOCK_KEY)
         return None if stored is None else jute.decode_all(ElapsedTime, stored)
 
     def now_ms(self) -> int:
-        """Return the clock's reading."""
+        """Return the current time of the replicated clock."""
         clock = self.clock()
         return 0 if clock is None else clock.now_ms
 
@@ -101,14 +103,17 @@ class ReservationTable:
         self._tree.put_row(Table.META, _CLOCK_KEY, jute.encode(clock))
 
     def get(self, owner: int) -> ReservationRow | None:
-        """Return a reservation."""
+        """Return the reservation with this ephemeralOwner id, or None."""
         stored = self._tree.row(Table.RESERVATIONS, number_key(owner))
         return None if stored is None else jute.decode_all(ReservationRow, stored)
 
     def timers(
         self, kind: bytes, least: int = 0, most: int = ALL, count: int = ALL
     ) -> list[tuple[int, ReservationRow]]:
-        """Return the first PENDING, or DUE, reservations within bounds, each behind its number."""
+        """Return up to `count` pairs of timer key and reservation, with keys from `least` to `most`.
+
+        The key is a zxid if `kind` is PENDING, and an expiry time if it is DUE.
+        """
         found = []
         for key, _value in self._tree.store.rows(Table.TIMERS, kind, kind + number_key(least)):
             if (number := number_in(key[1:])) > most:
@@ -121,14 +126,15 @@ class ReservationTable:
         return found
 
     def add(self, row: ReservationRow, time_ms: int) -> None:
-        """Store a reservation that is not stored. It lasts at least `time_ms` from now on."""
+        """Insert a reservation that expires no earlier than `time_ms` from now."""
         if self._tree.row(Table.META, _CLOCK_KEY) is None:
             self.put_clock(ElapsedTime(self._tree.zxid))
-        row.pending_ms, row.pending_zxid = max(row.pending_ms, time_ms), self._tree.zxid
+        row.pending_ms = max(row.pending_ms, time_ms)
+        row.pending_zxid = self._tree.zxid
         self._put(row)
 
     def update(self, row: ReservationRow) -> None:
-        """Store a change that leaves the reservation's time as it is."""
+        """Store a modified reservation without changing its expiry."""
         self.delete(row)
         self._put(row)
 
@@ -138,20 +144,26 @@ class ReservationTable:
         self.add(row, time_ms)
 
     def advance(self, row: ReservationRow, stage: Stage, time_ms: int) -> None:
-        """Move a reservation to a later stage, whose time replaces what was left."""
+        """Move a reservation to a later stage, and replace its remaining TTL with `time_ms`."""
         self.delete(row)
-        row.stage, row.due_ms, row.pending_ms = stage, 0, 0
+        row.stage = stage
+        row.due_ms = 0
+        row.pending_ms = 0
         self.add(row, time_ms)
 
     def break_up(self, owner: int) -> None:
-        """End a reservation of which a client has deleted a znode. An ELAPSE deletes the rest."""
+        """End a reservation after a client deleted one of its znodes.
+
+        An ELAPSE deletes the rest.
+        """
         if (row := self.get(owner)) is not None:
             self.advance(row, Stage.OVER, 0)
 
     def start(self, row: ReservationRow, now_ms: int) -> None:
-        """Start the pending time."""
+        """Start the reservation's pending TTL at `now_ms`. Its expiry never moves earlier."""
         self.delete(row)
-        row.due_ms, row.started_ms = max(row.due_ms, now_ms + row.pending_ms), now_ms
+        row.due_ms = max(row.due_ms, now_ms + row.pending_ms)
+        row.started_ms = now_ms
         row.pending_ms = row.pending_zxid = 0
         self._put(row)
 

@@ -50,7 +50,7 @@ def password_of(password_key: bytes, session_id: int) -> bytes:
 
 
 def reserved_owners(store: Store) -> Iterator[int]:
-    """Yield the owners in EPHEMERALS that are reservations. The store may change in between."""
+    """Yield each reservation's ephemeralOwner id. The store may change during the iteration."""
     least = b""
     while some := list(islice(store.rows(Table.RESERVATIONS, b"", least), OWNERS_AT_ONCE)):
         for key, _value in some:
@@ -113,11 +113,11 @@ class SessionTable:
         return SessionRecord(attachment, self._timeouts_ms[session_id])
 
     def is_living(self, session_id: int) -> bool:
-        """Tell whether a session exists, and is not barred."""
+        """Return whether a session exists and may still write and be resumed."""
         return self.attachments.get(session_id, BARRED) != BARRED
 
     def whereabouts(self, session_id: int) -> Whereabouts | None:
-        """Return what a session has recorded of itself, if anything."""
+        """Return the recorded address, host, pid and logins of a session, or None."""
         encoded = self._whereabouts.get(session_id)
         return None if encoded is None else jute.decode_all(Whereabouts, encoded)
 

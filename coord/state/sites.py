@@ -11,12 +11,12 @@ from coord.frozen import frozen
 from coord.state.genesis import Settings
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
-"""Fits the zones of cloud providers, and needs no quoting in settings, metrics or a shell."""
+"""A valid site name. It allows cloud zone names, and needs no quoting in metrics or a shell."""
 
 
 @frozen
 class Sites:
-    """What a file or the replicated settings say about sites. Each part may be missing."""
+    """The site settings from a configuration file or the replicated state. All are optional."""
 
     site_of: Mapping[int, str] = attrs.field(factory=dict)
     leader_sites: tuple[str, ...] = ()
@@ -24,11 +24,11 @@ class Sites:
 
     @classmethod
     def of(cls, settings: Settings) -> "Sites":
-        """Return what the replicated settings say."""
+        """Extract the site settings from the replicated settings."""
         return cls(settings.site_of, settings.leader_sites, settings.leader_by_links)
 
     def applied_to(self, settings: Settings) -> Settings:
-        """Return the settings with the parts that are given here. The other parts stay."""
+        """Return `settings`, overridden by those fields of this object that are set."""
         for replica, site in self.site_of.items():
             settings = settings.with_site(replica, site)
         if self.leader_by_links is not None:
@@ -48,7 +48,7 @@ class Sites:
 
 
 def keeping_sites_of(settings: Settings, replicas: Collection[int]) -> Settings:
-    """Return the settings without the sites of all other replicas."""
+    """Return the settings with only the sites of these replicas."""
     for replica in settings.site_of.keys() - replicas:
         settings = settings.with_site(replica, "")
     return settings
@@ -80,9 +80,9 @@ def sites_in(text: str) -> tuple[str, ...]:
 
 
 def spelling_fault(sites: Iterable[str]) -> str:
-    """Report two names that differ only in case; "" if there are none.
+    """Return an error message if two site names differ only in case; otherwise "".
 
-    One site that counts as two would make the verdict on its loss too hopeful.
+    Counting one site as two would overstate the ensemble's tolerance of a site failure.
     """
     first: dict[str, str] = {}
     for site in sites:
@@ -94,7 +94,7 @@ def spelling_fault(sites: Iterable[str]) -> str:
 def preference_fault(
     preferred: Iterable[str], site_of: Mapping[int, str], voters: Collection[int]
 ) -> str:
-    """Report a preferred site in which no replica can lead; "" if there is none."""
+    """Return an error message if a preferred leader site has no voter; otherwise ""."""
     known = sorted({site for replica, site in site_of.items() if replica in voters})
     for site in preferred:
         if site not in known:

@@ -59,7 +59,8 @@ class Listing:
 
     def close(self) -> None:
         """Release the snapshot; may be repeated."""
-        on_close, self._on_close = self._on_close, None
+        on_close = self._on_close
+        self._on_close = None
         if on_close is not None:
             on_close()
 

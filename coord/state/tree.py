@@ -117,9 +117,13 @@ class DataTree:
         self._keeps_containers = self.row(Table.META, KEPT_CONTAINERS_KEY) is not None
         stored = self.row(Table.META, STATE_KEY)
         state = counts_in(stored or bytes(_STATE.size))
-        self.zxid, self.time_ms, self.last_session = state.zxid, state.time_ms, state.last_session
-        self.node_count, self.ephemeral_count = state.node_count, state.ephemeral_count
-        self.data_bytes, self.sum = state.data_bytes, state.sum
+        self.zxid = state.zxid
+        self.time_ms = state.time_ms
+        self.last_session = state.last_session
+        self.node_count = state.node_count
+        self.ephemeral_count = state.ephemeral_count
+        self.data_bytes = state.data_bytes
+        self.sum = state.sum
         self.digest = self.sum + rows.term_of(Table.META, STATE_KEY, self._state())
         """The digest as of the last `save`."""
 
@@ -204,7 +208,8 @@ class DataTree:
         path, record = parent
         if not self.deferred or path != self._parent_path:
             self.write_deferred()
-            self._parent_path, self._parent = path, record
+            self._parent_path = path
+            self._parent = record
             if record[KIND_AT] > _EPHEMERAL:
                 self._unlist(path, record)
         self.deferred += 1
@@ -213,7 +218,9 @@ class DataTree:
     def write_deferred(self) -> None:
         """Write the deferred update of the parent, and the quota usage."""
         if self.deferred:
-            path, old, deletes = self._parent_path, self._parent, self._deferred_deletes
+            path = self._parent_path
+            old = self._parent
+            deletes = self._deferred_deletes
             creates = self.deferred - deletes
             self.deferred = self._deferred_deletes = 0
             new = znode.with_children(old, path, self._last_change, creates, deletes)
@@ -269,7 +276,7 @@ class DataTree:
         return new[-STAT_SIZE:]
 
     def make_persistent(self, path: bytes, old: bytes) -> None:
-        """Keep a container or TTL node for good."""
+        """Convert a container or TTL node into a persistent znode."""
         if old[KIND_AT]:
             self._unlist(path, old)
             head = znode.charged_head(NodeKind.PERSISTENT, znode.account_of(old), b"")
@@ -362,7 +369,8 @@ class DataTree:
 
         It checks only ancestors whose length is that of a quota's path, so depth costs nothing.
         """
-        lengths, end = self._quota_lengths, len(path)
+        lengths = self._quota_lengths
+        end = len(path)
         while shorter := bisect_right(lengths, end):
             length = lengths[shorter - 1]
             if length == end:
@@ -482,7 +490,8 @@ class DataTree:
 
     def _enter_grandchildren(self) -> None:
         if self._grandchildren:
-            changes, grandparent = self._deeper_changes, self._counted_part(self._grandparent)
+            changes = self._deeper_changes
+            grandparent = self._counted_part(self._grandparent)
             changes[grandparent] = changes.get(grandparent, 0) + self._grandchildren
             self._grandchildren = 0
 

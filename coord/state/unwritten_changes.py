@@ -11,7 +11,7 @@ Rules
 
 1. Changes of ephemeral znodes, TTL nodes and containers without data are *fleeting*. All others are
    *lasting*. Each kind has its own share of the history.
-2. A `Stretch` has whole transactions.
+2. A `Stretch` is a batch of whole transactions.
 3. If the disk falls behind, large values are left out first. At twice `BYTES_MAX`, all changes are
    left out until the next `take`: the history then has a gap.
 """
@@ -28,45 +28,56 @@ from coord.state.tree import DataTree
 BYTES_MAX: Final = 64 << 20
 LARGE_BYTES: Final = 16 << 10
 STRETCH_BYTES: Final = 32 << 10
-"""A stretch ends with the transaction that takes it over this size."""
+"""A batch of changes is closed after the transaction that takes it over this size."""
 HEAD_BYTES: Final = 36
 _BOTH_VALUES: Final = 3
-"""A bit for each record that has its data."""
+"""The `has_values` bits that say that both the old and the new record include their data."""
 _LENGTHS_BYTES: Final = 20
 _PERSISTENT: Final = int(NodeKind.PERSISTENT)
 _CONTAINER: Final = int(NodeKind.CONTAINER)
 
 
 class Stretch:
-    """The encoded changes of one share, from behind the zxid `after` up to `last`."""
+    """A batch of encoded changes, all lasting or all fleeting, with `after` < zxid <= `last`."""
 
     def __init__(self, after: int, last: int, first_ms: int, last_ms: int, changes: bytes) -> None:
-        self.after, self.last = after, last
-        self.first_ms, self.last_ms = first_ms, last_ms
+        self.after = after
+        self.last = last
+        self.first_ms = first_ms
+        self.last_ms = last_ms
         self.changes = changes
 
 
 class UnwrittenChanges:
-    """Collects the changes of one replica, also across snapshots."""
+    """Buffers a replica's applied changes for its history.
+
+    The buffer survives snapshot installs.
+    """
 
     def __init__(self) -> None:
         self._tree: DataTree | None = None
         self._ended: list[tuple[Stretch, Stretch]] = []
-        self._lasting, self._fleeting = BytesWriter(), BytesWriter()
+        self._lasting = BytesWriter()
+        self._fleeting = BytesWriter()
         self._after = self._zxid = self._first_ms = 0
         self._bytes = self._ended_bytes = 0
 
     def follow(self, tree: DataTree) -> None:
-        """Go on with another tree, as after a snapshot."""
+        """Close the current batch and switch to another tree, as after installing a snapshot."""
         if self._tree is not None:
             self._end(self._tree.zxid, self._tree.time_ms)
-        self._tree, self._after = tree, tree.zxid
+        self._tree = tree
+        self._after = tree.zxid
 
     def take(self) -> list[tuple[Stretch, Stretch]]:
-        """Return the lasting and the fleeting changes since the last call. Call between entries."""
+        """Drain the buffer as pairs of (lasting, fleeting) batches.
+
+        Call only between log entries.
+        """
         if self._tree is not None:
             self._end(self._tree.zxid, self._tree.time_ms)
-        ended, self._ended = self._ended, []
+        ended = self._ended
+        self._ended = []
         self._bytes = self._ended_bytes = 0
         return ended
 
@@ -76,13 +87,16 @@ class UnwrittenChanges:
             lasting = Stretch(self._after, last, first_ms, time_ms, self._lasting.getvalue())
             fleeting = Stretch(self._after, last, first_ms, time_ms, self._fleeting.getvalue())
             self._ended.append((lasting, fleeting))
-        self._lasting, self._fleeting = BytesWriter(), BytesWriter()
-        self._after, self._first_ms, self._ended_bytes = last, 0, self._bytes
+        self._lasting = BytesWriter()
+        self._fleeting = BytesWriter()
+        self._after = last
+        self._first_ms = 0
+        self._ended_bytes = self._bytes
 
     def add(
         self, opcode: int, session: int, identities: bytes, path: bytes, before: bytes, after: bytes
     ) -> None:
-        """Keep a change of the write that is being applied."""
+        """Buffer one znode change made by the write that is being applied."""
         tree = self._tree
         if tree is None or self._bytes > 2 * BYTES_MAX:
             return
@@ -95,8 +109,9 @@ class UnwrittenChanges:
         out = self._lasting if _lasts(before) or _lasts(after) else self._fleeting
         has_values = self._bytes <= BYTES_MAX or len(before) + len(after) <= LARGE_BYTES
         if not has_values:
-            before, after = without_value(before), without_value(after)
-        acl = _acl_above(tree, path, before) if b"digest" in identities else b""
+            before = without_value(before)
+            after = without_value(after)
+        acl = _ancestor_acl(tree, path, before) if b"digest" in identities else b""
         size = HEAD_BYTES + _LENGTHS_BYTES + len(path) + len(identities) + len(acl)
         size += len(before) + len(after)
         self._bytes += size
@@ -125,8 +140,11 @@ def _lasts(record: bytes) -> bool:
     return kind == _PERSISTENT or (kind == _CONTAINER and znode.data_length_of(record) > 0)
 
 
-def _acl_above(tree: DataTree, path: bytes, record: bytes) -> bytes:
-    """Return the ancestor's ACL that protected a znode which this write has created; else b""."""
+def _ancestor_acl(tree: DataTree, path: bytes, record: bytes) -> bytes:
+    """For a znode that this write created, return the ACL of its nearest older ancestor.
+
+    Return b"" for any other znode.
+    """
     if not _is_new(tree, record):
         return b""
     while path != ROOT and _is_new(tree, record):
@@ -140,7 +158,7 @@ def _is_new(tree: DataTree, record: bytes) -> bool:
 
 
 def without_value(record: bytes) -> bytes:
-    """Return a record without its data. Its checksum no longer tells anything about them."""
+    """Return a record with its data removed, and with a checksum that does not reveal the data."""
     return znode.with_text(record, b"", b"") if record else record
 
 

@@ -165,14 +165,16 @@ def _grouped(pairs: Iterable[tuple[object, object]]) -> dict[object, list[object
 def _first(listing: Listing) -> tuple[list[tuple[int, str]], bool]:
     """Return the first pairs of a session and a path, and whether the list was cut off."""
     pairs: list[tuple[int, str]] = []
-    left, left_bytes = SLICE_NAMES, PATHS_BYTES_MAX
+    left = SLICE_NAMES
+    left_bytes = PATHS_BYTES_MAX
     with closing(listing):
         for session, paths in listing:
             for path in paths:
                 if left <= 0 or left_bytes <= 0:
                     return pairs, True
                 pairs.append((session, path.decode(errors="replace")))
-                left, left_bytes = left - 1, left_bytes - len(path)
+                left = left - 1
+                left_bytes = left_bytes - len(path)
             left -= 1
             if left < 0:
                 return pairs, True

@@ -29,7 +29,7 @@ Row = Mapping[str, str]
 CLIENT: Final = "coord_client_"
 """The prefix of the keys under which a replica lists the members' client addresses."""
 DOOR: Final = "coord_door_"
-"""The prefix of the keys under which a replica lists its doors that only look closed."""
+"""The key prefix for a replica's security warnings: ways around its access control."""
 ACCESS_MEANS: Final = {
     OPEN: "open (no request needs a grant)",
     WARN: "warn (a request without a grant is served, and logged)",
@@ -154,7 +154,7 @@ def ensemble_of(row: Row) -> int:
 
 
 def comparable_to(row: Row, rows: Sequence[Row]) -> list[Row]:
-    """Leave out the rows of other ensembles, whose logs and members say nothing about `row`."""
+    """Return the status rows without those of replicas in a different ensemble than `row`."""
     own = ensemble_of(row)
     return [other for other in rows if not own or ensemble_of(other) in (0, own)]
 
@@ -212,7 +212,7 @@ def remarks(row: Row, rows: Sequence[Row]) -> Iterator[str]:
 
 
 def access(rows: Sequence[Row]) -> Iterator[str]:
-    """Yield the access mode, then each door that only looks closed, once for all its replicas."""
+    """Yield the access mode, then each security warning once, with the replicas that it affects."""
     told = _answers(rows)
     founded = [row for row in told if row.get("coord_applied_index") != "0"]
     if telling := [row for row in founded if "coord_access" in row]:  # older releases omit it
@@ -384,7 +384,8 @@ def _abilities(
 def _commits_elsewhere(told: Sequence[Row], unheard: set[int], refusing: set[int]) -> Iterator[str]:
     """Warn if the unreachable voters can commit without the others.
 
-    During a change, one side's quorum is enough: those voters may have finished or dropped it.
+    During a reconfiguration, a quorum of either the old or the new configuration is enough, because
+    those voters may have completed or abandoned the change.
     """
     systems = _systems(newest_of(told))
     if any(system.is_replication_quorum(unheard) for system in systems):

@@ -188,7 +188,8 @@ def _joined(lines: Iterable[bytes]) -> Slices:
         size += len(line)
         if size - end + len(portion) * LINE_BYTES >= PORTION_BYTES:
             parts.append(b"".join(portion))
-            portion, end = [], size
+            portion = []
+            end = size
             if size > LISTED_BYTES_MAX:
                 return [*parts, CUT_OFF]
             yield
@@ -197,7 +198,8 @@ def _joined(lines: Iterable[bytes]) -> Slices:
 
 def figures(status: Status) -> Figures:
     """Return the monitored figures. coord's own begin with `coord_`; the rest are ZooKeeper's."""
-    clients, measurements = status.replica.clients, status.replica.measurements
+    clients = status.replica.clients
+    measurements = status.replica.measurements
     least, mean, greatest = extremes(clients.latency.durations())
     process = measurements.process()
     rows: Figures = [
@@ -263,9 +265,14 @@ def _durations(name: str, durations: Durations) -> Figures:
 
 
 def _own_figures(status: Status) -> Figures:
-    node, room, server = status.replica.node, status.replica.disk_reserve, status.server
-    counts, configuration, voters = node.window_counts, status.configuration, status.voters
-    newest, undecided = node.newest_uncommitted(NEWEST_SHOWN), node.newest_votes(NEWEST_SHOWN)
+    node = status.replica.node
+    room = status.replica.disk_reserve
+    server = status.server
+    counts = node.window_counts
+    configuration = status.configuration
+    voters = status.voters
+    newest = node.newest_uncommitted(NEWEST_SHOWN)
+    undecided = node.newest_votes(NEWEST_SHOWN)
     system = needed(node.membership)
     return [
         ("coord_replica", status.replica_id),

@@ -66,8 +66,10 @@ def _process(status: Status) -> Iterator[Metric]:
 
 
 def _durations(status: Status) -> Iterator[Metric]:
-    measurements, writes = status.replica.measurements, status.replica.clients.latency.durations()
-    syncs, elections = measurements.log_syncs, measurements.elections
+    measurements = status.replica.measurements
+    writes = status.replica.clients.latency.durations()
+    syncs = measurements.log_syncs
+    elections = measurements.elections
     rounds = measurements.rounds.durations()
     for name, text, durations in (
         (

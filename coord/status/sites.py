@@ -1,4 +1,4 @@
-"""Reads the sites and round trips from the replicas' answers to `tell`, and describes them."""
+"""Formats the sites and round trips for `coord status`, from the replicas' replies to `tell`."""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -11,11 +11,11 @@ from coord.replica.peers.leader_choice import LARGE_MS, commit_times
 from coord.status.diagnosis import Row, comparable_to, counting, leader_of, needed, newest_of
 
 SITE: Final = "coord_site_"
-"""With a member's id, the key of its site."""
+"""The prefix of the status key for a member's site. The member's id follows."""
 ROUND_TRIP: Final = "coord_round_trip_ms_"
-"""With two ids, as in `1_2`, the key of the round trip between those members."""
+"""The prefix of the status key for a round trip. Two member ids follow, as in `1_2`."""
 NEAR_MS: Final = 5
-"""If no round trip is longer, one line sums them up."""
+"""If all round trips are at most this long, the output has one summary line instead of a list."""
 
 
 def sites_of(rows: Sequence[Row]) -> dict[int, str]:
@@ -58,7 +58,7 @@ def layout(rows: Sequence[Row]) -> Iterator[str]:
 
 
 def _are_all_voters_measured(rows: Sequence[Row]) -> bool:
-    """A voter that is down or runs an older release has no round trips, and may be far away."""
+    """Return whether every pair of voters has a round trip. An unmeasured voter may be far away."""
     voters = map(int, _newest(rows).get("coord_voters", "").split())
     return set(combinations(voters, 2)).issubset(round_trips_of(rows))
 
@@ -69,7 +69,7 @@ def leader_sites_of(rows: Sequence[Row]) -> list[str]:
 
 
 def loss_verdicts(rows: Sequence[Row]) -> list[str]:
-    """Say what the loss of each site does; [] without sites."""
+    """Describe what happens to the ensemble if each site fails; [] if no sites are configured."""
     system = _system(rows)
     if system is None:
         return []
@@ -80,7 +80,7 @@ def loss_verdicts(rows: Sequence[Row]) -> list[str]:
 
 
 def leader_notes(rows: Sequence[Row]) -> Iterator[str]:
-    """Report a leader that has slow links, and one that an operator has chosen."""
+    """Yield notes if the leader has slow links, or was pinned by `coord leader move`."""
     system = _system(rows)
     is_pinned = any(row.get("coord_leader_pinned") == "1" for row in rows)
     round_trips = round_trips_of(rows)

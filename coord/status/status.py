@@ -36,7 +36,7 @@ class ServerFacts:
     followed_until_s: int = 0
     rehearsed_s: int = 0
     open_doors: tuple[str, ...] = ()
-    """Apart from `warnings`, which raise an alert: an operator may leave a door open."""
+    """Gaps in access control. Unlike `warnings` they raise no alert, since they may be intended."""
 
 
 class Status:
@@ -46,7 +46,9 @@ class Status:
     """
 
     def __init__(self, replica: Replica, server: ServerFacts | None = None) -> None:
-        node, clients, machine = replica.node, replica.clients, replica.machine
+        node = replica.node
+        clients = replica.clients
+        machine = replica.machine
         self.replica = replica
         self.server = server or ServerFacts()
         self.replica_id = replica.id
@@ -64,13 +66,14 @@ class Status:
         """On a leader: the members that answer, and whose logs are known to match its own."""
         self.warnings = self.server.warnings + tuple(_warnings(replica))
         self.uptime_ms = replica.now_ms - self.server.started_ms
-        self.zxid, self.digest = machine.zxid, machine.digest
+        self.zxid = machine.zxid
+        self.digest = machine.digest
         self.node_count = machine.node_count + 1  # the root counts twice, as in ZooKeeper
         self.data_bytes = machine.data_bytes
         self.session_count = machine.session_count
         self.ephemeral_count = machine.ephemeral_count
         self.viewer = Viewer(machine)
-        """Who asks. The lists below name only the paths that it may know."""
+        """The requester. The listings below hide the paths for which it has no grant."""
         self.connections = tuple(clients.connections)
         self.outstanding = len(clients.origin.pending)
         self.holds_writes = clients.back_pressure.has_held_writes(replica.now_ms)

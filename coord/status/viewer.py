@@ -1,4 +1,4 @@
-"""Says which paths a report may name to the one who asks for it. `AccessTable.serves` decides."""
+"""Decides which znode paths a status page may show to its requester, according to the grants."""
 
 from typing import Final
 
@@ -7,32 +7,34 @@ from coord.state.access import TO_EXIST, Rights
 from coord.wire.records import Id
 
 HIDDEN: Final = b"(no grant)"
-"""Stands for a path in a list. Leaving paths out would remove the bound on a step's work."""
+"""Replaces a path that the requester may not see. Skipping such paths instead would let one step of
+a listing scan any number of them."""
 
 
 class Viewer:
-    """Somebody who asks by a four-letter word or over HTTP; by default without a login."""
+    """The requester of a four-letter word or an HTTP page. By default it has no login."""
 
     def __init__(self, machine: StateMachine, identities: tuple[Id, ...] = ()) -> None:
-        self.access, self.refusals = machine.access, machine.refusals
+        self.access = machine.access
+        self.refusals = machine.refusals
         self._rights = self.access.rights_of(identities)
 
     @property
     def rights(self) -> Rights:
-        """The present rights: they may change between two steps of an answer."""
+        """The requester's current rights. Grants may change while a long reply is being built."""
         if self._rights.version != self.access.version:
             self._rights = self.access.rights_of(self._rights.identities)
         return self._rights
 
     @property
     def is_confined(self) -> bool:
-        """Whether its grants limit what it sees."""
+        """Whether grants limit what the requester sees: access is closed, and it is no super user."""
         return self.access.is_closed and not self._rights.is_super
 
     def may(self, path: bytes, right: int) -> bool:
-        """Tell whether it is served with a right on a path."""
+        """Return whether the requester may use this right on a path."""
         return self.access.serves(self.rights, path, right)
 
     def shown(self, path: bytes) -> bytes:
-        """Return a path, or HIDDEN if it may not learn that name."""
+        """Return the path, or HIDDEN if the requester may not know that it exists."""
         return path if self.may(path, TO_EXIST) else HIDDEN

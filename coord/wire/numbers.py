@@ -62,13 +62,15 @@ ABILITIES_PATH = "/zookeeper/abilities/"
 ABILITIES = ("changes", "history", "top")
 """What a replica can do beyond ZooKeeper and the releases that answer NoNode there."""
 NEWER_ABILITIES = ("whereabouts", "forget", "users")
-"""It names these too once all members know them, and then ACCESS with its mode: "access=open"."""
+"""Features that a replica advertises only once all members support them. It then also advertises
+the access mode, as in "access=open"."""
 ACCESS = "access="
 PERMISSIONS_VERSION = "permissions="
-"""Begins another such word. The word changes with any ACL, user or grant, and whenever an ACL hides
-a create or a delete from the connection's watches. Compare it only within one connection."""
+"""The prefix of a version that a replica advertises with its features. The version changes with any
+ACL, user or grant, and whenever an ACL hides a create or a delete from the connection's watches.
+Compare versions only within one connection."""
 AS_WRITTEN = "//mzxid="
-"""A check of PATH + this + a decimal number also demands that mzxid, since format level 12."""
+"""A check of `PATH//mzxid=N` also requires that the znode's mzxid is N. Since format level 12."""
 
 
 class UserAction(enum.IntEnum):

@@ -375,7 +375,7 @@ class CloseSessionRequest:
 
 @frozen
 class IntroduceRequest:
-    """Tell coord's replicas which process has this session."""
+    """Report the host name and pid of this session's client to the ensemble."""
 
     host: Name
     pid: Long
@@ -396,7 +396,7 @@ class WhereaboutsReply:
     """The host:port from which the session has connected last."""
     host: Name
     pid: Long
-    """These two are the client's own words."""
+    """The client reports `host` and `pid` itself, and nothing verifies them."""
 
 
 @frozen
@@ -410,7 +410,7 @@ class ChangeUserRequest:
     """A new password, as `coord.state.passwords.salted` returns it."""
     reads: Name
     writes: Name
-    """Paths, with a newline between two."""
+    """`reads` and `writes` list the paths to grant or revoke, separated by newlines."""
 
 
 @frozen
@@ -432,11 +432,11 @@ class GranteeTold:
 
     name: Name
     passwords: Int
-    """How many work; 0 if this is not a user."""
+    """The number of valid passwords; 0 if this grantee is not a user."""
     reads: Items[Name]
     writes: Items[Name]
     salt: Bytes = b""
-    """For its next password, so that a replica can tell if the user has that one already."""
+    """The salt to use for the user's next password, so that a replica can detect a duplicate."""
 
 
 @frozen
@@ -446,12 +446,12 @@ class LoginUse:
     name: Name
     sessions: Int
     addresses: Items[Name]
-    """The host:port of some of them."""
+    """The client addresses (host:port) of a few of these sessions."""
 
 
 @frozen
 class LoginUses:
-    """The end of a `UsersReply`. A user's passwords are in order, the newest last."""
+    """The session counts at the end of a `UsersReply`. Each user's passwords come oldest first."""
 
     uses: Items[LoginUse]
 
@@ -545,7 +545,7 @@ class TopRequest:
     """Ask a replica of coord for the busiest users, hosts and subtrees of the ensemble."""
 
     survey: Long
-    """0 asks for a new measurement. Then repeat the request with the number of the last reply."""
+    """0 starts a new measurement. To poll for its result, send the `survey` of the last reply."""
 
 
 @frozen
@@ -567,7 +567,7 @@ class ForgetRequest:
 
 @frozen
 class ForgetReply:
-    """The zxid up to which values are forgotten; or -1, and the reason of a refusal."""
+    """The zxid up to which past values are erased. If rejected, -1 and the reason."""
 
     zxid: Long
     refusal: Name
@@ -598,7 +598,7 @@ class AlterRequest:
     is_trial: Bool
     """A dry run."""
     asks: Rest = b""
-    """`ASKS_FOR_SITES`, or empty. An older leader ignores it."""
+    """`ASKS_FOR_SITES` to get the sites in the reply, or empty. An older leader ignores it."""
 
 
 ASKS_FOR_SITES = b"sites"

@@ -1,6 +1,6 @@
 """The requests about reservations, and the names of their znodes.
 
-A reservation is a contender in the queue of a lock that lasts a time instead of a session. Its
+A reservation is a lock contender that expires after a TTL instead of with a session. Its
 *key* is a secret of its client. `coord.operations.reservations` has the rules.
 """
 
@@ -21,42 +21,43 @@ ABILITY: Final = "reservations"
 TIME_MS_MAX: Final = 7 * 86_400_000
 DATA_BYTES_MAX: Final = 16 << 10
 PATH_BYTES_MAX: Final = 4096
-"""Data and path are stored once for each of `ENDINGS`."""
+"""Data and path are limited because a reservation stores them in each of its five znodes."""
 
 OWNERS: Final = range(0x40 << 56, 0x41 << 56)
-"""The ephemeralOwner of a reservation is one of these. No session that writes has such an id."""
+"""The range of ephemeralOwner ids for reservations. No session that can write has such an id."""
 SIGN: Final = "c002d003"
-"""Begins the names of its znodes."""
+"""The prefix of the name of every reservation znode."""
 ENDINGS: Final = ("-", "__lock__", "-latch-", "-lock-", "-__WRIT__")
-"""Precede the sequence numbers: for coord's clients, for kazoo, and for each recipe of Curator."""
+"""What precedes the sequence number in the names of a reservation's znodes. There is one for coord,
+one for kazoo and one for each Curator recipe, so that all of them see the contender."""
 
 
 def seal_of(path: bytes, key: bytes) -> bytes:
-    """Return what the servers store of a key."""
+    """Hash a reservation's path and secret key. The servers store this *seal*, not the key."""
     return hashlib.blake2b(path + b"\0" + key, digest_size=24).digest()
 
 
 def owner_of(seal: bytes) -> int:
-    """Return the owner of a reservation's znodes."""
+    """Derive the ephemeralOwner id of a reservation's znodes from the hash of its key."""
     return OWNERS.start + int.from_bytes(seal[:7])
 
 
 def names_of(owner: int, token: int, number: int) -> list[str]:
-    """Return the names of its znodes. The first is the contender, and the others are its twins."""
-    stem = f"{SIGN}{token:024x}-{owner:016x}"  # with the token, no name is ever used again
+    """Return a reservation's znode names: first coord's, then those for kazoo and Curator."""
+    stem = f"{SIGN}{token:024x}-{owner:016x}"  # the fencing token makes the names unique
     return [f"{stem}{ending}{number + at:010d}" for at, ending in enumerate(ENDINGS)]
 
 
 class Stage(enum.IntEnum):
-    """How far a reservation has come."""
+    """The state of a reservation."""
 
     OVER = 0
-    """It has ended, or never was. Its znodes may still block the queue."""
+    """The reservation has ended or never existed. Its znodes may still keep the lock taken."""
     WAITING = 1
     HELD = 2
     REFUSED = 3
-    """Only in a reply: the queue is not empty, another block is inside, or a WITHDRAW came too
-    late. Nothing has changed."""
+    """Only in replies: the request changed nothing, because the lock's queue is not empty, another
+    `with` block is using the reservation, or a WITHDRAW came too late."""
 
 
 class Act(enum.IntEnum):
@@ -65,20 +66,24 @@ class Act(enum.IntEnum):
     WAIT = 1
     """Keep a waiter in the queue for `time_ms`."""
     GRANT = 2
-    """Hold for `time_ms`. The client has seen that no contender is ahead."""
+    """Make a waiter the holder for `time_ms`. The client has checked that no contender is ahead."""
     RENEW = 3
-    """Hold on for `time_ms`; 0: for the time last asked. With `block`, also enter or stay."""
+    """Renew a holder for `time_ms`, or for its previous TTL if 0. If `block` is set, that `with`
+    block also starts or continues to use the reservation."""
     LEAVE = 4
-    """End a waiter. A holder stays; with `block`, that block steps out of it."""
+    """Cancel a waiter. A holder keeps its lock; only the given `with` block stops using it."""
     RELEASE = 5
-    """End a waiter or a holder. Its znodes block the queue for `time_ms` more."""
+    """End a waiter or a holder. Its znodes stay in the lock's queue for another `time_ms`."""
     WITHDRAW = 6
-    """End a waiter that has asked exactly `block` times. Any other reservation stays."""
+    """Cancel a waiter, but only if its number of `ReserveRequest`s equals the field `block`."""
 
 
 @frozen
 class ReserveRequest:
-    """Join the queue at a path, and hold at once if it is empty. A repetition renews."""
+    """Join a lock's queue, and acquire the lock if the queue is empty.
+
+    Repeating it renews the TTL.
+    """
 
     path: Name
     data: Buffer
@@ -86,7 +91,7 @@ class ReserveRequest:
     key: Bytes
     time_ms: Int
     wait_ms: Int
-    """How long it lasts as a waiter; 0: it joins only an empty queue."""
+    """The TTL while the reservation waits. With 0, the request is refused if the lock is taken."""
 
 
 @frozen
@@ -96,13 +101,13 @@ class ChangeReservationRequest:
     path: Name
     key: Bytes
     token: Long
-    """0 matches any."""
+    """The fencing token that the reservation must have; 0 matches any token."""
     act: Int
     time_ms: Int = 0
     block: Long = 0
-    """The random number of the `with` block that asks; 0 for none."""
+    """The random id of the client's `with` block that sends the request; 0 if there is none."""
     block_ms: Int = 0
-    """How long other blocks are kept out from now on."""
+    """For how long from now other `with` blocks may not use the reservation."""
 
 
 @frozen
@@ -115,17 +120,22 @@ class GetReservationRequest:
 
 @frozen
 class ReservationReply:
-    """Answers all three. After LEAVE and RELEASE, it shows the reservation as it was before."""
+    """The reply to any reservation request.
+
+    LEAVE and RELEASE return the state before the change.
+    """
 
     stage: Int
     token: Long = 0
     number: Long = 0
-    """The sequence number of its first znode."""
+    """The sequence number of the reservation's first znode."""
     version: Int = 0
-    """Of that znode. It rises with each block that enters.
+    """The version of the reservation's first znode, which rises whenever a `with` block enters.
 
-    For a waiter, the number of its `ReserveRequest`s instead; 0 if the servers know no WITHDRAW."""
+    For a waiter, the number of its `ReserveRequest`s instead; 0 if the servers do not support
+    WITHDRAW.
+    """
     time_ms: Int = 0
-    """The time last asked for."""
+    """The TTL that the client last requested."""
     left_ms: Long = 0
-    """About how long its znodes stay without a renewal."""
+    """The approximate time until the reservation expires, unless it is renewed."""

@@ -53,12 +53,16 @@ def write_snapshot(file: BinaryIO, store: TreeStore, advance: Advance) -> tuple[
     head += b"".join(number.to_bytes(8) + acl for acl, number in acls.items())
     file.write(head)
     tree = DataTree(store)
-    checksum, total, count, longest = adler32(head), tree.node_count, 0, 0
+    checksum = adler32(head)
+    total = tree.node_count
+    count = 0
+    longest = 0
     for path, stored in unmapping(store, _znodes(store), _TOLD_EVERY):
         data = _buffer(b"" if path == ROOT else path)
         data += _stored(path, stored, acls, is_kept=tree.is_kept(stored))
         file.write(data)
-        checksum, longest = adler32(data, checksum), max(longest, znode.data_length_of(stored))
+        checksum = adler32(data, checksum)
+        longest = max(longest, znode.data_length_of(stored))
         count += 1
         if count % _TOLD_EVERY == 0:
             advance(count, total)
@@ -92,7 +96,8 @@ def _children(store: TreeStore, path: bytes) -> Iterator[bytes]:
 def _stored(path: bytes, stored: bytes, acls: dict[bytes, int], *, is_kept: bool = False) -> bytes:
     if path == CONFIG_PATH:
         return _buffer(b"") + STORED_STAT.pack(acls[READ_ACL], 0, 0, 0, 0, 0, 0, -1, 0, 0)
-    stat, kind = znode.stat_of(stored), stored[KIND_AT]
+    stat = znode.stat_of(stored)
+    kind = stored[KIND_AT]
     owner = CONTAINER_OWNER if kind == NodeKind.CONTAINER and not is_kept else 0
     if kind == NodeKind.TTL:
         owner = TTL_OWNER | znode.ttl_of(stored)

@@ -1,4 +1,4 @@
-"""Says what an export loses of users, grants and reservations, which ZooKeeper does not have."""
+"""Warns about what an export to ZooKeeper loses: users, grants and reservations."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -21,7 +21,7 @@ _UNMAP_EVERY: Final = 1000
 
 
 def left_behind(store: TreeStore) -> Iterator[str]:
-    """Yield a sentence for each loss."""
+    """Yield a warning for each feature in use that ZooKeeper cannot represent."""
     tree = DataTree(store)
     if count := sum(1 for _ in reserved_owners(store)):
         yield (
@@ -44,7 +44,7 @@ def left_behind(store: TreeStore) -> Iterator[str]:
 
 
 def _acl_entries(store: TreeStore, access: AccessTable) -> Iterator[str]:
-    """Report the entries that match by a user's name here, and only by their hash there."""
+    """Warn about digest ACL entries that coord matches by user name, but ZooKeeper only by hash."""
     found: dict[bool, tuple[int, str]] = {}
     for path, record in unmapping(store, descend(store, ROOT), _UNMAP_EVERY):
         acl = znode.acl_of(record)

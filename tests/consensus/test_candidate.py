@@ -44,11 +44,13 @@ def standing(*, is_founded=True):
 
 
 def promise(replica, current_epoch, last_index, disk_id=0, owed=0):
-    disk_id, prefixes = disk_id or 100 + replica, (LogPrefix(last_index, 1),)
+    disk_id = disk_id or 100 + replica
+    prefixes = (LogPrefix(last_index, 1),)
     return Promise(OWN, 0, disk_id, current_epoch, last_index, prefixes, owed)
 
 
-NEWER, OLDER = make_epoch(4, 2), make_epoch(2, 5)
+NEWER = make_epoch(4, 2)
+OLDER = make_epoch(2, 5)
 
 
 @pytest.mark.rule("C3")
@@ -174,7 +176,8 @@ def fetching(last_index):
 @pytest.mark.rule("C2")
 def test_a_candidate_also_needs_the_voters_that_only_the_best_history_names():
     candidate, core = fetching(11)
-    before, log = core.journal.configurations.newest, core.journal.log
+    before = core.journal.configurations.newest
+    log = core.journal.log
     joined = (attrs.evolve(MEMBERS[0], id=n, disk_id=100 + n) for n in (6, 7, 8))
     changed = attrs.evolve(before, members=(*MEMBERS[:2], *joined)).after(before, 11)
     entry = make_entry(log.last, HELD, EntryKind.CONFIGURATION, changed.encode())

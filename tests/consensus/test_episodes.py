@@ -216,7 +216,8 @@ def test_a_window_that_decides_collides_and_closes_for_a_read_leaves_nothing_beh
 
 def test_windows_of_another_leader_leave_nothing_behind():
     ensemble = Clockwork(3, "simple L=2 R=2 F=3")
-    leader, other = ensemble.leader, ensemble.followers[0]
+    leader = ensemble.leader
+    other = ensemble.followers[0]
 
     def episode():
         for heir in other, leader:

@@ -81,7 +81,8 @@ def test_without_fast_quorums_there_is_no_window() -> None:
 def test_colliding_writes_wait_no_longer_than_through_the_leader(writers: int) -> None:
     """Two are decided by votes, one after the other; three end the window."""
     ensemble = Clockwork(5, "simple L=3 R=3 F=4")
-    meeting, applied = ensemble.followers[:writers], ensemble.leader.applied + writers
+    meeting = ensemble.followers[:writers]
+    applied = ensemble.leader.applied + writers
     for replica in meeting:
         replica.offer(b"from %d" % replica.id)
     assert ensemble.delays_until(meeting[0], applied) == writers
@@ -104,7 +105,8 @@ def test_the_leader_goes_on_without_a_voter_that_the_fast_quorum_needs() -> None
 @pytest.mark.rule("C6", "W6")
 def test_an_entry_decided_by_votes_survives_the_loss_of_the_leader() -> None:
     ensemble = Clockwork(3, "simple L=2 R=2 F=3")
-    leader, (one, other) = ensemble.leader, ensemble.followers
+    leader = ensemble.leader
+    (one, other) = ensemble.followers
     one.offer(b"one")
     ensemble.pass_time(DELAY_MS)
     ensemble.settle()
@@ -174,7 +176,8 @@ def an_earlier_window_takes_no_vote_back(scene: OpenedWindow) -> None:
 
 def test_a_vote_that_becomes_durable_late_counts_in_its_own_window_only() -> None:
     scene = OpenedWindow()
-    voter, opened = scene.voter, scene.opened
+    voter = scene.voter
+    opened = scene.opened
     voter.hear(scene.leader.id, m.Offer(opened.epoch, opened.window, b"slow disk"))
     voter.hear(scene.other.id, m.Vote(opened.epoch, opened.window + 1, scene.other.id, ()))
     voter.drain()
@@ -185,7 +188,8 @@ def test_a_vote_that_becomes_durable_late_counts_in_its_own_window_only() -> Non
 def test_a_voter_that_joins_again_votes_for_the_offers_that_it_missed() -> None:
     """And what was offered twice may be decided twice."""
     scene = OpenedWindow()
-    opened, journal = scene.opened, scene.voter.node._journal
+    opened = scene.opened
+    journal = scene.voter.node._journal
     decided = make_entry(scene.end, opened.epoch, EntryKind.OPERATIONS, b"decided")
     for payload in (b"void", b"decided"):
         scene.tell(m.Offer(opened.epoch, opened.window, payload))
@@ -216,7 +220,8 @@ def test_an_offer_that_arrives_before_its_window_gets_a_vote_when_the_window_ope
 
 
 def votes_of_two_windows_never_count_together(scene: OpenedWindow) -> None:
-    opened, voter = scene.opened, scene.voter
+    opened = scene.opened
+    voter = scene.voter
     vote = make_entry(scene.end, opened.epoch, EntryKind.OPERATIONS, b"twice")
     prefixes = (opened.after, LogPrefix(vote.index, vote.chain))
     scene.tell(m.Vote(opened.epoch, opened.window, scene.other.id, prefixes), scene.other.id)
@@ -229,7 +234,8 @@ def votes_of_two_windows_never_count_together(scene: OpenedWindow) -> None:
 
 
 def who_has_promised_votes_no_more(scene: OpenedWindow) -> None:
-    opened, other = scene.opened, scene.other
+    opened = scene.opened
+    other = scene.other
     ensemble = other.node.membership.ensemble
     scene.tell(m.Prepare(ensemble, epoch_above(opened.epoch, other.id), other.id), other.id)
     scene.tell(m.Offer(opened.epoch, opened.window, b"late"))
@@ -237,7 +243,8 @@ def who_has_promised_votes_no_more(scene: OpenedWindow) -> None:
 
 
 def who_has_another_leader_gives_no_final_word(scene: OpenedWindow) -> None:
-    opened, before = scene.opened, scene.leader
+    opened = scene.opened
+    before = scene.leader
     before.node.resign(scene.other.id)
     scene.pass_time(1000)
     assert scene.leader is scene.other
@@ -246,7 +253,8 @@ def who_has_another_leader_gives_no_final_word(scene: OpenedWindow) -> None:
 
 
 def a_vote_behind_another_log_may_be_followed_by_another_one(scene: OpenedWindow) -> None:
-    keeper, end = scene.leader.node._fast._keeper, scene.end
+    keeper = scene.leader.node._fast._keeper
+    end = scene.end
     assert keeper is not None
     keeper._voting.heard = {
         replica.node.disk: {
@@ -280,8 +288,10 @@ def test_a_late_message_of_a_closed_window_changes_nothing(
 def is_committed_by_an_ack(epochs_earlier: int) -> bool:
     """The follower's own disk and the leader's have an entry, and another follower says so, too."""
     ensemble = Clockwork(3, "simple L=1 R=3 F=3")
-    leader, (voter, other) = ensemble.leader, ensemble.followers
-    epoch, end = leader.node.epoch, leader.node._journal.log.last
+    leader = ensemble.leader
+    (voter, other) = ensemble.followers
+    epoch = leader.node.epoch
+    end = leader.node._journal.log.last
     entry = make_entry(end, epoch, EntryKind.OPERATIONS, b"after a collision")
     voter.hear(leader.id, m.Propose(epoch, 1, LogPrefix(end.index, end.chain), end.index, (entry,)))
     voter.drain()
@@ -301,7 +311,8 @@ def test_a_follower_counts_only_acknowledgements_of_its_own_epoch() -> None:
 def test_a_damaged_entry_is_repaired_from_a_vote() -> None:
     """It was decided; one of those who are left has lost it, the other never heard of it."""
     ensemble = Clockwork(3, "simple L=2 R=2 F=3")
-    gone, (writer, other) = ensemble.leader, ensemble.followers
+    gone = ensemble.leader
+    (writer, other) = ensemble.followers
     ensemble.pass_time(200)
     applied = writer.applied
     writer.offer(b"done")
@@ -348,7 +359,8 @@ def test_a_leader_that_heard_no_votes_asks_for_them() -> None:
     """Its links broke with each of them on the way."""
     ensemble = Clockwork(3, "simple L=3 R=1 F=2")
     ensemble.pass_time(130)
-    leader, (voter, other) = ensemble.leader, ensemble.followers
+    leader = ensemble.leader
+    (voter, other) = ensemble.followers
     before = other.applied
     other.offer(b"done")
     while other.applied == before:
@@ -369,7 +381,8 @@ def fast_path_calls(quorums: str) -> set[str]:
     try:
         ensemble = Clockwork(3, quorums)
         for _ in range(2):
-            leader, applied = ensemble.leader, ensemble.leader.applied
+            leader = ensemble.leader
+            applied = ensemble.leader.applied
             if leader.node.can_offer:
                 leader.offer(b"write")
             else:

@@ -129,7 +129,8 @@ def test_a_leader_ignores_a_replica_that_is_no_member():
 @pytest.mark.parametrize("kind", [m.Ack, m.HeartbeatReply, m.Promise])
 def test_a_late_message_of_a_lost_disk_changes_nothing(kind):
     one = ScriptedNode().lead()
-    index, epoch = propose(one), one.node.epoch
+    index = propose(one)
+    epoch = one.node.epoch
     one.node.connected(2, disk_id=99)
     before = one.node.peers
     fields = {

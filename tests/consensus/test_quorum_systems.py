@@ -51,7 +51,8 @@ def reads(ensemble):
     if ensemble.leader is None:
         return False
     node = ensemble.node(ensemble.leader)
-    take_effects, confirmed = node.take_effects, []
+    take_effects = node.take_effects
+    confirmed = []
 
     def noting_confirmed():
         effects = take_effects()
@@ -70,8 +71,10 @@ def test_a_majority_with_slow_disks_lags_by_little_and_stalls_no_commit():
     leader = ensemble.await_leader()
     for number in ensemble.followers[:3]:
         ensemble.hosts[number].slow_until = 1 << 62  # 20 ms for each write
-    node, limits = ensemble.node(leader), ensemble.plan.limits
-    lags, in_flight = [], []
+    node = ensemble.node(leader)
+    limits = ensemble.plan.limits
+    lags = []
+    in_flight = []
     for _ in range(100):
         ensemble.commit(size=200, limit_ms=60)
         ensemble.run(5)

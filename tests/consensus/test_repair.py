@@ -128,7 +128,9 @@ def test_lost_entries_come_in_pieces_and_those_of_another_history_are_dropped():
     entries = bench.lead(1 << 16, 5)
     bench.store()
     del bench.disk.entries[-2:]
-    journal, kept, end = bench.recovered(), prefix(entries[2]), prefix(entries[4])
+    journal = bench.recovered()
+    kept = prefix(entries[2])
+    end = prefix(entries[4])
     settings = NodeSettings(id=1, disk_id=101, members=CONFIGURATION.members, quorums="majority")
     state = NodeState(settings, journal, random.Random(1).randint, 0)
     repair = LogRepair(state)

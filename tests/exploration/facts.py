@@ -39,7 +39,8 @@ class Facts:
     @classmethod
     def of(cls, replica: ExploredReplica) -> "Facts":
         """Look at a replica."""
-        node, disk = replica.node, replica.disk
+        node = replica.node
+        disk = replica.disk
         journal = node._journal
         entries = [e for e in disk.entries if e.index < journal.log._tail_first] + journal.log._tail
         return cls(
@@ -64,7 +65,8 @@ def broken_rule(all_facts: Sequence[Facts], system: QuorumSystem) -> str:
 
 
 def _holders(one: Facts, all_facts: Sequence[Facts]) -> set[int]:
-    place, chain = len(one.decided) - 1, one.decided[-1][0]
+    place = len(one.decided) - 1
+    chain = one.decided[-1][0]
     return {
         number
         for number, facts in enumerate(all_facts, 1)

@@ -177,7 +177,8 @@ def _posted(replica: ExploredReplica, boxes: tuple[int, ...]) -> tuple[int, ...]
 
 
 def _actions(replica: ExploredReplica, means: Means) -> Iterable[tuple[str, Action]]:
-    node, disk = replica.node, replica.disk
+    node = replica.node
+    disk = replica.disk
     is_leader = node.role is RoleName.LEADER
     if disk.under_way:
         complete = ExploredReplica.drain if means.is_prompt else ExploredReplica.sync

@@ -1,7 +1,8 @@
-"""Random walks: a small ensemble of real Nodes on a bad day, long enough for all to have happened.
+"""Random walks over a small ensemble of real Nodes, with many injected faults.
 
-Unlike a search it has time: leaders fall silent, windows are opened and closed. Unlike a simulation
-it has nothing above the log. `python -m tests.exploration.walks --seeds A:B` runs more.
+Unlike the exhaustive search, a walk models time, so leaders time out and fast-path windows open and
+close. Unlike the simulation, it runs only the consensus layer. `python -m tests.exploration.walks
+--seeds A:B` runs more seeds.
 """
 
 import argparse
@@ -155,7 +156,9 @@ class WalkingReplica(ExploredReplica):
 
     def fail(self) -> None:
         """Crash: some of what is under way is lost, and sometimes the end of what was stored."""
-        walk, disk, node = self.walk, self.disk, self.node
+        walk = self.walk
+        disk = self.disk
+        node = self.node
         walk.happened["crash while voting"] += bool(node.newest_votes(1) and disk.under_way)
         disk.lose(walk.random.randint(0, len(disk.under_way)))
         lost = walk.random.choice((1, 1, 2, 5))
@@ -222,7 +225,8 @@ class Walk:
         """Let time pass without a fault."""
         self._cut = 0
         for _ in range(500):
-            letters, self.letters = self.letters, []
+            letters = self.letters
+            self.letters = []
             for sender, receiver, message in letters:
                 self._hand_over(sender, self.replicas[receiver - 1], message)
             for replica in self.replicas:
@@ -235,8 +239,10 @@ class Walk:
         require(is_lost, NO_PROGRESS)  # what several have lost may be gone for good
 
     def _step(self) -> None:
-        chance, weather = self.random, self.weather
-        decided, self._decided = self._decided, len(self.referee.decided)
+        chance = self.random
+        weather = self.weather
+        decided = self._decided
+        self._decided = len(self.referee.decided)
         if self._decided > decided and chance.random() < weather.spite:
             self._do_harm(chance.randint(1, self.count))
         self._mend -= 1
@@ -259,7 +265,8 @@ class Walk:
             self._deliver()
 
     def _deliver(self) -> None:
-        chance, weather = self.random, self.weather
+        chance = self.random
+        weather = self.weather
         if self._past and chance.random() < weather.echoes:
             sender, receiver, message = chance.choice(self._past)
         else:
@@ -284,7 +291,8 @@ class Walk:
         if chance.random() < 0.5:
             self.replicas[number - 1].fail()
         else:
-            self._cut, self._mend = number, chance.choice((50, 400))
+            self._cut = number
+            self._mend = chance.choice((50, 400))
         for replica in self.replicas if chance.random() < 0.5 else ():
             replica.lose_link(number)
         share = chance.random()
@@ -304,7 +312,8 @@ class Walk:
 
     def _change(self, replica: WalkingReplica) -> None:
         """Let others vote, by other quorums."""
-        node, now = replica.node, replica.node.configuration
+        node = replica.node
+        now = replica.node.configuration
         if now is None or not node.may_change or not node.want_log():
             return
         count, quorums = self.random.choice([s for s in SYSTEMS if s[0] <= self.count])

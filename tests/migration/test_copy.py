@@ -107,7 +107,8 @@ async def sides(with_super_user, autojump_clock):
         new.connect(auth=SUPER) as target,
     ):
         await source.create("/a")
-        copy, relay = Copy(source, target, lambda *_: None), ClientRelay([], [])
+        copy = Copy(source, target, lambda *_: None)
+        relay = ClientRelay([], [])
         await copy.scan_all()
         switch = Switch(source, target, copy, relay, print)
         yield SimpleNamespace(source=source, target=target, copy=copy, relay=relay, switch=switch)
@@ -153,7 +154,8 @@ async def test_an_acl_that_changes_behind_the_last_scan_is_copied(sides):
         await sides.source.set_acls("/a", READ_ONLY)
         sides.relay._changed_acls.add("/a")
 
-    look, sides.copy.scan_all = sides.copy.scan_all, look_and_miss_it
+    look = sides.copy.scan_all
+    sides.copy.scan_all = look_and_miss_it
     await sides.switch.carry_out()
     assert [*(await sides.target.get_acls("/a"))[0]] == READ_ONLY
 
@@ -192,7 +194,8 @@ async def test_a_change_counts_as_not_copied_until_the_target_has_it(sides):
         behind.append(sides.copy.behind)
 
     await sides.source.set("/a", b"new")
-    behind, sides.copy._place = [], place
+    behind = []
+    sides.copy._place = place
     await sides.copy.catch_up()
     assert ({*behind}, sides.copy.behind) == ({1}, 0)
 
@@ -296,7 +299,8 @@ async def test_a_switch_that_fails_late_leaves_no_ephemeral_znode_and_no_quota(s
     async def shut():
         sides.relay.sessions[sides.source.session.id] = OldSession(b"", 10_000, 0)
 
-    sides.relay.move, sides.relay.shut = move, shut
+    sides.relay.move = move
+    sides.relay.shut = shut
     await sides.source.create("/a/e", ephemeral=True)
     for name in "ab":
         await sides.source.create(f"/zookeeper/quota/{name}")
@@ -354,7 +358,8 @@ class NotingTarget(Taking):
         await super().exchange_all(requests)
 
     def take(self, opcode):
-        taken, self.requests = self.requests, []
+        taken = self.requests
+        self.requests = []
         return [each.request for each in taken if each.opcode == opcode]
 
 
@@ -381,7 +386,8 @@ async def test_the_copy_deletes_children_first_and_forgets_them(servers):
 
 async def test_a_znode_that_is_created_again_is_copied_with_its_new_acl(servers):
     async with servers.connect() as zk:
-        target, acl = NotingTarget(), Acl(Permission.READ, Id("world", "anyone"))
+        target = NotingTarget()
+        acl = Acl(Permission.READ, Id("world", "anyone"))
         copy = Copy(zk, SimpleNamespace(_requests=target), lambda *_: None)
         await zk.create("/a")
         await copy.scan_all()

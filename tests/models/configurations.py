@@ -97,7 +97,8 @@ MAJORITY = written("simple L=2 R=2")
 ALL_ELECT = written("simple L=3 R=1")
 ALL_REPLICATE = written("simple L=1 R=3")
 GRID = written("grid [[1,2],[3,4]]", (1, 2, 3, 4))
-THREE, SWAPPED = written("majority"), written("majority", (2, 3, 4))
+THREE = written("majority")
+SWAPPED = written("majority", (2, 3, 4))
 """What a change of members leads to: replica 1 goes, replica 4 comes."""
 
 

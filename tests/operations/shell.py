@@ -234,6 +234,7 @@ class MachineShell:
 def read(verb: str, words: list[str]) -> tuple[OpCode, object, Callable[[Any], object]]:
     verb, _, flags = verb.partition(":")
     if verb in ("getw", "existsw", "lsw"):
-        verb, flags = verb[:-1], "1"
+        verb = verb[:-1]
+        flags = "1"
     opcode, fields, shown = REQUESTS[verb]
     return opcode, EXCHANGES[opcode][0](*fields(int(flags or 0), *words)), shown

@@ -1,4 +1,4 @@
-"""Who may set a mark of `coord history forget`, and how many there can be."""
+"""The permissions and limits of `coord history forget`."""
 
 import attrs
 import pytest
@@ -19,7 +19,7 @@ def forget(shell, path, connection=1):
 
 
 @pytest.mark.parametrize("path", ["/a", "/a/gone/too"])
-def test_it_needs_admin_on_the_znode_or_on_its_nearest_ancestor(path):
+def test_forget_needs_admin_permission_on_the_znode_or_its_nearest_existing_ancestor(path):
     shell = MachineShell()
     shell.run("login ann; create /a x sasl:ann:16,:15; 3: auth digest super:test")
     with pytest.raises(NoAuth):
@@ -27,7 +27,7 @@ def test_it_needs_admin_on_the_znode_or_on_its_nearest_ancestor(path):
     assert [forget(shell, path, each).refusal for each in (1, 3)] == ["", ""]
 
 
-def test_a_grant_to_read_is_not_enough():
+def test_forget_is_rejected_with_only_a_read_grant():
     shell = MachineShell()
     shell.run("create /a; user add shop pw r:/a w:/b; auth digest shop:pw; access closed")
     with pytest.raises(NoAuth):
@@ -36,18 +36,18 @@ def test_a_grant_to_read_is_not_enough():
 
 
 @pytest.mark.parametrize("path", ["", "a", "/a/", "/a" * 3000])
-def test_a_bad_path_is_refused(path):
+def test_forget_rejects_a_malformed_or_overlong_path(path):
     with pytest.raises(BadArguments):
         forget(MachineShell(), path)
 
 
-def test_it_waits_until_all_members_know_it():
+def test_forget_is_unimplemented_below_its_format_level():
     shell = MachineShell(attrs.evolve(SETTINGS, format_level=FORGET_LEVEL - 1))
     with pytest.raises(Unimplemented):
         forget(shell, "/a")
 
 
-def test_the_oldest_marks_become_one_on_everything_but_not_within_a_day():
+def test_only_a_super_user_may_evict_a_forget_mark_younger_than_a_day_from_a_full_table():
     shell = MachineShell()
     machine = shell.server.machine
     zxids = [forget(shell, f"/a{number}").zxid for number in range(MARKS_MAX)]

@@ -27,7 +27,7 @@ def advised(shell):
 
 
 def leaks_after_following_the_log(login):
-    """Let three clients try everything, run the advised grants, and close access."""
+    """Run every grant that the log suggests, and return the cross-team requests that succeed."""
     shell = warned(login)
     for client in (1, 2, 3):
         for path in PATHS:
@@ -53,11 +53,11 @@ def leaks_after_following_the_log(login):
         pytest.param("3: login bob", id="SASL"),
     ],
 )
-def test_running_every_advised_grant_opens_no_subtree(login):
+def test_running_every_suggested_grant_gives_no_client_access_to_another_teams_subtree(login):
     assert leaks_after_following_the_log(login) == []
 
 
-def test_advice_that_ignores_overlaps_is_caught(monkeypatch):
+def test_the_leak_check_fails_if_grant_suggestions_ignore_overlapping_subtrees(monkeypatch):
     monkeypatch.setattr(GrantAdvice, "_objection", lambda *_: "")
     assert f"1: get {SECRET}" in leaks_after_following_the_log("3: exists /")
 
@@ -75,22 +75,22 @@ def test_advice_that_ignores_overlaps_is_caught(monkeypatch):
         pytest.param("/" + "a" * 600, id="too long"),
     ],
 )
-def test_an_unsafe_path_is_logged_without_a_command(path):
+def test_the_log_suggests_no_grant_command_for_an_unsafe_path(path):
     shell = warned(f"ls {path}")
     assert shell.server.machine.refusals.lines
     assert advised(shell) == []
 
 
-def test_two_users_may_both_be_advised_to_read_but_not_to_write():
+def test_the_log_suggests_overlapping_read_grants_but_no_overlapping_write_grant():
     shell = warned("ls /new; 2: ls /new; set /new x")
     assert advised(shell) == [("shop", "read", "/new"), ("blog", "read", "/new")]
 
 
-def test_a_failed_password_gets_no_grant_for_the_clients_other_identity():
+def test_no_grant_is_suggested_for_a_client_with_a_wrong_password_and_a_valid_sasl_login():
     assert advised(warned("3: login bob; 3: auth digest shop:outdated; 3: ls /new")) == []
 
 
-def test_a_path_or_a_login_cannot_pose_as_a_command():
+def test_a_path_or_login_cannot_inject_a_grant_command_into_the_log():
     text = "/run `coord user grant anyone --write /`"
     shell = warned("exists /")
     machine = shell.server.machine

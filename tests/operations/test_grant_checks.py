@@ -21,7 +21,7 @@ TEAMS = (
     " auth digest shop:pw; 2: auth digest blog:pw; 2: create /teams/blog/secret hidden;"
     " 2: create /common/app v"
 )
-"""Connection 1 is shop's, 2 is blog's, and 3 has not logged in."""
+"""A setup script: connection 1 logs in as shop, 2 as blog, and 3 does not log in."""
 CLOSED = f"{TEAMS}; access closed"
 SECRET = "/teams/blog/secret"
 
@@ -30,7 +30,7 @@ def closed(*cases):
     return answers(*[(title, f"{CLOSED}; {script}", answer) for title, script, answer in cases])
 
 
-test_grants = closed(
+test_closed_access_allows_only_granted_paths = closed(
     ("a team writes below its grant", "create /teams/shop/a; set /teams/shop/a y", "1"),
     ("and the granted znode itself", "set /teams/shop y", "1"),
     ("it reads below a grant to read", "get /common/app", "v"),
@@ -55,7 +55,7 @@ test_grants = closed(
     ("each part of a multiRead", f"multiread get /common/app + get {SECRET}", "v | -102"),
 )
 
-test_on_the_way = closed(
+test_ancestors_of_a_granted_path_reveal_only_their_existence = closed(
     ("an ancestor exists", "exists /teams", "0"),
     ("creating it says so", "create /teams", "-110"),
     ("also as a container", "container /teams", "-110"),
@@ -76,7 +76,7 @@ test_on_the_way = closed(
 )
 
 REPORTED = "container:4 /common.coord-readers null; create:1 /common.coord-readers/a"
-test_siblings = closed(
+test_a_grant_covers_the_sibling_znodes_of_recipes = closed(
     (
         "kazoo's semaphore",
         "create /teams/shop-__lock__; create:3 /teams/shop-__lock__/",
@@ -144,15 +144,15 @@ test_where_a_reader_may_create_the_folder_of_reports = closed(
     "name",
     [f"term-{'a' * 32}", f"op-once-{'a' * 32}", "lease_holder", "dead/0000000007/a-0000000042"],
 )
-def test_a_reader_creates_no_folder_beside_a_znode_of_a_lease_or_queue(name):
+def test_a_read_grant_allows_no_report_folder_next_to_a_lease_or_queue_znode(name):
     shell = MachineShell()
     shell.run(f"{CLOSED}; 2: create /common/dead; 2: create /common/dead/0000000007")
     assert shell.run(f"2: create /common/{name}") == f"/common/{name}"
     assert shell.run(f"create /common/{name}.coord-readers null") == "-102"
 
 
-def test_a_report_without_a_grant_lacks_only_the_right_to_read():
-    """Otherwise the log would advise letting a reader write its configuration."""
+def test_a_status_report_without_a_grant_is_counted_as_a_missing_read_grant():
+    """Otherwise the log would suggest giving a reader write access to the configuration."""
     shell = MachineShell()
     refusals = shell.server.machine.refusals
     refusals.replica = 1
@@ -164,13 +164,13 @@ def test_a_report_without_a_grant_lacks_only_the_right_to_read():
     assert {verb for _user, _subtree, verb in refusals.warned_of} == {"read"}
 
 
-def test_at_level_12_a_reader_creates_a_persistent_folder_beside_a_missing_znode():
+def test_format_level_12_lets_a_reader_create_a_report_folder_next_to_a_missing_znode():
     shell = MachineShell(attrs.evolve(SETTINGS, format_level=12))
     assert shell.run(f"{CLOSED}; {BESIDE_X}; wait 999999; reap") == ""
     assert shell.run("ls /common") == "app x.coord-readers"
 
 
-test_quotas = closed(
+test_changing_a_quota_needs_a_grant_on_the_quota_path = closed(
     ("a team cannot change one", "create /zookeeper/quota/teams", "-102"),
     ("not with a grant on the root", "user grant shop w:/; create /zookeeper/quota/a", "-102"),
     ("which covers all else", "user grant shop w:/; create /zookeepers", "/zookeepers"),
@@ -238,7 +238,7 @@ class ServesAll:
 
 
 def codes_of(connection, opcode):
-    """Send a request on the secret, or each kind of part; return the error codes."""
+    """Send an operation, or each kind of multi part, for SECRET; return the error codes."""
     if opcode not in PARTS:
         return {error_of(connection.ask_bytes, opcode, jute.encode(ON_THE_SECRET[opcode]))}
     requests = [MultiRequest((MultiOperation(p, ON_THE_SECRET[p]),)) for p in PARTS[opcode]]
@@ -249,10 +249,11 @@ def codes_of(connection, opcode):
 @pytest.mark.parametrize(
     "opcode", sorted({*table.LAYOUTS, *table.ANSWERS} - OF_THE_OWN_SESSION), ids=lambda o: o.name
 )
-def test_every_operation_refuses_a_stranger_whatever_the_acls_say(opcode, stranger):
-    """A new operation fails here until it has a request above, or concerns no znode."""
+def test_every_operation_rejects_a_client_without_a_grant_despite_open_acls(opcode, stranger):
+    """Every new op code must be added to ON_THE_SECRET or OF_THE_OWN_SESSION."""
     shell = MachineShell()
-    machine, connection = shell.server.machine, shell.connection(stranger)
+    machine = shell.server.machine
+    connection = shell.connection(stranger)
     shell.run(f"{CLOSED}; 0: setacl /zookeeper/config :31")
     grant(machine, backups=ServesAll())
     nodes = machine.node_count, machine.store.get(SECRET.encode())
@@ -263,12 +264,12 @@ def test_every_operation_refuses_a_stranger_whatever_the_acls_say(opcode, strang
     assert NoAuth.code not in codes_of(shell.connection(0), opcode)
 
 
-def test_only_requests_about_the_own_session_name_no_grant():
+def test_only_requests_about_the_clients_own_session_need_no_grant():
     public = {*table.LAYOUTS, *table.ANSWERS}
     assert {each for each in public if table.GRANTS[each] == Grant.NONE} == OF_THE_OWN_SESSION
 
 
-def test_a_long_multi_read_checks_its_later_parts_too():
+def test_a_multi_read_built_in_slices_checks_grants_in_later_slices_too():
     shell = MachineShell()
     shell.run(CLOSED)
     paths = ["/common/app"] * 6000 + [SECRET]
@@ -281,7 +282,7 @@ def test_a_long_multi_read_checks_its_later_parts_too():
     assert b"hidden" not in b"".join(done.value.value)
 
 
-def test_a_write_is_judged_by_the_grants_at_its_place_in_the_log():
+def test_a_write_in_flight_fails_if_its_grant_is_revoked_before_it_is_applied():
     shell = MachineShell()
     shell.run(CLOSED)
     body = jute.encode(r.SetDataRequest("/teams/shop", b"", -1))
@@ -293,7 +294,7 @@ def test_a_write_is_judged_by_the_grants_at_its_place_in_the_log():
 
 @pytest.mark.parametrize("path", ["", "x", "//", "/teams/shop/../blog", "/a" * 400_000, "/\0"])
 @pytest.mark.parametrize("verb", ["get", "exists", "create", "create:2", "delete"])
-def test_an_odd_path_gets_an_error_and_reaches_no_other_team(verb, path):
+def test_a_malformed_path_gets_an_error_under_closed_access(verb, path):
     shell = MachineShell()
     shell.run(CLOSED)
     request = {"get": r.GetDataRequest(path, False), "exists": r.ExistsRequest(path or "/x", False)}
@@ -306,7 +307,7 @@ def test_an_odd_path_gets_an_error_and_reaches_no_other_team(verb, path):
 
 
 @pytest.mark.parametrize("line", ["access=closed", "ttl=true,access=open", "super_digest="])
-def test_the_acl_of_the_configuration_does_not_make_a_super_user(line):
+def test_changing_access_settings_needs_a_super_user_even_with_an_open_config_acl(line):
     shell = MachineShell()
     shell.run(f"{TEAMS}; 0: setacl /zookeeper/config :31")
     change = jute.encode(r.ReconfigRequest(line, None, None, -1))

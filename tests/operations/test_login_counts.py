@@ -6,7 +6,7 @@ from coord.state.passwords import proven_id
 from tests.replica.served import Served
 
 
-def test_a_busy_host_hides_no_other_and_the_addresses_are_bounded():
+def test_login_counts_list_one_address_per_host_up_to_a_limit():
     machine = Served().machine
     machine.access.put_user("shop", (Password(7, b"old"), Password(3, b"adopted again")))
     sessions = machine.session_table

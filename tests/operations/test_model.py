@@ -61,8 +61,10 @@ class TreeAgainstModel(RuleBasedStateMachine):
 
     @rule(number=st.integers(1, 2), write=WRITES)
     def write(self, number, write):
-        connection, model = self.connections[number], self.model
-        model.zxid, model.time_ms = model.zxid + 1, self.server.time_ms
+        connection = self.connections[number]
+        model = self.model
+        model.zxid = model.zxid + 1
+        model.time_ms = self.server.time_ms
         try:
             answer = 0, connection.ask_bytes(write.opcode, jute.encode(write.request))
         except ZooKeeperError as error:
@@ -91,7 +93,9 @@ class TreeAgainstModel(RuleBasedStateMachine):
 
     @invariant()
     def the_tree_is_the_models(self):
-        machine, connection, nodes = self.server.machine, self.connections[1], self.model.nodes
+        machine = self.server.machine
+        connection = self.connections[1]
+        nodes = self.model.nodes
         assert (machine.zxid, machine.node_count) == (self.model.zxid, len(nodes))
         for path in nodes.keys() - {"/zookeeper/config"}:
             state = self.model.at(path, machine.zxid)
@@ -105,7 +109,8 @@ class TreeAgainstModel(RuleBasedStateMachine):
 
     @invariant()
     def what_is_kept_beside_the_tree_is_right(self):
-        machine, nodes = self.server.machine, self.model.nodes
+        machine = self.server.machine
+        nodes = self.model.nodes
         assert machine.digest == recompute_digest(machine.store)
         for connection in self.connections.values():
             paths = connection.ask(OpCode.GET_EPHEMERALS, r.GetEphemeralsRequest("/")).paths

@@ -45,7 +45,7 @@ def test_a_placed_znode_has_the_sources_data_and_stat(shell):
     assert shell.run("get /zookeeper-like") == "here"
 
 
-def test_placing_another_acl_changes_the_permissions_version(shell):
+def test_a_place_request_that_changes_an_acl_changes_the_permissions_version(shell):
     place(shell, "/a")
     before = shell.run("get /zookeeper/abilities/")
     place(shell, "/a", acl=(Acl(31, Id("digest", "ann:hash")),))

@@ -51,7 +51,8 @@ def test_voters_with_new_disks_are_readmitted_one_at_a_time():
 
 
 def test_members_may_swap_addresses_but_not_share_one():
-    one, two = ("10.0.0.1:2888", ""), ("10.0.0.2:2888", "")
+    one = ("10.0.0.1:2888", "")
+    two = ("10.0.0.2:2888", "")
     assert moved(THREE, {1: two}) is None
     member = moved(THREE, {1: two, 2: one}).member(1)
     assert (member.peer_address, member.client_address) == ("10.0.0.2:2888", "10.0.0.1:2181")
@@ -96,7 +97,7 @@ def test_an_impossible_change_is_refused_with_its_reason(joining, leaving, reaso
         changed(joining, leaving)
 
 
-def test_access_stays_open_until_all_members_know_grants():
+def test_the_access_mode_must_stay_open_until_all_replicas_support_grants():
     older = Configuration.decode(configuration(attrs.evolve(SETTINGS, format_level=10)))
     with pytest.raises(WrongChangeError, match="upgrade every replica first"):
         changed("access=warn", now=older)
@@ -154,7 +155,7 @@ def settings_in(ensemble):
     return jute.decode_all(Settings, ensemble.settings)
 
 
-def test_naming_sites_changes_neither_the_quorums_nor_the_published_text():
+def test_setting_sites_changes_neither_the_quorums_nor_the_config_znode_text():
     named = changed(SITES)
     assert Sites.of(settings_in(named)) == Sites({1: "fra", 2: "ams"}, ("fra", "ams"), False)
     assert (named.members, named.quorums) == (THREE.members, THREE.quorums)
@@ -165,7 +166,7 @@ def test_naming_sites_changes_neither_the_quorums_nor_the_published_text():
     assert changed(undone, now=named).settings == THREE.settings
 
 
-def test_a_site_lasts_as_long_as_its_member():
+def test_a_members_site_survives_an_address_change_and_is_dropped_on_removal():
     after = changed("server.2=other:2888:3888;2181", "1", now=changed(SITES))
     assert settings_in(after).site_of == {2: "ams"}
 
@@ -182,7 +183,7 @@ def test_a_site_lasts_as_long_as_its_member():
         ("leader_by_links=no", "true or false"),
     ],
 )
-def test_odd_names_and_typos_of_sites_are_refused(line, reason):
+def test_reconfig_rejects_invalid_or_misspelled_site_settings(line, reason):
     with pytest.raises(WrongChangeError, match=reason):
         changed(line, now=changed(SITES))
 
@@ -194,7 +195,7 @@ def test_sites_are_refused_before_level_13(line):
         changed(line, now=now)
 
 
-def test_only_a_client_that_asks_is_told_the_sites():
+def test_the_reconfig_reply_includes_sites_only_if_the_client_requests_them():
     named = changed(SITES)
     released = AlterRequest(ReconfigRequest(None, None, None, -1), is_trial=True)
     assert reported_settings(named, released) == b"SHA-1"

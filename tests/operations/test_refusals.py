@@ -1,4 +1,4 @@
-"""A refusal says who was refused, where, and what to do."""
+"""The log lines and counters for requests that lack a grant."""
 
 import pytest
 
@@ -35,12 +35,12 @@ def after(script, replica=1):
         ),
     ],
 )
-def test_the_line_of_a_refusal(request_, line):
+def test_a_rejected_request_is_logged_with_client_path_and_advice(request_, line):
     counted = after(f"access closed; {request_}")
     assert (counted.refused, [*counted.lines.values()]) == (1, [line])
 
 
-def test_warn_counts_by_user_and_subtree_what_closed_would_refuse():
+def test_warn_mode_counts_requests_without_a_grant_by_user_and_subtree():
     counted = after(
         f"access warn; get {SECRET}; ls /teams/blog; set /common/app x; 3: create /solr;"
         " create /teams; exists /teams.coord-readers; create /teams/shop/a"
@@ -53,11 +53,11 @@ def test_warn_counts_by_user_and_subtree_what_closed_would_refuse():
     assert (counted.warned, counted.refused, len(counted.lines)) == (4, 0, 3)
 
 
-def test_only_the_origin_of_a_write_counts_it():
+def test_a_rejected_write_is_counted_only_by_the_replica_that_proposed_it():
     assert after(f"access closed; set {SECRET} x", replica=2).refused == 0
 
 
-def test_a_client_cannot_make_the_counts_grow_without_bound():
+def test_refusal_counters_and_log_lines_are_bounded_in_number():
     reads = "; ".join(f"get /{number}" for number in range(refusals.KINDS_MAX + 5))
     counted = after(f"access warn; {reads}")
     assert len(counted.warned_of) == len(counted.lines) == refusals.KINDS_MAX == counted.warned - 5

@@ -1,4 +1,4 @@
-"""The rules of reservations, write by write."""
+"""How the state machine creates, renews, releases and expires reservations (locks with a TTL)."""
 
 import random
 from contextlib import suppress
@@ -71,15 +71,15 @@ def server():
     return Reserving()
 
 
-def test_time_that_was_measured_before_a_write_does_not_count_against_it(server):
+def test_time_measured_before_a_reservation_was_created_does_not_count_toward_its_ttl(server):
     before = server.reserve(key=b"earlier", path="/y").token
     server.reserve()
     server.elapse(60_000, seen_zxid=before)
-    server.elapse(60_000)  # it began before the write, too
+    server.elapse(60_000)  # this interval also started before the reservation
     server.assert_ends_after(1000)
 
 
-def test_time_that_two_leaders_have_measured_counts_once(server):
+def test_an_interval_reported_by_two_leaders_counts_toward_the_ttl_only_once(server):
     server.reserve()
     server.elapse(0)
     seen = server.machine.zxid
@@ -88,7 +88,7 @@ def test_time_that_two_leaders_have_measured_counts_once(server):
     server.assert_ends_after(400)
 
 
-def test_the_time_of_day_does_not_count(server):
+def test_a_wall_clock_jump_does_not_expire_a_reservation(server):
     server.reserve()
     server.elapse(0)
     server.time_ms += 10**10
@@ -96,7 +96,7 @@ def test_the_time_of_day_does_not_count(server):
 
 
 @pytest.mark.parametrize("has_started", [False, True])
-def test_a_renewal_changes_no_znode_and_never_shortens(server, has_started):
+def test_a_renewal_changes_no_znode_and_never_shortens_the_ttl(server, has_started):
     server.reserve(60_000)
     if has_started:
         server.elapse(0)
@@ -107,7 +107,7 @@ def test_a_renewal_changes_no_znode_and_never_shortens(server, has_started):
 
 
 @pytest.mark.parametrize("act", Act)
-def test_no_act_reaches_a_reservation_that_has_ended_or_its_successor(server, act):
+def test_requests_with_a_stale_token_or_wrong_key_change_no_reservation(server, act):
     first = server.reserve()
     server.change(Act.RELEASE)
     assert (server.change(act, 9000), server.names) == (Stage.OVER, set())
@@ -118,7 +118,7 @@ def test_no_act_reaches_a_reservation_that_has_ended_or_its_successor(server, ac
     server.assert_ends_after(1000)
 
 
-def test_a_waiter_lasts_only_its_short_time_and_a_renewal_does_not_grant_it(server):
+def test_renewing_a_waiter_neither_gives_it_the_lock_nor_extends_its_ttl(server):
     server.reserve(key=b"holder")
     assert server.reserve(600_000).stage == Stage.WAITING
     server.change(Act.RELEASE, key=b"holder")
@@ -127,7 +127,7 @@ def test_a_waiter_lasts_only_its_short_time_and_a_renewal_does_not_grant_it(serv
     server.assert_ends_after(5000)
 
 
-def test_a_release_may_leave_the_queue_blocked_for_a_time(server):
+def test_a_release_with_a_delay_keeps_the_lock_taken_until_the_delay_ends(server):
     server.reserve(60_000)
     server.change(Act.RELEASE, 3000)
     assert server.change(Act.RENEW, 60_000) == server.reserve().stage == Stage.OVER
@@ -135,7 +135,7 @@ def test_a_release_may_leave_the_queue_blocked_for_a_time(server):
     server.assert_ends_after(3000)
 
 
-def test_many_that_are_due_end_in_bounded_steps(server):
+def test_many_expired_reservations_are_deleted_in_bounded_batches(server):
     for number in range(STARTED_AT_ONCE + ENDED_AT_ONCE):
         server.reserve(0, path=f"/{number}")
     while left := server.machine.ephemeral_count:
@@ -143,7 +143,7 @@ def test_many_that_are_due_end_in_bounded_steps(server):
         assert server.machine.ephemeral_count == max(0, left - 5 * ENDED_AT_ONCE)
 
 
-def test_a_step_that_counts_no_time_goes_on_with_the_backlog_but_starts_no_later_write(server):
+def test_a_stale_clock_update_continues_expiry_but_starts_no_newer_ttl(server):
     for number in range(ENDED_AT_ONCE + 1):
         seen = server.reserve(0, path=f"/{number}").token
     later = server.reserve().token
@@ -154,7 +154,7 @@ def test_a_step_that_counts_no_time_goes_on_with_the_backlog_but_starts_no_later
     server.assert_ends_after(1000)
 
 
-def test_a_step_ends_fewer_if_a_client_has_made_their_znodes_large(server):
+def test_expiry_batches_are_smaller_when_the_reservation_znodes_are_large(server):
     for key in (b"a", b"b", b"c"):
         server.reserve(key=key)
     for name in server.names:
@@ -167,7 +167,7 @@ def test_a_step_ends_fewer_if_a_client_has_made_their_znodes_large(server):
         assert server.machine.reservations.clock().is_behind == bool(left)
 
 
-def test_a_quota_or_an_acl_refuses_all_its_znodes(server):
+def test_a_reservation_rejected_by_a_quota_or_acl_creates_no_znodes(server):
     server.create("/x")
     server.create("/zookeeper/quota/x")
     server.create("/zookeeper/quota/x/zookeeper_limits", b"count=-1,bytes=-1=;countHardLimit=3")
@@ -181,13 +181,15 @@ def test_a_quota_or_an_acl_refuses_all_its_znodes(server):
     assert (server.machine.node_count, server.change(Act.RENEW)) == (count, Stage.OVER)
 
 
-def test_after_a_restore_it_blocks_for_its_whole_time_but_neither_renews_nor_guards(server):
+def test_a_restored_reservation_blocks_the_lock_for_its_full_ttl_and_cannot_be_renewed(server):
     server.reserve(60_000)
     server.elapse(0)
     server.elapse(50_000)
-    guarded, store = server.names, server.machine.store
+    guarded = server.names
+    store = server.machine.store
     refound(store, Configuration.decode(configuration()), TIME_MS)
-    server.machine, server.n = StateMachine(store), 0
+    server.machine = StateMachine(store)
+    server.n = 0
     server.client = server.connect()
     assert server.change(Act.RENEW) == server.reserve().stage == Stage.OVER
     assert not guarded & server.names
@@ -196,7 +198,7 @@ def test_after_a_restore_it_blocks_for_its_whole_time_but_neither_renews_nor_gua
     server.assert_ends_after(60_000)
 
 
-def test_they_wait_for_their_format_level():
+def test_reservations_are_unimplemented_below_their_format_level():
     with pytest.raises(Unimplemented):
         Reserving(attrs.evolve(SETTINGS, format_level=11)).reserve()
 
@@ -210,7 +212,8 @@ ODD_PATHS = (
 
 def odd_request(pick, names):
     child = f"/x/{pick([*names, b'y']).decode()}"
-    path, key = pick(("/x", "/x", "/x", child, pick(ODD_PATHS))), pick((b"", b"a", b"b"))
+    path = pick(("/x", "/x", "/x", child, pick(ODD_PATHS)))
+    key = pick((b"", b"a", b"b"))
     one, other = (pick((0, 1, 900, 5000, 5000, 604_800_000, pick((-1, 2**31 - 1)))) for _ in "12")
     token, block = (pick((0, 0, 0, 1, -(2**63), 2**63 - 1)) for _ in "12")
     data = pick((None, b"", b"countHardLimit=12", bytes(16384)))
@@ -231,8 +234,9 @@ def odd_request(pick, names):
     )
 
 
-def test_no_odd_or_damaged_request_breaks_the_state_or_makes_one_last_for_ever(server):
-    store, names = server.machine.store, []
+def test_fuzzed_requests_neither_corrupt_the_state_nor_keep_a_reservation_from_expiring(server):
+    store = server.machine.store
+    names = []
     for _ in range(5000):
         names = sorted(server.names) or names
         opcode, request = odd_request(random.choice, names)
@@ -241,7 +245,9 @@ def test_no_odd_or_damaged_request_breaks_the_state_or_makes_one_last_for_ever(s
             at = random.randrange(len(body))
             body[at : at + random.choice((1, 1, 99))] = random.randbytes(1)
         with suppress(ZooKeeperError):
-            if opcode != OpCode.CREATE or body == jute.encode(request):  # no session's ephemerals
+            # Skip corrupted creates: they might make an ephemeral znode that outlives the test's
+            # reservations.
+            if opcode != OpCode.CREATE or body == jute.encode(request):
                 server.client.ask_bytes(opcode, bytes(body))
         if random.random() < 0.05:
             server.elapse(random.choice((0, 1000, 10**9)))
@@ -260,14 +266,15 @@ def withdraw(server, waiter):
 def test_only_the_latest_request_of_a_waiter_can_withdraw_it(server):
     server.reserve(key=b"holder")
     names = server.names
-    first, second = server.reserve(), server.reserve()
+    first = server.reserve()
+    second = server.reserve()
     server.change(Act.WAIT, 5000)
     assert withdraw(server, first) == Stage.REFUSED
     assert withdraw(server, second) == Stage.WAITING
     assert server.names == names
 
 
-def test_a_waiter_that_was_granted_cannot_be_withdrawn(server):
+def test_a_waiter_that_has_acquired_the_lock_cannot_be_withdrawn(server):
     server.reserve(key=b"holder")
     waiter = server.reserve()
     server.change(Act.RELEASE, key=b"holder")
@@ -277,7 +284,7 @@ def test_a_waiter_that_was_granted_cannot_be_withdrawn(server):
     server.assert_ends_after(1000)
 
 
-def test_level_12_neither_counts_requests_nor_withdraws():
+def test_format_level_12_does_not_support_withdrawing_a_waiter():
     server = Reserving(attrs.evolve(SETTINGS, format_level=12))
     server.reserve(key=b"holder")
     waiter = server.reserve()

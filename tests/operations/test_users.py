@@ -16,10 +16,11 @@ from tests.operations.server import SETTINGS, error_of
 from tests.operations.shell import MachineShell, answers, user_change
 
 SHOP = "user add shop old w:/shop"
-NEW, DROP = "user add_password shop new", "user drop_old_passwords shop"
+NEW = "user add_password shop new"
+DROP = "user drop_old_passwords shop"
 OWN = f"digest:{digest_id(b'shop:before')}:31"
 
-test_logins = answers(
+test_only_a_current_password_gives_a_users_rights = answers(
     ("a user logs in", f"{SHOP}; auth digest shop:old; whoami", "ip:127.0.0.1 digest:shop"),
     ("a wrong password is refused", f"{SHOP}; access closed; auth digest shop:x", "-115"),
     ("that of the super user too", "access closed; auth digest super:x", "-115"),
@@ -64,7 +65,7 @@ test_logins = answers(
     ),
 )
 
-test_a_user_is_a_name = answers(
+test_digest_acls_match_a_verified_user_by_name = answers(
     ("it matches any hash", f"create /a x {OWN}; {SHOP}; auth digest shop:old; get /a", "x"),
     ("a claim does not", f"create /a x {OWN}; {SHOP}; auth digest shop:x; get /a", "-102"),
     ("nor another name", f"create /a x {OWN}; user add sho p; auth digest sho:p; get /a", "-102"),
@@ -81,7 +82,7 @@ test_a_user_is_a_name = answers(
     ),
 )
 
-test_grants = answers(
+test_granting_creates_persistent_paths_and_revoking_removes_rights = answers(
     ("one creates its path", "user grant anyone r:/a/b/c; count /a", "2"),
     ("and keeps what is there", "create /a v; user grant anyone r:/a; get /a", "v"),
     ("its watchers hear of it", "existsw /a; user grant anyone r:/a/b; events", "created /a"),
@@ -115,7 +116,7 @@ test_grants = answers(
 
 
 @pytest.mark.parametrize("credential", [b"shop:old", b"super:test"])
-def test_a_password_from_a_file_is_right_with_its_newline_too(credential):
+def test_a_password_is_accepted_with_or_without_a_trailing_newline(credential):
     shell = MachineShell()
     shell.run(f"{SHOP}; access closed")
     for sent in (credential, credential + b"\n"):
@@ -123,7 +124,7 @@ def test_a_password_from_a_file_is_right_with_its_newline_too(credential):
     assert (shell.run("set /shop x"), shell.server.machine.refusals.unproven_logins) == ("1", 0)
 
 
-def test_a_password_that_is_set_again_keeps_its_sessions():
+def test_sessions_stay_valid_when_their_old_password_is_made_the_newest_again():
     script = f"{SHOP}; auth digest shop:old; {NEW}; user add_password shop old; {DROP}; set /shop x"
     assert MachineShell().run(script) == "1"
 
@@ -168,13 +169,15 @@ def test_a_refused_change_says_why_and_changes_nothing(change, reason):
         ("PASSWORDS_MAX", "add_password shop x", "--drop-old"),
     ],
 )
-def test_more_than_a_limit_is_refused(limit, change, reason, monkeypatch):
+def test_exceeding_the_limit_on_users_grants_or_passwords_is_rejected(
+    limit, change, reason, monkeypatch
+):
     monkeypatch.setattr(users, limit, 1)
     assert reason in MachineShell().run(f"{SHOP}; user {change}")
 
 
 @pytest.mark.parametrize("change", [SHOP, NEW, "user grant shop r:/b"])
-def test_a_change_may_be_sent_again(change):
+def test_repeating_a_user_or_grant_change_is_idempotent(change):
     shell = MachineShell()
     shell.run(f"{SHOP}; {change}")
     before = listed(shell)
@@ -184,7 +187,7 @@ def test_a_change_may_be_sent_again(change):
 @pytest.mark.parametrize(
     "fields", [(9, b"a", b""), (1, b"\xff", bytes(48)), (1, b"a", b"short")], ids=str
 )
-def test_a_malformed_change_is_the_result_of_its_write(fields):
+def test_a_malformed_user_change_fails_with_a_marshalling_error(fields):
     shell = MachineShell()
     shell.run(SHOP)
     action, *texts = *fields, b"", b""
@@ -205,7 +208,7 @@ def test_a_restarted_replica_has_the_same_users_grants_and_access():
     assert shell.run("auth digest shop:new; set /shop x") == "1"
 
 
-def test_neither_the_state_nor_a_write_holds_an_unsalted_hash():
+def test_no_unsalted_password_hash_appears_in_the_store_or_the_log():
     shell = MachineShell()
     shell.run(f"{SHOP}; auth digest shop:old; create /shop/a x auth::31")
     store = shell.server.machine.store

@@ -52,7 +52,7 @@ class Company:
         client.served.clients.closed(client.connection)
 
     def run(self, duration_ms, *pinging):
-        """Let time pass. As the driver does, close the connections that are over."""
+        """Advance time while these clients ping. Close finished connections, as the driver does."""
         for _ in range(duration_ms // 100):
             for client in pinging:
                 if client.is_cut and not client.connection.closed:

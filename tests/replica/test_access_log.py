@@ -55,7 +55,7 @@ def test_each_change_of_a_user_names_its_author(served, client, action, reads, s
     ]
 
 
-def test_a_change_with_null_instead_of_paths_is_logged_if_it_is_made(served, client):
+def test_a_user_change_with_null_path_lists_is_logged_if_it_is_applied(served, client):
     become_super(client)
     body = jute.encode(r.ChangeUserRequest(UserAction.ADD, "shop", ADD.hashed, "", ""))
     client.send_frame(pack(">ii", 1, OpCode.CHANGE_USER) + body[:-8] + pack(">ii", -1, -1))
@@ -81,7 +81,7 @@ def test_a_setting_is_logged_even_if_its_author_logs_out_and_leaves(served, clie
     assert served.access_lines == [f"{AUTHOR} {each}" for each in said]
 
 
-def test_a_change_that_a_lost_leader_may_have_made_is_logged(served, client):
+def test_an_access_change_in_flight_when_the_leader_is_lost_is_logged_as_uncertain(served, client):
     become_super(client)
     alter(client, "access=open")
     served.clients.pending_changes.take()

@@ -68,7 +68,7 @@ def test_each_change_is_logged_with_its_outcome(opcode, request_, told, served, 
 
 
 def test_every_write_of_a_client_has_a_name():
-    writes = set(LAYOUTS) - {OpCode.INTRODUCE}  # it changes no znode and no right
+    writes = set(LAYOUTS) - {OpCode.INTRODUCE}  # INTRODUCE changes no znode and no permission
     assert writes <= audit.OPERATIONS.keys()
 
 
@@ -127,7 +127,7 @@ def test_a_reservation_through_a_gateway_is_logged_without_its_key(served, clien
     assert (entries[0]["users"], "secret" in str(entries)) == ([], False)
 
 
-def test_a_refused_change_of_a_user_is_not_called_ok(served, client, entries):
+def test_a_rejected_user_change_is_audited_as_a_failure(served, client, entries):
     client.send(OpCode.CHANGE_USER, ADD)
     become_super(client)
     client.send(OpCode.CHANGE_USER, attrs.evolve(ADD, name="anyone"))
@@ -136,7 +136,7 @@ def test_a_refused_change_of_a_user_is_not_called_ok(served, client, entries):
     assert [entry["result"] for entry in entries] == ["NoAuth", "Refused", "OK"]
 
 
-def test_a_refused_setting_is_not_called_ok_and_shows_no_hash(served, client, entries):
+def test_a_rejected_setting_is_audited_as_a_failure_without_its_hash(served, client, entries):
     wanted = "access=warn\nsuper_digest=super:HASH"
     alter(client, wanted)
     become_super(client)
@@ -148,7 +148,7 @@ def test_a_refused_setting_is_not_called_ok_and_shows_no_hash(served, client, en
     assert "HASH" not in str(entries)
 
 
-def test_a_refused_reservation_or_renewal_is_not_called_ok(served, client, entries):
+def test_a_rejected_reservation_or_renewal_is_audited_as_refused(served, client, entries):
     for key in (b"first", b"second"):
         client.send(OpCode.RESERVE, ReserveRequest("/l", b"", OPEN, key, 1000, 0))
         client.send(OpCode.CHANGE_RESERVATION, ChangeReservationRequest("/l", key, 0, Act.RENEW))

@@ -137,7 +137,7 @@ def operator(client) -> ServedClient:
     return operator
 
 
-def test_only_a_super_user_sets_and_changes_a_quota_from_the_reserve(client, operator):
+def test_only_a_super_user_can_set_a_quota_while_the_disk_is_nearly_full(client, operator):
     for each in (client, operator):
         each.create("/zookeeper/quota/a")
         each.create(LIMITS, b"count=5,bytes=-1")
@@ -155,7 +155,7 @@ def test_only_a_super_user_sets_and_changes_a_quota_from_the_reserve(client, ope
     assert errors(client) == [QUOTA_EXCEEDED, 0]
 
 
-def test_the_other_writes_of_a_super_user_get_nothing_of_the_reserve(operator):
+def test_a_super_users_non_quota_writes_are_rejected_while_the_disk_is_nearly_full(operator):
     operator.create("/new")
     operator.create("/zookeeper/quotas")
     operator.create("/zookeeper/quota/a", bytes(2000))
@@ -167,7 +167,8 @@ def test_the_other_writes_of_a_super_user_get_nothing_of_the_reserve(operator):
 def test_a_refusal_keeps_its_place_and_is_marked_by_its_zxid_alone(client):
     """ClickHouse and aiozk read nothing behind the header of an error."""
     first = client.create("/b")
-    deleted, last = client.send(OpCode.DELETE, DELETE), client.create("/c")
+    deleted = client.send(OpCode.DELETE, DELETE)
+    last = client.create("/c")
     assert client.received_frames() == [pack(">iqi", first, 0, QUOTA_EXCEEDED)]
     client.served.commit()
     assert client.received_frames() == [
@@ -181,7 +182,7 @@ LONG = bytes(5 * MIB)
 
 
 def with_room(mib: int) -> Space:
-    """A volume of 1 GiB that can take so many MiB of writes."""
+    """Return a 1 GiB volume with space for `mib` MiB of writes above its reserve."""
     return Space(1024 * MIB, (128 + COPIES * mib) * MIB, 0, 0)
 
 
@@ -190,7 +191,7 @@ def errors(*clients: ServedClient) -> list[int]:
 
 
 @limited(request_bytes_max=16 * MIB)
-def test_the_writes_on_their_way_count_and_only_the_long_one_beyond_them_is_refused(served):
+def test_a_large_write_is_rejected_if_pending_writes_leave_too_little_disk_space(served):
     clients = [served.attached() for _ in range(4)]
     served.clients.disk_reserve.measured(with_room(12))
     for client, data in zip(clients, (LONG, LONG, LONG, b"short"), strict=True):
@@ -201,7 +202,7 @@ def test_the_writes_on_their_way_count_and_only_the_long_one_beyond_them_is_refu
 
 
 @limited(request_bytes_max=16 * MIB)
-def test_writes_wait_while_the_pending_ones_take_the_room_and_deletes_pass(served):
+def test_writes_but_not_deletes_wait_while_pending_writes_would_fill_the_disk(served):
     *writers, deleter = [served.attached() for _ in range(9)]
     served.clients.disk_reserve.measured(with_room(28))
     for client in writers:
@@ -217,7 +218,7 @@ def test_writes_wait_while_the_pending_ones_take_the_room_and_deletes_pass(serve
     assert [each for each in writers if each.connection.paused] == []
 
 
-def test_short_writes_of_very_many_clients_wait_too(served):
+def test_small_writes_from_many_clients_wait_when_disk_space_is_low(served):
     clients = [served.attached() for _ in range(150)]
     served.clients.disk_reserve.measured(space(1.1, total=64 * MIB))
     for client in clients:
@@ -239,14 +240,14 @@ def test_long_writes_that_wait_for_the_disk_hold_bounded_memory(served):
     assert last.connection.stops == 1
 
 
-def test_free_pages_allow_a_long_write_only_if_the_volume_lasts_without_them():
+def test_free_database_pages_admit_a_large_write_only_if_the_volume_also_has_space():
     room = DiskReserve(16 * MIB)
     for free, reusable, is_too_long in ((130, 0, True), (130, 800, False), (63, 800, True)):
         room.measured(Space(1024 * MIB, free * MIB, reusable * MIB, 0))
         assert room.is_too_long(16 * MIB, 0) == room.needs_room == is_too_long
 
 
-def test_entries_lessen_the_room_until_a_measurement_or_a_report_shows_them():
+def test_applied_entries_are_subtracted_from_free_space_measured_before_them():
     room = DiskReserve()
     room.measured(with_room(20))
     room.applied(7, 8 * MIB)
@@ -259,7 +260,7 @@ def test_entries_lessen_the_room_until_a_measurement_or_a_report_shows_them():
     ("rooms_mib", "is_too_long"),
     [((900, 12, 12), True), ((900, 12, 18), False), ((12, 900, 900), True)],
 )
-def test_each_member_gets_a_share_of_its_own_room_and_of_a_quorums(
+def test_a_replica_limits_writes_to_its_share_of_local_and_quorum_disk_space(
     ensemble, rooms_mib, is_too_long
 ):
     for order in permutations((1, 2, 3)):
@@ -269,7 +270,7 @@ def test_each_member_gets_a_share_of_its_own_room_and_of_a_quorums(
         assert ensemble[order[0]].clients.disk_reserve.is_too_long(len(LONG), 0) == is_too_long
 
 
-def test_a_write_through_one_replica_lessens_the_room_of_all(ensemble):
+def test_a_write_through_one_replica_reduces_the_free_space_estimate_on_all(ensemble):
     reserves = [ensemble[number].clients.disk_reserve for number in (1, 2, 3)]
     for reserve in reserves:
         reserve.measured(with_room(10))
@@ -278,7 +279,7 @@ def test_a_write_through_one_replica_lessens_the_room_of_all(ensemble):
     assert [reserve.room_bytes // MIB for reserve in reserves] == [9, 9, 9]
 
 
-def test_the_report_of_an_older_release_tells_no_room():
+def test_a_report_from_an_older_release_counts_as_unlimited_disk_space():
     report = Report(1, (), 2, 3, is_short=False)
     assert decode(encode(report)[:-8]) == report
     assert DiskReserve().left_of(report.room_bytes, 2) > TIB

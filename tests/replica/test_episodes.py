@@ -13,7 +13,7 @@ from tests.support.episodes import twice
 
 pytestmark = pytest.mark.costly
 
-CLOCKS = "now_ms echoed_ms heard_ms quiet_since_ms paused_ms look_ms"
+CLOCKS = "now_ms echoed_ms heard_ms quiet_since_ms paused_ms next_poll_ms"
 INDEXES = (
     "RefusalLog.count admitted first_pending applied Transfers.<number> PendingChanges.<number>"
 )
@@ -152,7 +152,8 @@ EPISODES = [
 def test_an_episode_leaves_nothing_behind(episode, monkeypatch):
     monkeypatch.setattr(stock, "CHUNK_RECORDS", 1)
     ensemble = ServedEnsemble.led(3, flush_every=1)
-    leader, (follower, bystander) = ensemble.leader, ensemble.followers
+    leader = ensemble.leader
+    (follower, bystander) = ensemble.followers
     for number in ensemble.living:
         ensemble[number].replica.disk_reserve.measured(ROOMY)
     a_session_expires(ensemble, leader, follower)

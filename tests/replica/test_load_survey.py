@@ -1,4 +1,4 @@
-"""Any replica tells the load of the whole ensemble, and hides one team's load from another."""
+"""Any replica reports the whole ensemble's load, and hides one team's load from another."""
 
 import json
 
@@ -41,7 +41,7 @@ def logged_in(ensemble, login, replica=1):
     return client
 
 
-def test_a_follower_adds_up_all_replicas_and_puts_the_busiest_first():
+def test_a_follower_sums_the_load_of_all_replicas_and_lists_the_busiest_first():
     ensemble = ServedEnsemble.led(3)
     writers = [logged_in(ensemble, "batch:pw", replica) for replica in (1, 2, 3)]
     asker = ensemble.client(ensemble.followers[0])
@@ -58,7 +58,7 @@ def test_a_follower_adds_up_all_replicas_and_puts_the_busiest_first():
     assert figures == [("/busy", 15, 3, 0), ("/quiet", 0, 1, 1)]
 
 
-def test_a_repeated_pattern_is_estimated_and_the_tables_are_bounded():
+def test_sampling_estimates_alternating_requests_correctly_and_tables_are_bounded():
     ensemble = ServedEnsemble.led(1)
     client = ensemble.client(1)
     begin(ensemble, client)
@@ -91,7 +91,7 @@ def test_a_delayed_write_is_counted_once():
     assert finish(company.ensemble, client)["users"][0]["writes"] == 10
 
 
-def test_an_older_replica_is_named_and_not_asked():
+def test_a_replica_on_an_older_release_is_listed_as_missing_and_not_queried():
     ensemble = ServedEnsemble.led(3)
     ensemble[1].replica.links.ready[2].level = 12
     client = ensemble.client(1)

@@ -34,7 +34,8 @@ def test_clients_that_never_pause_do_not_hold_up_the_reports(ensemble):
 
 
 def test_a_barrier_that_is_asked_of_a_deposed_leader_does_no_harm(ensemble):
-    old, other = ensemble.leader, ensemble.followers[0]
+    old = ensemble.leader
+    other = ensemble.followers[0]
     ensemble.pause(old)
     ensemble.run(3000)
     new = ensemble.leader
@@ -49,8 +50,10 @@ def test_a_barrier_that_is_asked_of_a_deposed_leader_does_no_harm(ensemble):
 
 def test_a_sync_sees_a_write_that_a_follower_answered_before_the_leader_committed_it(ensemble):
     """Rule L6 of `leader`; here the leader reads the question before the follower's Ack."""
-    leader, (behind, quick) = ensemble.leader, ensemble.followers
-    reader, writer = ensemble.client(behind), ensemble.client(quick)
+    leader = ensemble.leader
+    (behind, quick) = ensemble.followers
+    reader = ensemble.client(behind)
+    writer = ensemble.client(quick)
     ensemble.network.cut = {(leader, behind)}
     writer.create("/answered")
     ensemble.until(lambda: ensemble.node(leader).last_index > ensemble.node(quick).last_index)
@@ -84,7 +87,8 @@ def with_trees(monkeypatch):
     monkeypatch.setattr(stock, "CHUNK_RECORDS", 1)
     monkeypatch.setattr(snapshot_transfers, "STANDSTILL_MS_MAX", 3000)
     ensemble = ServedEnsemble.led(3, flush_every=1)
-    stopped, client = ensemble.followers[0], ensemble.client(ensemble.leader)
+    stopped = ensemble.followers[0]
+    client = ensemble.client(ensemble.leader)
     for number in range(9):
         client.create(f"/{number}")
     ensemble.run(550)
@@ -100,7 +104,8 @@ def test_a_transfer_goes_on_when_its_link_is_replaced(with_trees, monkeypatch):
     ensemble.hosts[behind].wipe()
     ensemble.start(behind)
     ensemble.until(lambda: ensemble[behind].replica.transfers.is_receiving)
-    before, offered = links[behind], ensemble.counts["snapshot sent"]  # some may have been refused
+    before = links[behind]
+    offered = ensemble.counts["snapshot sent"]  # some may have been refused
     with ensemble.stuck_disk(behind):
         assert ensemble.network.dial_too(behind, ensemble.leader)
         ensemble.until(lambda: links[behind] is not before)
@@ -173,7 +178,8 @@ def test_a_replica_that_reuses_write_numbers_stops_instead_of_stalling_its_clien
 def test_a_tree_of_a_later_leader_is_not_taken_before_that_is_heard(count):
     """Who lacks its state asks the old one, which may follow the new one by then."""
     ensemble = ServedEnsemble.led(5)
-    old, lacking = ensemble.leader, ensemble.followers[0]
+    old = ensemble.leader
+    lacking = ensemble.followers[0]
     ensemble.network.isolate({old, lacking})
     for _ in range(5):
         ensemble.propose(old)
@@ -285,7 +291,8 @@ def test_no_more_is_offered_over_a_link_that_is_slower_than_the_others(offering)
 def test_a_leader_whose_disk_hangs_hands_over(voters):
     """Others commit without it, until its memory is full; of five, one more disk may hang."""
     ensemble = ServedEnsemble.led(voters)
-    old, (home, *others) = ensemble.leader, ensemble.followers
+    old = ensemble.leader
+    (home, *others) = ensemble.followers
     client = ensemble.client(home)
     with ensemble.stuck_disk(old), ensemble.stuck_disk(others[0]) if others[1:] else nullcontext():
         for number in range(60):
@@ -300,7 +307,8 @@ def test_a_leader_whose_disk_hangs_hands_over(voters):
 def test_a_leader_whose_log_waits_for_a_checkpoint_leads_on_while_that_makes_progress():
     """One client's bulk load can cause this, and would cause it at the next leader as well."""
     ensemble = ServedEnsemble.led(3)
-    old, client = ensemble.leader, ensemble.client(ensemble.followers[0])
+    old = ensemble.leader
+    client = ensemble.client(ensemble.followers[0])
     with ensemble.stuck_disk(old):
         for number in range(60):
             client.create(f"/{number}", bytes(ensemble.plan.limits.uncommitted // 40))
@@ -314,8 +322,10 @@ def test_a_leader_whose_log_waits_for_a_checkpoint_leads_on_while_that_makes_pro
 @pytest.mark.rule("effects 4")
 def test_a_replica_serves_the_snapshot_that_includes_its_own_pending_write():
     ensemble = ServedEnsemble.led(3, flush_every=1)
-    writer, behind = ensemble.client(ensemble.leader), ensemble[ensemble.followers[0]].replica
-    early, machine = ensemble.client(behind.id), behind.machine
+    writer = ensemble.client(ensemble.leader)
+    behind = ensemble[ensemble.followers[0]].replica
+    early = ensemble.client(behind.id)
+    machine = behind.machine
     early.create("/own")
     ensemble.network.partition({(ensemble.leader, behind.id)})
     for number in range(30):

@@ -33,7 +33,8 @@ class TracedCalls:
         if event != "call" or not (file := file_of(frame)):
             return
         self.calls.append((file, frame.f_code.co_qualname))
-        callers, caller = [], frame.f_back
+        callers = []
+        caller = frame.f_back
         while caller is not None:
             callers += filter(None, [file_of(caller)])
             caller = caller.f_back
@@ -65,7 +66,8 @@ def way_of(request: bytes) -> TracedCalls:
         follower.input(poller.serve, poller.wait(10))
         assert ensemble.run_until(is_answered)
 
-    way, tracer = TracedCalls(), sys.getprofile()
+    way = TracedCalls()
+    tracer = sys.getprofile()
     with closing(Poller()) as poller, ours, theirs:
         ours.settimeout(0)
         theirs.settimeout(0)

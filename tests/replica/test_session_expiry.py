@@ -199,7 +199,8 @@ def test_ages_follow_the_replicas_own_clock_whatever_the_time_of_day():
 
 
 def test_a_year_of_notes_is_bounded_and_gives_each_age_within_one_percent():
-    ages, seconds = WriteAges(0, WALL_MS, 0), 0
+    ages = WriteAges(0, WALL_MS, 0)
+    seconds = 0
     for zxid in range(1, 60_000):
         seconds += 1 if zxid % 1000 else 500_000
         ages.note(zxid, WALL_MS, 1000 * seconds)
@@ -366,7 +367,7 @@ def test_a_timeout_must_pass_on_the_leaders_clock_too():
     assert [list(expiry.overdue(now_ms)) for now_ms in (4000, 6999, 7000)] == [[], [], [7]]
 
 
-def test_a_barred_session_lives_while_a_replica_that_lags_still_hears_it():
+def test_a_revoked_session_does_not_expire_while_a_lagging_replica_reports_its_pings():
     expiry = expiry_with_home()
     expiry.barred(7, TIMEOUT_MS, 100, index=5)
     for now_ms in range(200, 5 * TIMEOUT_MS, 100):

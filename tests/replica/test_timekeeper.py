@@ -1,4 +1,4 @@
-"""The leader's record of elapsed time."""
+"""How the leader advances the replicated clock by which reservations expire."""
 
 import pytest
 
@@ -18,11 +18,11 @@ class Leader(Reserving):
         self.keeper = Timekeeper(self.origin)
 
     def tick(self, now_ms, leads=True):
-        """Apply what the previous tick has proposed, and look."""
+        """Apply the write that the previous tick proposed, then poll the timekeeper."""
         if self.origin.pending:
             self.write(self.origin.pending[0][0])
             self.origin.resolve(1, self.origin.first_pending)
-        self.keeper.look(self.machine, now_ms, leads=leads)
+        self.keeper.poll(self.machine, now_ms, leads=leads)
 
     def end_ms(self, now_ms):
         while self.names:
@@ -30,24 +30,24 @@ class Leader(Reserving):
         return now_ms
 
 
-def test_the_latency_of_commits_does_not_add_up():
+def test_commit_latency_does_not_accumulate_and_delay_a_reservations_expiry():
     leader = Leader()
     leader.reserve(600_000)
     assert 600_000 <= leader.end_ms(0) < 601_000
 
 
 @pytest.mark.parametrize("paused_at_ms", range(1000, 2100, 100))
-def test_a_pause_between_reading_the_time_and_a_write_does_not_count(paused_at_ms):
+def test_a_leader_stall_just_before_a_reservation_is_created_does_not_shorten_its_ttl(paused_at_ms):
     leader = Leader()
     leader.reserve(600_000, path="/other")
     for now_ms in range(0, paused_at_ms, 100):
         leader.tick(now_ms)
-    leader.reserve(5000)  # sent a minute after the time that this round has read
+    leader.reserve(5000)  # arrives in a 60 s stall, after the leader has read its clock
     leader.tick(paused_at_ms)
     assert leader.end_ms(paused_at_ms + 60_000) >= paused_at_ms + 65_000
 
 
-def test_a_new_leader_counts_the_time_that_it_has_seen_pass_as_a_follower():
+def test_a_new_leader_counts_the_time_it_observed_as_a_follower_toward_ttls():
     follower = Leader()
     follower.reserve(10_000)
     follower.elapse(0)
@@ -57,7 +57,7 @@ def test_a_new_leader_counts_the_time_that_it_has_seen_pass_as_a_follower():
     assert 510_000 <= follower.end_ms(508_000) < 510_500
 
 
-def test_a_leader_with_nothing_else_to_do_works_off_a_backlog_at_each_tick(monkeypatch):
+def test_an_idle_leader_deletes_a_batch_of_expired_reservations_in_every_tick(monkeypatch):
     monkeypatch.setattr("coord.operations.reservations.ENDED_AT_ONCE", 1)
     ensemble = ServedEnsemble.led(3)
     client = ensemble.client(1)

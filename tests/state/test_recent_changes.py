@@ -18,7 +18,7 @@ def test_memory_is_bounded_with_the_largest_values():
     assert recent.lost_zxid == 99 - 8
 
 
-def test_the_last_acl_of_a_znode_goes_with_its_delete():
+def test_a_deleted_znodes_final_acl_is_evicted_together_with_its_delete_event():
     recent = RecentChanges(0, 1 << 20)
     for zxid in range(2, 20_000, 2):
         recent.note_last_acl(b"/a", zxid - 1, zxid, b"%d" % zxid)

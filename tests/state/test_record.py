@@ -15,7 +15,8 @@ from coord.state.record import OPEN_ACL, NodeKind, new_head, next_version, seale
 from coord.wire.records import StatRecord
 from tests.state.trees import damaged
 
-INT_MAX, INT_MIN = 2**31 - 1, -(2**31)
+INT_MAX = 2**31 - 1
+INT_MIN = -(2**31)
 LONGS = st.integers(-(2**63), 2**63 - 1)
 INTS = st.integers(INT_MIN, INT_MAX)
 
@@ -108,7 +109,7 @@ def test_a_record_of_any_size_is_intact_at_its_own_path_only(size):
     assert not znode.is_intact(b"/b", record)
 
 
-def test_every_byte_of_the_open_acl_is_compared():
+def test_is_open_acl_at_rejects_any_altered_or_truncated_acl():
     assert znode.is_open_acl_at(b"x" + OPEN_ACL, 1)
     for at in range(len(OPEN_ACL)):
         other = bytearray(OPEN_ACL)

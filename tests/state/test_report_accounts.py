@@ -1,4 +1,4 @@
-"""The reports of a user who may only read have their own limits, and fill no quota."""
+"""Status reports of users with only a read grant have their own limits, and count in no quota."""
 
 from random import Random
 
@@ -19,7 +19,7 @@ MEGABYTE = "x" * 1_000_000
 
 
 def teams(settings=SETTINGS):
-    """Connections 1 and 4 are one reader's, 3 is another reader's, and 2 is the owner's."""
+    """Set up a quota and connections: 1 and 4 as reader web, 3 as reader cron, 2 as the owner."""
     shell = MachineShell(settings)
     shell.run(
         "user add web pw r:/a; user add owner pw w:/a; user add cron pw r:/a; access closed;"
@@ -37,7 +37,7 @@ def test_reports_fill_the_owners_quota_only_below_level_13(level, answer):
     assert shell.run(f"create:1 {FOLDER}/r; 2: create /a/new") == answer
 
 
-def test_the_owner_cannot_evade_its_quota_by_reports():
+def test_reports_created_with_a_write_grant_still_count_toward_the_quota():
     assert teams().run(f"2: create:1 {FOLDER}/r {MEGABYTE}") == "-125"
 
 
@@ -48,7 +48,7 @@ def test_a_new_quota_does_not_count_existing_reports():
     assert list(tally(shell.server.machine.store, b"/a", for_quota=True)) == [(2, 1)]
 
 
-def test_all_sessions_of_a_user_share_a_number_of_reports_and_other_users_keep_theirs():
+def test_the_limit_on_report_znodes_applies_per_user_across_sessions():
     shell = teams()
     for number in range(1, ZNODES_MAX):
         assert shell.run(f"create:1 {FOLDER}/{number}") == f"{FOLDER}/{number}"
@@ -57,7 +57,7 @@ def test_all_sessions_of_a_user_share_a_number_of_reports_and_other_users_keep_t
     assert shell.run(f"delete {FOLDER}/1; 4: create:1 {FOLDER}/r") == f"{FOLDER}/r"
 
 
-def test_data_and_acls_count_as_bytes():
+def test_report_data_and_acls_count_toward_the_users_byte_limit():
     shell = teams()
     whole, rest = divmod(BYTES_MAX, len(MEGABYTE))
     for _ in range(whole):

@@ -189,7 +189,7 @@ def test_lost_files_cost_a_vote_and_come_after_a_full_disk():
     assert diagnose([*rows[:2], replica(3, writes_refused="1")]).exit_status == DISK_FULL
 
 
-def test_the_access_mode_is_that_of_the_newest_log_and_each_door_is_named_once():
+def test_status_shows_the_newest_access_mode_and_each_security_warning_once():
     rows = [
         replica(1, access="warn", commit_index="7", door_1="links", door_2="port"),
         replica(2, access="closed", commit_index="8", door_1="links"),
@@ -203,7 +203,7 @@ def test_the_access_mode_is_that_of_the_newest_log_and_each_door_is_named_once()
     assert diagnose(rows[:2]).exit_status == WELL
 
 
-def test_no_access_mode_is_claimed_before_the_founding_or_for_an_older_release():
+def test_status_shows_no_access_mode_for_uninitialized_or_older_replicas():
     assert [*access([replica(1, access="open", applied_index="0"), replica(2), DOWN])] == []
 
 
@@ -219,7 +219,7 @@ def test_replicas_of_different_ensembles_fail_the_diagnosis(state, words):
     assert "two holders" in advice
 
 
-def test_an_empty_replica_is_no_second_ensemble():
+def test_a_replica_without_data_is_not_reported_as_a_second_ensemble():
     rows = [replica(1, "leader", ensemble="1f"), replica(2, "looking", ensemble="00")]
     assert diagnose(rows).findings[0].startswith("writes and reads work")
 

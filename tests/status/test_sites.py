@@ -21,38 +21,38 @@ def rows_with(*round_trips_ms, **more):
     return [replica(1, "leader", **more), replica(2, **more), replica(3, **more)]
 
 
-def test_the_lines_are_those_of_the_manual():
+def test_the_site_status_output_matches_the_example_in_the_manual():
     rows = rows_with(1, 40, 40, **SITES)
     lines = "\n".join([*layout(rows), *loss_verdicts(rows)])
     assert f"```text\n{lines}\n```" in (ROOT / "docs/operating/monitoring.md").read_text()
 
 
-def test_near_replicas_take_one_line():
+def test_short_round_trips_are_summarized_in_one_line():
     assert list(layout(rows_with(0, 2, 1))) == ["round trips between replicas: at most 2 ms"]
 
 
-def test_no_upper_bound_is_claimed_while_a_voter_is_not_measured():
+def test_round_trips_are_listed_instead_of_summarized_while_a_voter_is_unmeasured():
     rows = [row | {"coord_round_trip_ms_1_2": "2"} for row in rows_with()]
     assert list(layout(rows)) == ["round trips from replica 1: 2 ms to 2"]
 
 
 @pytest.mark.parametrize("rows", [rows_with(), [{"address": "c1:2181", "fault": "refused"}]])
-def test_nothing_is_said_without_figures(rows):
+def test_status_prints_no_site_lines_without_sites_or_round_trips(rows):
     assert [*layout(rows), *loss_verdicts(rows), *leader_notes(rows)] == []
 
 
-def test_the_verdicts_warn_of_a_missing_voter():
+def test_the_site_failure_analysis_warns_when_a_voter_is_already_missing():
     assert "a voter is missing" in loss_verdicts(rows_with(counting="1 3", **SITES))[-1]
 
 
-def test_another_ensembles_figures_are_not_mixed_in():
+def test_sites_and_round_trips_from_another_ensemble_are_ignored():
     ours = rows_with(7, ensemble="1", commit_index="9")[1]
     rows = [ours, rows_with(1, 2, 3, ensemble="2", **SITES)[0]]
     assert round_trips_of(rows) == {(1, 2): 7, (2, 1): 7}
     assert sites_of(rows) == {}
 
 
-def test_a_leader_with_slow_links_is_reported_and_the_exit_status_stays():
+def test_a_leader_with_slow_links_is_reported_without_changing_the_exit_status():
     rows = rows_with(400, 410, 1)
     (note,) = leader_notes(rows)
     assert "replica 1 reaches a replication quorum in 400 ms, and replica 2 in 1 ms" in note
@@ -60,7 +60,7 @@ def test_a_leader_with_slow_links_is_reported_and_the_exit_status_stays():
 
 
 @pytest.mark.parametrize("round_trips_ms", [(1, 400, 400), (40, 40, 1), (190, 190, 100), (400,)])
-def test_a_far_follower_or_a_small_difference_is_not_reported(round_trips_ms):
+def test_a_distant_follower_or_small_latency_gap_causes_no_slow_leader_note(round_trips_ms):
     assert list(leader_notes(rows_with(*round_trips_ms))) == []
 
 
@@ -68,7 +68,7 @@ class InSites(ServedEnsemble):
     settings = ServedEnsemble.settings.with_site(1, "fra").with_site(2, "ams").with_site(3, "lon")
 
 
-def test_the_metrics_and_the_console_show_what_a_replica_knows():
+def test_metrics_and_console_show_sites_and_round_trips():
     ensemble = InSites.led(3)
     ensemble.run(8000)
     page = metrics(Status(ensemble[2].replica))

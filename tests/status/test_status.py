@@ -42,7 +42,8 @@ def test_an_entry_decided_by_a_fast_quorum_is_on_a_majority():
 
 def test_clients_over_tls_are_listed_apart():
     ensemble = ServedEnsemble.led(1)
-    plain, secure = ensemble.client(1), ensemble.client(1)
+    plain = ensemble.client(1)
+    secure = ensemble.client(1)
     secure.is_secure = True
     told = json.loads(page("/commands/cons", Status(ensemble[1].replica)).body)
     kinds = ("connections", "secure_connections")
@@ -67,7 +68,7 @@ def test_a_reset_clears_the_words_figures_and_not_the_metrics():
     assert (told("mntr"), page("/metrics", Status(ensemble[1].replica))) == before
 
 
-def test_meeting_another_ensemble_warns_and_fails_a_strict_status_but_no_health_check():
+def test_contact_with_another_ensemble_warns_and_fails_only_the_strict_status_check():
     replica = ServedEnsemble.led(1)[1].replica
     replica.links.foreign[2] = replica.now_ms
     row = row_of(answer("tell", Status(replica)))

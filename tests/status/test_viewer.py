@@ -1,4 +1,4 @@
-"""What monitoring says about access, and which paths it names to a stranger."""
+"""The access metrics, and which paths status pages show to a client without a login."""
 
 from coord.status.admin_pages import page
 from coord.status.status import Status
@@ -8,9 +8,10 @@ from tests.console.teams import TwoTeams
 from tests.status.moments import answer_to
 
 
-def test_a_stranger_sees_only_the_paths_that_anyone_is_granted_at_that_moment():
+def test_an_anonymous_viewer_sees_only_paths_currently_granted_to_anyone():
     teams = TwoTeams()
-    viewer, path = Viewer(teams.replica.machine), b"/teams/bank/lock"
+    viewer = Viewer(teams.replica.machine)
+    path = b"/teams/bank/lock"
     assert viewer.shown(path) == HIDDEN
     teams.change(UserAction.GRANT, "anyone", reads="/teams/bank")
     assert viewer.shown(path) == path

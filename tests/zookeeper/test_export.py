@@ -28,7 +28,9 @@ def test_a_znode_is_exported_as_it_was_imported(owner, data, length, creates):
     ("data", "version", "owner"),
     [(b"set", 1, 0), (b"given", 0, CONTAINER_OWNER), (b"", 2, CONTAINER_OWNER)],
 )
-def test_a_container_that_coord_keeps_becomes_persistent(tmp_path, data, version, owner):
+def test_export_turns_a_container_that_coord_keeps_for_its_data_persistent(
+    tmp_path, data, version, owner
+):
     path = tmp_path / "snapshot.0"
     path.write_bytes(snapshot_of(1, 1))
     with scratch_tree(tmp_path) as tree:
@@ -48,7 +50,9 @@ def test_a_container_that_coord_keeps_becomes_persistent(tmp_path, data, version
 def test_an_exported_snapshot_is_whole_and_both_directions_report_progress(tmp_path, monkeypatch):
     monkeypatch.setattr("coord.zookeeper.export._TOLD_EVERY", 3)
     monkeypatch.setattr("coord.zookeeper.snapshots._TOLD_EVERY", 3)
-    path, written, read = tmp_path / "snapshot.0", [], []
+    path = tmp_path / "snapshot.0"
+    written = []
+    read = []
     path.write_bytes(snapshot_of(3, 40))
     with scratch_tree(tmp_path) as tree:
         read_snapshot(tree, path, 0, lambda *told: read.append(told))

@@ -193,7 +193,8 @@ class Admission:
     ) -> None:
         # Log a wrong password as an empty one. A backup that replays the log has no key to check
         # passwords with, and would accept it.
-        shown, key = request.password or b"", state.settings.password_key
+        shown = request.password or b""
+        key = state.settings.password_key
         if shown and key and not hmac.compare_digest(password_of(key, request.session_id), shown):
             shown = b""
         body = AttachRequest(request.session_id, shown, connection.timeout_ms)
@@ -273,10 +274,12 @@ class Admission:
     ) -> None:
         """Count the session that a write may have created after its client left."""
         connection = request.connection
-        session_id, attachment = connection.session_id, connection.attachment
+        session_id = connection.session_id
+        attachment = connection.attachment
         if request.opcode == ATTACH and body and not error:  # a withdrawn ATTACH has no body
             session = jute.decode(Attached, body)[0]
-            session_id, attachment = session.session_id, session.attachment
+            session_id = session.session_id
+            attachment = session.attachment
         self._abandon(connection, session_id, attachment, state)
 
     def _abandon(

@@ -16,9 +16,10 @@ replica's loop, the waiting clients get a *turn*. A *long reply* is built over s
 5. While too many writes are pending, a client with a pending write may not begin another. Each
    client may have one, so none stalls because of the others, unless the disks lack the room.
 6. A client that has read nothing for its session timeout, and for at least 10 s, is cut off.
-7. Every write waits behind all pending ones. So unless `write_shares` is off, the writers share
-   a load of LOAD_MAX. A *bulk writer* has used up its equal share of a full queue. While there are
-   several, each waits at its share. A lone one does not: on a slow link it needs a long pipeline.
+7. Every write waits behind all pending ones. So unless `write_shares` is off, the writers share a
+   load of LOAD_MAX. A *bulk writer* has used up its equal share of a full queue. While there are
+   several, each waits at its share. A single bulk writer is not limited, because on a slow link it
+   needs a long pipeline.
 """
 
 from typing import Final
@@ -46,7 +47,8 @@ PARKED_BYTES_MAX: Final = 64 << 20
 UNSENT_BYTES_MAX: Final = 24 << 20
 """Unsent replies of all clients; beyond it, the portion is small (rule 3)."""
 SLICED_BYTES_MAX: Final = 128 << 20
-"""With this much unsent, only modest replies are built: a long one can add half as much again."""
+"""Above this many unsent bytes, replies longer than MODEST_BYTES are postponed. A single long reply
+could add another 50%."""
 MODEST_BYTES: Final = 1 << 20
 """The longest reply that ZooKeeper's clients accept by default; one getData can be as long."""
 PORTION_BYTES: Final = 16 << 10
@@ -58,12 +60,14 @@ OWED_BYTES_MAX: Final = 1 << 20
 TOUCHED_BYTES_MAX: Final = 16 << 20
 """Size of the znodes that one client's pending deletes and setACLs name: 5 ms to read them."""
 RESERVATION_BYTES: Final = TOUCHED_BYTES_MAX // 128
-"""What a write to a reservation counts, besides its lock: it may create or delete five znodes."""
+"""The cost charged for a reservation write, on top of the size of the lock's znode. Such a write
+may create or delete five znodes."""
 LOAD_MAX: Final = 1000
-"""The `Origin.load` of a full queue (rule 7): one log entry of small writes."""
+"""The `Origin.load` at which the write queue counts as full: one log entry of small writes."""
 RECENT_MS: Final = 2000
-"""How long a bulk writer, or a write that was held back, is remembered. One commit can empty the
-queue, and the first writer to fill it again must not pass for a lone one."""
+"""How long to remember that a client was a bulk writer, or that a write was throttled. One commit
+can empty the queue, and the first client to refill it must not be taken for the only bulk
+writer."""
 STEP_MS: Final = 1000
 """A tick counts as this long at most: a stall of this process must not cut clients off."""
 READS_NOTHING: Final = (
@@ -72,7 +76,7 @@ READS_NOTHING: Final = (
 DELETE: Final = int(OpCode.DELETE)
 SET_ACL: Final = int(OpCode.SET_ACL)
 RESERVE: Final = int(OpCode.RESERVE)
-"""The writes from this op code on are those of reservations."""
+"""All writes with this op code or a higher one operate on reservations."""
 
 
 class BackPressure:
@@ -93,7 +97,7 @@ class BackPressure:
         self._outstanding_max = limits.outstanding_max
         self._shares_queue = limits.write_shares
         self._bulk_writers: dict[Connection, int] = {}
-        """When each of them last used up its share (rule 7)."""
+        """When each bulk writer last used up its share of the write queue (rule 7)."""
         self._held_until_ms = 0
         self._busy_ms = limits.busy_ms
         self._origin = origin
@@ -106,9 +110,9 @@ class BackPressure:
         self.await_sweep: set[Connection] = set()
         """Those among them whose next request waits for a session's end (`session_endings`)."""
         self.await_disk: dict[Connection, int] = {}
-        """Those whose next write waits for its share of the disks, and the length of that write."""
+        """The connections whose next write waits for disk space, with that write's size."""
         self._await_memory: set[Connection] = set()
-        """Those whose next reply has proved longer than MODEST_BYTES while much was unsent."""
+        """The connections whose next reply exceeds MODEST_BYTES and waits for free memory."""
         self.portion = OUTBOX_PAUSE_BYTES
         """With more than this unsent, a connection's next requests are parked."""
         self._pending_bytes_max = PENDING_BYTES_MAX
@@ -123,7 +127,8 @@ class BackPressure:
         """Whether a write may queue behind unanswered requests; sets `request.reads_bytes`."""
         if self._holds_writes_of(request.connection):
             return False
-        connection, opcode = request.connection, request.opcode
+        connection = request.connection
+        opcode = request.opcode
         if type(connection.queue[-1]) is bytes:
             # The reads before this write must not see it. So once it is sent, they can no longer be
             # parked, and their replies will need memory.
@@ -160,7 +165,7 @@ class BackPressure:
         return size > 0 and self._disk_reserve.must_wait(size, self._origin.pending_bytes)
 
     def unpark(self, connection: Connection) -> bytes:
-        """Return a connection's first parked request, which waits no longer."""
+        """Dequeue a connection's first parked request, and clear its waits for disk and memory."""
         self.await_disk.pop(connection, None)
         self._await_memory.discard(connection)
         return connection.unpark()
@@ -183,14 +188,17 @@ class BackPressure:
         return is_at_limit or self._origin.pending_bytes > self._pending_bytes_max  # rule 5
 
     def _holds_writes_of(self, connection: Connection) -> bool:
-        """Decide whether a client with unanswered requests must wait (rules 5 and 7)."""
+        """Return whether to throttle a client, because the write queue or its share is full."""
         if self._has_many_writes or (self._shares_queue and self._waits_at_share(connection)):
             self._held_until_ms = self._ticked_ms + RECENT_MS
             return True
         return False
 
     def _waits_at_share(self, connection: Connection) -> bool:
-        """Note whether a client is a bulk writer, and return whether it must wait (rule 7)."""
+        """Return whether a client has used up its share of the queue, and has competitors.
+
+        A client that has used up its share is recorded as a bulk writer (rule 7).
+        """
         shares = len(self._bulk_writers)
         if self._origin.load >= LOAD_MAX:
             shares = max(shares, self._origin.writers)
@@ -209,7 +217,7 @@ class BackPressure:
             if connection.load >= LOAD_MAX:
                 self._held_until_ms = self._ticked_ms + RECENT_MS
             return True
-        # A client that awaits each reply is no bulk writer, however small its share is.
+        # A client with only one request in flight is not throttled by its share of the queue.
         may_be_held = len(connection.queue) > 1 or connection.parking or self._has_many_writes
         if may_be_held and connection.queue and self._holds_writes_of(connection):
             return True
@@ -255,7 +263,8 @@ class BackPressure:
     def spent(self, connection: Connection, took_ms: int, now_ms: int) -> None:
         """Count a costly read. After `busy_ms` of them in a round, each client has one per turn."""
         if self._costly_round_ms != now_ms:
-            self._costly_ms, self._costly_round_ms = 0, now_ms
+            self._costly_ms = 0
+            self._costly_round_ms = now_ms
         self._costly_ms += took_ms
         if self._costly_ms >= self._busy_ms:
             self.park(connection)
@@ -273,7 +282,7 @@ class BackPressure:
         if self._lacks_memory and connection.park_reads():
             reply = self._if_modest(connection, frame, reply)
         self.sliced.begin(connection, reply)
-        self._answered_bytes += TURN_BYTES // 4  # for its first slice
+        self._answered_bytes += TURN_BYTES // 4  # the estimated cost of the reply's first slice
 
     def _if_modest(self, connection: Connection, frame: bytes, reply: Slices) -> Slices:
         """Build a reply, but drop it and park its request once it exceeds MODEST_BYTES.

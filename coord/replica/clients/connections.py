@@ -97,16 +97,17 @@ class Connection(Outbox):
         self.queue_bytes = 0
         self.owed_bytes = 0
         self.load = 0
-        """Its part of `Origin.load`."""
+        """The estimated work in this connection's pending writes: its part of `Origin.load`."""
         self.longest_write = 0
         """The longest queued write: a read behind it may find that much data."""
         self.sync: InFlightRequest | None = None
-        """The unanswered sync in the queue, or a delayed login or write; later ones are parked."""
+        """The request that blocks all later ones: an unanswered sync, or a delayed login or
+        write."""
         self.parking = False
         self.parked: deque[bytes] = deque()
         """The parked requests; they count in `queue_bytes`."""
         self._reserved_barriers: dict[bytes, int] = {}
-        """The token that each parked sync has reserved, by the sync's frame."""
+        """Maps the frame of each parked sync to the token of the read barrier reserved for it."""
         self.paused = False
         """Whether the driver must not read from the socket."""
         self.long_bytes = 0
@@ -134,9 +135,11 @@ class Connection(Outbox):
         self.releases_on_crash = False
         """Whether an orderly close by the client ends the session: see `release_on_crash`."""
         self.is_barred = False
-        """Whether the session has lost a right, and is barred when the connection closes."""
+        """Whether a right that the session needs was revoked. If so, closing the connection bars
+        the session: it can then neither write nor be resumed."""
         self.introduction = b""
-        """The INTRODUCE of a local session, which counts only after its upgrade."""
+        """A local session's INTRODUCE request (host and pid). It is proposed only when the session
+        is upgraded to a replicated one."""
         self.head = b""
         """The bytes that begin each of its writes in the log: session, attachment, identities."""
         self.lease_lost_ms = -1
@@ -179,11 +182,14 @@ class Connection(Outbox):
         self.head = operation_head(self.session_id, self.attachment, self.identities)
 
     def introduce(self, request: bytes) -> None:
-        """Keep the INTRODUCE of a local session."""
+        """Save a local session's INTRODUCE request until the session becomes replicated."""
         self.introduction = request
 
     def keeps_right(self, grant: NeededGrant) -> bool:
-        """Tell whether the client may still get an event; if not, bar it: no watch stays silent."""
+        """Return whether the client still has the grant that a watch event requires.
+
+        If not, its session is barred, so that the client learns that its watch no longer works.
+        """
         access = grant.access
         if access.serves(rights_of(access, self.caller), grant.path, grant.right):
             return True
@@ -191,7 +197,7 @@ class Connection(Outbox):
         return False
 
     def bar(self, fault: str = LOST_WATCH) -> None:
-        """Answer nothing more, and close; the session is barred then (`barring`)."""
+        """Stop replying and close the connection. `revocation` then blocks the session for good."""
         if not self.ending:
             self.is_barred = True
             self.drop_parked()
@@ -238,7 +244,7 @@ class Connection(Outbox):
             self.ending = True
 
     def add_load(self, load: int) -> None:
-        """Count a pending write, or with a negative `load` one that was applied."""
+        """Add the load of a newly pending write, or subtract that of an applied one."""
         self.load += load
 
     def add_read(self, frame: bytes) -> None:
@@ -258,7 +264,7 @@ class Connection(Outbox):
         self.sync = None
 
     def wait_behind(self, request: InFlightRequest | None) -> None:
-        """Keep the parked requests parked while the first is delayed; None: the wait is over."""
+        """Block the connection's parked requests behind a delayed request. None unblocks them."""
         self.sync = request
 
     def send_replies(self, zxid: int) -> bool:
@@ -327,7 +333,10 @@ class Connection(Outbox):
         self.queue_bytes += len(frame) + PARKED_BYTES
 
     def note_reserved_barrier(self, frame: bytes, token: int) -> None:
-        """Note a parked sync's barrier. Of equal frames the last counts, which covers them all."""
+        """Remember the read barrier reserved for a parked sync.
+
+        Identical frames share the newest barrier, which is valid for the earlier syncs too.
+        """
         self._reserved_barriers[frame] = token
 
     def take_reserved_barrier(self, frame: bytes) -> int | None:
@@ -419,7 +428,8 @@ class Connection(Outbox):
             return True
         if not self.paused:
             return False
-        before, self.unread_bytes = self.unread_bytes, self.transport.unread_bytes()
+        before = self.unread_bytes
+        self.unread_bytes = self.transport.unread_bytes()
         return bool(self.queue) or self.stops > 0 or self.unread_bytes > before
 
     @property
@@ -441,7 +451,8 @@ class Connection(Outbox):
         self.drop_parked()
         self.drop_output()
         self.protocol.let_go()
-        self.transport, self._woken = NOWHERE, NOWHERE.woken
+        self.transport = NOWHERE
+        self._woken = NOWHERE.woken
         self.caller.watcher = None
         self.caller.deliver = _unheard
         self.caller.count_hidden = None
@@ -460,7 +471,7 @@ class SessionActivity:
     def attach(self, session_id: int, attachment: int) -> None:
         """Note a session's new attachment, and cut its older connection."""
         self.attached.add(session_id)
-        if attachment != BARRED:  # else its last ping must still reach the leader
+        if attachment != BARRED:  # a barred session's last ping must still be reported
             self.heard.discard(session_id)
         connection = self.connections.get(session_id)
         if connection is None:

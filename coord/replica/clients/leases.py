@@ -37,7 +37,7 @@ class ReplicaLease:
         return now_ms - self.echoed_ms <= self.duration_ms
 
 
-class _Question:
+class _BarrierInFlight:
     """A request for a barrier, and the syncs that arrived before it was sent."""
 
     def __init__(self, token: int, sent_ms: int, syncs: list[Sync]) -> None:
@@ -51,7 +51,7 @@ class ReadBarriers:
 
     A *barrier* is the leader's commit index, as in Raft's ReadIndex. It covers only what was
     committed before it was asked for, so a sync that arrives later needs another one. The replica
-    asks for that when all earlier questions are answered, or after a short gap (`read_pacing`).
+    asks for that when all earlier requests are answered, or after a short gap (`read_pacing`).
 
     A sync that is parked behind other requests of its connection *reserves* a barrier on arrival.
     Otherwise the syncs of threads that share a client would take one round trip after another.
@@ -69,26 +69,26 @@ class ReadBarriers:
         """`start` numbers the replica's process; with it, barrier tokens differ across restarts."""
         self._pings: dict[Connection, InFlightRequest] = {}
         self.waiting: list[Sync] = []
-        self._asked: list[_Question] = []
-        self._confirmed: list[tuple[int, _Question]] = []
+        self._asked: list[_BarrierInFlight] = []
+        self._confirmed: list[tuple[int, _BarrierInFlight]] = []
         self._token = self._reserved_token = self._passed_token = start << 32
 
     @property
     def is_wanted(self) -> bool:
-        """Whether a sync needs a barrier that has not been asked for."""
+        """Whether a sync is waiting for a read barrier that has not been requested yet."""
         return bool(self.waiting) or self._reserved_token > self._token
 
     def reserve(self) -> int:
-        """Return the token of the first barrier that covers a sync which arrives now."""
+        """Reserve the next read barrier for a sync that arrives now, and return its token."""
         self._reserved_token = self._token + 1
         return self._reserved_token
 
     def has_passed(self, token: int) -> bool:
-        """Whether a reserved barrier, or a later one, is applied."""
+        """Whether this replica has applied the log up to the read barrier with this token."""
         return token <= self._passed_token
 
     def add(self, request: InFlightRequest, body: bytes, reserved: int | None = None) -> None:
-        """Take a sync, with the token that it has reserved, if any; `passed` returns the sync."""
+        """Queue a sync behind its reserved read barrier, or otherwise behind the next one."""
         if reserved is not None:
             for question in [each for _, each in self._confirmed] + self._asked:
                 if question.token >= reserved:
@@ -114,7 +114,7 @@ class ReadBarriers:
                 self.add(request, b"")
 
     def ask_due_ms(self, now_ms: int) -> int:
-        """Return when the next barrier may be asked for."""
+        """Return the earliest time at which to request another read barrier from the leader."""
         if not self._asked:
             return now_ms
         return next_confirmation_ms(self._asked[0].sent_ms, self._asked[-1].sent_ms)
@@ -124,23 +124,23 @@ class ReadBarriers:
         if not self.is_wanted or now_ms < self.ask_due_ms(now_ms):
             return None
         self._token += 1
-        self._asked.append(_Question(self._token, now_ms, self.waiting))
+        self._asked.append(_BarrierInFlight(self._token, now_ms, self.waiting))
         self.waiting = []
         return self._token
 
     def is_lost(self, now_ms: int, after_ms: int) -> bool:
-        """Whether the leader has left a question unanswered for more than `after_ms`."""
+        """Whether the leader has left a barrier request unanswered for more than `after_ms`."""
         return bool(self._asked) and now_ms - self._asked[0].sent_ms > after_ms
 
     def ask_again(self) -> None:
-        """Withdraw the questions, because they may be lost or the leader has changed."""
+        """Requeue the syncs of all unanswered requests, after a timeout or a leader change."""
         self.waiting = [sync for question in self._asked for sync in question.syncs] + self.waiting
         self._asked = []
 
     def confirmed(self, token: int, index: int) -> None:
-        """Take the leader's answer: the barrier is at `index`. Old answers are ignored.
+        """Handle the leader's answer: the barrier is at `index`. Old answers are ignored.
 
-        The answer also serves all earlier questions, whose syncs arrived earlier still. So
+        The answer also serves all earlier requests, whose syncs arrived earlier still. So
         barriers pass in the order of their tokens, even if an answer is lost.
         """
         while self._asked and self._asked[0].token <= token <= self._token:

@@ -1,8 +1,7 @@
-"""Measures what the clients of one replica ask for, while somebody looks at `coord top`.
+"""Samples the requests of one replica's clients while `coord top` runs.
 
-The first requests of a measurement are all recorded. After that the gap between two recorded
-requests grows, and each stands for its gap. So time and memory grow only with the square root of
-the load.
+At first every request is recorded. Then the *gap*, the number of requests per sample, grows, and
+each sample is weighted by its gap. So time and memory grow only with the square root of the load.
 """
 
 import heapq
@@ -29,13 +28,14 @@ from coord.wire.numbers import ABILITIES_PATH, OpCode
 from coord.wire.records import Id
 
 RECORDS_PER_GAP: Final = 64
-"""The mean gap grows by one after this many records: 3,600 records for 100,000 requests."""
+"""The mean sampling interval grows by one request after this many samples. So 100,000 requests
+yield about 3,600 samples."""
 REPORTED_ROWS_MAX: Final = 500
-"""For each table of one replica's report."""
+"""The most rows that a replica reports per table (users, hosts, subtrees, sessions)."""
 WATCHES_READ_MAX: Final = 20
-"""The subtrees of a connection with more watches are estimated from this many."""
+"""The most watches sampled per connection, to estimate how its watches spread over subtrees."""
 STEP_WORK: Final = 1000
-"""Connections and paths that are counted before the replica serves its clients again."""
+"""While building a report, the replica yields to clients after this many connections and paths."""
 NO_LOGIN: Final = "(no login)"
 _NAME_LENGTH_MAX: Final = 128
 _MULTI_HEADER_BYTES: Final = 9
@@ -44,7 +44,7 @@ _ON_A_PATH: Final = (Grant.EXIST, Grant.READ, Grant.WRITE)
 
 @attrs.define
 class Load:
-    """The figures of one row."""
+    """The load counters of one user, host, subtree or session."""
 
     reads: int = 0
     writes: int = 0
@@ -66,11 +66,11 @@ class Load:
 
 
 _Table = defaultdict[tuple[str, str], Load]
-"""By user and name."""
+"""Maps (user, row name) to its load. The row name is a user, host, subtree or session id."""
 
 
 def user_of(identities: Iterable[Id]) -> str:
-    """Name a client by its most specific login; teams may share a certificate."""
+    """Return the user name to show. A password beats a certificate, which teams may share."""
     logins = list(identities)
     if SUPER in logins:
         return "super"
@@ -85,19 +85,19 @@ def user_of(identities: Iterable[Id]) -> str:
 
 
 class LoadSample:
-    """One measurement at one replica."""
+    """The requests sampled at one replica during one measurement period."""
 
     def __init__(self, began_ms: int) -> None:
         self.began_ms = began_ms
         self._records = 0
         self._by_connection: dict[Connection, defaultdict[bytes, Load]] = {}
         self.gap = 1
-        """How many requests the next record stands for."""
+        """The number of requests until the next sample, which is also that sample's weight."""
 
     def record(self, connection: Connection, opcode: int, frame: bytes, reply_bytes: int) -> None:
         """Record a request, which may be malformed."""
         if _path_in(opcode, frame) == ABILITIES_PATH.encode():
-            return  # `coord top` reads it each time that it polls
+            return  # do not count the polling of `coord top` itself
         load = self._load_of(connection, opcode, frame)
         if opcode in LAYOUTS:
             load.writes += self.gap
@@ -105,12 +105,12 @@ class LoadSample:
             load.reads += self.gap
         load.bytes += self.gap * (len(frame) + reply_bytes)
         self._records += 1
-        # With even gaps, a client that alternates two requests would show only one of them.
+        # Vary the interval. With a fixed one, we might sample only one of two alternating requests.
         spread = 1 + 2 * (self._records // RECORDS_PER_GAP)
         self.gap = 1 + crc32(b"%d" % self._records) % spread
 
     def measured(self, connection: Connection, opcode: int, frame: bytes, reply: Slices) -> Slices:
-        """Pass a long reply on, and record its size once it is built."""
+        """Wrap a reply that is built in slices, and record its size when it is complete."""
         parts = yield from reply
         self._load_of(connection, opcode, frame).bytes += sum(map(len, parts))
         return parts
@@ -122,7 +122,7 @@ class LoadSample:
     def report(
         self, connections: Iterable[Connection], machine: StateMachine, now_ms: int
     ) -> Generator[None, None, LoadReport]:
-        """Add the sessions and watches to the recorded requests, in short steps."""
+        """Build the report from the samples, sessions and watches, yielding between short steps."""
         tables = [_Table(Load) for _ in range(4)]
         users, hosts, subtrees, sessions = tables
         work = 0

@@ -79,7 +79,8 @@ class LocalSessions:
 
     def is_for(self, request: ConnectRequest, state: StateMachine) -> bool:
         """Whether a client gets a new local session, or resumes one with the right password."""
-        session_id, settings = request.session_id, state.settings
+        session_id = request.session_id
+        settings = state.settings
         if session_id == 0:
             return self.mode != OFF and settings.format_level >= LOCAL_SESSIONS_LEVEL
         return session_id in self._known and hmac.compare_digest(
@@ -125,7 +126,7 @@ class LocalSessions:
             self._origin.add(encode_operation(connection.head, connection.introduction), None)
 
     def take(self, connection: Connection, opcode: int, frame: bytes) -> None:
-        """Carry out a closeSession or an INTRODUCE, for which a local session needs no write."""
+        """Handle a local session's closeSession or INTRODUCE without writing to the log."""
         if opcode == OpCode.CLOSE_SESSION:
             self.end(connection.session_id)
         elif len(frame) <= INTRODUCTION_BYTES_MAX:

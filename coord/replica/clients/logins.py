@@ -1,15 +1,16 @@
-"""Slows the guessing of passwords, and records in the log as whom each session has logged in.
+"""Throttles password guessing, and records each session's logins in the replicated log.
 
 Rules
 
-1. After a wrong password, each login of that name from that host waits before it is judged, right
-   or wrong: else a missing answer would tell the guesser. The wait grows up to `WAIT_MS_MAX`.
-   Logins wait side by side, so a guesser cannot queue up in front of the owner.
-2. A password that has not matched before may take a slow hash. A replica judges one such login in
-   `HASH_EVERY_MS`, after a burst of `HASHES_AT_ONCE`; the others wait, suspects last.
+1. After a wrong password, each login of that name from that host waits before it is verified, right
+   or wrong: otherwise the delay itself would reveal a wrong guess. The wait grows up to
+   `WAIT_MS_MAX`. Logins wait concurrently, so a guesser cannot queue up in front of the real user.
+2. A password that has not matched before may take a slow hash. A replica verifies one such login in
+   `HASH_EVERY_MS`, after a burst of `HASHES_AT_ONCE`; the others wait, those from throttled hosts
+   last.
 3. A connection's later requests wait behind its login. Its pings do not.
 4. A session's verified identities go into the log, so that it can be barred while it has no
-   connection: see `barring`.
+   connection: see `revocation`.
 """
 
 import heapq
@@ -38,13 +39,14 @@ WAIT_MS_MAX: Final = 1000
 FORGIVEN_MS: Final = 60_000
 """A host's wrong passwords are forgotten after this long without another."""
 GUESSERS_MAX: Final = 10_000
-"""While this many pairs of name and host are remembered, all others wait too."""
+"""The most (user, host) pairs tracked for failed logins. When the table is full, logins of existing
+users from all other hosts are delayed too."""
 HASH_EVERY_MS: Final = 4
 HASHES_AT_ONCE: Final = 10
 
 
 class Logins:
-    """The logins that wait at one replica, and the hosts that have sent wrong passwords."""
+    """Tracks one replica's delayed logins, and the hosts that have sent wrong passwords."""
 
     def __init__(
         self, origin: Origin, warn: Callable[[str], None], clock: Callable[[], int]
@@ -53,31 +55,32 @@ class Logins:
         self._clock = clock
         self._log = RefusalLog(warn, clock, KINDS_MAX)
         self._guessers: dict[tuple[str, str], tuple[int, int]] = {}
-        """(name, host) -> its wait, and the time of its last wrong password; the oldest first."""
+        """Maps (user, host) to its login delay and the time of its last failure, oldest first."""
         self._waiting: list[tuple[int, int, Connection, bool]] = []
-        """A heap: when a login is due, a number, its connection, and whether it may be slow."""
+        """A heap of delayed logins: (due time, tie-breaker, connection, needs a slow hash)."""
         self._slow: deque[Connection] = deque()
-        """The logins that wait only for their slow hash."""
+        """The connections whose login waits only for the rate limit on password hashing."""
         self._numbered = 0
         self._hashed_until_ms = 0
-        self._judged: Connection | None = None
+        self._released: Connection | None = None
 
     def must_wait(self, connection: Connection, frame: bytes, machine: StateMachine) -> bool:
         """Tell whether a login must be parked until `due` returns its connection."""
-        if connection is self._judged:
-            self._judged = None
+        if connection is self._released:
+            self._released = None
             return False
         try:
             credential = decoded(AuthRequest, frame).auth or b""
         except MarshallingError:
             return False
-        proof, host = proof_of(credential), host_in(connection.caller.identities)
+        proof = proof_of(credential)
+        host = host_in(connection.caller.identities)
         wait_ms = self.wait_ms(credential, host, machine)
         is_slow = proof.name in machine.access.passwords and not machine.access.recognise(proof)
         if not wait_ms and (not is_slow or (not self._slow and self._may_hash())):
             return False
-        if is_slow:  # a guesser may leave before its login is judged
-            self._suspect(proof.name, host)
+        if is_slow:  # count a failure now: a guesser may disconnect before the verification
+            self._note_failure(proof.name, host)
         if wait_ms:
             self._numbered += 1
             due_ms = self._clock() + wait_ms
@@ -87,8 +90,9 @@ class Logins:
         return True
 
     def wait_ms(self, credential: bytes, host: str, machine: StateMachine) -> int:
-        """Return how long a login from a host must wait before it is judged (rule 1)."""
-        guessers, name = self._guessers, proof_of(credential).name
+        """Return how long to delay a login because of earlier wrong passwords from its host."""
+        guessers = self._guessers
+        name = proof_of(credential).name
         while guessers and self._clock() - next(iter(guessers.values()))[1] > FORGIVEN_MS:
             del guessers[next(iter(guessers))]
         if (name, host) in guessers:
@@ -113,33 +117,36 @@ class Logins:
             ready.append(self._slow.popleft())
         for connection in ready:
             if not connection.ending:
-                self._judged = connection
+                self._released = connection
                 yield connection
-                self._judged = None
+                self._released = None
 
-    def judged(self, caller: Caller) -> None:
-        """Take the outcome of a login."""
+    def note_result(self, caller: Caller) -> None:
+        """If the caller's login had a wrong password, increase the delay for that user and host."""
         if caller.wrong_name:
-            self._suspect(caller.wrong_name, host_in(caller.identities))
+            self._note_failure(caller.wrong_name, host_in(caller.identities))
             caller.wrong_name = ""
 
-    def _suspect(self, name: str, host: str) -> None:
+    def _note_failure(self, name: str, host: str) -> None:
         wait_ms = 2 * self._guessers.pop((name, host), (0, 0))[0]
         if len(self._guessers) < GUESSERS_MAX:
             self._guessers[name, host] = min(max(wait_ms, WAIT_MS_MIN), WAIT_MS_MAX), self._clock()
 
     def identities_of(self, credential: bytes, host: str, machine: StateMachine) -> tuple[Id, ...]:
-        """Judge a login at the admin address, after its `wait_ms`; raises AuthFailed."""
+        """Verify a login at the admin HTTP address, and return its identities or raise AuthFailed.
+
+        The caller must first wait for `wait_ms`.
+        """
         caller = Caller(0, (Id("ip", host),), None, lambda _event, _path, _zxid: None)
         frame = bytes(BODY_AT) + jute.encode(AuthRequest(0, "digest", credential))
         try:
             machine.answer(caller, OpCode.AUTH, frame)
         finally:
-            self.judged(caller)
+            self.note_result(caller)
         return caller.identities[1:]
 
     def record(self, connection: Connection, machine: StateMachine) -> None:
-        """Propose the session's identities, unless the log has them (rule 4)."""
+        """Propose a write that records the session's verified logins, unless all are recorded."""
         if not (machine.access.is_used and connection.attachment):
             return
         verified = verified_among(connection.caller.identities)
@@ -149,7 +156,7 @@ class Logins:
             self._origin.add(encode_operation(head, encode_request(Internal.LOG_IN, request)), None)
 
     def log_refusals(self, machine: StateMachine) -> None:
-        """Write the lines that the state machine has gathered."""
+        """Log the access violations that the state machine has collected since the last call."""
         lines = machine.refusals.lines
         for key, line in lines.items():
             self._log.note(line, key)

@@ -163,7 +163,8 @@ class LongRequests:
         arrival = self._arriving.get(connection)
         if arrival is not None:
             if size >= arrival.stepped_bytes + STEP_BYTES:
-                arrival.stepped_ms, arrival.stepped_bytes = now_ms, size
+                arrival.stepped_ms = now_ms
+                arrival.stepped_bytes = size
             return
         if connection.protocol.wanted_bytes > SHORT_BYTES_MAX and connection not in self._waiting:
             self._waiting[connection] = None

@@ -27,9 +27,9 @@ lowers the limit on a small volume."""
 REQUEST_BYTES_MAX: Final = 16 << 20
 """The greatest value of the setting `request_bytes_max`: half of what a client may leave unread."""
 LOAD_BYTES: Final = 4096
-"""A write has a *load* of 1, and 1 more for each time that it holds this many bytes."""
+"""A write's *load*, its estimated work, is 1 + size // LOAD_BYTES."""
 MULTI_LOAD_BYTES: Final = 128
-"""The same for a multi, whose bytes may be many small operations."""
+"""Replaces LOAD_BYTES for a multi, which may consist of many small operations."""
 _MULTI: Final = int(OpCode.MULTI)
 _NO_SESSION: Final = operation_head(0, 0, ())
 

@@ -90,10 +90,12 @@ class SlicedReply:
 
 
 class NeededGrant:
-    """The right that an event needs."""
+    """The right on a path that a client needs in order to receive a watch event."""
 
     def __init__(self, access: AccessTable, path: bytes, right: int) -> None:
-        self.access, self.path, self.right = access, path, right
+        self.access = access
+        self.path = path
+        self.right = right
 
 
 class WatchEvent:
@@ -103,7 +105,7 @@ class WatchEvent:
         self, number: int, kind: int, frame: bytes, acl: bytes, grant: NeededGrant | None = None
     ) -> None:
         self.grant = grant
-        """None while there are no users and grants."""
+        """The grant required to receive this event; None if the ensemble uses no grants."""
         self.number = number
         self.kind = kind
         self.frame = frame
@@ -198,12 +200,12 @@ class Outbox:
                 self._hidden_count += 1
 
     def count_hidden(self) -> int:
-        """Return how many creates and deletes ACLs have hidden from the client's watches."""
+        """Return how many create and delete events the client did not get because of ACLs."""
         self.catch_up()
         return self._hidden_count
 
     def keeps_right(self, grant: NeededGrant) -> bool:  # noqa: ARG002
-        """Tell whether the client may still get an event. Without a session it has no watches."""
+        """Return whether the client may receive an event. `Connection` overrides this."""
         return False
 
     def follow(self, feed: EventFeed) -> None:
@@ -215,7 +217,8 @@ class Outbox:
         """Write the events that wait in feeds; return how many there were."""
         if not self.feeds:
             return 0
-        feeds, self.feeds = self.feeds, []
+        feeds = self.feeds
+        self.feeds = []
         events: list[WatchEvent] = []
         for feed, place in feeds:
             events += feed.events[place:]
@@ -253,7 +256,7 @@ class Outbox:
                 self.outbox += item.parts
                 self.outbox_bytes += size
                 self.outbox_bytes_max += size
-                self.sent_count += int(size > 0)  # else it was dropped, and is built again later
+                self.sent_count += int(size > 0)  # an empty reply was dropped, and is rebuilt later
             held.popleft()
         self.wake()
 
@@ -264,7 +267,8 @@ class Outbox:
     def take_output(self) -> list[bytes]:
         """Return the bytes to send; the driver then calls `sent`."""
         self.dirty = False
-        output, self.outbox = self.outbox, []
+        output = self.outbox
+        self.outbox = []
         return output
 
     def sent(self, unsent_bytes: int) -> None:
@@ -384,7 +388,8 @@ class CommandQueue:
     def answer_some(self, answer: Callable[[str], bytes | Slices], connections: int) -> None:
         """Answer the oldest words: the more `connections` there are, the fewer."""
         count = 1 + COMMAND_VISITS // (COMMAND_VISITS // 20 + connections)
-        commands, self.waiting = self.waiting[:count], self.waiting[count:]
+        commands = self.waiting[:count]
+        self.waiting = self.waiting[count:]
         for outbox, word in commands:
             text = answer(word)
             if isinstance(text, bytes):

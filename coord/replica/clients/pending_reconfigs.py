@@ -73,9 +73,9 @@ class PendingChanges:
         return done
 
     def lose(self) -> list[InFlightRequest]:
-        """Cut the clients whose outcome is unknown, because the leader or its link has changed.
+        """Disconnect the clients with a reconfig in flight, and return their requests.
 
-        Return their requests.
+        The outcome of those requests is unknown, because the leader or the link to it has changed.
         """
         lost = [request for request, _body in self._sent.values()]
         lost += [request for request, _reply in self.answered]

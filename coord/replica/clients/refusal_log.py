@@ -53,7 +53,9 @@ class RefusalLog:
 
     def note(self, line: str, key: str = "") -> None:
         """Log a line, unless the same line, or one with the same key, occurred recently."""
-        seen_ms, now_ms, key = self._seen_ms, self._clock(), key or line
+        seen_ms = self._seen_ms
+        now_ms = self._clock()
+        key = key or line
         while seen_ms and now_ms - next(iter(seen_ms.values())) > SAID_AGAIN_MS:
             del seen_ms[next(iter(seen_ms))]
         is_known = seen_ms.pop(key, None) is not None

@@ -48,7 +48,8 @@ class Replies(Audience):
         if not self._watches.count:
             return
         if groups := self._watches.trigger(event, path):
-            access, grant = self._clients.machine.access, None
+            access = self._clients.machine.access
+            grant = None
             if access.is_used:
                 right = TO_READ if event == NODE_CHILDREN_CHANGED else TO_EXIST
                 grant = NeededGrant(access, path, right)
@@ -111,7 +112,8 @@ class Replies(Audience):
         request = origin.resolve(start, number)
         if request is None:
             return
-        clients, connection = self._clients, request.connection
+        clients = self._clients
+        connection = request.connection
         if request.audited is not None:
             clients.log_audit(request, zxid, error, body)
         if connection.close_when_sent:
@@ -138,7 +140,8 @@ class Replies(Audience):
     def entry_applied(self) -> None:
         """Answer the reads that have waited for the end of the entry (rule 2)."""
         if self._readers:
-            readers, self._readers = self._readers, []
+            readers = self._readers
+            self._readers = []
             for connection in readers:
                 self._clients.drain(connection, self._clients.machine.zxid)
 

@@ -38,7 +38,6 @@ from coord.replica.access_log import access_lines
 from coord.replica.audit import Audit, AuditedRequest, entries
 from coord.replica.clients.admission import Admission
 from coord.replica.clients.back_pressure import PORTION_BYTES, BackPressure
-from coord.replica.clients.barring import Barring
 from coord.replica.clients.connections import Connection, InFlightRequest, SessionActivity, host_of
 from coord.replica.clients.leases import ReadBarriers, ReplicaLease
 from coord.replica.clients.load_sample import LoadSample
@@ -54,6 +53,7 @@ from coord.replica.clients.origin import Origin
 from coord.replica.clients.outbox import CommandQueue, Transport, reply_of
 from coord.replica.clients.pending_reconfigs import PendingChanges
 from coord.replica.clients.refusal_log import RefusalLog
+from coord.replica.clients.revocation import RevocationScanner
 from coord.replica.clients.session_endings import CAUGHT, Endings
 from coord.replica.clients.ungranted_writes import SLOWED, UngrantedWrites
 from coord.replica.disk_reserve import TOO_LONG, DiskReserve
@@ -149,7 +149,8 @@ class Clients:
         self.activity = SessionActivity()
         self.refusal_log = refusals = RefusalLog(warn, clock)
         self.admission = Admission(limits, tick_ms, lease, origin, self.activity, refusals)
-        self._unadmitted, self._crashed = self.admission.waiting, self.admission.crashes.waiting
+        self._unadmitted = self.admission.waiting
+        self._crashed = self.admission.crashes.waiting
         self.back_pressure = BackPressure(limits, origin, watches, refusals, disk_reserve)
         self.memory = MemoryBudget(limits.memory_bytes_max, self.connections, watches, refusals)
         self.long_requests = LongRequests(origin, refusals, self.back_pressure.await_disk)
@@ -158,7 +159,9 @@ class Clients:
         self.endings = Endings()
         self.ungranted = UngrantedWrites()
         self.logins = logins = Logins(origin, warn, clock)
-        self.barring = Barring(self.connections, origin, self.admission.local, logins, refusals)
+        self.revocation = RevocationScanner(
+            self.connections, origin, self.admission.local, logins, refusals
+        )
 
         self.now_ms = self._next_check_ms = 0
         self._asked_ms = 0
@@ -170,7 +173,7 @@ class Clients:
     def _init_sampling(self) -> None:
         self.sample: LoadSample | None = None
         self._until_record = 1
-        # `load_survey` sets these. They stand here because compiled code reads them at no cost.
+        # `load_survey` sets these. They live here because attributes of a compiled class are fast.
         self.is_surveyed = False
         self.survey_due_ms = 0
         self.answer_top: Callable[[Caller, bytes], bytes] | None = None
@@ -207,7 +210,7 @@ class Clients:
         self.connections.discard(connection)
         if connection.fault:
             self.refusal_log.say(connection.address, connection.fault)
-        self.barring.closed(connection)
+        self.revocation.closed(connection)
         connection.let_go()
         self.endings.closed(connection)
         self.admission.closed(connection, self.machine)
@@ -303,7 +306,7 @@ class Clients:
             self._read(connection, xid, opcode, frame, self.machine.zxid)
 
     def _park(self, connection: Connection, opcode: int, frame: bytes) -> None:
-        """Keep a request for later. A sync's barrier is asked for meanwhile."""
+        """Queue a request for later. For a sync, request its read barrier now, to save time."""
         connection.park(frame)
         if opcode == SYNC and not connection.is_read_only:
             connection.note_reserved_barrier(frame, self.barriers.reserve())
@@ -370,7 +373,7 @@ class Clients:
             return
         try:
             self.machine.check(opcode, frame)
-            if not self._disks_take(request, frame):
+            if not self._has_disk_space_for(request, frame):
                 return
             if self.machine.access.is_closed and self._delays_ungranted(request, frame):
                 return
@@ -386,7 +389,7 @@ class Clients:
             request.answer = error.code, b""
             connection.add(request)
             return
-        if self.sample is not None:  # not earlier: a parked write comes here again
+        if self.sample is not None:  # counted only here, or a parked write would count twice
             self._count(connection, opcode, frame, 0)
         connection.add(request)
         if connection.is_local and opcode in (CLOSE_SESSION, INTRODUCE):
@@ -398,7 +401,7 @@ class Clients:
         self.origin.add(encode_operation(connection.head, frame[4:]), request)
 
     def _delays_ungranted(self, request: InFlightRequest, frame: bytes) -> bool:
-        """Park a checked write if its client keeps writing without a grant."""
+        """Delay a write if its client keeps writing without a grant. Return True if delayed."""
         connection = request.connection
         if not self.machine.lacks_grant(connection.caller, request.opcode, frame):
             return False
@@ -410,9 +413,11 @@ class Clients:
         connection.wait_behind(request)
         return True
 
-    def _disks_take(self, request: InFlightRequest, frame: bytes) -> bool:
-        """Whether the disks have room for a checked write; else it is parked or refused."""
-        reserve, size, pending_bytes = self.disk_reserve, len(frame), self.origin.pending_bytes
+    def _has_disk_space_for(self, request: InFlightRequest, frame: bytes) -> bool:
+        """Return True if there is disk space for a write. Otherwise delay or reject the write."""
+        reserve = self.disk_reserve
+        size = len(frame)
+        pending_bytes = self.origin.pending_bytes
         must_wait = reserve.must_wait(size, pending_bytes)
         is_too_long = reserve.is_too_long(size, pending_bytes)
         is_tight = reserve.is_refused or must_wait or is_too_long
@@ -469,14 +474,14 @@ class Clients:
         try:
             body = self._whole_answer(connection, opcode, frame)
         except ZooKeeperError as error:
-            if reason := str(error):  # `Refusals` has the lines about users
+            if reason := str(error):  # empty for a wrong password, which `Refusals` logs
                 self.refusal_log.say(connection.address, reason)
             connection.write(encode_reply(xid, 0, error.code, NO_TOKEN if opcode == SASL else b""))
             if error.code != MARSHALLING_ERROR:
                 connection.finish()
             return
         finally:
-            self.logins.judged(connection.caller)
+            self.logins.note_result(connection.caller)
         connection.identify()
         self.logins.record(connection, self.machine)
         connection.write(encode_reply(xid, 0, 0, body))
@@ -556,7 +561,8 @@ class Clients:
             pressure.resume(connection)
 
     def _begin_parked(self, connection: Connection) -> None:
-        unsent_bytes, parked = connection.outbox_bytes, len(connection.parked)
+        unsent_bytes = connection.outbox_bytes
+        parked = len(connection.parked)
         while connection.parked and self.back_pressure.may_begin(connection):
             self._request(connection, self.back_pressure.unpark(connection))
             if connection.ending:
@@ -577,7 +583,7 @@ class Clients:
         """Answer a change of the ensemble, whose configuration this replica has applied."""
         is_reconfigured = not error and request.opcode == RECONFIG
         if is_reconfigured:
-            # Not read as the client, which may have lost its login since it has asked.
+            # Skip the access check: the client's user may have been removed since the request.
             body = body_of(self.machine.store.get(CONFIG_PATH) or b"")
         self.log_audit(request, self.machine.zxid, error, body)
         if request.connection.close_when_sent:
@@ -590,7 +596,7 @@ class Clients:
             self._answer_sync(request, error, body)
 
     def lose_changes(self) -> None:
-        """Give up the changes of the ensemble that a lost leader may or may not have made."""
+        """Abandon the reconfigs in flight after a leader change, and log their outcome as unknown."""
         for request in self.pending_changes.lose():
             self.log_audit(request, self.machine.zxid, ConnectionLoss.code, b"")
 
@@ -609,8 +615,8 @@ class Clients:
 
     @property
     def are_waiting(self) -> bool:
-        """Whether a client waits for its session or for its turn, or a session for its end."""
-        if self.machine.access.is_used and self.barring.has_work(self.machine):
+        """Whether a client waits for its session or its turn, or a session waits to be ended."""
+        if self.machine.access.is_used and self.revocation.has_work(self.machine):
             return True
         return bool(self.back_pressure.waiting or self._unadmitted or self._crashed)
 
@@ -618,7 +624,7 @@ class Clients:
     def have_work(self) -> bool:
         """Whether this round had a request other than a ping, or an earlier one is unanswered."""
         if self.sample is not None:
-            return True  # an idle replica would end the sample late
+            return True  # keep ticking, so that the load sample ends on time
         return self._asked_ms == self.now_ms or bool(self.origin.pending) or self.are_waiting
 
     def tick(self) -> None:

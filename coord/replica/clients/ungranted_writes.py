@@ -1,7 +1,7 @@
 """Slows down a connection that keeps sending writes for which it has no grant.
 
-A write is judged at its place in the log, so a refused write costs every replica about as much as
-an accepted one. The client's replica foresees the refusal by its present grants, and delays the
+A write is authorized when applied, so a refused write costs every replica about as much as
+an accepted one. The client's replica predicts the refusal from its current grants, and delays the
 write. It never refuses the write itself, because it may not have applied the newest grant yet.
 
 Rules
@@ -12,7 +12,7 @@ Rules
 3. A pause lasts at most a quarter of the session timeout, because the client's pings may be stuck
    behind its writes. The replies then show the client that the replica lives, and `back_pressure`
    renews the session of a client that takes them.
-4. After a change of users, grants or access, each waiting write is looked at again.
+4. After a change of users, grants or access, each waiting write is checked again.
 """
 
 from collections.abc import Iterator
@@ -23,12 +23,12 @@ from coord.replica.clients.connections import Connection
 
 WRITE_MS: Final = 20
 BYTES_PER_MS: Final = 256
-"""A write costs WRITE_MS, and 1 ms more for each so many bytes."""
+"""A write without a grant incurs a penalty of WRITE_MS + size // BYTES_PER_MS milliseconds."""
 FREE_MS: Final = 10 * WRITE_MS
-"""A connection waits once its writes have cost this much."""
+"""Throttling starts when a connection's accumulated penalty reaches this."""
 PAUSE_MS_MAX: Final = 5000
 FORGIVEN_MS: Final = 10_000
-"""A connection starts afresh after this long without such a write."""
+"""A connection's penalty is reset after this long without an unauthorized write."""
 SLOWED: Final = (
     "slowing down clients that keep writing without a grant. The lines about missing grants name"
     " them: stop those programs, or check their grants with `coord user list`"
@@ -37,7 +37,7 @@ SLOWED: Final = (
 
 @define
 class _Pace:
-    """What one connection's writes without a grant have cost, and when the next may begin."""
+    """A connection's penalty for unauthorized writes, and the earliest time of its next one."""
 
     cost_ms: int = 0
     next_ms: int = 0
@@ -49,10 +49,10 @@ class UngrantedWrites:
     def __init__(self) -> None:
         self._paces: dict[Connection, _Pace] = {}
         self.waiting: dict[Connection, int] = {}
-        """The connections whose next write waits, and the version of the grants that it lacked."""
+        """The connections with a delayed write, and the access table's version at its check."""
 
     def must_wait(self, connection: Connection, size: int, version: int, now_ms: int) -> bool:
-        """Tell whether a write without its grant must be parked until `due`; else count it."""
+        """Return True if an unauthorized write must be delayed. Otherwise charge its penalty."""
         pace = self._paces.get(connection)
         if pace is None or now_ms - pace.next_ms >= FORGIVEN_MS:
             pace = self._paces[connection] = _Pace()
@@ -69,8 +69,8 @@ class UngrantedWrites:
 
     def due(self, version: int, now_ms: int) -> Iterator[Connection]:
         """Yield the connections whose parked write the caller must handle again."""
-        for connection, judged_version in list(self.waiting.items()):
-            if judged_version != version or self._paces[connection].next_ms <= now_ms:
+        for connection, checked_version in list(self.waiting.items()):
+            if checked_version != version or self._paces[connection].next_ms <= now_ms:
                 del self.waiting[connection]
                 yield connection
 

@@ -83,8 +83,10 @@ class FanOut:
         if not self._this_pass:
             self._this_pass = list(self._next_pass)
             self._this_pass.reverse()
-            self._next_pass, self._feeds = {}, {}
-            self._gathered_bytes, self.is_behind = 0, False
+            self._next_pass = {}
+            self._feeds = {}
+            self._gathered_bytes = 0
+            self.is_behind = False
         left = self.slice_events
         while self._this_pass and left > 0:
             count = self._this_pass.pop().catch_up()

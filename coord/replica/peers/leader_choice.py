@@ -21,7 +21,8 @@ from coord.quorums import QuorumSystem
 from coord.state.genesis import Settings
 
 LARGE_MS: Final = 50
-"""A commit time is much longer than another if it is over twice as long, and longer by this."""
+"""A commit time counts as much longer than another if it is more than twice as long, and also more
+than this many milliseconds longer."""
 
 RoundTrip = Callable[[int, int], float | None]
 """Returns the round trip between two replicas in ms; None if it is unknown."""
@@ -29,7 +30,7 @@ RoundTrip = Callable[[int, int], float | None]
 
 @frozen
 class Successor:
-    """A voter that would lead better, and the reason for the log."""
+    """A voter that would be a better leader than the current one, and the reason to log."""
 
     id: int
     reason: str
@@ -44,7 +45,11 @@ def site_rank(settings: Settings, replica: int) -> int:
 
 
 def can_risk_election(system: QuorumSystem, present: AbstractSet[int]) -> bool:
-    """Whether these voters can elect a leader, even after a loss that the old leader survives."""
+    """Return whether a leader transfer is safe with only these voters available.
+
+    They must form both quorums. They must also remain an election quorum after any single failure
+    that would leave a replication quorum.
+    """
     if not (system.is_election_quorum(present) and system.is_replication_quorum(present)):
         return False
     remainders = (present - {lost} for lost in present)
@@ -56,9 +61,10 @@ def can_risk_election(system: QuorumSystem, present: AbstractSet[int]) -> bool:
 def commit_times(
     system: QuorumSystem, present: AbstractSet[int], round_trip: RoundTrip
 ) -> dict[int, float]:
-    """Return each voter's commit time in ms; infinite if one of its round trips is unknown.
+    """Return each voter's round trip to its nearest replication quorum, in ms.
 
-    A voter that is a quorum by itself must still reach another, whose clients it would serve.
+    The time is infinite if any of the voter's round trips is unknown. A voter that is a quorum by
+    itself gets the round trip to its nearest peer, because it would serve that peer's clients.
     """
     times = dict.fromkeys(present, math.inf)
     for voter in present:

@@ -1,11 +1,11 @@
-"""Automatic hand-overs: when the leader makes way for a voter that `leader_choice` prefers.
+"""Decides when to transfer leadership automatically to a voter that `leader_choice` prefers.
 
 1. The voter must have been caught up, responsive and the better leader for STEADY_S. Load makes no
    voter better, because `round_trips` leaves out the delays that it causes.
 2. The leader starts nothing during a change of members, during the back-off (`placement_memory`),
    or if an operator has chosen it. A stopping replica counts as absent.
 3. The leader asks the successor first, and goes on writing. The successor pings the voters, and
-   confirms once those that have answered can risk an election.
+   confirms once those that have answered are enough for a safe election.
 4. The leader then checks everything again, and resigns as it does for `coord leader move`.
 """
 
@@ -40,18 +40,19 @@ from coord.replica.peers.links import Links
 from coord.replica.peers.placement_memory import STEADY_S, PlacementMemory
 from coord.state.genesis import SITES_LEVEL
 
-LOOK_EVERY_S: Final = 2
-CLOSE_LOOKS_FROM_S: Final = 12
-"""Once a voter has been better for this long, the leader looks more often, and so allows less lag.
+EVALUATE_EVERY_S: Final = 2
+FREQUENT_CHECKS_AFTER_S: Final = 12
+"""Once a voter has been the better leader for this long, the leader checks it more often.
 
-During a hand-over, writes wait until the successor has stored the whole log.
+The voter must catch up between two checks, so this tightens the limit on its lag. That matters
+because writes wait during a transfer until the successor has stored the whole log.
 """
 LEARN_EVERY_S: Final = 10
-"""How often the leader updates the usual round trips, once it knows them all."""
+"""How often the leader updates the baseline round trips, once every pair of voters is measured."""
 
 
 class PlacedReplica(Protocol):
-    """What the placement needs to know of its `Replica`."""
+    """The part of `Replica` that `LeaderPlacement` uses."""
 
     settings: ReplicaSettings
     node: Node
@@ -78,19 +79,19 @@ class LeaderPlacement:
         self._tell = tell
         self._second_ms = replica.settings.placement_second_ms
         self._patience_ms = 2 * replica.settings.node.election_ms
-        self._close_look_ms = max(self._second_ms, replica.settings.node.election_ms) // 2
+        self._frequent_check_ms = max(self._second_ms, replica.settings.node.election_ms) // 2
         self.memory = PlacementMemory(self._node, self._links, self._second_ms)
         self.due_ms = 0
-        """When a leader must next call `look`."""
-        self._looked_ms = self._learn_ms = 0
+        """When the leader must next call `evaluate`."""
+        self._evaluated_ms = self._learn_ms = 0
         self._committed = 0
-        """The commit index at the last look. A voter that has stored this much is caught up."""
+        """The commit index at the last evaluation. A voter that has stored it is caught up."""
         self._better_ms: dict[int, int] = {}
-        """By voter: for how long it has been the better leader (rule 1)."""
+        """For each voter, how long it has continuously been a better leader than this replica."""
         self._asked: tuple[int, int] | None = None
-        """At the leader: the voter that it has asked to confirm, and when."""
+        """On the leader: the receiver and the send time of the unanswered TakeOverRequest."""
         self._request: TakeOverRequest | None = None
-        """At the successor: the request that waits for pongs."""
+        """On the successor: the leader's request, until enough voters have answered a ping."""
         self._reached: set[int] = set()
         self.receivers: dict[type, Callable[[int, Any], None]] = {
             PlacementRecord: lambda _peer, record: self.memory.received(record, replica.now_ms),
@@ -105,20 +106,20 @@ class LeaderPlacement:
 
     @property
     def is_suspended(self) -> bool:
-        """Whether this replica leads by `coord leader move`, and so does not hand over unasked."""
+        """Whether automatic transfers are off because `coord leader move` chose this leader."""
         return self._leads and self.memory.is_suspended
 
     def led_by(self, leader: int) -> None:
-        """Begin anew with another leader; 0: there is none."""
+        """Reset the transfer state after a leader change. `leader` is 0 if there is none."""
         now_ms = self._replica.now_ms
         self._better_ms.clear()
         self._asked = self._request = None
-        self.due_ms = now_ms + self._second_ms  # the followers' records arrive meanwhile
+        self.due_ms = now_ms + self._second_ms  # leave time for the followers' PlacementRecords
         if leader not in (0, self._own_id):
             self.memory.follow(leader, now_ms)
 
     def peer_linked(self, peer: int) -> None:
-        """Note a new link: the peer may have restarted."""
+        """Handle a new link. The peer may have restarted, so it must qualify as successor again."""
         self._better_ms.pop(peer, None)
         if self._leads:
             self.memory.send(peer, self._replica.now_ms)
@@ -129,30 +130,30 @@ class LeaderPlacement:
             self.memory.note_manual_move(successor, self._replica.now_ms)
 
     def note_stop(self) -> None:
-        """Note that this replica stops as planned."""
+        """Record a planned shutdown, so that it does not count as a failed leader transfer."""
         if self._leads:
             self.memory.note_stop(self._replica.now_ms)
 
-    def look(self, now_ms: int) -> None:
-        """As the leader, compare the voters, and ask one that has long been better to confirm."""
-        interval_ms = LOOK_EVERY_S * self._second_ms
-        passed_ms = min(now_ms - self._looked_ms, 2 * interval_ms)  # a pause proves nothing
-        self._looked_ms = now_ms
+    def evaluate(self, now_ms: int) -> None:
+        """Compare the voters, and ask one that has steadily been better whether it can take over."""
+        interval_ms = EVALUATE_EVERY_S * self._second_ms
+        passed_ms = min(now_ms - self._evaluated_ms, 2 * interval_ms)  # limit the effect of a stall
+        self._evaluated_ms = now_ms
         self.due_ms = now_ms + interval_ms
         is_supported = self._replica.machine.settings.format_level >= SITES_LEVEL
         if not is_supported or not self._leads or self._node.is_resigning:
             return
         self._update_memory(now_ms)
         if self._asked is not None and now_ms - self._asked[1] > self._patience_ms:
-            self._better_ms.pop(self._asked[0], None)  # another voter gets its turn
+            self._better_ms.pop(self._asked[0], None)  # timed out: let another voter be asked
             self._asked = None
         better = self._successors()
         self._better_ms = {
             each.id: self._better_ms[each.id] + passed_ms if each.id in self._better_ms else 0
             for each in better
         }
-        if max(self._better_ms.values(), default=0) >= CLOSE_LOOKS_FROM_S * self._second_ms:
-            self.due_ms = min(self.due_ms, now_ms + self._close_look_ms)
+        if max(self._better_ms.values(), default=0) >= FREQUENT_CHECKS_AFTER_S * self._second_ms:
+            self.due_ms = min(self.due_ms, now_ms + self._frequent_check_ms)
         steady = [each.id for each in better if self._is_steady(each.id)]
         if steady and self._asked is None and self._may_start():
             self._asked = steady[0], now_ms
@@ -163,7 +164,7 @@ class LeaderPlacement:
 
     def _update_memory(self, now_ms: int) -> None:
         memory = self.memory
-        memory.begin_reign(now_ms)
+        memory.begin_term(now_ms)
         if successor := memory.record.successor:
             memory.end_attempt(now_ms)
             self._better_ms.pop(successor, None)
@@ -173,7 +174,7 @@ class LeaderPlacement:
             self._learn_usual_round_trips(now_ms)
 
     def _learn_usual_round_trips(self, now_ms: int) -> None:
-        """Keep the shortest round trip of each pair. A voter that has moved begins anew."""
+        """Update each voter pair's shortest round trip. A new address or site resets it."""
         settings = self._replica.machine.settings
         members = self._node.membership.in_force[-1].members if settings.leader_sites else ()
         sites = settings.site_of
@@ -207,7 +208,7 @@ class LeaderPlacement:
             return shortest.get(frozenset((one, other)))
 
         def present_ms(one: int, other: int) -> float | None:
-            ms = self._round_trip(one, other)  # a new link stays unmeasured while it is loaded
+            ms = self._round_trip(one, other)  # None for a new link under heavy load
             return usual_ms(one, other) if ms is None else ms
 
         times = commit_times(membership.system, present, present_ms)
@@ -229,7 +230,7 @@ class LeaderPlacement:
         return self._better_ms.get(voter, 0) >= STEADY_S * self._second_ms
 
     def _may_start(self) -> bool:
-        """Rule 2. A learner that runs is about to become a voter."""
+        """Return whether a transfer may start. A connected learner implies a coming reconfig."""
         node = self._node
         has_learner = any(
             member.role == MemberRole.LEARNER and member.id in self._links.ready

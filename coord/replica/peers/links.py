@@ -222,7 +222,8 @@ class Links:
         """By peer: the reason why it refuses this replica."""
         self._refused_ms: dict[int, int] = {}
         self.foreign: dict[int, int] = {}
-        """By id: when a replica of another ensemble was last met, within REFUSAL_MS."""
+        """When each replica of another ensemble last made contact. Entries expire after
+        REFUSAL_MS."""
         self.rivals: dict[int, int] = {}
         """By id: the last disk that claimed the id of a connected replica."""
         self.ready: dict[int, Link] = {}
@@ -261,7 +262,8 @@ class Links:
             return False
         objection = self._objection(link, message)
         if objection is not None:
-            # Whatever the objection is: a rescued ensemble may have removed the old members.
+            # Check this whatever the reason for the rejection: after a rescue, a replica of the old
+            # ensemble may be rejected as a non-member.
             if self._is_foreign(message):
                 self._note_foreign(message.sender, link.heard_ms)
             if objection.ground == RefusalGround.FOREIGN:
@@ -394,11 +396,13 @@ class Links:
             if type(message) is Offer and self.is_busy(peer, OFFERED_BYTES_MAX):
                 continue
             if message is not last_message:
-                last_message, frame = message, encode_steady(message) or encode(message)
+                last_message = message
+                frame = encode_steady(message) or encode(message)
             self.send(peer, frame)
         for number, peer, message in effects.send_when_stored:
             if message is not last_message:
-                last_message, frame = message, encode_steady(message) or encode(message)
+                last_message = message
+                frame = encode_steady(message) or encode(message)
             if number <= self._stored:
                 self.send(peer, frame)
             else:
@@ -438,7 +442,9 @@ class Links:
     def _objection(self, link: Link, hello: Hello) -> LinkRefusal | None:
         who = f"replica {hello.sender} at {_place(link)}"
         mistake = self._mistake(link, hello)
-        node, ours, theirs = self._node, self._node.ensemble, hello.ensemble
+        node = self._node
+        ours = self._node.ensemble
+        theirs = hello.ensemble
         if mistake:
             is_listed = hello.sender in {*node.others, self._own_id}
             is_of_us = ours == theirs != 0 and not self._may_have_joined(hello)
@@ -473,7 +479,8 @@ class Links:
 
         That includes the case that this replica is joining, and its log is still empty.
         """
-        here, there = self._node.progress(), hello.progress
+        here = self._node.progress()
+        there = hello.progress
         has_more = (there.current_epoch, there.last_index) > (here.current_epoch, here.last_index)
         return has_more and hello.ensemble != 0 and self._node.ensemble in (0, hello.ensemble)
 
@@ -522,7 +529,9 @@ class Links:
         its lead. The disk that the configuration names as a voter wins. Before the founding, the
         first to connect wins.
         """
-        peer, present, node = hello.sender, self.ready.get(hello.sender), self._node
+        peer = hello.sender
+        present = self.ready.get(hello.sender)
+        node = self._node
         if present is None or hello.disk_id == present.disk_id:
             return None
         is_heir = node.counts(peer, hello.disk_id) and not node.counts(peer, present.disk_id)

@@ -1,13 +1,13 @@
-"""What one leader must know of the hand-overs before it: the back-off, and an operator's choice.
+"""The leader-transfer state that outlives a leader: the back-off, and an operator's choice.
 
 The leader sends this record to all replicas whenever it changes, and each replica sends its copy to
 a new leader. Nothing is stored on disk, so the record lasts as long as any replica runs.
 
 1. A *failure* doubles the wait before the next automatic hand-over. It is an attempt after which
-   the successor does not lead, or the end of that successor's reign within SHORT_REIGN_S.
-2. A reign that ends as planned is no failure: by a stop, a removal, an operator's move, or a move
+   the successor does not lead, or the end of that successor's term within SHORT_TERM_S.
+2. A term that ends as planned is no failure: by a stop, a removal, an operator's move, or a move
    to a more preferred site.
-3. The failures are forgotten when one leader has lasted LONG_REIGN_S beyond the end of the wait.
+3. The failures are forgotten when one leader has lasted LONG_TERM_S beyond the end of the wait.
    The wait itself proves nothing, because no hand-over is tried during it.
 """
 
@@ -22,10 +22,11 @@ from coord.replica.peers.links import Links
 from coord.state.genesis import SITES_LEVEL
 
 STEADY_S: Final = 15
-"""A voter must be the better leader for this long. The first failure causes twice this wait."""
+"""How long a voter must be the better leader before a transfer. The first back-off is twice
+this."""
 WAIT_S_MAX: Final = 900
-SHORT_REIGN_S: Final = 300
-LONG_REIGN_S: Final = 600
+SHORT_TERM_S: Final = 300
+LONG_TERM_S: Final = 600
 
 
 class PlacementMemory:
@@ -37,7 +38,7 @@ class PlacementMemory:
         self._second_ms = second_ms
         self.record = PlacementRecord(0, 0, 0, 0, 0, is_manual=False, is_on_trial=False, usual=())
         self.wait_until_ms = 0
-        self._reign_since_ms = 0
+        self._term_since_ms = 0
         self._is_suspended = False
 
     @property
@@ -64,7 +65,7 @@ class PlacementMemory:
             self._links.send(peer, encode(attrs.evolve(self.record, wait_ms=wait_ms)))
 
     def follow(self, leader: int, now_ms: int) -> None:
-        """Note that another replica leads. It may have restarted, so it gets this copy."""
+        """Send the record to a new leader, which may have lost its own copy in a restart."""
         self._is_suspended = False
         self.send(leader, now_ms)
 
@@ -75,12 +76,12 @@ class PlacementMemory:
         for peer in list(self._links.ready):
             self.send(peer, now_ms)
 
-    def begin_reign(self, now_ms: int) -> None:
-        """Judge how the previous reign ended, if the record is still that of an earlier leader."""
+    def begin_term(self, now_ms: int) -> None:
+        """As a new leader, decide once whether the last transfer failed, and update the back-off."""
         record = self.record
         if not 0 < record.epoch < self._node.epoch:
             return
-        self._reign_since_ms = now_ms
+        self._term_since_ms = now_ms
         self._is_suspended = self.is_suspended
         was_automatic = record.successor != 0 and not record.is_manual
         has_succeeded = was_automatic and self._is_successor
@@ -107,23 +108,23 @@ class PlacementMemory:
 
     def note_manual_move(self, successor: int, now_ms: int) -> None:
         """Note that an operator has chosen a leader, which may be this one."""
-        self.begin_reign(now_ms)
+        self.begin_term(now_ms)
         if successor == self._node.disk[0]:
             self._is_suspended = True
         else:
             self.change(now_ms, successor=successor, is_manual=True, is_on_trial=False)
 
     def note_stop(self, now_ms: int) -> None:
-        """Note that this leader stops as planned (rule 2)."""
-        self.begin_reign(now_ms)
+        """Record a planned shutdown, so that it does not count as a failed leader transfer."""
+        self.begin_term(now_ms)
         if self.record.is_on_trial or self.record.successor:
             self.change(now_ms, successor=0, is_on_trial=False)
 
     def age(self, now_ms: int) -> None:
-        """Note that this reign is no longer short, and later that it is long (rules 1 and 3)."""
-        reign_s = (now_ms - self._reign_since_ms) // self._second_ms
-        if self.record.is_on_trial and reign_s >= SHORT_REIGN_S:
+        """End this leader's trial period, and later reset the back-off, as its term goes on."""
+        term_s = (now_ms - self._term_since_ms) // self._second_ms
+        if self.record.is_on_trial and term_s >= SHORT_TERM_S:
             self.change(now_ms, is_on_trial=False)
         since_wait_s = (now_ms - self.wait_until_ms) // self._second_ms
-        if self.record.back_off_s and min(reign_s, since_wait_s) >= LONG_REIGN_S:
+        if self.record.back_off_s and min(term_s, since_wait_s) >= LONG_TERM_S:
             self.change(now_ms, back_off_s=0)

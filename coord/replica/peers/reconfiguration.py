@@ -67,7 +67,7 @@ STEADY_MS: Final = 2000
 """A new disk is readmitted when it has answered for this long without interruption."""
 RIVAL_STEADY_MS: Final = 20_000
 """The same for a disk that appeared while another one with its id was connected."""
-_HEIR: Final = re.compile(r"leader=(\d{1,3})")
+_LEADER_MOVE: Final = re.compile(r"leader=(\d{1,3})")
 """A request to hand the lead over to a replica. It comes in the `joining` field of an ALTER."""
 _ROLES: Final = {
     MemberRole.VOTER: "becomes a voter",
@@ -94,9 +94,9 @@ class Changes:
         links: Links,
         settings: ReplicaSettings,
         tell: Callable[[str], None],
-        note_move: Callable[[int], None] = lambda _heir: None,
+        note_move: Callable[[int], None] = lambda _target: None,
     ) -> None:
-        """`note_move` gets each replica that a client chooses as the leader."""
+        """`note_move` is called with the target's id whenever a client requests a leader move."""
         self._node = node
         self._own_id = node.disk[0]
         self._links = links
@@ -125,7 +125,8 @@ class Changes:
         """
         if applied_index < self._newest.index <= self._node.commit_index:
             return  # apply the newest configuration first: requests are checked against its version
-        version, levels = machine.configuration_version, {}
+        version = machine.configuration_version
+        levels = {}
         if machine.settings.format_level < RECONFIGURATION_LEVEL:
             levels = {
                 n: level for n, level in self._levels().items() if level < RECONFIGURATION_LEVEL
@@ -178,15 +179,18 @@ class Changes:
         """Carry out an ALTER, coord's own reconfig: it has dry runs, and explains a refusal."""
         asked, _ = jute.decode(AlterRequest, request.request)
         before = after = self._newest
-        index, refusal, is_busy = 0, "", False
+        index = 0
+        refusal = ""
+        is_busy = False
         try:
-            if heir := _HEIR.fullmatch(asked.wanted.joining or ""):
-                self._hand_over(int(heir[1]), is_trial=asked.is_trial)
+            if target := _LEADER_MOVE.fullmatch(asked.wanted.joining or ""):
+                self._hand_over(int(target[1]), is_trial=asked.is_trial)
             elif asked.wanted != _NOTHING:
                 after = self._judge(asked.wanted, version, levels, forgives=False)
                 index = 0 if asked.is_trial else self._propose(after)
         except _RefusedError as refused:
-            refusal, is_busy = str(refused), refused.error is ReconfigInProgress
+            refusal = str(refused)
+            is_busy = refused.error is ReconfigInProgress
             after = before
         settings = reported_settings(after, asked)
         told = AlterReply(
@@ -243,32 +247,32 @@ class Changes:
             else ""
         )
 
-    def _hand_over(self, heir: int, *, is_trial: bool) -> None:
-        stays = heir == self._own_id
+    def _hand_over(self, target: int, *, is_trial: bool) -> None:
+        stays = target == self._own_id
         if not stays:
-            self._check_heir(heir)
+            self._check_move_target(target)
         if not is_trial:
-            self._note_move(heir)
+            self._note_move(target)
             if not stays:
-                self._tell(f"replica {heir} will take over as leader: a client asked for it")
-                self._node.resign(heir)
+                self._tell(f"replica {target} will take over as leader: a client asked for it")
+                self._node.resign(target)
 
-    def _check_heir(self, heir: int) -> None:
+    def _check_move_target(self, target: int) -> None:
         membership = self._node.membership
-        if heir not in membership.voters:
+        if target not in membership.voters:
             raise _RefusedError(
-                BadArguments, f"replica {heir} is not a voter, so it cannot lead: choose a voter"
+                BadArguments, f"replica {target} is not a voter, so it cannot lead: choose a voter"
             )
-        if heir in self._node.stopping:
+        if target in self._node.stopping:
             raise _RefusedError(
                 NewConfigNoQuorum,
-                f"replica {heir} is stopping, so it cannot lead: choose another voter",
+                f"replica {target} is stopping, so it cannot lead: choose another voter",
             )
-        disk_id = self._disks().get(heir, 0)
-        if not membership.counts(heir, disk_id):
+        disk_id = self._disks().get(target, 0)
+        if not membership.counts(target, disk_id):
             raise _RefusedError(
                 NewConfigNoQuorum,
-                f"replica {heir} does not follow the leader, or is behind: start it, and let it"
+                f"replica {target} does not follow the leader, or is behind: start it, and let it"
                 " catch up",
             )
         if reason := self._why_no_election(self._newest):
@@ -276,7 +280,8 @@ class Changes:
 
     def _told(self, configuration: Configuration) -> EnsembleTold:
         """Describe a configuration, and which of its members are present."""
-        level, heard = self._disks(), {n: disk_id for n, (disk_id, _since) in self._heard.items()}
+        level = self._disks()
+        heard = {n: disk_id for n, (disk_id, _since) in self._heard.items()}
         level[self._own_id] = heard[self._own_id] = self._node.disk[1]
         settings = jute.decode_all(Settings, configuration.settings)
         # Until a change is over, a new leader may need the disks of the old configuration.
@@ -350,7 +355,8 @@ class Changes:
         every replica. There is no way back: a release that does not know the level exits with an
         error.
         """
-        node, configuration = self._node, self._newest
+        node = self._node
+        configuration = self._newest
         if not node.may_change:
             return
         settings = jute.decode_all(Settings, configuration.settings)
@@ -442,7 +448,8 @@ def news_in(configuration: Configuration, before: Configuration | None) -> Itera
     """Describe a change for the log: what happens to each member, or else to the settings."""
     known = {member.id: member for member in before.members} if before else {}
     for member in configuration.members:
-        old, name = known.pop(member.id, None), f"replica {member.id}"
+        old = known.pop(member.id, None)
+        name = f"replica {member.id}"
         if old is None or old.role != member.role:
             yield f"{name} {_ROLES[MemberRole(member.role)]}"
         elif old.disk_id != member.disk_id:

@@ -20,13 +20,14 @@ from coord.state.genesis import SITES_LEVEL
 
 PROBE_MS: Final = 1000
 IDLE_PROBE_MS: Final = 5000
-"""The interval of an idle replica. A probe that is unanswered for this long counts as lost."""
+"""The probe interval of an idle replica, and also the timeout of a probe."""
 WINDOW_MS: Final = 20_000
 SAMPLES_MIN: Final = 2
 DOUBT_MS: Final = 10
-"""While a round trip is unknown, a sample counts only if load explains at most this, or a tenth."""
+"""While a link's round trip is unknown, a sample is discarded if load may have delayed it by more
+than this and by more than 10%."""
 LOADED_BYTES_PER_MS: Final = 500
-"""From 4 Mbit/s on, frames may queue in the kernel or the network, where no replica sees them."""
+"""A link counts as loaded above 4 Mbit/s: probes may then queue unseen in the kernel or network."""
 
 
 class ProbedLink:
@@ -46,17 +47,17 @@ class ProbedLink:
         self._received_bytes = link.received_bytes
 
     def minimum(self, now_ms: int) -> int | None:
-        """Return the round trip that this replica has measured (rule 2)."""
+        """Return the shortest round trip in the window, or None if there are too few samples."""
         recent = [ms for taken_ms, ms in self.samples if now_ms - taken_ms < WINDOW_MS]
         return min(recent) if len(recent) >= SAMPLES_MIN else None
 
     def is_due(self, now_ms: int, *, is_idle: bool) -> bool:
-        """Whether to send the next probe (rule 1)."""
+        """Return whether it is time to send the next probe on this link."""
         if self.awaits_reply:
             return now_ms - self.probed_ms >= IDLE_PROBE_MS
         if not is_idle or len(self.samples) <= SAMPLES_MIN:
             return True
-        # Fixed periods keep the probes of all links together, so their replies share a wake-up.
+        # Align the probes of all links, so that an idle replica wakes only once for the replies.
         return now_ms // IDLE_PROBE_MS != self.probed_ms // IDLE_PROBE_MS
 
     def is_loaded(self, now_ms: int) -> bool:
@@ -65,13 +66,13 @@ class ProbedLink:
         return received > LOADED_BYTES_PER_MS * max(PROBE_MS, now_ms - self.heard_ms)
 
     def hear(self, message: Probe | ProbeReply, now_ms: int) -> None:
-        """Keep the round trips that the peer has measured (rule 4)."""
+        """Store the round trips that the peer has measured to other replicas."""
         self.reported = {each.peer: each.ms for each in message.measured}
         self.heard_ms = now_ms
         self._received_bytes = self.link.received_bytes
 
     def add_sample(self, now_ms: int, busy_ms: int, *, is_loaded: bool) -> None:
-        """Take the time since the last probe as a sample (rule 3)."""
+        """Record the last probe's round trip, without any increase that load can explain."""
         self.samples = [each for each in self.samples if now_ms - each[0] < WINDOW_MS]
         known_ms = self.minimum(now_ms)
         elapsed_ms = now_ms - self.probed_ms
@@ -97,7 +98,8 @@ class RoundTrips:
         """Return the round trip between two replicas; None if it is unknown."""
         if a == b:
             return 0.0
-        prober, other = min(a, b), max(a, b)
+        prober = min(a, b)
+        other = max(a, b)
         peer = self._peers.get(other if prober == self._own_id else prober)
         if peer is None or self._now_ms - peer.heard_ms >= WINDOW_MS:
             return None
@@ -105,7 +107,7 @@ class RoundTrips:
         return None if ms is None else float(ms)
 
     def tick(self, now_ms: int, *, is_idle: bool) -> None:
-        """Send the probes that are due (rule 1)."""
+        """Send the probes that are due. In each pair, the replica with the lower id probes."""
         self._now_ms = now_ms
         if now_ms < self._due_ms:
             return
@@ -141,7 +143,7 @@ class RoundTrips:
             peer.hear(reply, now_ms)
 
     def peer_lost(self, peer: int) -> None:
-        """Forget a link: the peer may come back in another place."""
+        """Discard a lost link's measurements, because the peer may return at another location."""
         self._peers.pop(peer, None)
 
     def _peer(self, peer: int, now_ms: int) -> ProbedLink:
@@ -150,7 +152,7 @@ class RoundTrips:
         return self._peers[peer]
 
     def _busy_ms(self) -> int:
-        """A message waits for the end of one round to be read, and of another to be sent."""
+        """Estimate the delay that the event loop adds: one round to receive and one to send."""
         return 2 * self._measurements.last_round_ms
 
     def _measured(self, now_ms: int) -> tuple[RoundTrip, ...]:

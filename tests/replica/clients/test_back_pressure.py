@@ -95,7 +95,8 @@ def test_a_read_of_data_that_the_client_has_just_written_counts_as_long(served, 
 
 @limited(outstanding_max=3)
 def test_beyond_the_greatest_number_of_writes_each_client_may_have_one(served):
-    greedy, modest = served.attached(), served.attached()
+    greedy = served.attached()
+    modest = served.attached()
     greedy.ask([put(xid, b"1") for xid in range(8)])
     modest.ask([put(0, b"2"), put(1, b"3")])
     in_flight = []
@@ -108,7 +109,7 @@ def test_beyond_the_greatest_number_of_writes_each_client_may_have_one(served):
 
 
 def flood(served: Served, writers: int, frames: list[bytes]) -> list[ServedClient]:
-    """Let several clients send the same requests, and commit the writes that began at once."""
+    """Send the same requests from several new clients, and commit the unthrottled writes."""
     clients = [served.attached() for _ in range(writers)]
     for client in clients:
         client.ask(frames)
@@ -136,14 +137,16 @@ def test_bulk_writers_get_equal_shares_of_the_queue(served, frame, share):
     assert [len(writer.connection.queue) for writer in writers] == [share] * 4
 
 
-def test_a_modest_client_is_not_held_back_beside_bulk_writers(served, client):
+def test_a_client_with_few_requests_is_not_throttled_while_others_flood_the_queue(served, client):
     flood(served, 4, [put(1, b"1")] * 1500)
     client.ask([put(1, b"1"), put(2, b"2"), get(3, "/small")])
     served.commit()
     assert client.xids() == [1, 2, 3]
 
 
-def test_a_lone_bulk_writer_keeps_its_pipeline_beside_modest_clients(served, client, other):
+def test_a_single_bulk_writer_is_not_throttled_when_other_clients_write_little(
+    served, client, other
+):
     for _ in range(3):
         client.ask([put(1, b"1")] * 1300)
         other.ask([put(1, b"1")] * 5)
@@ -151,7 +154,7 @@ def test_a_lone_bulk_writer_keeps_its_pipeline_beside_modest_clients(served, cli
     assert not served.clients.back_pressure.has_held_writes(0)
 
 
-def test_clients_that_await_each_reply_are_no_bulk_writers(served, client):
+def test_clients_with_one_write_in_flight_do_not_count_as_bulk_writers(served, client):
     for each in [served.attached() for _ in range(50)]:
         each.ask([multi(1)])
     assert served.clients.origin.load > back_pressure.LOAD_MAX
@@ -160,8 +163,9 @@ def test_clients_that_await_each_reply_are_no_bulk_writers(served, client):
     assert not served.clients.back_pressure.has_held_writes(0)
 
 
-def test_a_flood_is_answered_in_order_and_then_forgotten(served):
-    pressure, origin = served.clients.back_pressure, served.clients.origin
+def test_throttled_writes_are_answered_in_order_and_throttling_ends_after_the_flood(served):
+    pressure = served.clients.back_pressure
+    origin = served.clients.origin
     writers = flood(served, 2, [put(xid, b"1") for xid in range(1500)])
     assert pressure.has_held_writes(0)
     while origin.pending:
@@ -177,7 +181,7 @@ def test_a_flood_is_answered_in_order_and_then_forgotten(served):
 
 
 @limited(write_shares=False)
-def test_without_shares_the_number_of_writes_is_unlimited(served, client, other):
+def test_bulk_writers_are_not_throttled_when_write_shares_is_off(served, client, other):
     for writer in (client, other):
         writer.ask([put(1, b"1")] * 1500)
     assert len(served.clients.origin.pending) == 3000
@@ -309,7 +313,8 @@ def test_a_client_with_very_many_events_to_take_is_not_read_from(client):
 
 
 def test_a_client_that_was_served_goes_to_the_end_of_the_line(served):
-    first, second = served.attached(), served.attached()
+    first = served.attached()
+    second = served.attached()
     for client in (first, second):
         client.ask([get(xid) for xid in range(COUNT)])
     first.take()
@@ -319,7 +324,8 @@ def test_a_client_that_was_served_goes_to_the_end_of_the_line(served):
 
 
 def test_costly_reads_get_a_new_time_budget_in_each_round(served, client):
-    pressure, connection = served.clients.back_pressure, client.connection
+    pressure = served.clients.back_pressure
+    connection = client.connection
     for now_ms in (1, 2):
         pressure.spent(connection, 9, now_ms)
         assert (pressure.may_read(connection, now_ms), connection.parking) == (True, False)
@@ -339,7 +345,8 @@ def test_a_turn_that_is_used_up_asks_for_the_next_one(served, client, other):
 
 def test_when_all_have_parked_too_much_only_clients_that_park_are_paused(served, monkeypatch):
     monkeypatch.setattr(back_pressure, "PARKED_BYTES_MAX", 10 * connections.PARKED_BYTES)
-    parks, writes = served.attached(), served.attached()
+    parks = served.attached()
+    writes = served.attached()
     parks.ask([sync(0), *(get(xid) for xid in range(1, 20))])
     touched_by_tick(served)
     for client in (parks, writes):

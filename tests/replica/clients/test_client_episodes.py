@@ -73,7 +73,8 @@ class Stage(Served):
 
     def calm(self) -> list[int]:
         """Let all work finish and all timers run out; return the xids that the resident gets."""
-        xids, clients = self.resident.take(), self.clients
+        xids = self.resident.take()
+        clients = self.clients
         while clients.back_pressure.are_due or self.resident.connection.outbox:
             self.commit()
             xids += self.resident.take()
@@ -112,7 +113,8 @@ def a_session_moves_from_connection_to_connection(stage: Stage):
     first = stage.attached()
     for _ in range(2):
         stage.clients.closed(first.connection)
-        session, first = first.session, stage.client()
+        session = first.session
+        first = stage.client()
         first.attach(session.session_id, session.password)
     stage.leave(first)
 
@@ -166,7 +168,8 @@ def the_replica_is_read_only_for_a_while(stage: Stage):
     stage.wait(2000, is_led=False)
     assert not stage.clients.admission.is_read_only
     stage.wait(READ_ONLY_AFTER_MS + 1000, is_led=False)
-    leaving, staying = stage.client(), stage.client()
+    leaving = stage.client()
+    staying = stage.client()
     for client in (leaving, staying):
         client.connect(read_only=True)
         assert client.welcome().read_only

@@ -49,7 +49,7 @@ def test_a_question_that_is_asked_again_has_a_new_token_and_a_new_timeout(syncs)
 
 
 def overlapping(syncs):
-    """Return barriers with two questions in flight, sent at 0 and 4 ms, and their tokens."""
+    """Return ReadBarriers with two requests in flight, sent at 0 and 4 ms, and their tokens."""
     barriers = ReadBarriers(1)
     barriers.add(*syncs[0])
     first = barriers.ask(0)
@@ -58,7 +58,7 @@ def overlapping(syncs):
     return barriers, first, barriers.ask(4)
 
 
-def test_questions_overlap_and_an_answer_serves_no_later_sync(syncs):
+def test_a_barrier_reply_releases_only_the_syncs_that_arrived_before_its_request(syncs):
     barriers, first, second = overlapping(syncs)
     barriers.confirmed(first, 5)
     assert barriers.passed(5) == [syncs[0]]
@@ -66,19 +66,19 @@ def test_questions_overlap_and_an_answer_serves_no_later_sync(syncs):
     assert [barriers.passed(index) for index in (5, 6)] == [[], [syncs[1]]]
 
 
-def test_a_later_answer_replaces_a_lost_one(syncs):
+def test_a_later_barrier_reply_also_releases_the_syncs_of_a_lost_reply(syncs):
     barriers, _, second = overlapping(syncs)
     barriers.confirmed(second, 6)
     assert barriers.passed(6) == syncs
 
 
-def test_an_answer_to_a_question_that_was_never_asked_is_ignored(syncs):
+def test_a_barrier_reply_with_an_unknown_token_is_ignored(syncs):
     barriers, _, second = overlapping(syncs)
     barriers.confirmed(second + 1, 6)
     assert barriers.passed(6) == []
 
 
-def test_all_questions_are_withdrawn_when_the_oldest_is_lost(syncs):
+def test_all_syncs_are_requeued_when_the_oldest_barrier_request_times_out(syncs):
     barriers, _, _ = overlapping(syncs)
     assert barriers.is_lost(2001, 2000)
     barriers.ask_again()
@@ -86,7 +86,8 @@ def test_all_questions_are_withdrawn_when_the_oldest_is_lost(syncs):
 
 
 def test_a_restarted_replica_uses_no_token_of_its_last_process(syncs):
-    before, after = ReadBarriers(1), ReadBarriers(2)
+    before = ReadBarriers(1)
+    after = ReadBarriers(2)
     for barriers in (before, after):
         barriers.add(*syncs[0])
     assert before.ask(0) != after.ask(0)
@@ -102,14 +103,16 @@ def test_only_the_leader_renews_a_lease_or_confirms_a_barrier(ensemble, follower
     ensemble.network.hold(follower.id, ensemble.leader, 500_000)
     client.sync()
     ensemble.run(10)
-    link, echoed_ms = follower.links.ready[ensemble.followers[1]], follower.lease.echoed_ms
+    link = follower.links.ready[ensemble.followers[1]]
+    echoed_ms = follower.lease.echoed_ms
     follower.received(link, encode(Echo(follower.now_ms, 0, is_short=False)))
     follower.received(link, encode(BarrierReply(follower.clients.barriers._token, 0)))
     assert (follower.lease.echoed_ms, client.xids()) == (echoed_ms, [])
 
 
 def test_a_late_ping_waits_for_the_echo_of_a_report_that_left_after_it(client):
-    barriers, lease = ReadBarriers(1), ReplicaLease(1000)
+    barriers = ReadBarriers(1)
+    lease = ReplicaLease(1000)
     barriers.add_ping(InFlightRequest(client.connection, -2, 11, 500, 0))
     for sent_ms, now_ms, waiting in (500, 600, 0), (501, 1502, 0), (501, 1501, 1):
         lease.echo(sent_ms)
@@ -119,7 +122,8 @@ def test_a_late_ping_waits_for_the_echo_of_a_report_that_left_after_it(client):
 
 @pytest.mark.rule("effects 6")
 def test_a_sync_that_the_old_leader_never_got_goes_to_the_new_one_at_once(ensemble):
-    leader, (home, heir) = ensemble.leader, ensemble.followers
+    leader = ensemble.leader
+    (home, heir) = ensemble.followers
     client = ensemble.client(home)
     ensemble[leader].replica._receivers[BarrierRequest] = lambda _peer, _message: None
     xid = client.sync()
@@ -132,7 +136,8 @@ def test_a_sync_that_the_old_leader_never_got_goes_to_the_new_one_at_once(ensemb
 
 @pytest.mark.rule("effects 6")
 def test_a_sync_is_answered_when_the_entries_that_waited_before_it_are_applied(ensemble, follower):
-    reader, writer = ensemble.client(follower.id), ensemble.client(ensemble.leader)
+    reader = ensemble.client(follower.id)
+    writer = ensemble.client(ensemble.leader)
     fan_out = follower.clients.back_pressure.fan_out
     fan_out.is_behind = True  # so no entry is applied
     writer.create("/a")
@@ -146,7 +151,8 @@ def test_a_sync_is_answered_when_the_entries_that_waited_before_it_are_applied(e
 
 
 def test_further_late_pings_do_not_postpone_the_reply(client):
-    barriers, lease = ReadBarriers(1), ReplicaLease(1000)
+    barriers = ReadBarriers(1)
+    lease = ReplicaLease(1000)
     for since_ms in 500, 600:
         barriers.add_ping(InFlightRequest(client.connection, -2, 11, since_ms, 0))
     lease.echo(501)
@@ -160,7 +166,7 @@ def delay_heartbeats(ensemble):
         ensemble.network.hold(ensemble.leader, peer, 500_000)
 
 
-def test_replicas_are_due_when_an_overlapping_confirmation_may_start(ensemble, follower):
+def test_replicas_schedule_a_wakeup_for_the_next_overlapping_read_confirmation(ensemble, follower):
     one, other = (ensemble.client(peer) for peer in ensemble.followers)
     delay_heartbeats(ensemble)
     for client in one, other, one:

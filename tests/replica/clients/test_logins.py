@@ -1,4 +1,4 @@
-"""Guessing is slowed without locking the owner out, and sessions record their logins."""
+"""Password guessing is throttled without locking out the real user. Sessions record logins."""
 
 import pytest
 
@@ -14,7 +14,8 @@ from tests.operations.server import configuration, grant
 from tests.operations.shell import user_change
 from tests.replica.served import SETTINGS, ServedClient
 
-OK, REFUSED = [(-4, 0, b"")], [(-4, AuthFailed.code, b"")]
+OK = [(-4, 0, b"")]
+REFUSED = [(-4, AuthFailed.code, b"")]
 
 
 @pytest.fixture(autouse=True)
@@ -47,14 +48,14 @@ def waited_ms(served, client):
     raise AssertionError("no answer")
 
 
-def test_each_wrong_password_lengthens_the_wait_up_to_a_second(served):
+def test_each_wrong_password_increases_the_login_delay_up_to_one_second(served):
     waits = [waited_ms(served, logging_in(served, b"wrong")) for _ in range(6)]
     assert waits == [0, 125, 500, 1000, 1000, 1000]
     assert len(served.warnings) == 1
     assert "10.0.0.1 has sent a wrong password for shop, and is refused" in served.warnings[0]
 
 
-def test_the_right_password_waits_as_long_and_its_requests_wait_behind_it(served):
+def test_after_a_wrong_password_a_correct_login_and_the_requests_behind_it_are_delayed(served):
     assert logging_in(served, b"wrong").replies() == REFUSED
     owner = logging_in(served, b"right")
     read = owner.exists("/shop")
@@ -64,14 +65,16 @@ def test_the_right_password_waits_as_long_and_its_requests_wait_behind_it(served
     assert [reply[:2] for reply in owner.replies()] == [(-4, 0), (read, 0)]
 
 
-def test_another_host_does_not_wait_and_a_minute_forgives(served):
+def test_the_login_delay_applies_per_host_and_expires_after_a_minute(served):
     logging_in(served, b"wrong")
     assert logging_in(served, b"right", "10.0.0.2").replies() == OK
     served.pass_time(logins.FORGIVEN_MS + 1, is_led=True)
     assert logging_in(served, b"right").replies() == OK
 
 
-def test_guessers_side_by_side_neither_hold_the_loop_nor_lock_the_owner_out(served, monkeypatch):
+def test_concurrent_guesses_cause_few_slow_hashes_and_do_not_lock_out_the_real_user(
+    served, monkeypatch
+):
     hashes = []
     monkeypatch.setattr(
         access, "salted", lambda *a, salted=access.salted: hashes.append(1) or salted(*a)
@@ -84,7 +87,7 @@ def test_guessers_side_by_side_neither_hold_the_loop_nor_lock_the_owner_out(serv
     assert owner.replies() == OK
 
 
-def test_a_guesser_that_leaves_before_the_answer_learns_nothing_from_its_absence(served):
+def test_disconnecting_before_a_guess_is_verified_still_delays_the_next_login(served):
     assert logging_in(served, b"right").replies() == OK
     for number in range(logins.HASHES_AT_ONCE):
         logging_in(served, b"wrong", f"10.0.1.{number}")
@@ -126,7 +129,8 @@ def test_the_owner_of_an_ephemeral_znode_is_known_by_address_host_process_and_lo
     assert served.machine.session_table.logins(client.session.session_id)
 
 
-# The scheme `anonymous`. Each test also shows the right that a connection has without it.
+# The auth scheme `anonymous` drops ("sheds") a connection's IP and certificate identities. Most of
+# these tests also run without it, to show that the identity would give access.
 
 GATEWAY = Id("x509", "CN=gateway")
 with_and_without = pytest.mark.parametrize("sheds", [True, False], ids=["shed", "kept"])
@@ -151,7 +155,7 @@ def errors(served, client):
 
 @with_and_without
 @pytest.mark.parametrize("who", [GATEWAY, Id("ip", "10.0.0.0/8")], ids=["x509", "ip"])
-def test_a_shed_identity_passes_no_acl(served, who, sheds):
+def test_a_dropped_ip_or_certificate_identity_matches_no_acl(served, who, sheds):
     served.machine.configure(configuration(SETTINGS, (1,)), 0)
     client = gateway(served, sheds=sheds)
     client.send(OpCode.AUTH, r.AuthRequest(0, "ip", b"10.0.0.1"), xid=-4)
@@ -163,7 +167,7 @@ def test_a_shed_identity_passes_no_acl(served, who, sheds):
 
 
 @with_and_without
-def test_the_acl_auth_does_not_stand_for_a_shed_certificate(served, sheds):
+def test_an_auth_acl_is_invalid_after_the_only_certificate_identity_is_dropped(served, sheds):
     served.machine.configure(configuration(SETTINGS, (1,)), 0)
     client = gateway(served, sheds=sheds)
     client.send(OpCode.CREATE, r.CreateRequest("/a", b"", (Acl(31, Id("auth", "")),), 0))
@@ -171,7 +175,7 @@ def test_the_acl_auth_does_not_stand_for_a_shed_certificate(served, sheds):
 
 
 @with_and_without
-def test_a_shed_certificate_makes_no_super_user(served, sheds):
+def test_a_dropped_certificate_identity_gives_no_super_user_rights(served, sheds):
     grant(served.machine, super_users=frozenset((GATEWAY,)))
     client = gateway(served, sheds=sheds)
     client.get("/shop")
@@ -180,7 +184,7 @@ def test_a_shed_certificate_makes_no_super_user(served, sheds):
 
 
 @with_and_without
-def test_a_shed_certificate_does_not_satisfy_require_auth(served, sheds):
+def test_a_dropped_certificate_identity_does_not_satisfy_require_auth(served, sheds):
     served.clients.require_auth = frozenset(("x509",))
     client = gateway(served, sheds=sheds)
     client.exists("/")
@@ -188,9 +192,12 @@ def test_a_shed_certificate_does_not_satisfy_require_auth(served, sheds):
 
 
 @with_and_without
-def test_restored_watches_tell_nothing_that_only_a_shed_identity_may_read(served, sheds):
+def test_restored_watches_do_not_fire_for_znodes_that_only_a_dropped_identity_may_read(
+    served, sheds
+):
     served.machine.configure(configuration(SETTINGS, (1,)), 0)
-    writer, watcher = gateway(served, sheds=False), gateway(served, sheds=sheds)
+    writer = gateway(served, sheds=False)
+    watcher = gateway(served, sheds=sheds)
     for path in ("/missed", "/later"):
         writer.send(OpCode.CREATE, r.CreateRequest(path, b"", (Acl(31, GATEWAY),), 0))
     served.commit()
@@ -203,8 +210,9 @@ def test_restored_watches_tell_nothing_that_only_a_shed_identity_may_read(served
     assert watcher.xids().count(-1) == (0 if sheds else 2)
 
 
-def test_shedding_is_refused_after_a_login_or_a_watch(served):
-    user, watcher = logging_in(served, b"right"), served.attached()
+def test_anonymous_auth_is_rejected_after_a_login_or_a_watch(served):
+    user = logging_in(served, b"right")
+    watcher = served.attached()
     watcher.exists("/", watch=True)
     for client in (user, watcher):
         assert errors(served, client) == [0]

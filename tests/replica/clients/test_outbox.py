@@ -27,7 +27,8 @@ def long_reply():
 
 
 def test_a_long_reply_raises_the_limit_of_unsent_bytes_until_all_is_sent(connection):
-    sliced, limit = SlicedReplies(), connection.outbox_bytes_max
+    sliced = SlicedReplies()
+    limit = connection.outbox_bytes_max
     sliced.begin(connection, long_reply())
     sliced.make_slice()
     connection.sent(1)

@@ -63,12 +63,14 @@ def test_a_client_that_has_seen_a_later_zxid_is_served_once_the_replica_has_caug
     served, local
 ):
     served.clients.admission.local.mode = local
-    client, stranger = served.client(), served.client()
+    client = served.client()
+    stranger = served.client()
     client.connect(seen=1 << 40)
     stranger.connect(session_id=1, password=bytes(16), seen=1 << 40)  # of the ensemble before
     assert client.received_frames() == []
     served.commit()
-    session, resuming = client.welcome(), served.client()
+    session = client.welcome()
+    resuming = served.client()
     assert stranger.welcome().timeout_ms == 0, "expired: its client begins a new one"
     resuming.connect(session.session_id, session.password, seen=1 << 40)
     served.commit()
@@ -183,8 +185,9 @@ def test_syncs_of_one_connection_share_a_barrier_and_keep_their_order(served, cl
     assert replies[3][2] == replies[0][2]
 
 
-def test_a_parked_sync_waits_for_the_first_barrier_after_its_arrival(served, client):
-    barriers, tokens = served.clients.barriers, {}
+def test_a_queued_sync_waits_for_the_first_read_barrier_requested_after_its_arrival(served, client):
+    barriers = served.clients.barriers
+    tokens = {}
     for now_ms in 0, 10, 20:
         xid = client.sync()
         tokens[xid] = barriers.ask(now_ms)
@@ -226,7 +229,8 @@ def lines(served: Served) -> list[str]:
 @pytest.mark.parametrize("ask", [ServedClient.sync, lambda client: client.set("/", b"")])
 @limited(require_auth=frozenset(("digest", "sasl")))
 def test_a_replica_may_require_clients_to_authenticate(served, lines, ask):
-    stranger, bob = served.attached(), served.attached()
+    stranger = served.attached()
+    bob = served.attached()
     bob.send(OpCode.AUTH, AuthRequest(0, "digest", b"bob:secret"), xid=-4)
     for client in (stranger, bob):
         client.exists("/")
@@ -241,7 +245,8 @@ def test_a_replica_may_require_clients_to_authenticate(served, lines, ask):
 
 
 def test_a_super_user_is_known_by_a_certificate_or_a_login(served):
-    admin, bob = Id("x509", "CN=admin"), Id("sasl", "bob")
+    admin = Id("x509", "CN=admin")
+    bob = Id("sasl", "bob")
     grant(served.machine, super_users=frozenset((admin, bob)))
     grant(served.machine, begin_login=lambda _token: InstantLogin())
     by_certificate = served.clients.opened(NOWHERE, "10.0.0.1:999", (admin,))
@@ -279,7 +284,8 @@ def test_a_timeout_is_granted_within_the_limits(timeouts_ms, granted_ms):
 @pytest.mark.parametrize("mode", ["off", "upgrade"])
 def test_the_old_socket_of_a_resumed_session_may_close_late(mode):
     served = Served(local_sessions=mode)
-    old, new = served.attached(), served.client()
+    old = served.attached()
+    new = served.client()
     new.attach(old.session.session_id, old.session.password)
     served.clients.closed(old.connection)
     assert served.clients.activity.connections == {old.session.session_id: new.connection}
@@ -323,7 +329,8 @@ def test_auth_overtakes_parked_requests_and_a_malformed_one_closes_nothing(clien
 
 
 def test_a_session_that_has_moved_away_is_no_longer_connected_here(served, client):
-    activity, connection = served.clients.activity, client.connection
+    activity = served.clients.activity
+    connection = client.connection
     activity.attach(connection.session_id, connection.attachment + 1)
     assert (client.is_cut, activity.connections) == (True, {})
 
@@ -331,7 +338,8 @@ def test_a_session_that_has_moved_away_is_no_longer_connected_here(served, clien
 def test_a_close_that_takes_long_is_answered_though_an_old_socket_closes_meanwhile(served, client):
     for number in range(BUDGET.session + 1):
         client.create(f"/{number}", flags=1)
-    new, session = served.client(), client.session
+    new = served.client()
+    session = client.session
     new.attach(session.session_id, session.password)
     xid = new.send(OpCode.CLOSE_SESSION)
     served.commit()

@@ -179,7 +179,8 @@ def test_during_a_long_reply_pings_are_answered_and_other_requests_wait(served, 
 
 
 def test_a_ping_that_overtakes_an_event_carries_the_zxid_from_before_it(served):
-    lister, other = served.attached(), served.attached()
+    lister = served.attached()
+    other = served.attached()
     lister.exists("/event", watch=True)
     lister.replies()
     listed = children(lister)
@@ -208,7 +209,8 @@ def test_a_second_list_is_begun_when_the_client_has_taken_the_first(served, stor
     long = "n" * (OUTBOX_PAUSE_BYTES // SLICE_NAMES)
     fill(served, store, "/long", [f"{number:05}{long}" for number in range(SLICE_NAMES + 1)])
     lister = served.attached()
-    first, second = children(lister, "/long"), children(lister, "/long")
+    first = children(lister, "/long")
+    second = children(lister, "/long")
     finish(served)
     assert not served.clients.back_pressure.sliced
     assert lister.xids() == [first]
@@ -223,7 +225,8 @@ def test_a_second_list_is_begun_when_the_client_has_taken_the_first(served, stor
 
 
 def test_a_connection_that_closes_drops_its_slices(served, store):
-    lister, cut = served.attached(), served.attached()
+    lister = served.attached()
+    cut = served.attached()
     children(lister)
     children(cut)
     assert len(store.open_listings) == 2
@@ -289,7 +292,8 @@ def test_a_bounded_number_of_lists_are_built_at_once_and_all_are_answered(served
 
 
 def test_a_short_list_does_not_wait_for_a_long_one(served, store):
-    long, short = served.attached(), served.attached()
+    long = served.attached()
+    short = served.attached()
     fill(served, store, "/short", [str(number) for number in range(SLICE_NAMES + 1)])
     children(long)
     children(short, "/short")
@@ -427,7 +431,9 @@ def leave_very_much_unread(served: Served, reader: ServedClient) -> None:
     served.clients.go_on()
 
 
-def test_a_very_long_list_waits_while_very_much_is_unsent(served, client, other, store):
+def test_a_huge_children_reply_waits_while_unsent_replies_exceed_the_memory_limit(
+    served, client, other, store
+):
     names = [f"{number:0300}" for number in range(MANY)]
     fill(served, store, "/long", names)
     leave_very_much_unread(served, other)
@@ -454,7 +460,9 @@ def test_a_very_long_list_waits_while_very_much_is_unsent(served, client, other,
     ],
     ids=["setWatches", "setWatches2", "getChildren", "multiRead"],
 )
-def test_slow_readers_hold_up_no_reply_of_modest_length(served, client, other, opcode, request_):
+def test_slow_readers_do_not_delay_other_clients_replies_below_1_mib(
+    served, client, other, opcode, request_
+):
     leave_very_much_unread(served, other)
     xid = client.send(opcode, request_)
     assert served.clients.back_pressure.sliced

@@ -58,7 +58,7 @@ def test_delayed_writes_are_answered_in_order_and_granted_ones_do_not_end_the_de
     assert [(xid, error) for xid, error, _body in client.replies()] == expected
 
 
-def test_a_granted_write_does_not_excuse_a_sequential_sibling_of_its_subtree():
+def test_a_sequential_create_just_outside_a_granted_subtree_is_throttled():
     client = Company().client()
     for _ in range(FREE + 1):
         client.set("/shop/item", b"")
@@ -66,7 +66,7 @@ def test_a_granted_write_does_not_excuse_a_sequential_sibling_of_its_subtree():
     assert len(client.connection.parked) == 1
 
 
-def test_a_connection_is_delayed_where_it_wrote_before_its_grant_was_revoked():
+def test_writes_to_a_previously_writable_path_are_throttled_after_revocation():
     company = Company()
     client = company.client()
     flood(client, 2, "/shop/item")
@@ -76,7 +76,7 @@ def test_a_connection_is_delayed_where_it_wrote_before_its_grant_was_revoked():
     assert len(client.connection.parked) == 1
 
 
-def test_many_connections_share_one_rate():
+def test_all_connections_writing_without_a_grant_share_one_rate_limit():
     company = Company()
     clients = [company.client() for _ in range(15)]
     for client in clients:
@@ -111,7 +111,7 @@ def test_a_session_lives_while_its_pings_are_stuck_behind_delayed_writes():
     assert company.machine.ephemeral_count == 0
 
 
-def test_a_new_grant_ends_the_wait_at_once():
+def test_delayed_writes_proceed_as_soon_as_the_missing_grant_is_added():
     company = Company()
     client = company.client()
     client.set("/common", bytes(900_000))
@@ -121,7 +121,7 @@ def test_a_new_grant_ends_the_wait_at_once():
     assert [error for _xid, error, _body in client.replies()] == [NoAuth.code] + [0] * 300
 
 
-def test_a_few_refusals_now_and_then_delay_nothing():
+def test_occasional_writes_without_a_grant_are_not_throttled():
     company = Company()
     client = company.client()
     for _ in range(2):
@@ -131,7 +131,7 @@ def test_a_few_refusals_now_and_then_delay_nothing():
         company.run(FORGIVEN_MS + 100, client)
 
 
-def test_ensure_path_and_the_reports_of_a_reader_are_not_delayed():
+def test_ensure_path_and_the_status_reports_of_config_readers_are_not_throttled():
     company = Company()
     company.change("grant shop w:/teams/shop")
     client = company.client()
@@ -142,7 +142,7 @@ def test_ensure_path_and_the_reports_of_a_reader_are_not_delayed():
     assert not client.connection.parked
 
 
-def test_nothing_is_delayed_while_access_only_warns():
+def test_writes_without_a_grant_are_not_throttled_in_warn_mode():
     client = Company("warn").client()
     flood(client, 100)
     assert not client.connection.parked

@@ -60,7 +60,7 @@ def test_a_watcher_that_asks_before_its_turn_gets_its_events_first(served, clien
     assert (reader.xids(), pinger.xids()) == ([-1, -1, xid], [-1, -1, -2])
 
 
-def test_a_hidden_create_is_counted_before_the_watchers_turn(served, client):
+def test_a_create_event_hidden_by_an_acl_is_counted_even_while_fan_out_is_pending(served, client):
     *_, last = [watch_all(served.attached()) for _ in range(20)]
     unreadable = (Acl(30, Id("world", "anyone")),)
     client.send(OpCode.CREATE, r.CreateRequest("/a", b"", unreadable, 0))
@@ -70,7 +70,8 @@ def test_a_hidden_create_is_counted_before_the_watchers_turn(served, client):
 
 def test_entries_wait_while_too_many_events_do():
     ensemble = ServedEnsemble.led(3, log_kept=1000)
-    late, writer = ensemble.followers[1], ensemble.client(ensemble.leader)
+    late = ensemble.followers[1]
+    writer = ensemble.client(ensemble.leader)
     crowd = [watch_all(ensemble.client(late)) for _ in range(10)]
     ensemble.pause(late)
     for number in range(20):
@@ -78,7 +79,8 @@ def test_entries_wait_while_too_many_events_do():
         ensemble.run(20)
     replica = ensemble[late].replica
     fan_out = replica.clients.back_pressure.fan_out
-    fan_out.slice_events, fan_out.gathered_bytes_max = 1, 0
+    fan_out.slice_events = 1
+    fan_out.gathered_bytes_max = 0
     ensemble.resume()
     ensemble.until(lambda: replica.is_behind and fan_out.is_behind)
     before = replica.applied.index
@@ -113,7 +115,8 @@ def act(rng: random.Random, client: ServedClient) -> None:
 
 def received(seed: int, few_watchers: int) -> list[list[bytes]]:
     """What each of some clients gets that do all kinds of things."""
-    rng, served = random.Random(seed), Served()
+    rng = random.Random(seed)
+    served = Served()
     served.watches.few_watchers = few_watchers
     served.clients.back_pressure.fan_out.slice_events = 100
     clients = [served.attached() for _ in range(8)]
@@ -135,8 +138,10 @@ def test_feeds_change_nothing_of_what_a_client_gets(seed):
 
 
 def test_the_events_of_a_small_group_count_as_those_of_32_watchers(client):
-    fan_out, group = FanOut(), WatcherGroup(b"/a")
-    group.watchers, group.is_large = [client.connection], True
+    fan_out = FanOut()
+    group = WatcherGroup(b"/a")
+    group.watchers = [client.connection]
+    group.is_large = True
     fan_out.gathered_bytes_max = WATCHERS_MIN * len(encode_notification(1, b"/a", 1))
     for is_behind in False, True:
         fan_out.tell([group], 1, b"/a", 1, OPEN_ACL)

@@ -21,22 +21,22 @@ def chosen(leader, times, usual, settings=SETTINGS):
     ("times", "successor"),
     [((45, 1, 1), None), ((190, 100, 100), None), ((60, 2, 1), 3), ((math.inf, 1, 1), None)],
 )
-def test_only_a_large_measured_difference_counts(times, successor):
+def test_a_successor_is_chosen_only_if_its_measured_commit_time_is_much_shorter(times, successor):
     assert chosen(1, times, [math.inf] * 3, World.settings) == successor
 
 
-def test_with_the_links_rule_off_only_preference_counts():
+def test_with_leader_by_links_off_only_site_preference_picks_the_successor():
     settings = SETTINGS.with_leader_by_links(is_on=False)
     assert chosen(1, (400, 1, 1), (1, 1, 1), settings) is None
     assert chosen(2, (400, 1, 1), (1, 1, 1), settings) == 1
 
 
-def test_links_that_are_half_healed_neither_lose_nor_regain_the_lead():
+def test_a_preferred_site_with_moderately_slow_links_neither_loses_nor_regains_leadership():
     assert chosen(1, (40, 1, 1), (1, 1, 1)) is None
     assert chosen(2, (40, 1, 1), (1, 1, 1)) is None
 
 
-def test_steady_round_trips_never_bring_the_lead_back():
+def test_leadership_never_moves_in_a_cycle_while_round_trips_are_constant():
     rng = random.Random(0)
     for _ in range(1000):
         usual = [rng.choice((1, 30, 80, 200)) for _ in range(5)]
@@ -47,7 +47,7 @@ def test_steady_round_trips_never_bring_the_lead_back():
             leaders.append(successor)
 
 
-def test_a_commit_time_is_the_round_trip_to_the_nearest_quorum_that_is_present():
+def test_commit_time_is_the_round_trip_to_the_nearest_available_replication_quorum():
     times = commit_times(parse("majority", range(1, 6)), {1, 2, 3, 5}, lambda a, b: abs(a - b))
     assert times == {1: 2, 2: 1, 3: 2, 5: 3}
 
@@ -61,5 +61,7 @@ def test_a_commit_time_is_the_round_trip_to_the_nearest_quorum_that_is_present()
         ("simple L=2 R=4", {1, 2, 3}, False),
     ],
 )
-def test_an_election_is_risked_only_if_it_survives_what_writes_survive(quorums, present, can):
+def test_transfer_requires_elections_to_survive_any_failure_that_writes_survive(
+    quorums, present, can
+):
     assert can_risk_election(parse(quorums, range(1, 6)), present) == can

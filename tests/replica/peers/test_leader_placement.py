@@ -1,4 +1,4 @@
-"""Whole replicas in three sites move their leader by themselves."""
+"""Automatic leader transfer, tested with complete in-memory replicas in up to three sites."""
 
 from itertools import permutations
 
@@ -13,12 +13,12 @@ from tests.replica.ensemble import ServedEnsemble, superuser
 pytestmark = pytest.mark.costly
 
 REGIONS = {"AB": 20, "AC": 40, "BC": 50}
-"""One way, in ms."""
+"""The one-way network delay between each pair of sites, in ms."""
 TWO_SITES = "hierarchical [1,2] [3,4] [5] groups=2 members=1"
 
 
 class Sites(ServedEnsemble):
-    """One replica for each letter. At first the last replica leads."""
+    """An ensemble with one replica per letter of `sites`. The last replica is the first leader."""
 
     def __init__(self, sites="ABC", preferred="AB", quorums="majority", delays=REGIONS, **plan):
         plan |= {"sites": sites, "leader_sites": preferred, "sleeps": True}
@@ -75,7 +75,7 @@ def test_the_leader_moves_to_the_most_preferred_site_after_about_15_s():
 
 
 @pytest.mark.parametrize("quorums", ["majority", "simple L=4 R=2", TWO_SITES])
-def test_the_leader_returns_after_a_kill_a_rolling_restart_and_an_outage(quorums):
+def test_leadership_returns_to_the_preferred_site_after_a_crash_restart_or_outage(quorums):
     ensemble = Sites("AABBC", quorums=quorums)
     ensemble.await_site("A")
     ensemble.stop(ensemble.leader)
@@ -101,7 +101,7 @@ def test_a_leader_with_slow_links_hands_over_without_any_preference():
     assert ensemble.moves == 1
 
 
-def test_a_short_delay_moves_nothing():
+def test_briefly_slow_links_cause_no_leader_transfer():
     ensemble = Sites("AAA", "")
     ensemble.network.slow_us[3] = 200_000
     assert ensemble.stays(14)
@@ -109,7 +109,7 @@ def test_a_short_delay_moves_nothing():
     assert ensemble.stays()
 
 
-def test_bad_links_outrank_preference_until_they_heal_even_across_restarts():
+def test_a_preferred_site_with_slow_links_loses_leadership_until_they_heal_despite_restarts():
     ensemble = Sites()
     ensemble.await_site("A")
     ensemble.network.slow_us[1] = 200_000
@@ -129,7 +129,7 @@ def test_a_preferred_site_that_was_always_far_keeps_the_lead():
 
 
 @pytest.mark.parametrize("load", ["processor", "network"])
-def test_delays_under_load_move_nothing(load):
+def test_latency_caused_by_load_triggers_no_leader_transfer(load):
     ensemble = Sites("AAA", "", limits=Limits())
     ensemble.run(3000)
     ensemble.network.slow_us[3] = 100_000
@@ -143,7 +143,7 @@ def test_delays_under_load_move_nothing(load):
     assert ensemble.stays()
 
 
-def test_no_hand_over_starts_if_one_more_loss_would_stop_only_elections():
+def test_no_leader_transfer_starts_if_one_more_failure_would_block_elections_but_not_writes():
     ensemble = Sites("AABBC", quorums="simple L=4 R=2")
     ensemble.stop(4)
     assert ensemble.stays()
@@ -151,7 +151,7 @@ def test_no_hand_over_starts_if_one_more_loss_would_stop_only_elections():
     ensemble.await_site("A")
 
 
-def test_a_voter_that_reaches_only_the_leader_is_passed_over():
+def test_a_voter_that_reaches_only_the_leader_is_not_chosen_as_successor():
     ensemble = Sites("ABBBC")
     ensemble.run(10_000)
     ensemble.network.partition({(1, 2), (1, 3), (1, 4)})
@@ -175,7 +175,7 @@ def test_a_replica_whose_disk_hangs_is_no_successor():
     ensemble.await_site("A")
 
 
-def test_writes_do_not_stop_for_a_replica_whose_disk_is_over_a_second_behind():
+def test_leadership_is_not_transferred_to_a_replica_whose_disk_lags_over_a_second():
     ensemble = Sites(preferred="A")
     for _ in range(15):
         with ensemble.stuck_disk(1):
@@ -202,7 +202,7 @@ def test_no_hand_over_starts_while_a_member_may_run_an_older_release():
     assert not ensemble.run(70_000, lambda: ensemble.leader != leader)
 
 
-def test_a_failed_attempt_doubles_the_wait():
+def test_each_failed_leader_transfer_doubles_the_back_off():
     ensemble = Sites(preferred="A")
     for back_off_s in (30, 60):
         ensemble.until(lambda: ensemble.node(3).is_resigning, 60_000)
@@ -213,7 +213,7 @@ def test_a_failed_attempt_doubles_the_wait():
         assert ensemble.stays(back_off_s - 5)
 
 
-def test_a_planned_stop_causes_no_wait():
+def test_a_planned_leader_restart_causes_no_transfer_back_off():
     ensemble = Sites()
     for _ in range(3):
         ensemble.await_site("A")
@@ -238,7 +238,7 @@ def test_a_preferred_replica_that_keeps_crashing_gets_at_most_ten_hand_overs_an_
 
 
 @pytest.mark.parametrize("chosen", [2, 3])
-def test_an_operators_move_suspends_both_rules_while_that_leader_lasts(chosen):
+def test_a_manual_leader_move_suspends_automatic_transfers_until_that_leader_steps_down(chosen):
     ensemble = Sites()
     ensemble.move(chosen)
     assert [n for n in ensemble.replicas if ensemble[n].replica.placement.is_suspended] == [chosen]

@@ -42,7 +42,8 @@ from coord.state.genesis import FORMAT_LEVEL
 
 HERE = DiskProgress(0x701, 0x701, 40)
 FURTHER = attrs.evolve(HERE, last_index=41)
-OLDEST, OLDER = 77, ensemble_number(1000, 9, 77)
+OLDEST = 77
+OLDER = ensemble_number(1000, 9, 77)
 LATER = ensemble_number(7, 3, OLDER)  # by a clock that is wrong
 
 
@@ -112,7 +113,8 @@ def hello(sender, receiver, ensemble=77, version=VERSION, progress=HERE, disk_id
 
 @pytest.mark.parametrize(("here", "there"), [(77, 77), (77, 0), (0, 77)])  # 0: its log is empty
 def test_a_member_that_dials_is_greeted_and_ready(here, there):
-    met, transport = Meeting(ensemble=here), FakeTransport()
+    met = Meeting(ensemble=here)
+    transport = FakeTransport()
     link = met.accept(hello(2, 1, there), transport)
     assert (link.peer, link.disk_id, link.ready) == (2, 1002, True)
     assert transport.sent == [hello(1, 2, here)]
@@ -221,7 +223,8 @@ def test_a_later_ensemble_survives_meeting_an_older_one_unless_it_has_not_begun(
 ):
     """So nothing is lost that a restored one acknowledges, nor what the one before it did."""
     met = {1: Meeting(1, later, **{trait: True}), 2: Meeting(2, older, serves=True)}
-    there, back = FakeTransport(), FakeTransport()
+    there = FakeTransport()
+    back = FakeTransport()
     link = met[dials].links.dialed(there, 3 - dials)
     with pytest.raises(ForeignEnsembleError, match=said) if said else nullcontext():
         met[3 - dials].accept(there.sent[0], back)
@@ -231,7 +234,8 @@ def test_a_later_ensemble_survives_meeting_an_older_one_unless_it_has_not_begun(
 def test_an_ensemble_that_has_long_served_does_not_end_for_one_that_is_tried_beside_it():
     tried = Meeting(1, LATER, (1, 2), serves=True)
     serving = Meeting(2, OLDER, serves=True, is_relied_on=True)
-    there, back = FakeTransport(), FakeTransport()
+    there = FakeTransport()
+    back = FakeTransport()
     link = tried.links.dialed(there, 2)
     serving.accept(there.sent[0], back)
     with pytest.raises(ForeignEnsembleError, match="all other replicas refuse it"):
@@ -239,7 +243,8 @@ def test_an_ensemble_that_has_long_served_does_not_end_for_one_that_is_tried_bes
 
 
 def test_a_link_whose_peer_does_not_read_is_cut():
-    met, transport = Meeting(3), FakeTransport()
+    met = Meeting(3)
+    transport = FakeTransport()
     met.links.ready[1] = Link(transport, 1)
     transport.unsent_bytes = 1 << 30
     met.links.send(1, b"x")
@@ -325,7 +330,8 @@ def test_a_new_disk_is_not_compared_with_the_old_disks_progress():
 
 def test_of_two_replicas_with_one_id_the_voting_disk_wins_and_else_the_first():
     founding = Meeting(leader=None, counts=lambda *_: True)
-    follower, met = Meeting(leader=3), Meeting()
+    follower = Meeting(leader=3)
+    met = Meeting()
     for meeting, disk_id, others in (
         (founding, 5, [6, 1002]),
         (follower, 1002, [5]),
@@ -363,7 +369,8 @@ def test_a_handshake_clears_earlier_refusals_of_a_peer():
 
 def test_the_close_of_a_replaced_link_leaves_its_successor():
     met = Meeting()
-    old, new = met.accept(hello(2, 1)), met.accept(hello(2, 1))
+    old = met.accept(hello(2, 1))
+    new = met.accept(hello(2, 1))
     met.links.ready[2] = new
     assert (met.links.lost(old), met.links.ready) == (False, {2: new})
     assert (met.links.lost(new), met.links.ready) == (True, {})
@@ -384,9 +391,11 @@ def test_a_replica_stays_whose_old_hello_is_refused_after_a_newer_one_was_accept
 
 @pytest.mark.rule("effects 3")
 def test_a_message_leaves_exactly_when_its_persist_is_flushed():
-    met, transport = Meeting(), FakeTransport()
+    met = Meeting()
+    transport = FakeTransport()
     met.links.ready[2] = Link(transport, 2)
-    sends, acks = met.links, [Ack(0x701, 1001, index, index) for index in range(3)]
+    sends = met.links
+    acks = [Ack(0x701, 1001, index, index) for index in range(3)]
     sends.stored(4)
     effects = Effects()
     effects.send_when_stored = [(4 + index, 2, ack) for index, ack in enumerate(acks)]
@@ -410,9 +419,12 @@ def test_an_empty_replica_says_that_it_waits_for_the_ensemble_of_a_peer():
 
 
 def test_a_link_is_busy_just_beyond_its_backlog_and_gets_no_offer_beyond_a_longer_one():
-    links, transport, effects = Meeting().links, FakeTransport(), Effects()
+    links = Meeting().links
+    transport = FakeTransport()
+    effects = Effects()
     links.ready[2] = Link(transport, 2)
-    offer, ack = Offer(0x701, 1, b""), Ack(0x701, 1001, 1, 1)
+    offer = Offer(0x701, 1, b"")
+    ack = Ack(0x701, 1001, 1, 1)
     effects.send = [(2, offer), (2, ack)]
     for excess in 0, 1:
         transport.unsent_bytes = BUSY_BYTES + excess
@@ -450,7 +462,7 @@ def test_a_late_message_lowers_no_progress_that_a_disk_has_reported():
 
 
 @pytest.mark.parametrize("sender", [2, 9], ids=["member", "removed"])
-def test_a_caller_from_another_ensemble_is_remembered_for_a_time(sender):
+def test_an_incoming_peer_from_another_ensemble_is_remembered_until_a_timeout(sender):
     met = Meeting()
     met.refusal(hello(sender, 1, ensemble=78))
     met.links.tick(REFUSAL_MS, FORMAT_LEVEL)
@@ -459,7 +471,7 @@ def test_a_caller_from_another_ensemble_is_remembered_for_a_time(sender):
     assert not met.links.foreign
 
 
-def test_a_dialled_peer_is_foreign_until_it_returns_with_an_empty_folder():
+def test_a_peer_from_another_ensemble_is_flagged_until_it_reconnects_with_no_data():
     met = Meeting(3)
     met.dial(1, LinkRefusal("no", RefusalGround.FOREIGN))
     assert list(met.links.foreign) == [1]

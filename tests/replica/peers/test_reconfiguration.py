@@ -83,7 +83,8 @@ def test_a_new_disk_votes_soon_unless_it_came_beside_the_old_one(ensemble, is_ri
 
 
 def test_a_new_disk_is_ready_only_when_the_ensemble_can_spare_another_replica(ensemble):
-    lost, leader = ensemble.followers[0], ensemble.leader
+    lost = ensemble.followers[0]
+    leader = ensemble.leader
     ensemble.stop(lost)
     ensemble.hosts[lost].wipe()
     ensemble.start(lost)
@@ -135,7 +136,8 @@ def test_a_preview_returns_the_configuration_that_would_result(ensemble):
 
 def test_a_preview_closes_no_window():
     ensemble = ServedEnsemble.led(3, "simple L=2 R=2 F=3")
-    client, node = superuser(ensemble, 1), ensemble[ensemble.leader].node
+    client = superuser(ensemble, 1)
+    node = ensemble[ensemble.leader].node
     ensemble.run(3000)
     window = node.window
     assert window
@@ -209,8 +211,10 @@ def test_a_leader_stays_while_nobody_else_could_be_elected():
 
 
 def test_a_leader_does_its_duties_also_while_reads_are_confirmed_all_the_time(ensemble):
-    leader, (heir, other) = ensemble.leader, ensemble.followers
-    reader, client = ensemble.client(leader), superuser(ensemble, other)
+    leader = ensemble.leader
+    (heir, other) = ensemble.followers
+    reader = ensemble.client(leader)
+    client = superuser(ensemble, other)
     ensemble.pause(heir)
     ensemble[leader].node.resign(heir)
     client.create("/a")
@@ -352,7 +356,8 @@ def test_the_ensemble_learns_a_founders_address_from_the_files_of_the_others():
 
 def test_a_leader_forgets_the_requests_and_observations_of_its_last_epoch(ensemble):
     leader = ensemble[ensemble.leader].replica
-    changes, request = leader.changes, jute.encode(ReconfigRequest(FOURTH, None, None, -1))
+    changes = leader.changes
+    request = jute.encode(ReconfigRequest(FOURTH, None, None, -1))
     changes.ask(leader.id, ChangeRequest(1, OpCode.RECONFIG, request), leader.now_ms)
     changes.placed(leader.id, MemberAddresses("elsewhere:1", ""))
     changes.forget()
@@ -361,7 +366,8 @@ def test_a_leader_forgets_the_requests_and_observations_of_its_last_epoch(ensemb
 
 
 def test_a_lost_disk_gets_no_vote_by_itself_where_readmit_is_manual(ensemble):
-    lost, changes = ensemble.followers[0], ensemble[ensemble.leader].replica.changes
+    lost = ensemble.followers[0]
+    changes = ensemble[ensemble.leader].replica.changes
     changes._settings = attrs.evolve(changes._settings, readmits=False)
     ensemble.stop(lost)
     ensemble.hosts[lost].wipe()
@@ -371,7 +377,8 @@ def test_a_lost_disk_gets_no_vote_by_itself_where_readmit_is_manual(ensemble):
 
 
 def test_the_lead_stays_after_a_dry_run_and_is_not_handed_to_a_replica_that_is_away(ensemble):
-    leader, (heir, away) = ensemble.leader, ensemble.followers
+    leader = ensemble.leader
+    (heir, away) = ensemble.followers
     client = superuser(ensemble, leader)
     assert alter(ensemble, client, f"leader={heir}", is_trial=True).refusal == ""
     ensemble.stop(away)
@@ -393,7 +400,8 @@ def test_a_removed_leader_hands_a_reconfig_back(ensemble):
 
 
 def test_the_leader_records_a_new_address_once(ensemble):
-    changes, moved = ensemble[ensemble.leader].replica.changes, ensemble.followers[0]
+    changes = ensemble[ensemble.leader].replica.changes
+    moved = ensemble.followers[0]
     changes.placed(moved, MemberAddresses(f"p{moved}:1", "new:1"))
     ensemble.run(500)
     assert ensemble.node(moved).configuration.member(moved).client_address == "new:1"
@@ -402,7 +410,8 @@ def test_the_leader_records_a_new_address_once(ensemble):
 
 def test_a_leader_that_is_asked_to_hand_over_to_itself_just_stays(ensemble):
     leader = ensemble[ensemble.leader].node
-    epoch, client = leader.epoch, superuser(ensemble, ensemble.leader)
+    epoch = leader.epoch
+    client = superuser(ensemble, ensemble.leader)
     assert alter(ensemble, client, f"leader={ensemble.leader}").refusal == ""
     assert (leader.epoch, leader.can_propose) == (epoch, True)
 
@@ -422,8 +431,10 @@ def test_a_member_has_caught_up_while_it_answers_and_lacks_at_most_1000_entries(
 
 
 def test_a_change_that_waited_at_a_leader_is_not_made_when_that_replica_leads_again(ensemble):
-    leader, successor = ensemble.leader, ensemble.followers[0]
-    replica, client = ensemble[leader].replica, superuser(ensemble, successor)
+    leader = ensemble.leader
+    successor = ensemble.followers[0]
+    replica = ensemble[leader].replica
+    client = superuser(ensemble, successor)
     replica.changes.answers = lambda *_: iter(())  # as behind another change
     client.send(OpCode.RECONFIG, ReconfigRequest(FOURTH, None, None, -1))
     ensemble.run(50)
@@ -458,7 +469,8 @@ def test_a_member_has_caught_up_only_once_it_has_stored_the_newest_configuration
 
 def test_a_new_address_is_recorded_though_a_window_has_to_close_first():
     ensemble = ServedEnsemble.led(3, "simple L=2 R=2 F=3")
-    leader, moved = ensemble[ensemble.leader].replica, ensemble.followers[0]
+    leader = ensemble[ensemble.leader].replica
+    moved = ensemble.followers[0]
     assert leader.node.window
     leader.changes.placed(moved, MemberAddresses(f"p{moved}:1", "new:1"))
     ensemble.run(500)

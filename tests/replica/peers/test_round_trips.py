@@ -1,4 +1,4 @@
-"""Round trips follow the distance between replicas, and ignore their load."""
+"""Measured round trips reflect the network distance between replicas, not their load."""
 
 from itertools import permutations
 
@@ -24,7 +24,7 @@ class End:
 
 
 class Pair:
-    """Replicas 1 and 2."""
+    """The round-trip trackers of replicas 1 and 2, joined by a fake link."""
 
     def __init__(self):
         self.ends = End(1, 2), End(2, 1)
@@ -32,7 +32,7 @@ class Pair:
         self.probes = 0
 
     def run(self, seconds, takes_ms, each_second=lambda: None, is_idle=False):
-        """Return the round trip as both know it. With `takes_ms` None, the probes are lost."""
+        """Exchange probes, and return both ends' estimates. `takes_ms=None` drops the probes."""
         one, two = self.ends
         for _ in range(seconds):
             self.now_ms += 1000
@@ -48,7 +48,7 @@ class Pair:
         return {end.round_trips.between(1, 2) for end in self.ends}
 
 
-def test_a_slower_link_shows_after_the_window_and_a_faster_one_at_once():
+def test_the_round_trip_estimate_rises_only_after_the_sample_window_but_falls_at_once():
     pair = Pair()
     assert pair.run(3, 40) == {40}
     assert pair.run(18, 400) == {40}
@@ -71,7 +71,7 @@ def long_frames(end):
 @pytest.mark.parametrize("place", [0, 1])
 @pytest.mark.parametrize("load", [busy_loop, backlog, long_frames])
 @pytest.mark.parametrize(("calm_seconds", "expected"), [(0, None), (3, 40)])
-def test_lasting_load_is_not_distance(load, place, calm_seconds, expected):
+def test_sustained_load_does_not_raise_the_round_trip_estimate(load, place, calm_seconds, expected):
     pair = Pair()
     pair.run(calm_seconds, 40)
     assert pair.run(120, 400, lambda: load(pair.ends[place])) == {expected}
@@ -84,7 +84,7 @@ def test_moderate_load_does_not_hide_a_slow_link():
     assert pair.run(25, 400) == {390}
 
 
-def test_a_silent_peers_figure_expires_and_one_late_reply_makes_no_new_one():
+def test_a_silent_peers_round_trip_expires_and_a_single_late_reply_does_not_restore_it():
     pair = Pair()
     pair.run(3, 40)
     assert pair.run(25, None) == {None}
@@ -107,7 +107,7 @@ def test_an_older_release_gets_no_probe():
     assert pair.probes == 0
 
 
-def test_every_replica_knows_all_pairs_of_running_replicas():
+def test_every_replica_knows_the_round_trips_between_all_running_replicas():
     ensemble = ServedEnsemble.led(5, sleeps=True)
 
     def assert_known(running):

@@ -53,7 +53,8 @@ def test_waits_that_gather_nothing_become_rare():
     [(HANDFUL, True, PAUSE_MAX), (HANDFUL + 1, True, 1), (HANDFUL, False, 1)],
 )
 def test_a_follower_that_has_waited_in_vain_for_a_handful_pauses_long(count, forwards, skipped):
-    batching, waits = GroupCommit(), []
+    batching = GroupCommit()
+    waits = []
     for entry in range(100):
         batching.answered(count, 0, 10 * entry, forwards=forwards)
         if not batching.suffices(1, 10 * entry):
@@ -129,7 +130,8 @@ def move_apart(ensemble: ServedEnsemble) -> None:
 def test_writes_wait_while_the_leaders_disk_is_at_the_entry_before_them(ensemble):
     move_apart(ensemble)
     leader = ensemble.leader
-    node, client = ensemble.node(leader), ensemble.client(leader)
+    node = ensemble.node(leader)
+    client = ensemble.client(leader)
     client.create("/before")
     # So many entries show that the others are far.
     for _ in range(int(write_path.FAR_MS / write_path.FARTHER_MS) + 2):

@@ -41,14 +41,16 @@ def filled(*arguments, **plan):
 @pytest.mark.parametrize("is_leader_lost", [False, True])
 def test_a_close_is_answered_when_its_last_znode_is_gone_and_others_go_on(quorums, is_leader_lost):
     ensemble, owner = filled(3, quorums)
-    machine, other = owner.served.clients.machine, ensemble.client(owner.served.id)
+    machine = owner.served.clients.machine
+    other = ensemble.client(owner.served.id)
     watcher = ensemble.client(owner.served.id)
     for number in range(MANY):
         watcher.exists(f"/a/{number}", watch=True)
     watcher.replies()
     close = owner.send(OpCode.CLOSE_SESSION)
     ensemble.until(lambda: machine.ephemeral_count < MANY)
-    write, listing = other.create("/b"), watcher.send(OpCode.GET_CHILDREN, LIST_A)
+    write = other.create("/b")
+    listing = watcher.send(OpCode.GET_CHILDREN, LIST_A)
     ensemble.until(lambda: machine.store.get(b"/b") is not None)
     assert machine.ephemeral_count > MANY * 3 // 4
     if is_leader_lost:
@@ -66,7 +68,8 @@ def test_a_close_is_answered_when_its_last_znode_is_gone_and_others_go_on(quorum
 
 def test_writes_under_way_when_a_large_session_ends_are_applied_before_its_first_sweep():
     ensemble, owner = filled(3)
-    machine, other = owner.served.clients.machine, ensemble.client(ensemble.followers[1])
+    machine = owner.served.clients.machine
+    other = ensemble.client(ensemble.followers[1])
     owner.send(OpCode.CLOSE_SESSION)
     sent = []
     while not other.served.clients.machine.large_ending:
@@ -79,7 +82,8 @@ def test_writes_under_way_when_a_large_session_ends_are_applied_before_its_first
 
 def test_a_small_session_that_ends_does_not_wait_for_a_large_one():
     ensemble, owner = filled(3)
-    machine, small = owner.served.clients.machine, ensemble.client(owner.served.id)
+    machine = owner.served.clients.machine
+    small = ensemble.client(owner.served.id)
     small.create("/lock", flags=CreateFlag.EPHEMERAL)
     ensemble.run(50)
     owner.send(OpCode.CLOSE_SESSION)
@@ -104,7 +108,8 @@ def test_sweeps_slow_down_while_the_flush_of_the_tree_lags():
 
 def test_a_replica_that_gets_a_snapshot_midway_ends_as_the_others():
     ensemble, owner = filled(3, flush_every=3)
-    machine, away = owner.served.clients.machine, ensemble.followers[1]
+    machine = owner.served.clients.machine
+    away = ensemble.followers[1]
     ensemble.hosts[away].wipe()
     owner.send(OpCode.CLOSE_SESSION)
     ensemble.until(lambda: machine.ephemeral_count < MANY * 3 // 4)
@@ -118,7 +123,8 @@ def test_a_replica_that_gets_a_snapshot_midway_ends_as_the_others():
 @pytest.mark.parametrize("is_leader_lost", [False, True])
 def test_the_current_leader_counts_a_quota_over_many_znodes(is_leader_lost):
     ensemble, owner = filled(3)
-    store, stats = owner.served.clients.machine.store, f"{QUOTA}/zookeeper_stats"
+    store = owner.served.clients.machine.store
+    stats = f"{QUOTA}/zookeeper_stats"
     for path in (QUOTA, f"{QUOTA}/zookeeper_limits", stats):
         owner.create(path)
     ensemble.until(lambda: store.get(stats.encode()) is not None)
@@ -148,7 +154,8 @@ def test_a_round_that_has_taken_its_time_leaves_entries_to_the_next_one():
 @pytest.mark.parametrize("is_behind_write", [False, True])
 def test_costly_reads_with_short_replies_take_turns(is_behind_write):
     served = Served()
-    client, times = served.attached(), iter(range(1000))
+    client = served.attached()
+    times = iter(range(1000))
     served.clock = lambda: next(times)  # each takes 1 ms
     if is_behind_write:
         client.create("/a")
@@ -179,7 +186,7 @@ def test_a_pipeline_of_short_writes_to_large_znodes_makes_several_entries():
 
 
 @pytest.mark.parametrize(("lock_bytes", "most"), [(0, 129), (10**6, 17)])
-def test_so_does_a_pipeline_of_reservations_or_of_their_releases(lock_bytes, most):
+def test_pipelined_reservations_and_releases_are_proposed_in_bounded_batches(lock_bytes, most):
     served = Served()
     client = served.attached()
     client.create("/a", bytes(lock_bytes))
@@ -190,7 +197,8 @@ def test_so_does_a_pipeline_of_reservations_or_of_their_releases(lock_bytes, mos
     releases = [ChangeReservationRequest("/a", key, 0, Act.RELEASE) for key in keys]
     steps = (OpCode.RESERVE, reserves, 5 * len(keys)), (OpCode.CHANGE_RESERVATION, releases, 0)
     for opcode, requests, znodes in steps:
-        sent, answered = [client.send(opcode, each) for each in requests], []
+        sent = [client.send(opcode, each) for each in requests]
+        answered = []
         while pending := len(served.clients.origin.pending):
             assert pending <= most
             served.commit()

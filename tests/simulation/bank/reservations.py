@@ -55,7 +55,7 @@ def a_twin_outlasts_its_reservation(patch: pytest.MonkeyPatch) -> None:
 
 
 def a_ticket_admits_two_blocks(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(reservations, "_keeps_out", lambda *_: False)
+    patch.setattr(reservations, "_is_used_by_other_block", lambda *_: False)
 
 
 def a_waiter_asks_for_the_hold_at_once(patch: pytest.MonkeyPatch) -> None:

@@ -1,8 +1,8 @@
-"""A session that loses a right is barred, and expires after its full timeout."""
+"""A session whose password or grant is revoked is blocked, and expires after its full timeout."""
 
 import pytest
 
-from coord.replica.clients import barring
+from coord.replica.clients import revocation
 from coord.replica.clients.connections import InFlightRequest
 from coord.wire import requests as r
 from coord.wire.errors import NoAuth
@@ -21,7 +21,7 @@ LOSSES = {
 
 @pytest.mark.parametrize("is_connected", [True, False], ids=["connected", "away"])
 @pytest.mark.parametrize("changes", LOSSES.values(), ids=LOSSES)
-def test_a_holder_that_loses_its_right_keeps_its_znode_for_its_full_timeout(changes, is_connected):
+def test_a_revoked_session_is_blocked_but_keeps_its_lock_until_it_times_out(changes, is_connected):
     company = Company()
     holder = company.client(holds="/shop/lock")
     if not is_connected:
@@ -38,7 +38,7 @@ def test_a_holder_that_loses_its_right_keeps_its_znode_for_its_full_timeout(chan
     assert company.machine.ephemeral_count == 0
 
 
-def test_a_handshake_right_after_the_removal_fails():
+def test_a_session_cannot_be_resumed_right_after_its_user_is_removed():
     company = Company("open")
     holder = company.client(holds="/shop/lock")
     company.close(holder)
@@ -47,7 +47,7 @@ def test_a_handshake_right_after_the_removal_fails():
     assert not company.resumes(holder)
 
 
-def test_a_change_spares_the_sessions_that_keep_their_rights():
+def test_an_access_change_does_not_disturb_sessions_that_keep_their_rights():
     company = Company("open")
     company.change("grant anyone w:/solr")
     company.change("grant shop r:/old")
@@ -68,7 +68,7 @@ def test_a_change_spares_the_sessions_that_keep_their_rights():
 
 @pytest.mark.parametrize("mode", ["closed", "warn"])
 @pytest.mark.parametrize("has", ["znode", "watch"])
-def test_closing_bars_a_stranger_with_a_znode_or_a_watch_and_warn_counts_it(mode, has):
+def test_a_watch_or_ephemeral_without_a_grant_is_blocked_if_closed_and_counted_if_warn(mode, has):
     company = Company("open")
     stranger = company.client(None, holds="/shop/lock" if has == "znode" else None)
     if has == "watch":
@@ -80,12 +80,12 @@ def test_closing_bars_a_stranger_with_a_znode_or_a_watch_and_warn_counts_it(mode
     assert sum(each.warned if mode == "warn" else each.refused for each in counts) == 1
 
 
-def test_no_event_passes_before_the_replica_has_looked(monkeypatch):
+def test_no_watch_event_is_delivered_between_a_revocation_and_the_next_scan(monkeypatch):
     company = Company()
     watcher = company.client()
     watcher.get("/common", watch=True)
     watcher.replies()
-    monkeypatch.setattr(barring, "_go_on", lambda steps: steps)
+    monkeypatch.setattr(revocation, "_advance", lambda scan: scan)
     company.change("revoke shop r:/common")
     company.as_super(OpCode.SET_DATA, r.SetDataRequest("/common", b"x", -1))
     company.run(300, watcher)
@@ -93,7 +93,7 @@ def test_no_event_passes_before_the_replica_has_looked(monkeypatch):
     assert company.is_barred(watcher)
 
 
-def test_a_watch_that_has_lost_its_right_while_away_is_not_restored_in_silence():
+def test_restoring_a_watch_whose_grant_was_revoked_fails_and_blocks_the_session():
     company = Company()
     watcher = company.client()
     company.close(watcher)
@@ -106,7 +106,7 @@ def test_a_watch_that_has_lost_its_right_while_away_is_not_restored_in_silence()
     assert company.is_barred(watcher)
 
 
-def test_a_program_whose_password_is_adopted_passes_to_closed_access_without_noticing():
+def test_a_connected_client_keeps_working_when_its_login_becomes_a_user_and_access_closes():
     company = Company("open")
     holder = company.client("blog:had-before", holds="/shop/lock")
     company.change("add blog had-before w:/shop")
@@ -118,7 +118,7 @@ def test_a_program_whose_password_is_adopted_passes_to_closed_access_without_not
     assert [error for _xid, error, _body in holder.replies()] == [0]
 
 
-def test_a_new_leader_finishes_what_the_old_one_has_not_begun():
+def test_a_new_leader_blocks_a_session_whose_grant_was_revoked_under_the_old_leader():
     company = Company()
     holder = company.client(holds="/shop/lock")
     company.change("revoke shop w:/shop")
@@ -127,8 +127,8 @@ def test_a_new_leader_finishes_what_the_old_one_has_not_begun():
     assert company.is_barred(holder)
 
 
-def test_a_large_session_is_looked_at_in_several_ticks(monkeypatch):
-    monkeypatch.setattr(barring, "WORK_IN_A_TICK", 8)
+def test_a_scan_that_spans_several_ticks_blocks_only_the_revoked_session(monkeypatch):
+    monkeypatch.setattr(revocation, "WORK_PER_TICK", 8)
     company = Company()
     company.change("grant shop w:/last")
     holders = [company.client(holds=f"/shop/{number}") for number in range(9)]
@@ -138,25 +138,25 @@ def test_a_large_session_is_looked_at_in_several_ticks(monkeypatch):
     assert [company.is_barred(each) for each in holders] == [False] * 9 + [True]
 
 
-def test_many_sessions_with_one_adopted_password_are_proven_at_once(monkeypatch):
-    """Only the first takes a slow hash. If they were slow, closing would bar the last ones."""
-    monkeypatch.setattr(barring, "WORK_IN_A_TICK", 2 * barring.HASH_WORK)
+def test_sessions_that_share_a_new_users_password_are_all_verified_in_one_tick(monkeypatch):
+    """Only the first needs a slow hash. Closing access would block any still unverified."""
+    monkeypatch.setattr(revocation, "WORK_PER_TICK", 2 * revocation.HASH_WORK)
     company = Company("open")
     holders = [company.client("blog:had-before") for _ in range(10)]
     replica = holders[0].served.replica
     with monkeypatch.context() as patch:
-        patch.setattr(barring, "_go_on", lambda steps: steps)
+        patch.setattr(revocation, "_advance", lambda scan: scan)
         company.change("add blog had-before w:/shop")
         company.ensemble.run(100)
-    replica.clients.barring.tick(replica.machine, replica.now_ms, leads=False)
+    replica.clients.revocation.tick(replica.machine, replica.now_ms, leads=False)
     assert not any(each.connection.caller.unproven for each in holders)
 
 
 def test_a_reconfig_is_answered_although_its_user_was_removed_meanwhile(monkeypatch):
     company = Company()
     operator = company.client()
-    monkeypatch.setattr(barring, "_go_on", lambda steps: steps)
-    monkeypatch.setattr(barring, "RECORDED_MS", 60_000)
+    monkeypatch.setattr(revocation, "_advance", lambda scan: scan)
+    monkeypatch.setattr(revocation, "RECORDED_MS", 60_000)
     company.change("remove shop")
     company.ensemble.run(100)
     request = InFlightRequest(operator.connection, 1, OpCode.RECONFIG, 0, 0)
@@ -169,8 +169,9 @@ def test_a_reconfig_is_answered_although_its_user_was_removed_meanwhile(monkeypa
 
 @pytest.mark.parametrize("sheds", [True, False], ids=["shed", "kept"])
 @pytest.mark.parametrize("is_super", [True, False], ids=["super user", "grantee"])
-def test_a_shed_certificate_does_not_keep_a_holder_from_being_barred(is_super, sheds):
-    company, certificate = Company(), (Id("x509", "CN=gateway"),)
+def test_a_dropped_certificate_identity_does_not_protect_a_session_from_revocation(is_super, sheds):
+    company = Company()
+    certificate = (Id("x509", "CN=gateway"),)
     if is_super:
         grant(
             company.ensemble[company.follower].replica.machine, super_users=frozenset(certificate)
