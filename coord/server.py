@@ -280,7 +280,7 @@ class Server:
         self.loop.stop()
 
     def _hurry(self) -> None:
-        """Send queued messages and wake the replica's loop, after another task has given it work."""
+        """Send queued messages and wake the replica's loop, after another task gave it work."""
         self.send()
         self.loop.hurry()
 

@@ -107,6 +107,10 @@ class LeaderRole(Role):
         self._grace_ms = self._resign_ms = self._catch_up_ms = node.now_ms
         # When the leader's disk last finished a write, or held all committed entries (L8).
         self._disk_ms = node.now_ms
+        self._contact_followers(lead)
+
+    def _contact_followers(self, lead: Lead) -> None:
+        """Handle the promises that won the election, and send the first heartbeat."""
         for peer, promise in lead.promises.items():
             self.receive(peer, promise)
         self._beat()

@@ -94,7 +94,7 @@ class ConsoleVisitor(Viewer):
         paths = [CONFIG_PATH, *ancestors_of(CONFIG_PATH)]
         for grantee in (*self.rights.grantees, EVERYBODY):
             if grants := self.access.grants.get(grantee):
-                paths += grants.on_the_way
+                paths += grants.ancestors
                 paths += [path + end for path in grants.paths for end in (b"", REPORTS)]
         ways: dict[bytes, set[bytes]] = {}
         for path in paths:

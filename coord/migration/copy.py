@@ -57,7 +57,7 @@ class Copy:
     def __init__(self, source: Client, target: Client, advance: Callable[[int, int], None]) -> None:
         """`advance` takes the progress of a large transfer."""
         # Raw requests: the client's methods hide null data, and cannot write Stats.
-        self._source = source._requests
+        self._source = source._requests  # noqa: SLF001
         self._target = target._requests  # noqa: SLF001
         self._feed = Feed(self._source, "/", EVERYTHING)
         self._changed: set[str] = set()

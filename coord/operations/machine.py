@@ -211,7 +211,8 @@ class StateMachine:
         due = last + 1 if bundle.start == start else 1
         return due if bundle.first <= due < bundle.first + bundle.size else None
 
-    def _apply_bundle(self, payload: bytes, bundle: batch.Bundle, first: int) -> None:
+    def _apply_bundle(self, payload: bytes, bundle: batch.Bundle, first: int) -> None:  # noqa: PLR0915
+        # Every write passes through this loop. It stays one function to avoid a call per write.
         tree = self._tree
         context = self._context
         attachments = self._sessions.attachments
@@ -221,8 +222,8 @@ class StateMachine:
         n = bundle.first
         end = bundle.at
         context.origin = replica
-        known = -1
-        is_deferrable = False  # caches the lookup: op codes mostly repeat
+        known = -1  # the op code whose lookups are cached: op codes mostly repeat
+        is_deferrable = False
         while end < bundle.end:
             session, attachment, identities, opcode, at, end = batch.operation_at(payload, end)
             if n < first:

@@ -89,7 +89,7 @@ class Grants:
 
 
 class Rights:
-    """The rights of one client's identities, valid until users, grants or the access mode change."""
+    """The rights of one client, valid until users, grants or the access mode change."""
 
     def __init__(self, access: "AccessTable", identities: tuple[Id, ...]) -> None:
         self.identities = identities

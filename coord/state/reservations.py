@@ -110,7 +110,7 @@ class ReservationTable:
     def timers(
         self, kind: bytes, least: int = 0, most: int = ALL, count: int = ALL
     ) -> list[tuple[int, ReservationRow]]:
-        """Return up to `count` pairs of timer key and reservation, with keys from `least` to `most`.
+        """Return up to `count` (timer key, reservation) pairs with keys from `least` to `most`.
 
         The key is a zxid if `kind` is PENDING, and an expiry time if it is DUE.
         """

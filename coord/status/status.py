@@ -47,7 +47,6 @@ class Status:
 
     def __init__(self, replica: Replica, server: ServerFacts | None = None) -> None:
         node = replica.node
-        clients = replica.clients
         machine = replica.machine
         self.replica = replica
         self.server = server or ServerFacts()
@@ -74,6 +73,10 @@ class Status:
         self.ephemeral_count = machine.ephemeral_count
         self.viewer = Viewer(machine)
         """The requester. The listings below hide the paths for which it has no grant."""
+        self._count_clients(replica)
+
+    def _count_clients(self, replica: Replica) -> None:
+        clients = replica.clients
         self.connections = tuple(clients.connections)
         self.outstanding = len(clients.origin.pending)
         self.holds_writes = clients.back_pressure.has_held_writes(replica.now_ms)

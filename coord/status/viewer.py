@@ -28,7 +28,7 @@ class Viewer:
 
     @property
     def is_confined(self) -> bool:
-        """Whether grants limit what the requester sees: access is closed, and it is no super user."""
+        """Whether grants restrict the requester: access is closed, and it is no super user."""
         return self.access.is_closed and not self._rights.is_super
 
     def may(self, path: bytes, right: int) -> bool:

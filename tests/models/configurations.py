@@ -99,7 +99,7 @@ ALL_REPLICATE = written("simple L=1 R=3")
 GRID = written("grid [[1,2],[3,4]]", (1, 2, 3, 4))
 THREE = written("majority")
 SWAPPED = written("majority", (2, 3, 4))
-"""What a change of members leads to: replica 1 goes, replica 4 comes."""
+"""THREE after a reconfiguration that replaces replica 1 with replica 4."""
 
 
 def taken_in(test: Test) -> Test:

@@ -165,12 +165,12 @@ class Clients:
 
         self.now_ms = self._next_check_ms = 0
         self._asked_ms = 0
+        self._init_statistics()
+
+    def _init_statistics(self) -> None:
         self.latency = Latency()
         self._received_count = self._sent_count = 0
         """Requests and replies of closed connections, and from before a reset of the counts."""
-        self._init_sampling()
-
-    def _init_sampling(self) -> None:
         self.sample: LoadSample | None = None
         self._until_record = 1
         # `load_survey` sets these. They live here because attributes of a compiled class are fast.
@@ -596,7 +596,7 @@ class Clients:
             self._answer_sync(request, error, body)
 
     def lose_changes(self) -> None:
-        """Abandon the reconfigs in flight after a leader change, and log their outcome as unknown."""
+        """Abandon the reconfigs in flight after losing the leader; log them as uncertain."""
         for request in self.pending_changes.lose():
             self.log_audit(request, self.machine.zxid, ConnectionLoss.code, b"")
 

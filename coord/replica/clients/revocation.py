@@ -157,7 +157,7 @@ class RevocationScanner:
             yield WORK_PER_TICK // 2
 
     def _check_ephemerals(self, machine: StateMachine, rows: list[tuple[bytes, bytes]]) -> bytes:
-        """Check these ephemeral znodes against their owners' grants; return the next key to scan."""
+        """Check ephemeral znodes against their owners' grants; return the next key to scan."""
         access = machine.access
         sessions = machine.session_table
         owner = 0

@@ -135,7 +135,7 @@ class LeaderPlacement:
             self.memory.note_stop(self._replica.now_ms)
 
     def evaluate(self, now_ms: int) -> None:
-        """Compare the voters, and ask one that has steadily been better whether it can take over."""
+        """Ask a voter whether it can take over, if it has long been the better leader."""
         interval_ms = EVALUATE_EVERY_S * self._second_ms
         passed_ms = min(now_ms - self._evaluated_ms, 2 * interval_ms)  # limit the effect of a stall
         self._evaluated_ms = now_ms

@@ -77,7 +77,7 @@ class PlacementMemory:
             self.send(peer, now_ms)
 
     def begin_term(self, now_ms: int) -> None:
-        """As a new leader, decide once whether the last transfer failed, and update the back-off."""
+        """As a new leader, decide whether the last transfer failed, and update the back-off."""
         record = self.record
         if not 0 < record.epoch < self._node.epoch:
             return
