@@ -36,7 +36,7 @@ TLS_PEERS = ("accept", "want", "need")
 REPLICA_ID_MAX = 255
 INT_MAX = (1 << 31) - 1
 BESIDE = "$COORD_CONFIG_DIR/"
-"""A path that begins so lies in the folder of the configuration file, wherever that is copied."""
+"""A path with this prefix is relative to the folder that contains the configuration file."""
 _TAKEN = "is also the address of another key in this file; give each key its own port"
 
 
@@ -129,14 +129,16 @@ class Config:
         default=(), kw_only=True, validator=_accepted_by(site_names)
     )
     leader_by_links: bool | None = attrs.field(default=None, kw_only=True)
-    """None founds an ensemble with this rule on, but differs from no ensemble's setting."""
+    """Whether the leader is placed by measured round trips. If unset (None), a new ensemble turns
+    this on, and the file is not compared with an existing ensemble's setting."""
     readmit: str = attrs.field(default="auto", validator=_one_of(READMIT))
     join: str = ""
     ttl: bool = False
     access: str | None = attrs.field(
         default=None, kw_only=True, validator=attrs.validators.optional(_one_of(ACCESS_MODES))
     )
-    """None founds an open ensemble, but differs from no ensemble's or backup's mode."""
+    """The access mode. If unset (None), a new ensemble is open, and the file is not compared with
+    the mode of an existing ensemble or a backup."""
     super_digest: str = ""
     digest_algorithm: str = attrs.field(default="", kw_only=True)
     super_users: tuple[str, ...] = ()
@@ -189,7 +191,7 @@ class Config:
 
     @property
     def super_schemes(self) -> set[str]:
-        """The schemes by which a super user that the file names can log in."""
+        """The authentication schemes through which a configured super user can log in."""
         named = {user.partition(":")[0] for user in self.super_users} & self.login_schemes
         return named | {"digest"} if hash_size(self.super_digest) else named
 
@@ -201,7 +203,8 @@ class Config:
     @property
     def reached(self) -> tuple[str, str] | None:
         """The peer and client address to tell other replicas; None if `peer` is a wildcard."""
-        peer, client = self.own.peer, self.own.client
+        peer = self.own.peer
+        client = self.own.client
         if peer.is_wildcard and not self.is_alone:
             return None
         return str(peer), "" if client is None or client.is_wildcard else str(client)
@@ -209,7 +212,8 @@ class Config:
     @property
     def listen(self) -> Address | None:
         """The address for clients without TLS; None if there is none."""
-        tls, told = self.tls_client_address, self.own.client
+        tls = self.tls_client_address
+        told = self.own.client
         if self.client_address is None and tls and told and tls.port == told.port:
             return None
         return self.client_address or told
@@ -306,7 +310,7 @@ class Config:
 
     @property
     def sites(self) -> Sites:
-        """What the file says about sites."""
+        """The configured site of each replica, and the settings for placing the leader."""
         site_of = {item.id: item.site for item in self.replicas if item.site}
         return Sites(site_of, self.leader_sites, self.leader_by_links)
 
@@ -364,7 +368,9 @@ _READERS: dict[object, Callable[[object], object]] = {
 
 def _record(cls: type, raw: dict[str, Any], where: str, faults: list[str]) -> Any:
     """Build `cls` from a table, or add to `faults` and return None. `where` is the table's key."""
-    fields, values, before = attrs.fields_dict(cls), {}, len(faults)
+    fields = attrs.fields_dict(cls)
+    values = {}
+    before = len(faults)
     above = f"{where}." if where else ""
     for name, field in fields.items():
         if name in raw:
@@ -480,7 +486,9 @@ def _translated(found: ZooCfg) -> Config:
 def structure(raw: dict[str, Any]) -> Config:
     """Build a `Config` from parsed TOML; raises ConfigError with every fault found."""
     faults: list[str] = []
-    if "outstanding_max" in raw:  # an operator's own limit, even 0, replaces the default bound
+    # An explicit `outstanding_max`, even 0, turns off the default limit on queued writes
+    # (`write_shares`), unless the file sets that key too.
+    if "outstanding_max" in raw:
         raw = {"write_shares": False, **raw}
     config: Config = _record(Config, raw, "", faults)
     faults = faults or list(_contradictions(config))
@@ -534,7 +542,7 @@ def _site_faults(config: Config) -> Iterator[str]:
     site_of = config.sites.site_of
     if fault := spelling_fault(site_of.values()):
         yield f"replicas: {fault}"
-    # The file of a joining replica need not list the other members.
+    # Skip the check of `leader_sites` for a joining replica: its file need not list all voters.
     if not config.join and (fault := preference_fault(config.leader_sites, site_of, config.voters)):
         yield fault
 
@@ -609,7 +617,9 @@ def _console_faults(config: Config) -> Iterator[str]:
 
 def _shared_addresses(config: Config, places: list[str], *, is_member: bool) -> Iterator[str]:
     taken = {*places, str(config.client_address)}
-    tls, admin, metrics = config.tls_client_address, config.admin_address, config.metrics_address
+    tls = config.tls_client_address
+    admin = config.admin_address
+    metrics = config.metrics_address
     if tls is not None and str(tls) in taken:
         # This replica's `client` may name its TLS address, unless it also listens there in clear.
         is_told = is_member and str(tls) == str(config.own.client) != str(config.listen)

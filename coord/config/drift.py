@@ -57,7 +57,8 @@ def _settings(config: Config, settings: Settings) -> Iterator[str]:
     if config.access is not None:
         yield from _compared("access", config.access, settings.access)
     if config.digest_algorithms:
-        named, used = config.digest_algorithms, settings.digest_algorithms
+        named = config.digest_algorithms
+        used = settings.digest_algorithms
         yield from _compared("digest_algorithm", ",".join(named), ",".join(used))
     # The file may omit `super_digest`. It is a password's hash, so the message omits its value.
     if config.super_digest not in ("", settings.super_digest):
@@ -70,7 +71,10 @@ def _settings(config: Config, settings: Settings) -> Iterator[str]:
 
 
 def _sites(config: Config, settings: Settings, members: Collection[int]) -> Iterator[str]:
-    """Compare only what the file names, because sites are often named later, by commands."""
+    """Yield the site settings that differ between the file and the ensemble.
+
+    Settings that the file omits are skipped, because operators often set them later with commands.
+    """
     for replica, site in config.sites.site_of.items():
         if replica in members:
             in_force = settings.site_of.get(replica, "")

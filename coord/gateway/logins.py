@@ -1,13 +1,14 @@
-"""One client, and so one session, for each login that callers use.
+"""A pool of coord clients, with one session for each login (user name and password).
 
-1. A client sheds the identities of the gateway's address and certificate, and has no login but its
-   caller's. The servers judge every password and every request.
-2. Sessions own nothing, so an idle one may end at any time. When all places are taken, a login that
-   the servers have never served goes first. If none is idle, an address with over half gives way.
-3. Logins that wait for the servers' verdict are limited by address and name. A login that was
-   served before is exempt, so wrong passwords cannot keep it out.
-4. While a login has requests, its client syncs twice a second. If that takes too long and no write
-   commits, its requests fail, and new ones are refused until a sync succeeds.
+1. Each client drops the identities of the gateway's IP address and certificate, and authenticates
+   only as its caller. The servers verify every password and authorize every request.
+2. The sessions own no znodes, so an idle session can be closed at any time. A full pool first
+   evicts idle logins that never had a successful request. If no login is idle, it evicts from an IP
+   address that has more than half of the pool.
+3. Logins that await verification are limited per address and user name. A login that has succeeded
+   before is exempt, so password guessing cannot lock it out.
+4. While a login has requests, its client syncs twice a second to check for a quorum. If a sync
+   hangs and no write commits, all requests of the login fail until a sync succeeds.
 """
 
 import asyncio
@@ -23,7 +24,7 @@ import attrs
 from coord.client import Auth, AuthFailed, Client, ClientConfig, ZooKeeperError
 from coord.client.errors import AnonymousRefused
 from coord.gateway.client_internals import calls_of, run_in_trio, trio_client
-from coord.gateway.limits import Limits, Shares
+from coord.gateway.limits import FairQuota, Limits
 from coord.gateway.logs import FailedLogins, log_bug
 from coord.gateway.problems import Problem
 
@@ -31,55 +32,57 @@ Result = TypeVar("Result")
 Connect = Callable[[ClientConfig], AbstractAsyncContextManager[Any]]
 """Opens a client for asyncio, without waiting for a session."""
 
-PULSE_S: Final = 0.5
-SILENT_LOOKS: Final = 10
-UNJUDGED_OF_A_NAME: Final = 4
+SYNC_EVERY_S: Final = 0.5
+QUORUM_POLLS: Final = 10
+UNVERIFIED_PER_USER: Final = 4
 SERVED_KEPT: Final = 10_000
 READS_AT_ONCE: Final = 16
-"""Of one login. This bounds the memory of replies whose size is not known yet."""
+"""The most concurrent reads per login. This bounds the memory for replies, whose size is unknown in
+advance."""
 TREES_AT_ONCE: Final = 4
-"""The same for subtrees. They may be slow, and must not hold up other reads."""
+"""The most concurrent subtree reads per login. They have a separate limit because they can be slow,
+and must not block other reads."""
 NO_QUORUM: Final = "the gateway reaches no replica with a quorum (see `coord status`)"
 
 
 def interrupt(limit: asyncio.Timeout) -> None:
-    """Let a request's time run out now."""
+    """Cancel a request by making its timeout expire now."""
     if not limit.expired():
         limit.reschedule(0)
 
 
 class Login:
-    """The client of one name and password."""
+    """The coord client that all requests with the same user name and password share."""
 
     def __init__(self, key: bytes, origin: tuple[str, bytes]) -> None:
         self.key = key
         self.origin = origin
-        """The address of its first caller, and the user's name."""
+        """The IP address that first used this login, and the user name."""
         self.zk: Any = None
-        self.judged = asyncio.Event()
+        self.verified = asyncio.Event()
         self.requests: set[asyncio.Timeout] = set()
         self.reading = asyncio.Semaphore(READS_AT_ONCE)
         self.reading_trees = asyncio.Semaphore(TREES_AT_ONCE)
         self.used_at = monotonic()
-        self.trouble = ""
-        """Why requests fail at present."""
+        self.failure = ""
+        """The reason why this login's requests are being rejected; "" while it is healthy."""
         self.error: ZooKeeperError | None = None
-        """The error that has ended its client."""
+        """The fatal error of this login's client, if any."""
         self.is_refused = False
 
     async def run(self, work: Callable[..., Awaitable[Result]], *arguments: object) -> Result:
         """Run `work(zk, *arguments)` in the Trio thread, with the client for Trio."""
         return await run_in_trio(self.zk, work, *arguments)
 
-    def fail(self, trouble: str) -> None:
-        """End the present requests, and refuse new ones."""
-        self.trouble = trouble
+    def fail(self, failure: str) -> None:
+        """Cancel this login's running requests, and reject new ones with the given reason."""
+        self.failure = failure
         for each in self.requests:
             interrupt(each)
 
 
 class Logins:
-    """All clients of a gateway."""
+    """The gateway's pool of coord clients, one for each user name and password."""
 
     def __init__(self, config: ClientConfig, connect: Connect, limits: Limits) -> None:
         self._config = attrs.evolve(
@@ -90,7 +93,7 @@ class Logins:
         self._open: dict[bytes, Login] = {}
         self._tasks: dict[Login, asyncio.Task[None]] = {}
         self._served: dict[bytes, None] = {}
-        self._unjudged = Shares(limits.logins // 2, "new logins from this address")
+        self._unverified = FairQuota(limits.logins // 2, "new logins from this address")
         self.wrong_passwords = FailedLogins(
             "wrong password, or malformed Authorization. Correct that program's login"
         )
@@ -104,22 +107,25 @@ class Logins:
         return len(self._open)
 
     def get(self, credential: bytes, address: str) -> Login:
-        """Return the login, which may still be connecting. Raises Problem."""
+        """Return the pooled login for a credential, or start one in the background.
+
+        Raises Problem if a limit on logins is reached.
+        """
         key = sha256(credential).digest()
         if (login := self._open.get(key)) is not None:
             return login
         login = Login(key, (address, credential.partition(b":")[0]))
         with ExitStack() as refused:
             if credential and key not in self._served:
-                unjudged = [each.origin for each in self._tasks if not each.judged.is_set()]
-                if unjudged.count(login.origin) >= UNJUDGED_OF_A_NAME:
+                unverified = [each.origin for each in self._tasks if not each.verified.is_set()]
+                if unverified.count(login.origin) >= UNVERIFIED_PER_USER:
                     raise Problem("busy", "other passwords of this user are being tried: retry")
-                refused.enter_context(self._unjudged.taken(address))
+                refused.enter_context(self._unverified.taken(address))
             if len(self._open) >= self._limits.logins:
-                self._make_room(address)
+                self._evict_one(address)
             trial = refused.pop_all()
         self._open[key] = login
-        task = self._tasks[login] = asyncio.create_task(self._keep(login, credential, trial))
+        task = self._tasks[login] = asyncio.create_task(self._run_client(login, credential, trial))
         task.add_done_callback(lambda _task: self._tasks.pop(login))
         task.add_done_callback(lambda _task: trial.close())
         return login
@@ -137,7 +143,7 @@ class Logins:
             self._drop(login, "the gateway is stopping")
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
-    def _make_room(self, address: str) -> None:
+    def _evict_one(self, address: str) -> None:
         idle = [each for each in self._open.values() if not each.requests]
         counts = Counter(each.origin[0] for each in self._open.values())
         [(greediest, most)] = counts.most_common(1)
@@ -154,50 +160,56 @@ class Logins:
             if self._tasks[login] is not asyncio.current_task():
                 self._tasks[login].cancel()
 
-    async def _keep(self, login: Login, credential: bytes, trial: ExitStack) -> None:
+    async def _run_client(self, login: Login, credential: bytes, trial: ExitStack) -> None:
         auth = [Auth("anonymous", b""), *([Auth("digest", credential)] if credential else [])]
         try:
             async with self._connect(attrs.evolve(self._config, auth=auth)) as login.zk:
                 await self._reach_quorum(login)
-                login.judged.set()
+                login.verified.set()
                 trial.close()
                 while login.requests or monotonic() < login.used_at + self._limits.idle_s:
-                    await asyncio.sleep(PULSE_S)
+                    await asyncio.sleep(SYNC_EVERY_S)
                     if login.requests:
                         await self._reach_quorum(login)
                 self._drop(login)
         except ZooKeeperError as error:
             self.note_failure(login, error)
-        except Exception as error:  # noqa: BLE001  (other callers go on)
+        except Exception as error:  # noqa: BLE001  (a bug must fail only this login)
             log_bug("a client of the gateway", error)
         finally:
             self._drop(login)
 
     def note_failure(self, login: Login, error: ZooKeeperError) -> None:
-        """Give up a login whose client cannot go on. The next request starts anew."""
+        """Remove a login from the pool after a fatal error. The next request reconnects."""
         login.error = error
         login.is_refused = isinstance(error, AuthFailed) and not isinstance(error, AnonymousRefused)
         if login.is_refused:
-            if not login.judged.is_set():  # its caller may have left before this verdict
+            # Log the wrong password here, because the caller may have disconnected before the
+            # servers rejected it.
+            if not login.verified.is_set():
                 self.wrong_passwords.note(login.origin[0])
             self._served.pop(login.key, None)
         self._drop(login, error.reason or str(error))
 
     async def _reach_quorum(self, login: Login) -> None:
-        timer = asyncio.create_task(self._fail_in_silence(login))
+        timer = asyncio.create_task(self._fail_without_quorum(login))
         try:
             await login.run(_sync)
         finally:
             timer.cancel()
-        login.trouble = ""
+        login.failure = ""
 
-    async def _fail_in_silence(self, login: Login) -> None:
-        """Count looks, not seconds: a stall of this process says nothing about the servers."""
+    async def _fail_without_quorum(self, login: Login) -> None:
+        """Fail the login's requests if the zxid does not advance for `quorum_s`.
+
+        This counts polls instead of elapsed time, so that a stall of the gateway is not mistaken
+        for a lost quorum.
+        """
         loop = calls_of(trio_client(login.zk)).loop
         silent = 0
-        while silent < SILENT_LOOKS:
+        while silent < QUORUM_POLLS:
             zxid = loop.zxid
-            await asyncio.sleep(self._limits.quorum_s / SILENT_LOOKS)
+            await asyncio.sleep(self._limits.quorum_s / QUORUM_POLLS)
             silent = silent + 1 if loop.zxid == zxid else 0
         login.fail(NO_QUORUM)
 
