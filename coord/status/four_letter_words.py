@@ -266,7 +266,6 @@ def _durations(name: str, durations: Durations) -> Figures:
 
 def _own_figures(status: Status) -> Figures:
     node = status.replica.node
-    room = status.replica.disk_reserve
     server = status.server
     counts = node.window_counts
     configuration = status.configuration
@@ -304,6 +303,18 @@ def _own_figures(status: Status) -> Figures:
         ("coord_spare_for_election", spare(system.elects, voters.counting)),
         ("coord_spare_for_replication", spare(system.replicates, voters.counting)),
         ("coord_warnings", len(status.warnings)),
+        *_disk_figures(status),
+        ("coord_writes_held_back", int(status.holds_writes)),
+        ("coord_refusals_total", status.total.refused),
+        ("coord_backup_until_seconds", server.followed_until_s),
+        ("coord_backup_rehearsed_seconds", server.rehearsed_s),
+    ]
+
+
+def _disk_figures(status: Status) -> Figures:
+    room = status.replica.disk_reserve
+    server = status.server
+    return [
         ("coord_disk_free_bytes", room.data.free_bytes),
         ("coord_log_disk_free_bytes", room.log.free_bytes),
         ("coord_files_gone", int(server.files_gone)),
@@ -313,10 +324,6 @@ def _own_figures(status: Status) -> Figures:
         ("coord_disk_filling", int(room.data.is_filling)),
         ("coord_log_disk_filling", int(room.log.is_filling)),
         ("coord_writes_refused", int(room.is_refused)),
-        ("coord_writes_held_back", int(status.holds_writes)),
-        ("coord_refusals_total", status.total.refused),
-        ("coord_backup_until_seconds", server.followed_until_s),
-        ("coord_backup_rehearsed_seconds", server.rehearsed_s),
     ]
 
 

@@ -23,12 +23,16 @@ OWN = f"digest:{digest_id(b'shop:before')}:31"
 test_only_a_current_password_gives_a_users_rights = answers(
     ("a user logs in", f"{SHOP}; auth digest shop:old; whoami", "ip:127.0.0.1 digest:shop"),
     ("a wrong password is refused", f"{SHOP}; access closed; auth digest shop:x", "-115"),
-    ("that of the super user too", "access closed; auth digest super:x", "-115"),
-    ("an unknown name is not", f"{SHOP}; access closed; auth digest eve:x", ""),
-    ("nor any while access is warn", f"{SHOP}; access warn; auth digest shop:x", ""),
-    ("but it has no grant", f"{SHOP}; auth digest shop:x; access closed; get /shop", "-102"),
+    ("a wrong super password is refused", "access closed; auth digest super:x", "-115"),
+    ("an unknown name is accepted", f"{SHOP}; access closed; auth digest eve:x", ""),
+    ("warn mode accepts a wrong password", f"{SHOP}; access warn; auth digest shop:x", ""),
     (
-        "a password cannot forge the mark",
+        "a wrong password gives no grant",
+        f"{SHOP}; auth digest shop:x; access closed; get /shop",
+        "-102",
+    ),
+    (
+        "a password cannot forge a verified identity",
         f"{SHOP}; auth digest shop:#2; access closed; get /shop",
         "-102",
     ),
@@ -38,12 +42,12 @@ test_only_a_current_password_gives_a_users_rights = answers(
         "",
     ),
     (
-        "until the old is dropped",
+        "a dropped password is refused",
         f"{SHOP}; {NEW}; {DROP}; access closed; auth digest shop:old",
         "-115",
     ),
     (
-        "which spares the new",
+        "dropping old passwords keeps the newest",
         f"{SHOP}; auth digest shop:old; {NEW}; auth digest shop:new; {DROP}; set /shop x",
         "1",
     ),
@@ -52,14 +56,18 @@ test_only_a_current_password_gives_a_users_rights = answers(
         f"{SHOP}; auth digest shop:old; user remove shop; create /a",
         "-102",
     ),
-    ("and reads nothing", f"{SHOP}; auth digest shop:old; user remove shop; get /", "-102"),
     (
-        "also if the name is given again",
+        "a removed user cannot read",
+        f"{SHOP}; auth digest shop:old; user remove shop; get /",
+        "-102",
+    ),
+    (
+        "adding a removed user again does not revive old logins",
         f"{SHOP}; auth digest shop:old; user remove shop; {SHOP}; get /",
         "-102",
     ),
     (
-        "which has lost its grants",
+        "a user that is added again has no old grants",
         f"{SHOP}; user remove shop; user add shop x; access closed; auth digest shop:x; get /shop",
         "-102",
     ),
@@ -67,15 +75,15 @@ test_only_a_current_password_gives_a_users_rights = answers(
 
 test_digest_acls_match_a_verified_user_by_name = answers(
     ("it matches any hash", f"create /a x {OWN}; {SHOP}; auth digest shop:old; get /a", "x"),
-    ("a claim does not", f"create /a x {OWN}; {SHOP}; auth digest shop:x; get /a", "-102"),
-    ("nor another name", f"create /a x {OWN}; user add sho p; auth digest sho:p; get /a", "-102"),
+    ("a wrong password fails", f"create /a x {OWN}; {SHOP}; auth digest shop:x; get /a", "-102"),
+    ("other users fail", f"create /a x {OWN}; user add sho p; auth digest sho:p; get /a", "-102"),
     (
         "`auth` stores no hash",
         f"{SHOP}; auth digest shop:old; create /a x auth::31; acl /a",
         "digest:shop:#:31",
     ),
     (
-        "and outlasts the password",
+        "an `auth` ACL outlasts a password change",
         f"{SHOP}; auth digest shop:old; create /a x auth::31; {NEW}"
         f"; {DROP}; 2: auth digest shop:new; 2: get /a",
         "x",
@@ -83,32 +91,32 @@ test_digest_acls_match_a_verified_user_by_name = answers(
 )
 
 test_granting_creates_persistent_paths_and_revoking_removes_rights = answers(
-    ("one creates its path", "user grant anyone r:/a/b/c; count /a", "2"),
-    ("and keeps what is there", "create /a v; user grant anyone r:/a; get /a", "v"),
-    ("its watchers hear of it", "existsw /a; user grant anyone r:/a/b; events", "created /a"),
+    ("a grant creates its path", "user grant anyone r:/a/b/c; count /a", "2"),
+    ("a grant keeps existing data", "create /a v; user grant anyone r:/a; get /a", "v"),
+    ("the create fires watches", "existsw /a; user grant anyone r:/a/b; events", "created /a"),
     (
         "a container stays for good",
         "container /a; user grant anyone w:/a/b; delete /a/b; wait 999999; reap; exists /a",
         "0",
     ),
-    ("so does a TTL node", "ttl:5 /a 10; user grant anyone w:/a; wait 999; reap; exists /a", "0"),
+    ("a TTL node stays", "ttl:5 /a 10; user grant anyone w:/a; wait 999; reap; exists /a", "0"),
     (
-        "reading stays after writing goes",
+        "revoking write keeps a read grant",
         "user grant anyone r:/a w:/a; user revoke anyone w:/a; access closed; ls /a",
         "",
     ),
     (
-        "writing goes with reading",
+        "revoking read also revokes write",
         "user grant anyone w:/a; user revoke anyone r:/a; access closed; ls /a",
         "-102",
     ),
     (
-        "the way goes with its last grant",
+        "an ancestor is hidden after the last grant below it is removed",
         "user grant anyone r:/a/b r:/a/c; user remove anyone; access closed; exists /a",
         "-102",
     ),
     (
-        "and not before",
+        "an ancestor stays visible while a grant below it remains",
         "user grant anyone r:/a/b r:/a/c; user revoke anyone r:/a/b; access closed; exists /a",
         "0",
     ),
